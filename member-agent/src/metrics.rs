@@ -125,7 +125,7 @@ fn has_problem(report: &Report) -> bool {
         Report::Claim(report) => &report.problem,
         Report::Leave(report) => &report.problem,
     };
-    problem.as_ref().is_some_and(|problem| problem.reason != Problem::SKIPPING)
+    problem.as_ref().is_some_and(Problem::is_fault)
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::desired::{Endpoint, RestoreWork, Task, Work};
+use crate::desired::{Endpoint, Pass, RestoreWork, Task, Work};
 use crate::kinds::Cluster;
 
 /// Writes that the hub passes on, without a mount.
@@ -51,9 +51,15 @@ pub const GRANTED_FOLDERS: &str = "granted-folders";
 /// Copies and restores keep to the size that a Quota allows.
 pub const STORAGE_QUOTA: &str = "storage-quota";
 
+/// The option `restoreArchived` of a copy, and storage classes in other stores than S3.
+pub const ARCHIVES: &str = "archives";
+/// The option `relocateTables` of a cutover.
+pub const TABLE_RELOCATION: &str = "table-relocation";
+
 /// The features of this build, besides those in the table of backends.
 const SUPPORTED: &[&str] = &[
     AGENT_IDENTITY,
+    ARCHIVES,
     CLAIMS,
     DESCRIPTIONS,
     DIRECT_WRITES,
@@ -69,6 +75,7 @@ const SUPPORTED: &[&str] = &[
     SOURCE_FILTERS,
     STORAGE_QUOTA,
     SYNC,
+    TABLE_RELOCATION,
     USAGE,
     VERSIONS,
 ];
@@ -93,17 +100,12 @@ pub fn needed(work: &Work) -> Vec<String> {
         features.insert(VERSIONS.to_owned());
         features.extend(cache.versions.iter().flat_map(|version| needed_to_read(&version.sources)));
     }
-    if let Work::Migrate(migrate) = work.underlying()
-        && matches!(migrate.task(), Task::Mirror { rules, .. } if rules.has_options())
-    {
-        features.insert(MIRROR_RULES.to_owned());
-    }
-    if matches!(work.underlying(), Work::Migrate(it) if it.pass.as_ref().is_some_and(|pass| pass.replace_limit.is_some()))
-    {
-        features.insert(REPLACE_LIMIT.to_owned());
-    }
-    if matches!(work.underlying(), Work::Migrate(it) if it.reads_source() || it.comparison().is_some()) {
-        features.insert(SOURCE_COMPARISON.to_owned());
+    if let Work::Migrate(migrate) = work.underlying() {
+        features.extend(migrate.pass.iter().flat_map(|pass| of_pass(pass)).map(str::to_owned));
+        let target = &migrate.target;
+        let has_class = target.options.contains_key("storage_class")
+            && ["gs", "azblob", "abfss", "oss"].contains(&target.uri.scheme());
+        features.extend(has_class.then(|| ARCHIVES.to_owned()));
     }
     if let Work::Migrate(copy) | Work::Restore(RestoreWork { copy, .. }) = work.underlying() {
         features.extend(copy.allowance.as_ref().map(|_| STORAGE_QUOTA.to_owned()));
@@ -124,6 +126,34 @@ pub fn needed(work: &Work) -> Vec<String> {
     features.extend(has_granted_folders(work).then(|| GRANTED_FOLDERS.to_owned()));
     features.extend(works_in_passes.then(|| SYNC.to_owned()));
     features.into_iter().collect()
+}
+
+fn of_pass(pass: &Pass) -> Vec<&'static str> {
+    // No `..`: a new field either needs a feature, or an older agent may ignore it.
+    let Pass {
+        task,
+        replace_limit,
+        reads_source,
+        comparison,
+        restore,
+        relocation,
+        number: _,
+        dry_run: _,
+        max_bytes: _,
+        assigned: _,
+        keep: _,
+        follows: _,
+        has_fallback: _,
+        describes_buckets: _,
+    } = pass;
+    let needs = [
+        (matches!(task, Task::Mirror { rules, .. } if rules.has_options()), MIRROR_RULES),
+        (replace_limit.is_some(), REPLACE_LIMIT),
+        (*reads_source || comparison.is_some(), SOURCE_COMPARISON),
+        (restore.is_some(), ARCHIVES),
+        (relocation.is_some(), TABLE_RELOCATION),
+    ];
+    needs.into_iter().filter_map(|(is_needed, feature)| is_needed.then_some(feature)).collect()
 }
 
 fn has_granted_folders(work: &Work) -> bool {

@@ -17,7 +17,7 @@ pub(crate) fn record(status: &mut OperationStatus, executor: &Cluster, reported:
     if executor.state() == ClusterState::Unreachable {
         return status.set_problem(Some((AGENT_UNREACHABLE, &silent_agent(&executor.metadata.name))), now);
     }
-    let retried = reported.filter(|problem| problem.retrying && problem.reason != Problem::SKIPPING);
+    let retried = reported.filter(|problem| problem.retrying && problem.is_fault());
     status.set_problem(retried.map(|problem| (problem.reason.as_str(), problem.message.as_str())), now);
 }
 

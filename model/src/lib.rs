@@ -66,7 +66,7 @@ pub mod versions;
 pub mod writes;
 
 pub use fluvial_base::{
-    audit, backends, backoff, causes, claim, file_report, health, incarnation, manifest, place, source_filter,
+    archive, audit, backends, backoff, causes, claim, file_report, health, incarnation, manifest, place, source_filter,
     storage_check, store, transfer,
 };
 use fluvial_kinds::substitution;

@@ -18,6 +18,7 @@ use crate::kinds::{Dataset, MigrateMode, OperationPhase};
 use crate::report::MigrateReport;
 use crate::{chosen_version, dependency};
 
+mod buckets;
 mod cheapest;
 mod check;
 mod context;
@@ -33,6 +34,7 @@ mod old_sources;
 pub mod order;
 mod outage;
 mod protection;
+mod relocation;
 mod rules;
 mod running;
 mod source_lost;
@@ -140,8 +142,14 @@ fn advance(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Next {
     state.status.passes.ended = work.pass_number();
     state.status.passes.estimated = false;
     guards::ended(state, cluster, &work, &report);
+    if let Some(tables) = report.result.as_ref().and_then(|result| result.tables.clone()) {
+        state.status.tables = tables;
+    }
     let spec = &state.inputs.operation.spec;
     match work.task() {
+        _ if work.writes_tables() => {
+            relocation::ended(state, &report).err().unwrap_or_else(|| cutover::await_scan(state))
+        }
         _ if spec.undo || spec.old_source => old_sources::ended(state, &report),
         Task::Check => check::ended(state, &work, &report),
         _ if outage::fails_over(state, &work, &report) => fail_over(state, &work, &report),

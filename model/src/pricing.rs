@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::bandwidth;
 use crate::desired::Endpoint;
-use crate::kinds::datamigrate::{Leg, LegKind, MigratePlan, Requests};
+use crate::kinds::datamigrate::{ArchivedObjects, Leg, LegKind, MigratePlan, Requests};
 use crate::kinds::{Link, MigrateVerify, Site, Storage};
 use crate::route::Route;
 use crate::sites::{self, Sites};
@@ -129,6 +129,36 @@ impl Prices<'_> {
                 endpoint.uri
             )
         })
+    }
+
+    /// Enters the archived objects into a filled plan, and if it `restores` them, their price into its cost.
+    #[allow(clippy::cast_precision_loss, reason = "an estimate")]
+    pub(crate) fn add_archived(&self, plan: &mut MigratePlan, route: &Route, traffic: &Traffic, restores: bool) {
+        for (source, found) in route.source.endpoints.iter().zip(&traffic.archived).filter(|(_, it)| it.requests > 0) {
+            let is_there = |it: &&Storage| sites::endpoint_of(it).is_some_and(|it| sites::is_same_server(&it, source));
+            let mut lists =
+                self.sites.storage_around(source, "").into_iter().chain(self.sites.storages.values().filter(is_there));
+            let cost = lists.find_map(|Storage { spec, .. }| {
+                let parts = [
+                    (found.bytes as f64 / 1e9, spec.price_per_gb_restored),
+                    (found.requests as f64 / 1e3, spec.price_per_thousand_restores),
+                ];
+                parts.into_iter().filter_map(|(units, price)| Some(units * price?)).reduce(|a, b| a + b)
+            });
+            let own = ArchivedObjects { files: found.requests, bytes: found.bytes, cost };
+            plan.archived = Some(plan.archived.map_or(own, |others| others + own));
+            if restores {
+                plan.cost = plan.cost.zip(cost).map(|(sum, cost)| sum + cost);
+            }
+            if cost.is_none() {
+                let notes = if restores { &mut plan.unpriced } else { &mut plan.reasons };
+                notes.push(format!(
+                    "restoring from {} has no price: give a Storage on its server pricePerGbRestored and \
+                     pricePerThousandRestores",
+                    source.uri
+                ));
+            }
+        }
     }
 
     /// Fills in the legs, requests, time and cost of a pass over a dataset of `files` files.

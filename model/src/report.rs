@@ -9,9 +9,11 @@ use fluvial_base::place::SourceFolder;
 pub use fluvial_base::problem::Problem;
 use serde::{Deserialize, Serialize};
 
+use crate::archive::{BucketSettings, Restores};
 use crate::endpoint::Endpoint;
 use crate::engines::{self, EngineReport};
 use crate::file_report::Summary;
+use crate::kinds::datamigrate::RelocatedTable;
 use crate::kinds::{NodeUsage, Progress, SnapshotInfo};
 use crate::manifest::Digest;
 use crate::transfer::{Changes, Limit, Traffic};
@@ -282,6 +284,15 @@ pub struct PassResult {
     /// The first few directories of Iceberg tables, whose metadata name files by absolute paths.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub iceberg_tables: Vec<String>,
+    /// The first tables that it has checked or relocated, those with a problem first.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tables: Option<Vec<RelocatedTable>>,
+    /// The URI and settings of each source that is a whole bucket, if they were asked for.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub buckets: Vec<(String, BucketSettings)>,
+    /// Only the agent needs this, to decide whether the pass goes on.
+    #[serde(skip)]
+    pub restores: Restores,
     /// The names at the top of the source that Fluvial reserves at the top of a Storage.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub reserved: Vec<String>,

@@ -13,6 +13,7 @@
 //! durable. Large copies lease their transfers to the other [`nodes`] of the cluster. In a mirror, [`live_tables`] and
 //! [`commits`] keep tables readable.
 
+mod archived;
 mod buffered;
 mod commits;
 mod delta;

@@ -6,6 +6,7 @@
 //!
 //! Deliberately absent: API kinds, decisions, I/O, clocks, randomness and logging.
 
+pub mod archive;
 pub mod audit;
 pub mod backends;
 pub mod backoff;

@@ -44,6 +44,14 @@ impl Problem {
     pub const SOURCE_EMPTY: &str = "SourceEmpty";
     /// The reason when a running copy has left files out. It goes on, so this is no fault.
     pub const SKIPPING: &str = "Skipping";
+    /// The reason while a copy waits for archived objects that it has asked for. That is no fault either.
+    pub const RESTORING: &str = "Restoring";
+
+    /// Whether anything has gone wrong.
+    #[must_use]
+    pub fn is_fault(&self) -> bool {
+        ![Self::SKIPPING, Self::RESTORING].contains(&self.reason.as_str())
+    }
 
     /// Whether the gate has refused the work, which has changed nothing.
     #[must_use]

@@ -193,6 +193,9 @@ pub struct Traffic {
     pub copied: Payload,
     /// Inside the target's Storage: renamed, or taken from the previous copy.
     pub reused: Payload,
+    /// At each source: the archived objects that the target lacks, with one request for each. Empty if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub archived: Vec<Payload>,
 }
 
 /// A limit that stops a pass.

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::comparison::Comparison;
 use super::follows::Follows;
+use crate::archive::RestoreTier;
 use crate::endpoint::Endpoint;
 use crate::guard::{FolderCheck, Guard};
 use crate::kinds::MigrateVerify;
@@ -93,6 +94,16 @@ impl MigrateWork {
     }
 
     #[must_use]
+    pub fn relocation(&self) -> Option<&Relocation> {
+        self.pass.as_ref()?.relocation.as_ref()
+    }
+
+    #[must_use]
+    pub fn writes_tables(&self) -> bool {
+        matches!(self.relocation(), Some(Relocation::Write { .. }))
+    }
+
+    #[must_use]
     pub fn keep(&self) -> Option<&Keep> {
         self.pass.as_ref()?.keep.as_ref()
     }
@@ -125,6 +136,24 @@ pub struct Pass {
     pub replace_limit: Option<(String, u64)>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub comparison: Option<Comparison>,
+    /// Restore archived objects, and go on until they are copied.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore: Option<RestoreTier>,
+    /// Report the settings of sources that are whole buckets.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub describes_buckets: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub relocation: Option<Relocation>,
+}
+
+/// What a pass of a cutover does about tables with absolute paths.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(tag = "step", rename_all = "lowercase")]
+pub enum Relocation {
+    /// After copying, find out which can be relocated, unless the mirror still has the root that was `checked`.
+    Check { checked: Option<String> },
+    /// Copy nothing: the target has become the source. Write the new metadata, and add the tables to the rows of `report`.
+    Write { report: Option<String> },
 }
 
 /// The versions that a pass over a mirror must not lose, or that a check reads too.

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use jiff::SignedDuration;
 
 use super::context::{Next, State};
-use super::{follow, location, mirror, old_sources, protection, start};
+use super::{follow, location, mirror, old_sources, protection, relocation, rules, start};
 use crate::cutover::{end, exclude_reserved, is_mirror, reserved_in};
 use crate::dataset_controller::{hold, rescan};
 use crate::desired::{MigrateWork, Task};
@@ -32,6 +32,18 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     if let Some(engine) = state.known.engines.iter().find(|engine| engine.source) {
         let message = format!("{} holds the dataset's files: sync, then create a dataset on the copy", engine.name);
         return state.fail("Unsupported", &message);
+    }
+    let operation = state.inputs.operation;
+    if let Some((cutover, storage)) = dataset.cutover().zip(state.storage())
+        && operation.spec.relocate_tables
+        && !operation.spec.dry_run
+        && cutover.storage == storage.metadata.name
+        && location::target_uri(operation, dataset, storage)
+            .is_ok_and(|uri| uri.to_string() == cutover.source.mount_point)
+    {
+        state.status.passes.result =
+            Some(format!("the dataset has read from {} since {:.0}", cutover.source.mount_point, cutover.time));
+        return await_scan(state);
     }
     if let Some(storage) = state.storage()
         && let Ok(uri) = location::target_uri(state.inputs.operation, dataset, storage)
@@ -148,6 +160,9 @@ pub(super) fn passed(state: &mut State<'_>, work: &MigrateWork, report: &Migrate
              without them with --allow-left-out"
         );
         return state.fail("LeftOut", &message);
+    }
+    if let Some((reason, why)) = rules::table_refusal(state) {
+        return state.fail(reason, &format!("the dataset is read and written as before, because {why}"));
     }
     match state.status.passes.deadline {
         Some(_) if is_equal && was_held(state, work) => return switch(state, work, &result),
@@ -268,7 +283,7 @@ fn switch(state: &mut State<'_>, work: &MigrateWork, result: &PassResult) -> Nex
         home.keeping.excluded_as_source = None;
     }
     let reserved = reserved_names(state, work, result);
-    let is_another_version = !adopted.is_empty() || !reserved.is_empty();
+    let is_another_version = !adopted.is_empty() || !reserved.is_empty() || state.inputs.operation.spec.relocate_tables;
     excluded.extend(reserved);
     excluded.sort();
     let message = describe(state, dataset, work, result, &excluded, &adopted);
@@ -287,8 +302,7 @@ fn table_warning(dataset: &Dataset, work: &MigrateWork, result: &PassResult) -> 
     (!keeps_paths && !result.iceberg_tables.is_empty()).then(|| {
         format!(
             "warning: the Iceberg tables in {} name their files by absolute paths, so they still read and write the old \
-             place: keep it until you have moved each with Spark's rewrite_table_path and register_table, or copied its rows \
-             into a new table",
+             place: before you delete it, run this cutover again with --relocate-tables",
             named(&result.iceberg_tables)
         )
     })
@@ -325,7 +339,7 @@ fn describe(
             "files that the dataset's patterns leave out were not copied, and the patterns still apply".to_owned(),
         );
     }
-    notes.extend(table_warning(dataset, work, result));
+    notes.extend(table_warning(dataset, work, result).filter(|_| !state.inputs.operation.spec.relocate_tables));
     if dataset.cutover().is_none() {
         notes.push(format!("before you delete the old source, run `fluvial verify {name} --old-source`"));
     }
@@ -341,6 +355,9 @@ fn describe(
 /// Ends a cutover that has switched, once the dataset's version has the files of its new source. It is too late to cancel it.
 pub(super) fn await_scan(state: &mut State<'_>) -> Next {
     let inputs = state.inputs;
+    if inputs.operation.spec.relocate_tables && !state.status.passes.relocated {
+        return relocation::begin(state);
+    }
     if !state.is_stopping()
         && let Some(why) =
             rescan::scan_first(&mut state.status.operation, &mut state.known, inputs.clusters, inputs.now)
@@ -348,6 +365,9 @@ pub(super) fn await_scan(state: &mut State<'_>) -> Next {
         return state.wait(why);
     }
     let message = state.status.passes.result.take().unwrap_or_default();
+    if state.status.passes.relocated {
+        return relocation::finish(state, message);
+    }
     state.finish(OperationPhase::Complete, "CutOver", &message)
 }
 

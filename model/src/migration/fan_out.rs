@@ -351,6 +351,8 @@ impl Round<'_> {
             priority: spec.priority,
             dry_run,
             max_replace: spec.max_replace,
+            restore_archived: spec.restore_archived,
+            storage_class: spec.storage_class.clone(),
             // These steer the whole operation.
             follow: None,
             ttl_seconds_after_finished: None,
@@ -365,6 +367,7 @@ impl Round<'_> {
             undo: false,
             source_lost: false,
             allow_left_out: false,
+            relocate_tables: false,
             old_source: false,
             read_source: false,
             deadline_seconds: None,

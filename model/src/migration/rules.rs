@@ -132,3 +132,20 @@ pub(super) fn plan_remarks(plan: &Changes, failed: u64) -> String {
     ];
     counts.into_iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("; {count} {what}")).collect()
 }
+
+/// The reason of a cutover with tables that cannot be relocated.
+pub(super) const NOT_RELOCATED: &str = "NotRelocated";
+
+/// Names the first tables that cannot be relocated, and why.
+pub(super) fn table_problems(state: &State<'_>) -> Option<String> {
+    let mut all = state.status.tables.iter().filter_map(|it| Some(format!("{:?} ({})", it.path, it.problem.as_ref()?)));
+    let first = all.by_ref().take(5).collect::<Vec<_>>().join(", ");
+    (!first.is_empty()).then(|| first + all.next().map_or("", |_| ", …"))
+}
+
+/// Why the tables keep a cutover from switching.
+pub(super) fn table_refusal(state: &State<'_>) -> Option<(&'static str, String)> {
+    let problems = table_problems(state).filter(|_| !state.inputs.operation.spec.allow_left_out)?;
+    let advice = "mend them at the source, or relocate only the others with --allow-left-out";
+    Some((NOT_RELOCATED, format!("these tables cannot be relocated: {problems}; {advice}")))
+}

@@ -3,7 +3,7 @@
 use jiff::SignedDuration;
 
 use super::context::{Inputs, Next, State};
-use super::{external, follow, outage, space};
+use super::{buckets, external, follow, outage, space};
 use crate::desired::{MigrateWork, Relay, Task};
 use crate::kinds::{OperationPhase, Progress};
 use crate::report::{MigratePhase, MigrateReport, Problem};
@@ -11,6 +11,9 @@ use crate::{hold_up, home_state, route};
 
 /// How long a pass that only looks may fail to begin. A relay needs a moment, but a store may be gone for good.
 const PATIENCE: SignedDuration = SignedDuration::from_secs(30);
+
+pub(super) const STOPPED_RELOCATION: &str =
+    "the dataset was cut over, but its tables may still read the old place: run the cutover again to relocate them";
 
 /// The work with the current addresses and Secrets of its relay, sources and target.
 pub(super) fn refreshed(inputs: &Inputs<'_>, work: &MigrateWork) -> MigrateWork {
@@ -25,7 +28,7 @@ pub(super) fn refreshed(inputs: &Inputs<'_>, work: &MigrateWork) -> MigrateWork 
     MigrateWork {
         relay: work.relay.as_ref().map(relay),
         sources: sources.unwrap_or_else(|| work.sources.clone()),
-        target: route::refreshed_target(&work.target, storage),
+        target: buckets::with_options(&inputs.operation.spec, route::refreshed_target(&work.target, storage)),
         ..work.clone()
     }
 }
@@ -35,7 +38,7 @@ pub(super) fn result(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -
     let (inputs, stop) = (state.inputs, state.is_stopping());
     let keep = |cancel| Next::Assign(cluster.to_owned(), Box::new(MigrateWork { cancel, ..work.clone() }));
     if stop && (work.is_dry_run() || *work.task() == Task::Check) {
-        return Err(state.cancel("stopped"));
+        return Err(state.cancel(if work.writes_tables() { STOPPED_RELOCATION } else { "stopped" }));
     }
     // An estimate takes no slot and no budget.
     state.status.operation.phase = if work.is_dry_run() { OperationPhase::Pending } else { OperationPhase::Executing };

@@ -1,10 +1,10 @@
 //! ③ Starts a pass: routes it, has the agent estimate it where that matters, prices it, and checks the limits.
 
 use super::context::{Next, State, failure};
-use super::{cheapest, external, follow, outage, rules};
+use super::{buckets, cheapest, external, follow, outage, rules};
 use crate::budget::{self, OVER_BUDGET};
 use crate::dataset_controller::rescan;
-use crate::desired::{DatasetKey, MigrateWork, Pass, Task};
+use crate::desired::{DatasetKey, MigrateWork, Pass, Relocation, Task};
 use crate::display::human_bytes;
 use crate::grants::NOT_GRANTED;
 use crate::guard::FolderCheck;
@@ -37,6 +37,11 @@ pub(super) fn knows_passes(state: &State<'_>, cluster: &str) -> bool {
 /// Starts a pass that copies from the best of `sources`, or its estimate.
 pub(super) fn copy(state: &mut State<'_>, request: &Request<'_>, sources: &[Source]) -> Next {
     let (inputs, spec) = (state.inputs, &state.inputs.operation.spec);
+    if !spec.storage_class.is_empty() && !request.uri.is_object_store() {
+        let message =
+            format!("{} is not in an object store, so it has no storage class {}", request.uri, spec.storage_class);
+        return state.fail("Invalid", &message);
+    }
     let prices = cheapest::prices(state, request.dataset, request.verify);
     let readable = outage::readable(state, sources);
     let best = |sources: &[Source]| cheapest::route(state, &prices, sources, request.target);
@@ -92,6 +97,11 @@ pub(super) fn copy(state: &mut State<'_>, request: &Request<'_>, sources: &[Sour
     let traffic = measure(state, &prices, request, &route, estimate, &mut plan);
     let files = estimate.map_or(plan.files, |it| it.added + it.changed + it.renamed + it.compared + it.unchanged);
     prices.fill(&mut plan, &route, request.target, &traffic, files);
+    let restores = spec.restore_archived.is_some();
+    prices.add_archived(&mut plan, &route, &traffic, restores);
+    if let Some(estimated) = state.status.plan.as_ref().filter(|_| estimate.is_some()) {
+        plan.stays_behind.clone_from(&estimated.stays_behind);
+    }
     // A price of 0 counts too: only an estimate shows what must come back to be compared.
     let is_priced = plan.legs.iter().any(|leg| leg.link.is_some()) || plan.requests.iter().any(|it| it.cost.is_some());
     if is_priced && estimate.is_none() && external::source(inputs.operation).is_some() {
@@ -111,14 +121,16 @@ pub(super) fn copy(state: &mut State<'_>, request: &Request<'_>, sources: &[Sour
     if let Some(pass) = &mut work.pass {
         pass.max_bytes = max_bytes.filter(|_| state.status.passes.estimated);
         pass.has_fallback = has_fallback;
-        pass.dry_run = !state.status.passes.estimated && (spec.dry_run || is_priced);
+        pass.dry_run = !state.status.passes.estimated && (spec.dry_run || is_priced || restores);
         if pass.dry_run {
+            pass.relocation.take_if(|_| !spec.dry_run);
             state.wait(format!("waiting until {} has compared source and target", route.executor));
             return Next::Assign(route.executor, Box::new(work));
         }
     }
     let mirror = if let Task::Mirror { rules, .. } = &request.task { estimate.map(|it| (rules, it)) } else { None };
     let refusal = mirror.and_then(|(it, changes)| rules::refusal(it, &changes)).or(too_dear);
+    let refusal = refusal.or_else(|| rules::table_refusal(state).filter(|_| spec.dry_run));
     match refusal {
         _ if spec.dry_run => {
             let mut message = "planned only: nothing was copied".to_owned();
@@ -169,6 +181,10 @@ pub(super) fn estimated(state: &mut State<'_>, report: &MigrateReport) -> Next {
         state.status.passes.source_problem = Some(message.to_owned());
     }
     state.status.passes.estimated = true;
+    if let Some((plan, result)) = state.status.plan.as_mut().zip(report.result.as_ref()) {
+        plan.stays_behind =
+            result.buckets.iter().flat_map(|(uri, settings)| buckets::stays_behind(uri, settings)).collect();
+    }
     state.status.passes.traffic = report.result.as_ref().and_then(|result| result.traffic.clone());
     state.status.changes = report.result.as_ref().map(|result| result.changes);
     state.status.operation.report = report.result.as_ref().and_then(|result| result.files.clone().non_empty());
@@ -215,6 +231,10 @@ pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> M
         has_fallback: false,
         replace_limit: route.source.root.clone().or_else(|| state.known.root.clone()).zip(operation.spec.max_replace),
         comparison: None,
+        restore: operation.spec.restore_archived.filter(|_| request.task != Task::Check),
+        describes_buckets: operation.spec.dry_run && route.source.root.is_none(),
+        relocation: (operation.spec.relocate_tables && request.task != Task::Check)
+            .then(|| Relocation::Check { checked: state.status.root.clone() }),
     };
     MigrateWork {
         dataset: DatasetKey {
@@ -228,13 +248,14 @@ pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> M
         sources: route.source.endpoints.clone(),
         allowance: None,
         shares_target: operation.target().is_none() && request.uri.is_object_store() && request.task == Task::Create,
-        target: route::storage_endpoint(request.target, request.uri.clone()),
+        target: buckets::with_options(&operation.spec, route::storage_endpoint(request.target, request.uri.clone())),
         streams: operation.spec.parallelism.unwrap_or(0),
         verify: request.verify,
         cancel: false,
         guard: None,
         folders: FolderCheck::default(),
-        pass: (request.task != Task::Create || knows_passes(state, &route.executor)).then(|| Box::new(pass)),
+        pass: (request.task != Task::Create || pass.restore.is_some() || knows_passes(state, &route.executor))
+            .then(|| Box::new(pass)),
     }
 }
 

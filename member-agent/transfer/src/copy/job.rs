@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use fluvial_base::archive::{RestoreTier, Restores};
 use fluvial_base::file_report::Summary;
 use fluvial_base::manifest::{Root, Totals};
 use fluvial_base::transfer::{Changes, Limit, MirrorRules, Traffic};
@@ -107,6 +108,8 @@ pub struct CopyJob {
     pub dry_run: bool,
     /// Stop before the first byte if the plan reads more from the sources.
     pub max_bytes: Option<u64>,
+    /// Ask the sources to restore the archived objects that the target lacks. A later run copies them.
+    pub restore: Option<RestoreTier>,
     /// The versions that a mirror must not lose, or that a check reads too.
     pub keep: Option<Keep>,
     /// A mirror's listings are kept for a next pass with `changed_prefixes`.
@@ -137,6 +140,7 @@ impl CopyJob {
             reports_failures: false,
             dry_run: false,
             max_bytes: None,
+            restore: None,
             keep: None,
             keeps_listings: false,
             changed_prefixes: Vec::new(),
@@ -277,6 +281,9 @@ pub struct CopyReport {
     /// The first few directories of Iceberg tables, whose metadata name files by absolute paths. `.` is the top.
     #[serde(default)]
     pub iceberg_tables: Vec<String>,
+    /// What has come of [`CopyJob::restore`].
+    #[serde(default)]
+    pub restores: Restores,
     /// What is left of [`CopyJob::keep`], after a check or a pass that has changed anything.
     #[serde(default)]
     pub inventory: Option<Inventory>,

@@ -4,6 +4,7 @@ use std::ops::ControlFlow;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, OnceLock};
 
+use fluvial_base::archive::Restores;
 use fluvial_base::file_report::Reason;
 use fluvial_base::manifest::{Aspect, Built, Change, RelativePath, Root, TreeBuilder, diff};
 use fluvial_base::transfer::{Changes, Limit};
@@ -22,7 +23,7 @@ use super::shared::{Previous, Shared, settle};
 use super::spool::{Spool, clear_spool};
 use super::steps::Steps;
 use super::top_modes::TopModes;
-use super::{directories, ends, foreign, live_tables, obstacles, plan, removal, verify};
+use super::{archived, directories, ends, foreign, live_tables, obstacles, plan, removal, verify};
 use crate::backend::{Detail, StorageBackend};
 use crate::error::NAMED_PATHS;
 use crate::flow::{End, Flow, Step};
@@ -152,6 +153,7 @@ async fn plan_and_apply(shared: &Arc<Shared>, gate: &Gate) -> Result<CopyReport,
     let wrong_pairs = shared.steps.wrong_pairs()?;
     (planned.removed, planned.added) = (planned.removed + wrong_pairs, planned.added + wrong_pairs);
     shared.blocking(foreign::report_replaced).await?;
+    let restores = Box::pin(archived::restore(shared)).await?;
     let has_removals = !shared.steps.removals(false, None)?.is_empty();
     let mut files = shared.blocking(|shared| shared.listing.store_report(&shared.blocks)).await?;
     check_vanished(shared, files.count(Reason::Vanished)).await?;
@@ -194,6 +196,7 @@ async fn plan_and_apply(shared: &Arc<Shared>, gate: &Gate) -> Result<CopyReport,
         report(shared, Some(manifest), changes, stopped_by)
     };
     let mut report = shared.blocking(verify).await?;
+    report.restores = restores;
     if has_written || matches!(job.mode, Mode::Mirror { previous, .. } if previous != Some(report.root)) {
         report.inventory = inventory(shared, Some(report.root)).await?;
     }
@@ -346,6 +349,7 @@ fn report(
         listed_root: manifest.map(|(_, listed)| listed),
         changes,
         traffic: None,
+        restores: Restores::default(),
         stopped_by,
         files: shared.listing.store_report(&shared.blocks)?,
         foreign: foreign.into_iter().map(|file| file.path).collect(),

@@ -208,6 +208,9 @@ impl Planner<'_> {
         let is_copied = done.as_ref().is_some_and(|done| is_unchanged(done) && is_intact(done));
         let is_in_previous = !shared.job.mode.is_in_place() && previous.as_ref().is_some_and(is_unchanged);
         if is_bad && !(is_copied || is_in_previous) {
+            if shared.listing.reported(&row.path)? == Some(Reason::Archived) {
+                self.archived(row, there.is_some())?;
+            }
             // It may be a file under a new name, and the old one its only readable copy.
             if there.is_none() && self.pair(row)?.is_some() && shared.steps.keep_old_name(&row.path)? {
                 shared.tally().held_back += 1;
@@ -254,6 +257,15 @@ impl Planner<'_> {
             },
         }
         there.map_or(Ok(()), |there| self.overwrite(row, &there, done.as_ref())).map(|()| true)
+    }
+
+    /// Counts an archived object. One that is to be restored counts as a transfer too, so that prices and limits cover it.
+    fn archived(&mut self, row: &Listed, replaces: bool) -> Result<(), TransferError> {
+        self.estimate.archived(row);
+        if self.shared.job.restore.is_none() {
+            return Ok(());
+        }
+        self.count(row, if replaces { Reason::Changed } else { Reason::Added }, "it is archived, and is restored first")
     }
 
     /// Notes whose file a step replaces or takes over.

@@ -27,6 +27,14 @@ impl<'a> Estimate<'a> {
         }
     }
 
+    /// The source must restore the file before it can be read.
+    pub(super) fn archived(&mut self, row: &Listed) {
+        self.traffic.archived.resize(self.shared.sources.len(), Payload::default());
+        if let Some(source) = self.traffic.archived.get_mut(row.mount) {
+            *source += Payload { bytes: row.size(), requests: 1 };
+        }
+    }
+
     /// The target's file is read.
     pub(super) fn compare(&mut self, row: &Listed) {
         self.traffic.compared +=

@@ -58,6 +58,19 @@ impl Listing {
         })
     }
 
+    /// Up to `limit` of the rows with this reason whose paths come after `after`.
+    pub(crate) fn reported_after(
+        &self,
+        reason: Reason,
+        after: &str,
+        limit: u32,
+    ) -> Result<Vec<ReportedFile>, TransferError> {
+        self.with("read report", |connection| {
+            let sql = "SELECT * FROM reported WHERE reason = ?1 AND path > ?2 ORDER BY path LIMIT ?3";
+            connection.prepare_cached(sql)?.query_map((format!("{reason:?}"), after, limit), reported_file)?.collect()
+        })
+    }
+
     /// The first row below a directory that `matches`.
     pub(crate) fn find_reported_below(
         &self,

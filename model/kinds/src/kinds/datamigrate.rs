@@ -7,13 +7,16 @@ mod sync;
 
 use std::collections::BTreeMap;
 
+use fluvial_base::archive::RestoreTier;
 use fluvial_base::manifest::RelativePath;
 use fluvial_base::transfer::Changes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub use self::plan::{Leg, LegKind, MigratePlan, Requests, TargetStatus};
-pub use self::sync::{CheckResult, CheckedCopy, Follow, FollowStatus, PassStatus, RecentRemovals, Removed};
+pub use self::plan::{ArchivedObjects, Leg, LegKind, MigratePlan, Requests, TargetStatus};
+pub use self::sync::{
+    CheckResult, CheckedCopy, Follow, FollowStatus, PassStatus, RecentRemovals, RelocatedTable, Removed,
+};
 use super::dataset::history::validate_reference;
 use super::embedded::{Affinity, ResourceRequirements, Toleration};
 use super::operation::{Operation, OperationKind, OperationStatus, Policy, RunAfter};
@@ -91,7 +94,8 @@ impl MigrateVerify {
 
 /// Fluid's fields, plus `to.storage`, `to.storages`, `to.externalStorage.options`, `mode`, `verify`, `maxCost`, `dryRun`, `pause`,
 /// `cancel`, `priority`, `trigger`, `maxDelete`, `follow`, `repair`, `undo`, `deadlineSeconds`,
-/// `allowEmpty`, `allowStale`, `keepForeign`, `deleteBefore`, `allowLeftOut`, `oldSource`, `readSource`, `sourceLost`, `maxReplace`.
+/// `allowEmpty`, `allowStale`, `keepForeign`, `deleteBefore`, `allowLeftOut`, `oldSource`, `readSource`, `sourceLost`, `maxReplace`,
+/// `relocateTables`, `restoreArchived`, `storageClass`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 #[schemars(extend("required" = ["from", "to"]))]
@@ -143,9 +147,18 @@ pub struct DataMigrateSpec {
     /// With mode `cutover`: how long the source may keep changing after the first pass. Defaults to 30.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deadline_seconds: Option<u32>,
-    /// With mode `cutover`: switch although the source has entries that the dataset cannot hold.
+    /// With mode `cutover`: switch although the source has entries that the dataset cannot hold, or tables that cannot be relocated.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub allow_left_out: bool,
+    /// With mode `cutover`: write metadata that makes Iceberg tables read and write their new place.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub relocate_tables: bool,
+    /// Have the source restore its archived objects at this speed, wait for them, and copy them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restore_archived: Option<RestoreTier>,
+    /// The storage class of the objects that it writes, in place of the target's option `storage_class`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub storage_class: String,
     /// With mode `verify`: compare the sources that a cutover has left with what it copied, in place of checking copies.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub old_source: bool,
@@ -303,6 +316,9 @@ pub struct DataMigrateStatus {
     /// After a cutover: the paths in the mirror that it has left out of the dataset.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub excluded: Option<Vec<String>>,
+    /// With `relocateTables`: the first 100 tables, those with a problem first. After the switch the report has all.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub tables: Vec<RelocatedTable>,
     #[serde(skip_serializing_if = "PassStatus::is_default")]
     pub passes: PassStatus,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -432,6 +448,7 @@ impl DataMigrate {
             ("sourceLost", spec.source_lost, MigrateMode::Cutover, "cutover"),
             ("maxReplace", spec.max_replace.is_some(), MigrateMode::Sync, "sync"),
             ("allowLeftOut", spec.allow_left_out, MigrateMode::Cutover, "cutover"),
+            ("relocateTables", spec.relocate_tables, MigrateMode::Cutover, "cutover"),
             ("oldSource", spec.old_source, MigrateMode::Verify, "verify"),
             ("deadlineSeconds", spec.deadline_seconds.is_some(), MigrateMode::Cutover, "cutover"),
         ] {
@@ -445,6 +462,25 @@ impl DataMigrate {
             if is_set && !matches!(spec.mode, MigrateMode::Sync | MigrateMode::Cutover) {
                 errors.push(&at.key(field), "needs mode sync or cutover");
             }
+        }
+        for (field, is_set) in
+            [("restoreArchived", spec.restore_archived.is_some()), ("storageClass", !spec.storage_class.is_empty())]
+        {
+            if is_set && (spec.mode == MigrateMode::Verify || spec.undo || spec.source_lost) {
+                errors.push(&at.key(field), "must not be set for a verification, or with undo or sourceLost");
+            }
+        }
+        if spec.storage_class.len() > 64
+            || !spec.storage_class.chars().all(|c| c.is_ascii_alphanumeric() || "_-.".contains(c))
+        {
+            errors.invalid(
+                &at.key("storageClass"),
+                &spec.storage_class,
+                "must be the name of a class, such as STANDARD_IA",
+            );
+        }
+        if spec.relocate_tables && spec.undo {
+            errors.push(&at.key("relocateTables"), "must not be set with undo");
         }
         if spec.source_lost && (spec.undo || spec.read_source || self.repetition().is_some()) {
             errors.push(&at.key("sourceLost"), "must not be set with undo, readSource or a schedule");
@@ -604,7 +640,8 @@ impl Resource for DataMigrate {
             operation::check_update! {
                 DataMigrateSpec, old, self, errors;
                 fixed: from, to, mode, verify, repair, allow_stale, keep_foreign, undo, source_lost, allow_left_out,
-                    old_source, read_source, version, take_over, dry_run, run_after;
+                    old_source, read_source, version, take_over, dry_run, run_after, relocate_tables, restore_archived,
+                    storage_class;
                 editable: max_cost, max_delete, max_replace, allow_empty, delete_before, follow, deadline_seconds,
                     pause, parallelism, priority, ttl_seconds_after_finished, block, image, image_tag,
                     image_pull_policy, runtime_type, options, schedule, trigger, parallel_options, pod_metadata,

@@ -53,6 +53,12 @@ pub struct StorageSpec {
     /// The price of 1,000 requests that write, copy or list.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub price_per_thousand_writes: Option<f64>,
+    /// The price of restoring a GB of archived objects.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub price_per_gb_restored: Option<f64>,
+    /// The price of 1,000 requests that restore an archived object.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub price_per_thousand_restores: Option<f64>,
     /// Price of keeping a GB for a month.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub price_per_gb_month: Option<f64>,
@@ -166,6 +172,8 @@ impl Resource for Storage {
             ("pricePerGbMonth", self.spec.price_per_gb_month),
             ("pricePerThousandReads", self.spec.price_per_thousand_reads),
             ("pricePerThousandWrites", self.spec.price_per_thousand_writes),
+            ("pricePerGbRestored", self.spec.price_per_gb_restored),
+            ("pricePerThousandRestores", self.spec.price_per_thousand_restores),
         ] {
             if price.is_some_and(|price| !price.is_finite() || price < 0.0) {
                 errors.push(&spec.key(field), "must be a number of at least 0");

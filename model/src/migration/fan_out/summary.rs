@@ -27,6 +27,8 @@ pub(super) fn plan(state: &State<'_>, targets: &[TargetStatus]) -> MigratePlan {
         unpriced: distinct(plans().flat_map(|plan| &plan.unpriced)),
         legs,
         requests: plans().flat_map(|plan| plan.requests.clone()).collect(),
+        archived: plans().filter_map(|plan| plan.archived).reduce(|sum, more| sum + more),
+        stays_behind: distinct(plans().flat_map(|plan| &plan.stays_behind)),
         reasons: forecast.reasons,
         ..MigratePlan::default()
     }

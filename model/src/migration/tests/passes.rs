@@ -232,7 +232,7 @@ fn cut_over(result: &PassResult, allow_left_out: bool) -> (Run, String) {
 fn a_cutover_names_the_tables_that_point_at_the_old_place() {
     let result = PassResult { iceberg_tables: vec!["db/events".into()], ..PassResult::default() };
     let (_, message) = cut_over(&result, false);
-    assert!(message.contains("Iceberg tables in \"db/events\"") && message.contains("rewrite_table_path"), "{message}");
+    assert!(message.contains("Iceberg tables in \"db/events\"") && message.contains("--relocate-tables"), "{message}");
     assert!(!cut_over(&PassResult::default(), false).1.contains("Iceberg"));
 }
 

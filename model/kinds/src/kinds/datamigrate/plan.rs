@@ -40,6 +40,11 @@ pub struct MigratePlan {
     pub legs: Vec<Leg>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub requests: Vec<Requests>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub archived: Option<ArchivedObjects>,
+    /// In a dry run from a whole bucket: what it has that is not copied.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub stays_behind: Vec<String>,
     /// Why this route, and why not the others.
     pub reasons: Vec<String>,
 }
@@ -113,6 +118,29 @@ pub struct Requests {
     pub writes: u64,
     /// Absent if no Storage has prices for them.
     pub cost: Option<f64>,
+}
+
+/// The objects that the source must restore before they can be copied.
+#[skip_serializing_none]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ArchivedObjects {
+    pub files: u64,
+    pub bytes: u64,
+    /// Of restoring them; absent if it is unknown. With `restoreArchived` it is part of the plan's cost.
+    pub cost: Option<f64>,
+}
+
+impl std::ops::Add for ArchivedObjects {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        Self {
+            files: self.files.saturating_add(other.files),
+            bytes: self.bytes.saturating_add(other.bytes),
+            cost: self.cost.zip(other.cost).map(|(one, other)| one + other),
+        }
+    }
 }
 
 /// One of several targets.

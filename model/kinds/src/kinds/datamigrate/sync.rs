@@ -89,6 +89,21 @@ pub enum CheckResult {
     Damaged,
 }
 
+/// A table that names its files by absolute paths.
+#[skip_serializing_none]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct RelocatedTable {
+    /// Its directory in the dataset; `.` is the top.
+    pub path: String,
+    /// The URI of the metadata file to register, once that is written.
+    pub metadata: Option<String>,
+    /// The name of the metadata file that it is made from, which should be the one in the table's catalog.
+    pub from: Option<String>,
+    /// Why it cannot be relocated.
+    pub problem: Option<String>,
+}
+
 /// What the controller remembers between the passes of an operation.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -118,6 +133,9 @@ pub struct PassStatus {
     pub deadline: Option<Timestamp>,
     /// The result of a cutover that has switched, and waits for the scan of its new source.
     pub result: Option<String>,
+    /// It has relocated its tables since.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub relocated: bool,
 }
 
 impl PassStatus {

@@ -1,0 +1,89 @@
+//! ③ The last pass of a cutover with `relocateTables`, which writes the tables' new metadata.
+//!
+//! The passes before the switch have only checked the tables. Writing after it leaves nothing in the mirror of a cutover that
+//! fails, and works the same for a dataset that was cut over earlier.
+
+use super::context::{Next, State, failure};
+use super::guards;
+use super::rules::{NOT_RELOCATED, table_problems};
+use super::running::STOPPED_RELOCATION;
+use super::start::{self, Request};
+use crate::cutover::is_mirror;
+use crate::desired::{Relocation, Task};
+use crate::kinds::{MigrateVerify, OperationPhase};
+use crate::report::MigrateReport;
+use crate::uri::Uri;
+use crate::{hold_up, route};
+
+/// Assigns the pass.
+pub(super) fn begin(state: &mut State<'_>) -> Next {
+    let inputs = state.inputs;
+    if state.is_stopping() {
+        return state.cancel(STOPPED_RELOCATION);
+    }
+    // The hub confines work by the stored dataset, so the switch is stored first.
+    if inputs.operation.status.as_ref().is_none_or(|status| status.passes.result.is_none()) {
+        return state.wait("waiting to relocate the tables".to_owned());
+    }
+    let place = inputs.dataset.and_then(|dataset| {
+        let cutover = dataset.cutover()?;
+        Some((dataset, cutover, inputs.storages.get(&cutover.storage)?, Uri::parse(&cutover.source.mount_point).ok()?))
+    });
+    let Some((dataset, cutover, target, uri)) = place else {
+        return fail(state, "the dataset no longer reads from its Storage");
+    };
+    if let Some(home) = state.known.homes.iter().find(|home| is_mirror(cutover, home)).cloned()
+        && let Err(next) = guards::check_claim(state, &home)
+    {
+        return next;
+    }
+    let route =
+        match route::choose(&route::own_sources(dataset, inputs.storages), target, inputs.clusters, inputs.scope()) {
+            Ok(route) => route,
+            Err(none) if none.may_change => {
+                hold_up::wait_for_agent(&mut state.status.operation, &none.reasons, inputs.now);
+                return Next::Idle;
+            }
+            Err(none) => return fail(state, &none.reasons.join("; ")),
+        };
+    let request = Request { dataset, target, uri, task: Task::Check, verify: MigrateVerify::Checksum };
+    let mut work = start::work(state, &request, &route);
+    if let Some(pass) = &mut work.pass {
+        let report = state.status.operation.report.as_ref().map(|report| report.rows_root.clone());
+        pass.relocation = Some(Relocation::Write { report });
+    }
+    state.status.plan.get_or_insert_with(|| start::plan(&request, &route));
+    start::assign(state, &route, work)
+}
+
+fn fail(state: &mut State<'_>, why: &str) -> Next {
+    state.status.passes.result = None;
+    state.fail(NOT_RELOCATED, &format!("{why}; {STOPPED_RELOCATION}"))
+}
+
+/// Takes the result of the pass.
+pub(super) fn ended(state: &mut State<'_>, report: &MigrateReport) -> Result<(), Next> {
+    let Some(result) = &report.result else { return Err(fail(state, failure(report).1)) };
+    state.status.operation.report = result.files.clone().non_empty();
+    (state.status.passes.relocated, state.status.operation.scan) = (true, None);
+    Ok(())
+}
+
+/// Ends the cutover, whose own result is `message`.
+pub(super) fn finish(state: &mut State<'_>, mut message: String) -> Next {
+    let operation = state.inputs.operation;
+    if state.status.tables.iter().any(|table| table.metadata.is_some()) {
+        let name = &operation.metadata.name;
+        message +=
+            &format!("; register the Iceberg tables' new metadata files, which `fluvial op report {name}` lists");
+    } else if state.status.tables.is_empty() {
+        message += "; no table needed to be relocated";
+    }
+    if let Some(problems) = table_problems(state) {
+        message += &format!("; warning: these tables were not relocated, and still need the old place: {problems}");
+        if !operation.spec.allow_left_out {
+            return state.fail(NOT_RELOCATED, &message);
+        }
+    }
+    state.finish(OperationPhase::Complete, "CutOver", &message)
+}
