@@ -2,7 +2,7 @@
 //!
 //! Unless a source follows links, nothing outside the directory is ever reached, and a link is kept only when its target
 //! stays inside. A target is written as `<dir>.partial` and renamed at the end, so that it is never half visible.
-//! Zero bytes are not written, and holes are not read from the disk: a sparse file stays sparse.
+//! Zero bytes are not written, so a sparse file stays sparse.
 
 mod acl;
 mod directory;
@@ -25,7 +25,7 @@ use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
 use nix::libc::{ELOOP, ENOTDIR, PATH_MAX};
 use tokio::sync::mpsc;
 
-use self::files::{Inner, View, mtime_of, read_range, tag_of};
+use self::files::{Inner, View, hash_range, mtime_of, read_range, tag_of};
 pub use self::files::{is_temporary, temporary_name};
 use super::attributes::Attributes;
 use super::bucket::Bucket;
@@ -163,6 +163,43 @@ impl LocalBackend {
         walked.map(|()| temporary)
     }
 
+    /// Feeds a range of the version `tag` to `hasher` without holding it in memory; less at the end of the file.
+    pub(crate) async fn hash(
+        &self,
+        path: &RelativePath,
+        tag: &Tag,
+        offset: u64,
+        length: u64,
+        mut hasher: Box<blake3::Hasher>,
+    ) -> Result<Box<blake3::Hasher>, TransferError> {
+        self.read_version(path, Some(tag), move |file| hash_range(file, offset, length, &mut hasher).map(|()| hasher))
+            .await
+    }
+
+    /// Calls `read` with the open file. With a `tag`, any other version fails with [`TransferError::Changed`].
+    async fn read_version<T: Send + 'static>(
+        &self,
+        path: &RelativePath,
+        tag: Option<&Tag>,
+        read: impl FnOnce(&FsFile) -> io::Result<T> + Send + 'static,
+    ) -> Result<T, TransferError> {
+        let tag = tag.cloned();
+        let read = self.run("read", path, move |inner, full| {
+            let file = match inner.resolved(full, write::open_inside) {
+                // The file has become a link, or a directory above it has become a file.
+                Err(error) if tag.is_some() && matches!(error.raw_os_error(), Some(ELOOP | ENOTDIR)) => {
+                    return Ok(None);
+                }
+                file => file?,
+            };
+            let result = read(&file);
+            // Check the version after reading, to catch concurrent writes.
+            let still = tag.is_none_or(|tag| file.metadata().is_ok_and(|metadata| tag_of(&metadata) == tag));
+            still.then_some(result).transpose()
+        });
+        read.await?.ok_or_else(|| TransferError::Changed { backend: self.inner.name.clone(), path: path.to_string() })
+    }
+
     /// Runs a blocking call.
     async fn run<T: Send + 'static>(
         &self,
@@ -245,23 +282,7 @@ impl Reader for LocalBackend {
         offset: u64,
         length: u64,
     ) -> Result<Bytes, TransferError> {
-        let tag = tag.cloned();
-        let read = self
-            .run("read", path, move |inner, full| {
-                let file = match inner.resolved(full, write::open_inside) {
-                    // The file has become a link, or a directory above it has become a file.
-                    Err(error) if tag.is_some() && matches!(error.raw_os_error(), Some(ELOOP | ENOTDIR)) => {
-                        return Ok(None);
-                    }
-                    file => file?,
-                };
-                let data = read_range(&file, offset, length);
-                // Check the version after reading, to catch concurrent writes.
-                let still = tag.is_none_or(|tag| file.metadata().is_ok_and(|metadata| tag_of(&metadata) == tag));
-                still.then(|| data.map(Bytes::from)).transpose()
-            })
-            .await?;
-        read.ok_or_else(|| TransferError::Changed { backend: self.inner.name.clone(), path: path.to_string() })
+        self.read_version(path, tag, move |file| read_range(file, offset, length)).await.map(Bytes::from)
     }
 
     fn capabilities(&self) -> Capabilities {
@@ -388,7 +409,7 @@ impl StorageBackend for LocalBackend {
     ) -> Result<Written, TransferError> {
         let file = *file;
         self.run("write", path, move |inner, full| {
-            let out = write::create(&inner.root, full, file.size)?;
+            let out = write::create(&inner.root, full, write::initial_size(file.size, &data))?;
             write::write_sparse(&out, 0, &data)?;
             write::finish(&out, &file, inner.visible.is_some())
         })

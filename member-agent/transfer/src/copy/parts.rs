@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use blake3::hazmat::ChainingValue;
+use blake3::hazmat::{ChainingValue, HasherExt as _};
 use fluvial_base::manifest::{Entry, File, RelativePath};
 
 use super::buffered::deliver;
@@ -10,6 +10,7 @@ use super::delta::Delta;
 use super::leased::Offered;
 use super::shared::{FileError, Shared, hash, part_length};
 use crate::TransferError;
+use crate::backend::local::LocalBackend;
 use crate::backend::uploads::{MAX_COPY_WITHOUT_PARTS, UNRECORDED_COPY, UNRECORDED_UPLOAD};
 use crate::backend::{Attributes, Tag, Written};
 use crate::digest::{merge, part_value};
@@ -242,6 +243,12 @@ impl Shared {
         length: u64,
         value: ChainingValue,
     ) -> Result<bool, TransferError> {
+        if let Some(directory) = self.target.as_any().and_then(|target| target.downcast_ref::<LocalBackend>()) {
+            let mut hasher = Box::new(blake3::Hasher::new());
+            hasher.set_input_offset(offset);
+            let back = self.flow.time(Step::Target, directory.hash(path, tag, offset, length, hasher)).await?;
+            return Ok(back.count() == length && back.finalize_non_root() == value);
+        }
         let _memory = self.flow.memory(length).await?;
         let back = self.flow.time(Step::Target, self.target.read(path, Some(tag), offset, length)).await?;
         Ok(back.len() as u64 == length && hash(back, move |data| part_value(offset, data)).await? == value)

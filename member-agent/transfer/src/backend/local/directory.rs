@@ -102,7 +102,9 @@ impl Directory {
     pub(super) fn create(&self, name: &str, size: u64) -> io::Result<FsFile> {
         let flags = OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_CLOEXEC;
         let file = FsFile::from(changing(&[self], || openat(&self.0, name, flags, Mode::S_IRUSR | Mode::S_IWUSR))?);
-        file.set_len(size)?;
+        if size > 0 {
+            file.set_len(size)?;
+        }
         Ok(file)
     }
 

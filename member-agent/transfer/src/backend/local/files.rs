@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use fluvial_base::folder_access::FolderAccess;
 use fluvial_base::manifest::RelativePath;
+use nix::errno::Errno;
 use nix::unistd::{Whence, lseek64};
 
 use crate::TransferError;
@@ -143,31 +144,31 @@ pub(super) fn mtime_of(metadata: &Metadata) -> i64 {
     metadata.mtime().saturating_mul(1_000_000_000).saturating_add(metadata.mtime_nsec())
 }
 
-/// Reads a range, leaving holes zero without touching the disk.
+/// Reads a range. A hole at its start is left zero without a read.
 pub(super) fn read_range(file: &FsFile, offset: u64, length: u64) -> io::Result<Vec<u8>> {
-    let size = file.metadata()?.len();
-    let end = size.min(offset.saturating_add(length));
+    let metadata = file.metadata()?;
+    let end = metadata.len().min(offset.saturating_add(length));
     let Some(length) = end.checked_sub(offset).filter(|length| *length > 0) else { return Ok(Vec::new()) };
     let mut buffer = vec![0; usize::try_from(length).map_err(|_| io::ErrorKind::FileTooLarge)?];
-    let mut at = offset;
-    while at < end {
-        // ENXIO: only a hole is left. A file system without holes answers with the position itself.
-        let data = match lseek64(file, at.cast_signed(), Whence::SeekData) {
-            Ok(data) => data.cast_unsigned().min(end),
-            Err(nix::errno::Errno::ENXIO) => break,
-            Err(nix::errno::Errno::EINVAL) => at,
-            Err(error) => return Err(error.into()),
-        };
-        if data >= end {
-            break;
-        }
-        let hole = match lseek64(file, data.cast_signed(), Whence::SeekHole) {
-            Ok(hole) => hole.cast_unsigned().min(end),
-            Err(_) => end,
-        };
-        let range = (data - offset) as usize..(hole - offset) as usize;
-        file.read_exact_at(&mut buffer[range], data)?;
-        at = hole.max(data + 1);
-    }
+    // No search for the next hole: it would go through the whole rest of a dense file, for every range.
+    let start = match is_sparse(&metadata).then(|| lseek64(file, offset.cast_signed(), Whence::SeekData)) {
+        Some(Ok(data)) => data.cast_unsigned().clamp(offset, end),
+        Some(Err(Errno::ENXIO)) => end,
+        Some(Err(_)) | None => offset,
+    };
+    file.read_exact_at(&mut buffer[(start - offset) as usize..], start)?;
     Ok(buffer)
+}
+
+pub(super) fn is_sparse(metadata: &Metadata) -> bool {
+    metadata.blocks() * 512 < metadata.len()
+}
+
+/// Hashes a range through a buffer that stays in the processor's cache.
+pub(super) fn hash_range(file: &FsFile, offset: u64, length: u64, hasher: &mut blake3::Hasher) -> io::Result<()> {
+    const STEP: u64 = 256 << 10;
+    for at in (0..length).step_by(STEP as usize) {
+        hasher.update(&read_range(file, offset + at, STEP.min(length - at))?);
+    }
+    Ok(())
 }

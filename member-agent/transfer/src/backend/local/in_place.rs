@@ -241,7 +241,7 @@ impl StorageBackend for InPlace {
         let file = *file;
         self.run("write", path, move |root, path| {
             with_temporary(root, path, |directory, temporary, name| {
-                let out = directory.create(temporary, file.size)?;
+                let out = directory.create(temporary, write::initial_size(file.size, &data))?;
                 write::write_sparse(&out, 0, &data)?;
                 publish(directory, temporary, name, &out, &file)
             })

@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use fluvial_base::manifest::File;
 use jiff::Timestamp;
 
-use super::files::{mtime_of, read_range, tag_of};
+use super::files::{is_sparse, mtime_of, read_range, tag_of};
 use crate::backend::types::{PROBE, Tag, written_mode};
 
 /// Runs of zeros of this size are not written: one block of the common file systems.
@@ -101,7 +101,7 @@ pub(super) fn make_removable(directory: &Path) -> io::Result<()> {
 pub(super) fn copy_contents(mut source: &FsFile, mut out: &FsFile) -> io::Result<()> {
     const STEP: usize = 256 << 10;
     let metadata = source.metadata()?;
-    if metadata.blocks() * 512 >= metadata.len() {
+    if !is_sparse(&metadata) {
         return io::copy(&mut source, &mut out).map(drop);
     }
     (0..metadata.len()).step_by(STEP).try_for_each(|at| write_sparse(out, at, &read_range(source, at, STEP as u64)?))
@@ -131,11 +131,22 @@ pub(super) fn clear(full: &Path) -> io::Result<()> {
 /// Creates a sparse file of `size` bytes.
 pub(super) fn create(root: &Path, full: &Path, size: u64) -> io::Result<FsFile> {
     make_parents(root, full)?;
-    clear(full)?;
     // Owner-only until the final mode is set.
-    let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(full)?;
-    file.set_len(size)?;
+    let open = || OpenOptions::new().write(true).create_new(true).mode(0o600).open(full);
+    let file = match open() {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => clear(full).and_then(|()| open())?,
+        file => file?,
+    };
+    if size > 0 {
+        file.set_len(size)?;
+    }
     Ok(file)
+}
+
+/// The length to create a file of `size` bytes with: none if writing `data` takes it to its end.
+pub(super) fn initial_size(size: u64, data: &[u8]) -> u64 {
+    let reaches_end = data.len() as u64 == size && data.last().is_some_and(|last| *last != 0);
+    if reaches_end { 0 } else { size }
 }
 
 /// Writes data at `offset`, skipping whole runs of zeros, since the file starts out zero-filled.
