@@ -183,6 +183,16 @@ impl Flow {
         self.state().windows[Load::File as usize].limit() * if self.adapts { 2 } else { 1 }
     }
 
+    /// How many finished transfers of files may wait for a common commit without holding up the others.
+    pub(crate) fn files_per_commit(&self) -> usize {
+        if self.adapts || self.is_local() { self.state().windows[Load::File as usize].in_flight() / 2 } else { 0 }
+    }
+
+    /// Whether all ends are directories of this machine.
+    pub(crate) fn is_local(&self) -> bool {
+        self.ends == [End::Local; 2]
+    }
+
     /// Waits for memory alone. More than the whole budget takes all of it.
     pub(crate) async fn memory(&self, bytes: u64) -> Result<OwnedSemaphorePermit, TransferError> {
         let units = u32::try_from(bytes.div_ceil(MEMORY_UNIT)).unwrap_or(u32::MAX).clamp(1, self.memory_units);

@@ -283,6 +283,14 @@ impl Journal {
     pub(crate) fn record(&self, job: &str, done: &[Done]) -> Result<(), TransferError> {
         self.with("record progress", |connection| {
             let transaction = connection.transaction()?;
+            // What the record of a file replaces. Most copies of small files have no uploads.
+            let mut deletes = Vec::new();
+            for table in ["uploads", "parts", "intents"] {
+                if transaction.prepare_cached(&format!("SELECT 1 FROM {table} WHERE job = ?1"))?.exists([job])? {
+                    deletes
+                        .push(transaction.prepare_cached(&format!("DELETE FROM {table} WHERE job = ?1 AND key = ?2"))?);
+                }
+            }
             for done in done {
                 match done {
                     Done::File(file) => {
@@ -306,10 +314,8 @@ impl Journal {
                                 file.source_tag.0,
                                 file.target_tag.0
                             ])?;
-                        for table in ["uploads", "parts", "intents"] {
-                            transaction
-                                .prepare_cached(&format!("DELETE FROM {table} WHERE job = ?1 AND key = ?2"))?
-                                .execute(params![job, key])?;
+                        for delete in &mut deletes {
+                            delete.execute(params![job, key])?;
                         }
                     }
                     Done::Part(part) => {
@@ -325,6 +331,7 @@ impl Journal {
                     }
                 }
             }
+            drop(deletes);
             transaction.commit()
         })
     }

@@ -69,6 +69,10 @@ impl Limit {
 
     /// Waits until `bytes` may be read.
     pub async fn take(&self, bytes: u64) {
+        // Without a limit, readers need not take turns at the lock.
+        if (self.rate)().is_none() {
+            return;
+        }
         let began = Instant::now();
         let mut bucket = self.bucket.lock().await;
         loop {

@@ -8,6 +8,7 @@ mod acl;
 mod directory;
 mod files;
 pub(super) mod in_place;
+mod threads;
 mod walk;
 mod write;
 
@@ -27,9 +28,10 @@ use tokio::sync::mpsc;
 
 use self::files::{Inner, View, hash_range, mtime_of, read_range, tag_of};
 pub use self::files::{is_temporary, temporary_name};
+pub(crate) use self::threads::{blocking, on_one_thread};
 use super::attributes::Attributes;
 use super::bucket::Bucket;
-use super::calls::{Calls, joined};
+use super::calls::Calls;
 use super::relay::Relay;
 use super::selector::Selector;
 use super::skipped::SkipLog;
@@ -215,14 +217,6 @@ impl LocalBackend {
         })
         .await
     }
-}
-
-/// Runs a call on a blocking thread; when the runtime shuts down it counts as cancelled.
-pub(crate) async fn blocking<T: Send + 'static>(
-    call: impl FnOnce() -> Result<T, TransferError> + Send + 'static,
-) -> Result<T, TransferError> {
-    let done = joined(fluvial_runtime::spawn_blocking(call)).await;
-    done.unwrap_or(Err(TransferError::Cancelled { op: "run a blocking call" }))
 }
 
 #[async_trait]

@@ -4,6 +4,8 @@
 //! back if the target has none or the job requires it. A file that has changed since the listing is copied as it is now,
 //! unless it is the commit of a table.
 
+mod batch;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -56,7 +58,7 @@ pub(super) async fn spawn_copies(
     set: &mut JoinSet<Result<(), TransferError>>,
     files: Vec<Listed>,
 ) -> Result<(), TransferError> {
-    for row in files {
+    for group in batch::divide(shared, files).await? {
         while set.len() >= shared.open_files()
             && let Some(joined) = set.join_next().await
         {
@@ -64,9 +66,12 @@ pub(super) async fn spawn_copies(
         }
         let shared = shared.clone();
         set.spawn(async move {
-            let copied = copy_entry(shared.clone(), row).await;
-            shared.buffered.before_failing(copied.as_ref().err()).await;
-            copied
+            for row in batch::copy(&shared, group).await? {
+                let copied = copy_entry(shared.clone(), row).await;
+                shared.buffered.before_failing(copied.as_ref().err()).await;
+                copied?;
+            }
+            Ok(())
         });
     }
     Ok(())

@@ -75,7 +75,7 @@ pub(super) async fn run(
     flow.prepare(totals.bytes / totals.files.max(1));
 
     let synced = (!job.is_read_only()).then(|| target.clone());
-    let (recorder, record) = recorder(job.id.clone(), ctx.journal.clone(), synced);
+    let (recorder, record) = recorder(job.id.clone(), ctx.journal.clone(), synced, flow.clone());
     let shared = Arc::new(Shared {
         steps: Steps::create(&file("steps"))?,
         keeper: job.keep.as_ref().map(|keep| Keeper::open(keep, &ctx.blocks)).transpose()?,

@@ -123,8 +123,12 @@ impl Meter {
     }
 
     pub(super) fn copied(&self, bytes: u64) {
+        self.files_copied(0, bytes);
+    }
+
+    pub(super) fn files_copied(&self, files: u64, bytes: u64) {
         self.copied.fetch_add(bytes, Ordering::Relaxed);
-        self.add(0, bytes);
+        self.add(files, bytes);
     }
 
     pub(super) fn unchanged(&self, bytes: u64) {

@@ -1,20 +1,25 @@
 //! Group commit: the streams' writes are made durable in batches, first at the target and then in the journal.
 //!
-//! A stream waits until its part or file is recorded, so that a kill loses one per stream at most.
+//! A stream waits until its part, file or batch of local files is recorded, so that a kill loses one per stream at most.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, timeout_at};
 
 use crate::TransferError;
 use crate::backend::StorageBackend;
 use crate::backend::local::blocking;
+use crate::flow::Flow;
 use crate::journal::{Done, Journal};
 
 /// Queue capacity. Each stream and in-flight small file waits on at most one record (256 streams × 8).
 const QUEUE: usize = 2048;
+/// How long the record of a file waits for others. A commit costs as much processor time as several small files.
+const LINGER: Duration = Duration::from_millis(20);
 
-type Waiting = (Done, oneshot::Sender<()>);
+type Waiting = (Vec<Done>, oneshot::Sender<()>);
 
 /// Hands records to the loop.
 #[derive(Clone)]
@@ -26,6 +31,10 @@ impl Recorder {
     /// Returns once `done` is durable. When the loop has failed, its error ends the copy, and this call never answers
     /// with success.
     pub(super) async fn record(&self, done: Done) -> Result<(), TransferError> {
+        self.record_all(vec![done]).await
+    }
+
+    pub(super) async fn record_all(&self, done: Vec<Done>) -> Result<(), TransferError> {
         let (sender, receiver) = oneshot::channel();
         let ended = TransferError::Cancelled { op: "record progress" };
         if self.sender.send((done, sender)).await.is_err() {
@@ -41,12 +50,20 @@ pub(super) fn recorder(
     job: String,
     journal: Journal,
     target: Option<Arc<dyn StorageBackend>>,
+    flow: Arc<Flow>,
 ) -> (Recorder, impl Future<Output = Result<(), TransferError>>) {
     let (sender, mut receiver) = mpsc::channel::<Waiting>(QUEUE);
     let run = async move {
         let mut batch = Vec::new();
         while receiver.recv_many(&mut batch, QUEUE).await > 0 {
+            let deadline = Instant::now() + LINGER;
+            // A part holds its stream while it waits.
+            let is_part = |(done, _): &Waiting| matches!(done[..], [Done::Part(_)]);
+            while batch.len() < flow.files_per_commit() && !batch.iter().any(is_part) {
+                let Ok(1..) = timeout_at(deadline, receiver.recv_many(&mut batch, QUEUE)).await else { break };
+            }
             let (done, waiting): (Vec<_>, Vec<_>) = std::mem::take(&mut batch).into_iter().unzip();
+            let done: Vec<_> = done.into_iter().flatten().collect();
             let files: Vec<_> = done
                 .iter()
                 .filter_map(|done| match done {

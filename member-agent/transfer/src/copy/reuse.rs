@@ -34,6 +34,10 @@ pub(super) struct Candidates {
 }
 
 impl Candidates {
+    pub(super) const fn is_empty(&self) -> bool {
+        self.there.is_none() && self.old_name.is_none() && self.in_previous.is_none()
+    }
+
     /// The job's record, if nobody has touched the target's file since.
     fn intact(&self) -> Option<&DoneFile> {
         self.recorded.as_ref().filter(|done| self.there.as_ref().is_some_and(|there| there.tag == done.target_tag))
@@ -112,8 +116,7 @@ impl Shared {
             return self.adopt_link(row, candidates).await;
         }
         // An unfinished upload is resumed.
-        let has_any = candidates.there.is_some() || candidates.old_name.is_some() || candidates.in_previous.is_some();
-        if !has_any || self.journal.upload(&self.job.id, &row.path)?.is_some() {
+        if candidates.is_empty() || self.journal.upload(&self.job.id, &row.path)?.is_some() {
             return Ok(false);
         }
         let at_target = *candidates.there_digest.get_or_try_init(|| self.digest_there(row, candidates)).await?;

@@ -91,6 +91,10 @@ impl Window {
         (self.limit < self.initial).then(|| self.limit())
     }
 
+    pub(super) const fn in_flight(&self) -> usize {
+        self.in_flight
+    }
+
     pub(super) fn has_room(&self) -> bool {
         self.in_flight < self.limit()
     }

@@ -1,0 +1,65 @@
+//! Runs blocking calls off the runtime's workers: each on any thread, or a series of them on one.
+
+use tokio::runtime::Handle;
+use tokio_util::sync::CancellationToken;
+
+use crate::TransferError;
+use crate::backend::calls::joined;
+
+const CANCELLED: TransferError = TransferError::Cancelled { op: "run a blocking call" };
+
+tokio::task_local! {
+    /// Set within [`on_one_thread`], and cancelled when its caller is dropped.
+    static SERIES: CancellationToken;
+}
+
+/// Runs a call on a blocking thread; when the runtime shuts down it counts as cancelled.
+pub(crate) async fn blocking<T: Send + 'static>(
+    call: impl FnOnce() -> Result<T, TransferError> + Send + 'static,
+) -> Result<T, TransferError> {
+    match SERIES.try_with(CancellationToken::is_cancelled) {
+        Ok(false) => call(),
+        Ok(true) => Err(CANCELLED),
+        Err(_) => joined(fluvial_runtime::spawn_blocking(call)).await.unwrap_or(Err(CANCELLED)),
+    }
+}
+
+/// Runs `series` on a blocking thread, which also makes its [`blocking`] calls. None begins once this future is dropped.
+pub(crate) async fn on_one_thread<T: Send + 'static>(
+    series: impl Future<Output = Result<T, TransferError>> + Send + 'static,
+) -> Result<T, TransferError> {
+    let (runtime, dropped) = (Handle::current(), CancellationToken::new());
+    let _guard = dropped.clone().drop_guard();
+    let series = Box::pin(SERIES.scope(dropped.clone(), dropped.run_until_cancelled_owned(series)));
+    blocking(move || runtime.block_on(series).unwrap_or(Err(CANCELLED))).await
+}
+
+#[cfg(test)]
+mod tests {
+    use std::thread;
+
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_series_stays_on_its_thread_and_begins_no_call_once_it_is_dropped() {
+        let ((begin, begun), (end, ended)) = (oneshot::channel(), oneshot::channel());
+        let (release, released) = std::sync::mpsc::channel::<()>();
+        let series = tokio::spawn(on_one_thread(async move {
+            let own = thread::current().id();
+            let first = move || {
+                begin.send(thread::current().id() == own).unwrap();
+                Ok(released.recv().is_ok())
+            };
+            blocking(first).await?;
+            end.send(blocking(|| Ok(())).await).unwrap();
+            Ok(())
+        }));
+        assert!(begun.await.unwrap());
+        series.abort();
+        series.await.unwrap_err();
+        drop(release);
+        assert!(matches!(ended.await.unwrap(), Err(TransferError::Cancelled { .. })));
+    }
+}
