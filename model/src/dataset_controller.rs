@@ -25,7 +25,7 @@ use crate::kinds::{
 };
 use crate::lending::{self, Access};
 use crate::meta::ConditionStatus;
-use crate::report::{CachePhase, Problem, Report, ScanReport};
+use crate::report::{CachePhase, Problem, Report, ScanReport, Totals};
 use crate::versions::{self, Found};
 use crate::{availability, copies, folders, registration, route};
 
@@ -199,7 +199,9 @@ fn scan(inputs: &Inputs<'_>, next: &mut Plan) {
                 rescan::end(status);
                 status.source_cluster = Some(cluster.clone());
                 folders::record(dataset, status, &cluster, folders);
-                (status.scanned_time, status.full_scan_time) = (Some(inputs.now), full_scan_time);
+                // A sync that has begun meanwhile has the newer listing.
+                let listed_time = rescan::reading_metadata_since(dataset).unwrap_or(inputs.now);
+                (status.scanned_time, status.full_scan_time) = (Some(listed_time), full_scan_time);
                 let has_appeared = !known && is_unreadable(status);
                 let separator = if skipped.is_empty() { "" } else { "; " };
                 let message = format!("listed by {cluster}{separator}{skipped}");
@@ -220,6 +222,11 @@ fn scan(inputs: &Inputs<'_>, next: &mut Plan) {
                 if problem.retrying && !may_be_elsewhere {
                     break;
                 }
+            }
+            Some(ScanReport { listed: Some(totals), .. })
+                if next.status.root.is_none() && !is_unreadable(&next.status) =>
+            {
+                return record_listing(inputs, &mut next.status, cluster, *totals);
             }
             _ => {
                 reported.push(format!("waits for {cluster}"));
@@ -288,6 +295,17 @@ fn await_files(inputs: &Inputs<'_>, status: &mut DatasetStatus, has_appeared: bo
         return;
     };
     condition(inputs, status, rescan::AWAITING_FILES, ConditionStatus::True, reason, message);
+}
+
+/// Records what a sync needs to begin before the first scan has ended.
+fn record_listing(inputs: &Inputs<'_>, status: &mut DatasetStatus, cluster: String, totals: Totals) {
+    if rescan::reading_metadata_since(inputs.dataset).is_none() {
+        // The condition gets the time of the listing.
+        status.conditions.retain(|condition| condition.kind != scanned::CONDITION);
+    }
+    let message = format!("{cluster} has listed {} objects, and reads their modes and times", totals.files);
+    condition(inputs, status, scanned::CONDITION, ConditionStatus::False, scanned::READING_METADATA, &message);
+    (status.files, status.total_bytes, status.source_cluster) = (totals.files, totals.bytes, Some(cluster));
 }
 
 fn is_unreadable(status: &DatasetStatus) -> bool {

@@ -12,6 +12,7 @@ pub use fluvial_base::transfer::DEFAULT_STREAMS;
 pub use self::context::{Inputs, Plan};
 use self::context::{Next, State};
 pub(crate) use self::running::{not_cleaned_up, phase_reason};
+use crate::dataset_controller::rescan;
 use crate::desired::{MigrateWork, Task};
 use crate::kinds::dataset::scanned;
 use crate::kinds::{Dataset, MigrateMode, OperationPhase};
@@ -107,6 +108,12 @@ fn begin(state: &mut State<'_>) -> Next {
         _ if needs_sources && let Some(rollback) = &known.rollback => {
             state.wait(format!("waiting until the dataset's rollback to version {} is released", rollback.version))
         }
+        // The scan takes the objects' metadata from this pass.
+        MigrateMode::Sync
+            if reads_sources && !operation.spec.dry_run && rescan::reading_metadata_since(&dataset).is_some() =>
+        {
+            begin_copy(state, &dataset)
+        }
         _ if (reads_sources && known.observed_generation != dataset.metadata.generation) || known.root.is_none() => {
             let problem = known.conditions.iter().find(|c| c.kind == scanned::CONDITION && !c.message.is_empty());
             let why = problem.map_or(String::new(), |c| format!(": {}", c.message));
@@ -138,6 +145,11 @@ fn advance(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Next {
         Ok(report) => report,
         Err(next) => return next,
     };
+    // The scan's older listing, which has no digests, must not replace the version of the pass.
+    if report.version.is_some() && state.inputs.dataset.and_then(rescan::reading_metadata_since).is_some() {
+        "waiting until the first scan has ended".clone_into(&mut state.status.operation.message);
+        return Next::Assign(cluster.to_owned(), Box::new(work));
+    }
     let report = mirror::with_advice(state, &work, report);
     state.status.passes.ended = work.pass_number();
     state.status.passes.estimated = false;

@@ -86,6 +86,9 @@ pub struct ScanReport {
     #[serde(default)]
     pub request: String,
     pub found: Option<Version>,
+    /// Before the result of a first scan: what its listing has, while it reads the metadata of the objects.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub listed: Option<Totals>,
     /// As [`PassResult::listed_as`], if the version has some digests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub listed_as: Option<String>,

@@ -219,7 +219,7 @@ impl WorkContext {
         }
         let done = match &work {
             Work::Scan(scan) if !self.env.caches && is_on_machines(scan) => self.scan_elsewhere(id, generation).await,
-            Work::Scan(scan) => self.scan(scan, &secrets, cancel).await,
+            Work::Scan(scan) => self.scan(id, generation, scan, &secrets, cancel).await,
             Work::Cache(cache) => self.cache(id, generation, cache, &secrets).await,
             Work::Engine(engine) => Box::pin(self.run_engine(id, generation, engine, &secrets)).await,
             Work::Migrate(migrate) if migrate.cancel => self.discard(migrate, &secrets).await.map(Report::Migrate),
@@ -322,8 +322,17 @@ impl WorkContext {
         }
     }
 
-    async fn scan(&self, work: &ScanWork, secrets: &Secrets, cancel: &CancellationToken) -> Result<Report, WorkError> {
-        let last = self.ledger.last_report(&Work::Scan(work.clone()).id()).map(|last| last.report);
+    async fn scan(
+        &self,
+        id: &str,
+        generation: u64,
+        work: &ScanWork,
+        secrets: &Secrets,
+        cancel: &CancellationToken,
+    ) -> Result<Report, WorkError> {
+        let last = self.ledger.last_report(id).map(|last| last.report);
+        // A further attempt must not hide the failure of the last one.
+        let first = last.is_none().then(|| self.first_scans.begin(&work.dataset.uid));
         let has_failed =
             matches!(last, Some(Report::Scan(ScanReport { problem: Some(problem), .. })) if problem.retrying);
         let mut mounts = self.open(&work.dataset, &locate::mounts(&work.sources, secrets)?)?;
@@ -342,14 +351,27 @@ impl WorkContext {
         // The kept listing numbers its mounts, of which some may have been left out just now.
         let changes = work.changes.clone().filter(|_| mounts.len() == work.sources.len());
         let changes = changes.and_then(|(root, prefixes)| Some((root.parse().ok()?, prefixes)));
-        let history = ScanHistory { listing: has_stable_tags.then_some(listing), current, changes };
+        let history =
+            ScanHistory { listing: has_stable_tags.then_some(listing), current, changes, first: first.clone() };
         // Sources that are gone must not take turns at the permits, where each would outwait its store's retries.
         if has_failed {
             failover::check_reachable(&mounts).await?;
         }
         let (found, top_mode) = {
             let _permit = self.scans.acquire().await.map_err(|_| WorkError::Cancelled)?;
-            let scan = fluvial_transfer::scan(&mounts, &self.blocks, history, cancel.clone());
+            let mut scan = fluvial_transfer::scan(&mounts, &self.blocks, history, cancel.clone());
+            let scan = async {
+                if let Some(first) = &first {
+                    let listed = tokio::select! {
+                        found = &mut scan => return Ok(found?),
+                        totals = first.listed() => Some(report::totals(totals)),
+                    };
+                    let request = work.request.clone();
+                    let report = ScanReport { generation: work.generation, request, listed, ..ScanReport::default() };
+                    self.publish(id, generation, Report::Scan(report)).await?;
+                }
+                Ok::<_, WorkError>(scan.await?)
+            };
             // If both fail, the scan's error says more.
             tokio::try_join!(scan, async { Ok(fluvial_transfer::listing::top_mode(&mounts).await) })?
         };
@@ -362,6 +384,7 @@ impl WorkContext {
             generation,
             request,
             found: Some(version),
+            listed: None,
             has_rewrites: found.has_rewrites,
             listed_as: found.listed_root.map(|root| root.to_string()),
             problem: None,

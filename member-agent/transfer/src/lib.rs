@@ -21,6 +21,7 @@ pub mod description;
 mod digest;
 mod environment;
 pub mod error;
+pub mod first_scan;
 mod flow;
 pub mod gate;
 pub mod journal;

@@ -7,6 +7,7 @@
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Instant;
 
 use fluvial_base::causes::chain;
 use fluvial_base::file_report::{Reason, ReportedFile, Summary};
@@ -19,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 use crate::backend::local::blocking;
 use crate::backend::{Detail, Tag};
 use crate::digest::read_digest;
+use crate::first_scan::FirstScan;
 use crate::flow::{End, Flow, Limits, Step};
 use crate::listing::{Listed, Listing, OpenMount, PAGE, Rows, tag_in};
 use crate::{BlockStore, TransferError};
@@ -36,6 +38,7 @@ struct Scanner<'a> {
     previous: Option<Listing>,
     lookups: Arc<Flow>,
     reads: Semaphore,
+    first: Option<Arc<FirstScan>>,
 }
 
 /// What is known from before a scan.
@@ -48,6 +51,8 @@ pub struct ScanHistory {
     /// The root of an earlier scan, and the prefixes of all paths that have changed since. None begins with another or ends with
     /// a slash. If the kept listing is of that scan, only these are listed.
     pub changes: Option<(Root, Vec<String>)>,
+    /// For the first scan of a dataset, which a sync may spare its requests.
+    pub first: Option<Arc<FirstScan>>,
 }
 
 /// What a scan found.
@@ -88,14 +93,18 @@ async fn run(mounts: &[OpenMount], blocks: BlockStore, history: ScanHistory) -> 
     let scratch = blocks.scratch()?;
     let previous = history.listing.as_ref().filter(|file| file.exists()).and_then(|file| Listing::open(file).ok());
     let flow = Flow::new(LOOKUPS, End::Store, End::Local);
-    let scanner = Scanner { mounts, previous, lookups: flow, reads: Semaphore::new(CONCURRENT_READS) };
+    let first = history.first.clone().filter(|_| previous.is_none() && mounts.iter().all(asks));
+    let scanner = Scanner { mounts, previous, first, lookups: flow, reads: Semaphore::new(CONCURRENT_READS) };
     let described = match Box::pin(scanner.changes(scratch.path(), &history)).await? {
         Some(described) => described,
         None => {
-            let file = scratch.path().join("listed");
-            scanner
-                .describe_all(scanner.lookups.observe(Step::Source, Listing::of_sources(&file, mounts)).await?)
-                .await?
+            let (file, began) = (scratch.path().join("listed"), Instant::now());
+            let listed = scanner.lookups.observe(Step::Source, Listing::of_sources(&file, mounts)).await?;
+            if let Some(first) = &scanner.first {
+                let listed = listed.clone();
+                first.announce(blocking(move || listed.sums()).await?, began.elapsed()).await;
+            }
+            scanner.describe_all(listed).await?
         }
     };
     let previous = scanner.previous;
@@ -173,8 +182,14 @@ impl Scanner<'_> {
                 }
                 written.put(&done).map(|()| Some((last, open)))
             });
-            let Some((last, open)) = page.await? else { break };
+            let Some((last, mut open)) = page.await? else { break };
             after = Some(last);
+            if let Some(first) = &self.first {
+                let (copied, others) = first.take(open.into_iter().map(|pair| pair.0).collect()).await?;
+                open = others.into_iter().map(|row| Box::new((row, None))).collect();
+                let described = described.clone();
+                blocking(move || described.put(&copied)).await?;
+            }
             if !open.is_empty() {
                 let lookups: Vec<_> = open.into_iter().map(|pair| self.describe(&listed, *pair)).collect();
                 let rows: Vec<_> = stream::iter(lookups).buffer_unordered(PAGE).try_collect().await?;

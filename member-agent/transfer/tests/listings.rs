@@ -117,7 +117,11 @@ async fn with_listed_metadata_a_scan_asks_about_no_object_and_a_copy_keeps_all_m
 
 async fn rescan(bench: &Bench, source: &Location, changes: Option<(&Scan, &[&str])>) -> Scan {
     let changes = changes.map(|(last, prefixes)| (last.root, prefixes.iter().map(|it| (*it).to_owned()).collect()));
-    let history = ScanHistory { listing: Some(bench.blocks().scan_listing("source").unwrap()), current: None, changes };
+    let history = ScanHistory {
+        listing: Some(bench.blocks().scan_listing("source").unwrap()),
+        changes,
+        ..ScanHistory::default()
+    };
     let mounts = [at_root(source.clone())[0].open().unwrap()];
     fluvial_transfer::scan(&mounts, &bench.blocks(), history, CancellationToken::new()).await.unwrap()
 }

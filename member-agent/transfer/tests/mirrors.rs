@@ -152,8 +152,11 @@ async fn one_change_among_thousands_costs_one_write_and_a_few_requests() {
     let first = sync(&bench, &minio.location("source"), &minio.location_at(written.port, "mirror")).await;
     written.asked.lock().unwrap().clear();
     let scan = async |location: Location, current| {
-        let history =
-            ScanHistory { listing: Some(bench.blocks().scan_listing("source").unwrap()), current, changes: None };
+        let history = ScanHistory {
+            listing: Some(bench.blocks().scan_listing("source").unwrap()),
+            current,
+            ..ScanHistory::default()
+        };
         fluvial_transfer::scan(
             &[at_root(location)[0].open().unwrap()],
             &bench.blocks(),

@@ -178,6 +178,13 @@ fn scanned_condition(status: &DatasetStatus) -> Option<&Condition> {
     status.conditions.iter().find(|condition| condition.kind == scanned::CONDITION)
 }
 
+/// When the first scan listed the sources, if it is still reading the metadata of their objects.
+pub(crate) fn reading_metadata_since(dataset: &Dataset) -> Option<Timestamp> {
+    let condition = scanned_condition(dataset.status.as_ref()?)?;
+    (condition.reason == scanned::READING_METADATA && condition.observed_generation == dataset.metadata.generation)
+        .then_some(condition.last_transition_time)
+}
+
 /// The cluster that would scan the sources now, or why none would.
 fn scanner<'a>(status: &'a DatasetStatus, clusters: &BTreeMap<String, Cluster>) -> Result<&'a str, String> {
     if let Some(engine) = status.engines.iter().find(|engine| engine.source && !engine.ready) {

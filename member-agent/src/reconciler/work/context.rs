@@ -8,6 +8,7 @@ use std::time::Duration;
 use fluvial_engine::Engine;
 use fluvial_model::description::FoundCopy;
 use fluvial_model::report::Problem;
+use fluvial_transfer::first_scan::FirstScans;
 use fluvial_transfer::{BlockStore, Journal};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::MissedTickBehavior;
@@ -88,6 +89,7 @@ pub struct WorkContext {
     pub(super) volumes: Volumes,
     pub(crate) env: TaskEnvironment,
     pub(super) scans: Semaphore,
+    pub(super) first_scans: FirstScans,
     pub(super) copies: Semaphore,
     pub(super) loads: Semaphore,
     pub(super) descriptions: Semaphore,
@@ -123,6 +125,7 @@ impl WorkContext {
             volumes,
             env,
             scans,
+            first_scans: FirstScans::default(),
             copies,
             loads,
             descriptions: Semaphore::new(DESCRIPTIONS),

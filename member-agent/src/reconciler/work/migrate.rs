@@ -131,6 +131,9 @@ impl WorkContext {
             }
             Task::Check => Mode::Check,
         };
+        if work.root.is_none() && matches!(job.mode, Mode::Mirror { .. }) {
+            self.first_scans.offer(&work.dataset.uid, &self.journal, &job.id);
+        }
         job.keep = self.kept_by(work, &job.target).await?;
         let parent = job.target.uri.rsplit_once('/').map_or("", |(parent, _)| parent);
         job.series = Some(format!("{} {parent}", work.dataset.uid));

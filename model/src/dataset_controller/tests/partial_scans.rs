@@ -39,3 +39,22 @@ fn a_rescan_request_makes_a_running_partial_scan_a_full_one() {
     world.dataset.metadata.annotations.insert(rescan::REQUESTED.to_owned(), "now".to_owned());
     assert_eq!(scan_at(&mut world, 6), Some(Vec::new()));
 }
+
+#[test]
+fn a_first_scan_that_reads_metadata_has_totals_but_no_version_and_keeps_the_time_of_its_listing() {
+    let mut world = World::new("s3://bucket/d", &["a"]);
+    world.dataset.status = Some(world.plan().status);
+    world.now += SignedDuration::from_secs(5);
+    let (listed_time, listed) = (world.now, Some(Totals { files: 3, directories: 1, bytes: 4096 }));
+    let report = ScanReport { generation: 1, request: "/".into(), listed, ..ScanReport::default() };
+    world.add_report("a", "scan", Report::Scan(report));
+    for _ in 0..2 {
+        let next = world.plan();
+        assert_eq!((next.assignments.len(), next.status.total_bytes, &next.status.root), (1, 4096, &None));
+        world.dataset.status = Some(next.status);
+        world.now += SignedDuration::from_secs(5);
+    }
+    world.scanned();
+    assert_eq!(rescan::reading_metadata_since(&world.dataset), None);
+    assert_eq!(world.dataset.status.unwrap().scanned_time, Some(listed_time));
+}

@@ -101,6 +101,30 @@ fn a_home_is_taken_for_current_only_after_a_scan_or_with_the_reason_why_there_wa
 }
 
 #[test]
+fn only_a_sync_begins_while_the_first_scan_reads_metadata_and_it_ends_after_that_scan() {
+    let listed = |mode, generation: i64| {
+        let mut run = Run::new(mode);
+        run.answer_scan("False");
+        let known = run.known();
+        (known.root, known.observed_generation) = (None, 0);
+        known.conditions[0].reason = scanned::READING_METADATA.into();
+        known.conditions[0].observed_generation = generation;
+        run.step(None);
+        run
+    };
+    for (mode, generation) in [(MigrateMode::Move, 1), (MigrateMode::Cutover, 1), (MigrateMode::Sync, 0)] {
+        assert_eq!(listed(mode, generation).assigned, None);
+    }
+    let mut run = listed(MigrateMode::Sync, 1);
+    assert_eq!(run.step(Some(passed("full", Changes::default()))).0, OperationPhase::Executing);
+    run.answer_scan("True");
+    let known = run.known();
+    (known.root, known.observed_generation, known.scanned_time) = (Some("older".into()), 1, Some(NOW));
+    assert_eq!(run.step(Some(passed("full", Changes::default()))).0, OperationPhase::Complete);
+    assert_eq!(run.known().root.as_deref(), Some("full"));
+}
+
+#[test]
 fn a_move_removes_nothing_if_the_copy_that_stays_cannot_be_read() {
     let mut run = Run::after(MigrateMode::Copy, MigrateMode::Move);
     run.known().homes.push(home("other", "full"));
