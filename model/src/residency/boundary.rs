@@ -249,9 +249,7 @@ const fn is_upkeep(work: &Work) -> bool {
 #[must_use]
 pub fn cancelled(mut work: Work) -> Option<Work> {
     match &mut work {
-        Work::Migrate(copy) if copy.is_dry_run() || (*copy.task() == Task::Check && !copy.writes_tables()) => {
-            return None;
-        }
+        Work::Migrate(copy) if copy.is_dry_run() || *copy.task() == Task::Check => return None,
         Work::Migrate(copy) | Work::Restore(RestoreWork { copy, .. }) => copy.cancel = true,
         Work::Process(job) => job.cancel = true,
         _ => return None,
