@@ -70,6 +70,7 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
         to: &["fluvial-base", "fluvial-proto", "fluvial-runtime"],
         why: "the transfer layer is below the engines that use it",
     },
+    AllowedDependencies { from: "fluvial-iceberg", to: &[], why: "it rewrites bytes, and the agent does its I/O" },
     AllowedDependencies {
         from: "fluvial-backup",
         to: &["fluvial-base", "fluvial-runtime", "fluvial-transfer"],
@@ -99,6 +100,7 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
             "fluvial-certs",
             "fluvial-kube",
             "fluvial-backup",
+            "fluvial-iceberg",
             "fluvial-engine",
             "fluvial-transfer",
             "fluvial-mount",

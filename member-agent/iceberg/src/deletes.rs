@@ -1,0 +1,120 @@
+//! Position delete files, whose rows name data files. They must stay sorted by path and position.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parquet::basic::{Compression, GzipLevel};
+use parquet::data_type::{ByteArray, ByteArrayType, DataType, Int64Type};
+use parquet::file::properties::WriterProperties;
+use parquet::file::reader::{FileReader, SerializedFileReader};
+use parquet::file::writer::SerializedFileWriter;
+use parquet::schema::parser::parse_message_type;
+
+use crate::avro::{self, AvroFile};
+use crate::files::Parsed;
+use crate::paths::Mapping;
+
+/// The field id of the column `file_path`.
+pub(crate) const PATH_FIELD: i64 = 2_147_483_546;
+/// Without the optional column `row`, which repeats the deleted values and which readers ignore.
+const SCHEMA: &str =
+    "message table { required binary file_path (STRING) = 2147483546; required int64 pos = 2147483545; }";
+const BATCH_ROWS: usize = 8192;
+
+/// The deleted positions of each data file.
+pub(crate) type Positions = BTreeMap<String, Vec<i64>>;
+
+/// Returns the new file, and its first and last path.
+pub(crate) fn rewrite(data: Bytes, mapping: &Mapping<'_>) -> Parsed<(Vec<u8>, [String; 2])> {
+    // A row may outlive its data file, wherever that was.
+    let moved = |uri: String| mapping.moved(&uri).unwrap_or(uri);
+    if data.starts_with(avro::MAGIC) {
+        let mut file = AvroFile::parse(&data)?;
+        let mut rows = Vec::new();
+        for mut row in std::mem::take(&mut file.records) {
+            let uri = moved(avro::text(&mut row, "file_path").ok_or("a row has no file_path")?);
+            avro::set(&mut row, "file_path", uri.as_str());
+            rows.push(((uri, avro::number(&mut row, "pos")), row));
+        }
+        rows.sort_by(|one, other| one.0.cmp(&other.0));
+        let bounds = [rows.first(), rows.last()].map(|row| row.map(|((uri, _), _)| uri.clone()).unwrap_or_default());
+        file.records = rows.into_iter().map(|(_, row)| row).collect();
+        return Ok((file.encode()?, bounds));
+    }
+    if !data.starts_with(b"PAR1") {
+        return Err("position deletes must be Parquet or Avro, and not encrypted".into());
+    }
+    let mut positions = Positions::new();
+    for (uri, more) in read_parquet(data)? {
+        positions.entry(moved(uri)).or_default().extend(more);
+    }
+    positions.values_mut().for_each(|positions| positions.sort_unstable());
+    let bounds = [positions.keys().next(), positions.keys().next_back()].map(|uri| uri.cloned().unwrap_or_default());
+    Ok((write_parquet(&positions)?, bounds))
+}
+
+/// Calls `each` with the values of a column that are not null. A column that is missing has none.
+pub(crate) fn for_each_value<T: DataType>(
+    file: &SerializedFileReader<Bytes>,
+    column: &str,
+    mut each: impl FnMut(T::T) -> Parsed<()>,
+) -> Parsed<()> {
+    let columns = file.metadata().file_metadata().schema_descr().columns();
+    let Some(at) = columns.iter().position(|it| it.path().string() == column) else { return Ok(()) };
+    for group in 0..file.num_row_groups() {
+        let reader = T::get_column_reader(file.get_row_group(group)?.get_column_reader(at)?);
+        let (mut reader, mut values) =
+            (reader.ok_or_else(|| format!("the column {column} has the wrong type"))?, Vec::new());
+        while reader.read_records(BATCH_ROWS, Some(&mut Vec::new()), Some(&mut Vec::new()), &mut values)?.0 > 0 {
+            values.drain(..).try_for_each(&mut each)?;
+        }
+    }
+    Ok(())
+}
+
+pub(crate) fn read_parquet(data: Bytes) -> Parsed<Positions> {
+    const INCOMPLETE: &str = "a row lacks its file_path or pos";
+    let (file, mut all, mut positions) = (SerializedFileReader::new(data)?, Vec::new(), Positions::new());
+    for_each_value::<Int64Type>(&file, "pos", |position| {
+        all.push(position);
+        Ok(())
+    })?;
+    let mut unused = all.iter();
+    for_each_value::<ByteArrayType>(&file, "file_path", |uri| {
+        positions.entry(uri.as_utf8()?.to_owned()).or_default().push(*unused.next().ok_or(INCOMPLETE)?);
+        Ok(())
+    })?;
+    if unused.next().is_some() || i64::try_from(all.len())? != file.metadata().file_metadata().num_rows() {
+        return Err(INCOMPLETE.into());
+    }
+    Ok(positions)
+}
+
+pub(crate) fn write_parquet(positions: &Positions) -> Parsed<Vec<u8>> {
+    // Every release of Iceberg reads gzip. Readers skip row groups by their paths, which differ only at the end.
+    let properties = WriterProperties::builder()
+        .set_compression(Compression::GZIP(GzipLevel::default()))
+        .set_statistics_truncate_length(None);
+    let mut file =
+        SerializedFileWriter::new(Vec::new(), Arc::new(parse_message_type(SCHEMA)?), Arc::new(properties.build()))?;
+    let mut group = file.next_row_group()?;
+    let mut column = group.next_column()?.ok_or("no column for paths")?;
+    for (uri, positions) in positions {
+        for batch in positions.chunks(BATCH_ROWS) {
+            column.typed::<ByteArrayType>().write_batch(
+                &vec![ByteArray::from(uri.as_str()); batch.len()],
+                None,
+                None,
+            )?;
+        }
+    }
+    column.close()?;
+    let mut column = group.next_column()?.ok_or("no column for positions")?;
+    for positions in positions.values() {
+        column.typed::<Int64Type>().write_batch(positions, None, None)?;
+    }
+    column.close()?;
+    group.close()?;
+    Ok(file.into_inner()?)
+}

@@ -1,0 +1,33 @@
+//! The tree that holds the tables, and what can go wrong with one of them.
+
+use bytes::Bytes;
+
+/// The files of a dataset at its new place, by their paths below it. Calls may block.
+pub trait Files {
+    fn exists(&self, path: &str) -> Result<bool, Error>;
+
+    fn read(&self, path: &str) -> Result<Bytes, Error>;
+
+    /// Writes a file whole and durably, with the permissions of the file `like`. A trial run does nothing here.
+    fn write(&self, path: &str, like: &str, data: Bytes) -> Result<(), Error>;
+
+    /// Succeeds if there is no such file.
+    fn remove(&self, path: &str) -> Result<(), Error>;
+}
+
+/// Why a table cannot be relocated.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct Error(pub String);
+
+/// The result of parsing or encoding a file whose name the caller knows.
+pub(crate) type Parsed<T> = Result<T, Box<dyn std::error::Error>>;
+
+pub(crate) fn in_file<T>(path: &str, result: Parsed<T>) -> Result<T, Error> {
+    result.map_err(|error| Error(format!("{path} cannot be parsed: {error}")))
+}
+
+/// Splits a path after its last slash.
+pub(crate) fn split_name(path: &str) -> (&str, &str) {
+    path.split_at(path.rfind('/').map_or(0, |at| at + 1))
+}

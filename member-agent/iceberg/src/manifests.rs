@@ -1,0 +1,134 @@
+//! Rewrites what a snapshot names: its manifest list, the manifests, and their position deletes. Snapshots share these files, and
+//! each is written once.
+
+use std::collections::HashMap;
+
+use apache_avro::types::Value;
+
+use crate::avro::{self, AvroFile};
+use crate::deletes::{self, PATH_FIELD};
+use crate::files::{Error, Files, in_file};
+use crate::paths::Mapping;
+
+/// The `status` of an entry whose file has left the table.
+const DELETED: i64 = 2;
+/// The `content` of a position delete file.
+const POSITION_DELETES: i64 = 1;
+
+#[derive(Clone, Copy)]
+pub(crate) enum Kind {
+    List,
+    Manifest,
+    Deletes,
+}
+
+/// What those who name a file must know of its new form.
+#[derive(Clone, Default)]
+pub(crate) struct Rewritten {
+    pub(crate) uri: String,
+    /// Absent if the file is gone.
+    size: Option<i64>,
+    /// By how many bytes the live delete files below it have grown.
+    pub(crate) growth: i64,
+    /// The first and last path in a delete file.
+    bounds: [String; 2],
+}
+
+pub(crate) struct Rewriter<'a> {
+    files: &'a dyn Files,
+    mapping: &'a Mapping<'a>,
+    done: HashMap<String, Rewritten>,
+}
+
+impl<'a> Rewriter<'a> {
+    pub(crate) fn new(files: &'a dyn Files, mapping: &'a Mapping<'a>) -> Self {
+        Self { files, mapping, done: HashMap::new() }
+    }
+
+    /// Rewrites a file after all that it names. Unless it `is_needed`, any of them may be gone, as they were at the source.
+    /// So the needed ones must come first.
+    pub(crate) fn rewrite(&mut self, kind: Kind, uri: &str, is_needed: bool) -> Result<Rewritten, Error> {
+        let path = self.mapping.path(uri)?;
+        if let Some(done) = self.done.get(&path) {
+            return Ok(done.clone());
+        }
+        if !self.exists(&path, is_needed)? {
+            return Ok(Rewritten { uri: self.mapping.uri(&path), ..Rewritten::default() });
+        }
+        let (old, new_path) = (self.files.read(&path)?, self.mapping.rewritten(&path));
+        let mut growth = 0_i64;
+        let (data, bounds) = if matches!(kind, Kind::Deletes) {
+            in_file(&path, deletes::rewrite(old, self.mapping))?
+        } else {
+            let mut file = in_file(&path, AvroFile::parse(&old))?;
+            let edit = if matches!(kind, Kind::List) { Self::list_entry } else { Self::manifest_entry };
+            for record in &mut file.records {
+                growth = growth.saturating_add(edit(self, record, is_needed)?);
+            }
+            (in_file(&path, file.encode())?, Default::default())
+        };
+        let rewritten =
+            Rewritten { uri: self.mapping.uri(&new_path), size: i64::try_from(data.len()).ok(), growth, bounds };
+        self.files.write(&new_path, &path, data.into())?;
+        self.done.insert(path, rewritten.clone());
+        Ok(rewritten)
+    }
+
+    fn exists(&self, path: &str, is_needed: bool) -> Result<bool, Error> {
+        match self.files.exists(path)? {
+            false if is_needed => Err(Error(format!("it needs {path}, which is not in the dataset"))),
+            exists => Ok(exists),
+        }
+    }
+
+    /// Returns the growth.
+    fn list_entry(&mut self, entry: &mut Value, is_needed: bool) -> Result<i64, Error> {
+        let uri = avro::text(entry, "manifest_path").ok_or_else(|| lacks("manifest_path"))?;
+        let manifest = self.rewrite(Kind::Manifest, &uri, is_needed)?;
+        avro::set(entry, "manifest_path", manifest.uri);
+        if let Some(size) = manifest.size {
+            avro::set(entry, "manifest_length", size);
+        }
+        Ok(manifest.growth)
+    }
+
+    /// Returns the growth.
+    fn manifest_entry(&mut self, entry: &mut Value, is_needed: bool) -> Result<i64, Error> {
+        let is_live = avro::number(entry, "status") != Some(DELETED);
+        let file = avro::field(entry, "data_file").ok_or_else(|| lacks("data_file"))?;
+        let uri = avro::text(file, "file_path").ok_or_else(|| lacks("file_path"))?;
+        let path = match self.mapping.path(&uri) {
+            Err(_) if !is_live => return Ok(0),
+            path => path?,
+        };
+        if let Some(Ok(moved)) = avro::text(file, "referenced_data_file").map(|uri| self.mapping.moved(&uri)) {
+            avro::set(file, "referenced_data_file", moved);
+        }
+        if avro::number(file, "content") != Some(POSITION_DELETES) {
+            if is_needed && is_live {
+                self.exists(&path, true)?;
+            }
+            avro::set(file, "file_path", self.mapping.uri(&path));
+            return Ok(0);
+        }
+        let deletes = self.rewrite(Kind::Deletes, &uri, is_needed && is_live)?;
+        avro::set(file, "file_path", deletes.uri);
+        let Some((size, old_size)) = deletes.size.zip(avro::number(file, "file_size_in_bytes")) else { return Ok(0) };
+        avro::set(file, "file_size_in_bytes", size);
+        avro::clear(file, "column_sizes");
+        avro::clear(file, "split_offsets");
+        for (name, bound) in ["lower_bounds", "upper_bounds"].into_iter().zip(deletes.bounds) {
+            let Some(Value::Array(pairs)) = avro::field(file, name) else { continue };
+            for pair in pairs {
+                if avro::number(pair, "key") == Some(PATH_FIELD) {
+                    avro::set(pair, "value", Value::Bytes(bound.clone().into_bytes()));
+                }
+            }
+        }
+        Ok(if is_live { size.saturating_sub(old_size) } else { 0 })
+    }
+}
+
+fn lacks(field: &str) -> Error {
+    Error(format!("an entry in its manifests has no {field}"))
+}

@@ -1,0 +1,226 @@
+//! Finds a table's current metadata file without its catalog, and writes the next one, which lives at the new place.
+
+use std::collections::{BTreeSet, HashMap};
+use std::io::{Read as _, Write as _};
+
+use flate2::read::MultiGzDecoder;
+use flate2::write::GzEncoder;
+use serde_json::{Value, json};
+
+use crate::files::{Error, Files, Parsed, in_file, split_name};
+use crate::manifests::{Kind, Rewriter};
+use crate::paths::{Mapping, below};
+
+/// The table property that names the metadata file which was relocated. Later commits inherit it, so a second run sees that
+/// there is nothing to do.
+const RELOCATED_FROM: &str = "fluvial.relocated-from";
+const PATH_PROPERTIES: [&str; 4] =
+    ["write.data.path", "write.metadata.path", "write.object-storage.path", "write.folder-storage.path"];
+/// How many metadata files of one directory are relocated if any of them could be the current one.
+const MAX_CANDIDATES: usize = 4;
+const MAX_JSON_BYTES: u64 = 512 << 20;
+
+/// A table at its new place.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Relocated {
+    /// The URI of the metadata file to register.
+    pub metadata: String,
+    /// The name of the one that it was made from.
+    pub from: String,
+}
+
+struct Metadata<'a> {
+    path: &'a str,
+    json: Value,
+    is_compressed: bool,
+}
+
+impl<'a> Metadata<'a> {
+    fn parse(path: &'a str, data: &[u8]) -> Parsed<Self> {
+        let (is_compressed, mut plain) = (data.starts_with(&[0x1f, 0x8b]), Vec::new());
+        if is_compressed {
+            MultiGzDecoder::new(data).take(MAX_JSON_BYTES).read_to_end(&mut plain)?;
+        }
+        let json: Value = serde_json::from_slice(if is_compressed { &plain } else { data })?;
+        if !json["location"].is_string() {
+            return Err("it has no location".into());
+        }
+        Ok(Self { path, json, is_compressed })
+    }
+
+    fn encode(&self) -> Parsed<Vec<u8>> {
+        let plain = serde_json::to_vec(&self.json)?;
+        if !self.is_compressed {
+            return Ok(plain);
+        }
+        let mut encoder = GzEncoder::new(Vec::new(), flate2::Compression::default());
+        encoder.write_all(&plain)?;
+        Ok(encoder.finish()?)
+    }
+
+    /// The URI of the directory that it was written to.
+    fn directory(&self) -> String {
+        let usual = || format!("{}/metadata", self.json["location"].as_str().unwrap_or_default());
+        self.json["properties"]["write.metadata.path"].as_str().map_or_else(usual, str::to_owned)
+    }
+}
+
+/// Splits `00007-UUID.metadata.json` or `v7.metadata.json` around its version.
+fn split_version(name: &str) -> (&str, u64, &str) {
+    let (prefix, rest) = name.split_at(usize::from(name.starts_with('v')));
+    let (digits, rest) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit()).unwrap_or(rest.len()));
+    (prefix, digits.parse().unwrap_or(0), rest)
+}
+
+fn version(path: &str) -> u64 {
+    split_version(split_name(path).1).1
+}
+
+/// Makes a table live in the dataset at the URI `root`. `paths` are its metadata files.
+///
+/// There is no result if the table has always been there. There are several, the most recent first, if only the catalog can tell
+/// which file is current: after a commit that lost a race, or if the table was created again in the same directory.
+///
+/// # Errors
+/// Why it cannot be relocated. Files that were written by then are named by no metadata file.
+pub fn relocate(files: &dyn Files, paths: &[String], root: &str) -> Result<Vec<Relocated>, Error> {
+    let (candidates, mut relocated) = survey(files, paths, root)?;
+    let mut next = paths.iter().map(|path| version(path)).max().unwrap_or(0);
+    // Oldest first, for readers that take the highest version.
+    for metadata in candidates.into_iter().rev() {
+        if relocated.iter().all(|done| done.from != split_name(metadata.path).1) {
+            next = next.saturating_add(1);
+            relocated.insert(0, rewrite(files, metadata, next, root)?);
+        }
+    }
+    if let Some((newest, any)) = relocated.first().zip(paths.first()) {
+        update_hint(files, split_name(any).0, split_name(&newest.metadata).1)?;
+    }
+    Ok(relocated)
+}
+
+/// The files that may be current at the old place, and the latest descendants of those that were relocated before.
+fn survey<'a>(
+    files: &dyn Files,
+    paths: &'a [String],
+    root: &str,
+) -> Result<(Vec<Metadata<'a>>, Vec<Relocated>), Error> {
+    let mut paths: Vec<&String> = paths.iter().collect();
+    paths.sort_by_key(|path| std::cmp::Reverse((version(path), *path)));
+    let (mut candidates, mut relocated) = (Vec::<Metadata<'a>>::new(), Vec::<Relocated>::new());
+    // The names that a later file's log has, and the highest version of each table's uuid.
+    let (mut superseded, mut highest) = (BTreeSet::new(), HashMap::new());
+    for same in paths.chunk_by(|one, other| version(one) == version(other)) {
+        for &path in same {
+            let (directory, name) = split_name(path);
+            if !candidates.is_empty() && (same.len() == 1 || superseded.contains(name)) {
+                continue;
+            }
+            let metadata = match in_file(path, Metadata::parse(path, &files.read(path)?)) {
+                // A writer that crashed has left it, and another has committed this version.
+                Err(_) if candidates.iter().any(|it| version(it.path) > version(path)) => continue,
+                metadata => metadata?,
+            };
+            let (json, written_to) = (&metadata.json, metadata.directory());
+            if below(root, &written_to).as_deref() == directory.strip_suffix('/') {
+                match json["properties"][RELOCATED_FROM].as_str() {
+                    None if candidates.is_empty() && relocated.is_empty() => return Ok((candidates, relocated)),
+                    Some(from) if relocated.iter().all(|done| done.from != from) => {
+                        relocated.push(Relocated { metadata: format!("{written_to}/{name}"), from: from.to_owned() });
+                    }
+                    _ => {}
+                }
+                continue;
+            }
+            let log = json["metadata-log"].as_array().into_iter().flatten();
+            superseded.extend(log.filter_map(|entry| Some(split_name(entry["metadata-file"].as_str()?).1.to_owned())));
+            if *highest.entry(json["table-uuid"].to_string()).or_insert(version(path)) == version(path) {
+                candidates.push(metadata);
+                candidates.sort_by_key(|it| std::cmp::Reverse(it.json["last-updated-ms"].as_i64()));
+                candidates.truncate(MAX_CANDIDATES);
+            }
+        }
+    }
+    // After an undone cutover, the source may have gone on from what was relocated.
+    relocated.retain(|done| !superseded.contains(&done.from));
+    // If the file that was relocated has been cleaned up, older ones must not take its place.
+    let is_gone = |done: &&Relocated| paths.iter().all(|path| split_name(path).1 != done.from);
+    let oldest = relocated.iter().filter(is_gone).map(|done| version(&done.from)).max();
+    candidates.retain(|it| Some(version(it.path)) > oldest);
+    Ok((candidates, relocated))
+}
+
+fn items<'a>(json: &'a mut Value, key: &str) -> impl Iterator<Item = &'a mut Value> + use<'a> {
+    json.get_mut(key).and_then(Value::as_array_mut).into_iter().flatten()
+}
+
+fn rewrite(files: &dyn Files, mut metadata: Metadata<'_>, version: u64, root: &str) -> Result<Relocated, Error> {
+    let (old, (directory, name)) = (metadata.directory(), split_name(metadata.path));
+    let (mapping, json) = (Mapping::new(&old, directory, root), &mut metadata.json);
+    if !matches!(json["format-version"].as_u64(), Some(1 | 2)) {
+        return Err(Error(format!("it has format version {}, and only 1 and 2 are supported", json["format-version"])));
+    }
+    let move_uri = |value: Option<&mut Value>| match value {
+        Some(Value::String(uri)) => mapping.moved(uri).map(|moved| *uri = moved),
+        _ => Ok(()),
+    };
+    move_uri(json.get_mut("location"))?;
+    for key in ["statistics", "partition-statistics"] {
+        items(json, key).try_for_each(|file| move_uri(file.get_mut("statistics-path")))?;
+    }
+    let mut properties = json["properties"].as_object().cloned().unwrap_or_default();
+    PATH_PROPERTIES.into_iter().try_for_each(|key| move_uri(properties.get_mut(key)))?;
+    properties.insert(RELOCATED_FROM.to_owned(), json!(name));
+    json["properties"] = properties.into();
+    // Those files lead to the old place, where a purge would follow them. Time travel uses the snapshots and their own log.
+    json["metadata-log"] = json!([]);
+    rewrite_snapshots(&mut Rewriter::new(files, &mapping), json)?;
+
+    let path = match split_version(name) {
+        ("", _, rest) => format!("{directory}{version:05}{rest}"),
+        (prefix, _, rest) => format!("{directory}{prefix}{version}{rest}"),
+    };
+    files.write(&path, metadata.path, in_file(metadata.path, metadata.encode())?.into())?;
+    Ok(Relocated { metadata: mapping.uri(&path), from: name.to_owned() })
+}
+
+fn rewrite_snapshots(rewriter: &mut Rewriter<'_>, json: &mut Value) -> Result<(), Error> {
+    let refs = json["refs"].as_object().into_iter().flatten().map(|(_, it)| &it["snapshot-id"]);
+    let needed: Vec<Value> = refs.chain([&json["current-snapshot-id"]]).cloned().collect();
+    for is_needed in [true, false] {
+        for snapshot in items(json, "snapshots").filter(|it| needed.contains(&it["snapshot-id"]) == is_needed) {
+            // Early writers of format 1 have no manifest lists.
+            for manifest in items(snapshot, "manifests") {
+                *manifest =
+                    rewriter.rewrite(Kind::Manifest, manifest.as_str().unwrap_or_default(), is_needed)?.uri.into();
+            }
+            let Some(Value::String(uri)) = snapshot.get_mut("manifest-list") else { continue };
+            let list = rewriter.rewrite(Kind::List, uri, is_needed)?;
+            *uri = list.uri;
+            if let Some(Value::String(total)) = snapshot.pointer_mut("/summary/total-files-size")
+                && let Ok(bytes) = total.parse::<i64>()
+            {
+                *total = bytes.saturating_add(list.growth).to_string();
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Points the hint of a table without a catalog at the metadata file `name`, in the form that the hint has.
+fn update_hint(files: &dyn Files, directory: &str, name: &str) -> Result<(), Error> {
+    let path = format!("{directory}version-hint.text");
+    if !files.exists(&path)? {
+        return Ok(());
+    }
+    let old = String::from_utf8_lossy(&files.read(&path)?).trim().to_owned();
+    let new = match split_version(name) {
+        (_, number, _) if version(&old) >= number => return Ok(()),
+        ("v", number, _) if old.parse::<u64>().is_ok() => number.to_string(),
+        _ if old.ends_with(".metadata.json") => name.to_owned(),
+        _ => name.trim_end_matches(".metadata.json").to_owned(),
+    };
+    // Hadoop refuses a local file whose checksum is out of date.
+    files.remove(&format!("{directory}.version-hint.text.crc"))?;
+    files.write(&path, &path, new.into())
+}

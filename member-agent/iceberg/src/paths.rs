@@ -1,0 +1,81 @@
+//! Translates a table's absolute paths into paths of the dataset, and those into URIs at the new place.
+//!
+//! The old place is taken from the table itself. Its writers may have known the source by another name than Fluvial does: another
+//! scheme, a link, or a mount point in a container.
+
+use crate::files::{Error, split_name};
+
+/// The kind of store, the bucket or host, and the names of a location, however it is spelt.
+fn components(uri: &str) -> Vec<&str> {
+    let (scheme, rest) = uri.split_once(':').filter(|(scheme, _)| !scheme.contains('/')).unwrap_or(("file", uri));
+    let (host, path) = rest.strip_prefix("//").map_or(("", rest), |rest| rest.split_once('/').unwrap_or((rest, "")));
+    let store = match scheme {
+        "s3a" | "s3n" => ["s3", host],
+        "gcs" => ["gs", host],
+        "abfs" | "abfss" | "wasb" | "wasbs" => ["abfss", host.split('.').next().unwrap_or(host)],
+        "file" if host == "localhost" => [scheme, ""],
+        _ => [scheme, host],
+    };
+    store.into_iter().chain(names(path)).collect()
+}
+
+fn names(path: &str) -> impl Iterator<Item = &str> {
+    path.split('/').filter(|name| !["", "."].contains(name))
+}
+
+/// The path of `uri` below `root`.
+pub(crate) fn below(root: &str, uri: &str) -> Option<String> {
+    Some(components(uri).strip_prefix(&components(root)[..])?.join("/"))
+}
+
+pub(crate) struct Mapping<'a> {
+    old: Vec<&'a str>,
+    /// Where that is in the dataset.
+    directory: Vec<&'a str>,
+    root: String,
+}
+
+impl<'a> Mapping<'a> {
+    /// `old` has become `directory` of the dataset at `root`. Their parents correspond too, as far as the names agree.
+    pub(crate) fn new(old: &'a str, directory: &'a str, root: &str) -> Self {
+        // Hadoop has no file system for `s3://`.
+        let root = match root.strip_prefix("s3://") {
+            Some(rest) if old.starts_with("s3a://") => format!("s3a://{rest}"),
+            _ => root.to_owned(),
+        };
+        let (mut old, mut directory) = (components(old), names(directory).collect::<Vec<_>>());
+        while old.len() > 2 && old.last() == directory.last() {
+            old.pop();
+            directory.pop();
+        }
+        Self { old, directory, root }
+    }
+
+    /// The path in the dataset of a location at either place.
+    pub(crate) fn path(&self, uri: &str) -> Result<String, Error> {
+        let all = components(uri);
+        let (at_old, at_new) = (all.strip_prefix(&self.old[..]), all.strip_prefix(&components(&self.root)[..]));
+        match (at_old, at_new) {
+            (Some(rest), _) if at_new.is_none_or(|other| rest.len() <= other.len()) => {
+                Ok([&self.directory[..], rest].concat().join("/"))
+            }
+            (_, Some(rest)) => Ok(rest.join("/")),
+            _ => Err(Error(format!("it names {uri}, which is outside the source"))),
+        }
+    }
+
+    pub(crate) fn uri(&self, path: &str) -> String {
+        if path.is_empty() { self.root.clone() } else { format!("{}/{path}", self.root) }
+    }
+
+    pub(crate) fn moved(&self, uri: &str) -> Result<String, Error> {
+        Ok(self.uri(&self.path(uri)?))
+    }
+
+    /// Where the rewritten form of a file goes. The name depends on the place, so a table can move again.
+    pub(crate) fn rewritten(&self, path: &str) -> String {
+        let ((directory, name), mut place) = (split_name(path), flate2::Crc::new());
+        place.update(self.root.as_bytes());
+        format!("{directory}moved-{:08x}-{name}", place.sum())
+    }
+}
