@@ -6,6 +6,7 @@
 //! [`MAX_RETRY_DELAY`]; failures that need user action end the work.
 
 mod adopted;
+mod archived;
 mod backup;
 mod cache;
 mod cache_versions;
@@ -24,6 +25,7 @@ mod reads;
 mod relay;
 mod replacements;
 mod survey;
+mod tables;
 mod trace;
 
 use std::time::Duration;
@@ -223,7 +225,10 @@ impl WorkContext {
             Work::Cache(cache) => self.cache(id, generation, cache, &secrets).await,
             Work::Engine(engine) => Box::pin(self.run_engine(id, generation, engine, &secrets)).await,
             Work::Migrate(migrate) if migrate.cancel => self.discard(migrate, &secrets).await.map(Report::Migrate),
-            Work::Migrate(migrate) => self.migrate(id, generation, migrate, &secrets, cancel).await,
+            Work::Migrate(migrate) => {
+                let pass = Box::pin(self.migrate_with_restores(id, generation, migrate, &secrets, cancel));
+                Box::pin(self.with_tables(pass, migrate, &secrets, cancel)).await
+            }
             Work::Remove(remove) => self.remove(remove, &secrets, cancel).await,
             Work::Keep(keep) => Box::pin(self.maintain_area(keep, &secrets)).await,
             Work::Claim(claim) => Box::pin(self.claim(claim, &secrets)).await,

@@ -3,7 +3,7 @@
 mod cursor;
 mod partial;
 mod reported;
-mod tables;
+pub mod tables;
 pub(crate) mod version;
 
 use std::path::{Path, PathBuf};

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::{Args, ValueEnum};
+use fluvial_base::archive::RestoreTier;
 use fluvial_kinds::kinds::dataset::history::{reference_problem, split_reference};
 use fluvial_kinds::kinds::{
     DataEnd, DataMigrate, DataMigrateSpec, DataMigrateStatus, DatasetRef, MigrateMode, MigrateVerify, OperationStatus,
@@ -62,6 +63,23 @@ impl From<Verify> for MigrateVerify {
     }
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Tier {
+    Bulk,
+    Standard,
+    Expedited,
+}
+
+impl From<Tier> for RestoreTier {
+    fn from(tier: Tier) -> Self {
+        match tier {
+            Tier::Bulk => Self::Bulk,
+            Tier::Standard => Self::Standard,
+            Tier::Expedited => Self::Expedited,
+        }
+    }
+}
+
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// The dataset, or NAME@REF for one of its versions.
@@ -96,6 +114,12 @@ pub(super) struct CopyArgs {
     /// Default: half.
     #[arg(long, value_name = "N")]
     max_delete: Option<u64>,
+    /// Have the source restore its archived objects, wait for them, and copy them. Default tier: bulk, the cheapest and slowest.
+    #[arg(long, value_enum, value_name = "TIER", num_args = 0..=1, require_equals = true, default_missing_value = "bulk")]
+    restore_archived: Option<Tier>,
+    /// The storage class of the objects that are written, such as STANDARD_IA. Default: the Storage's option storage_class.
+    #[arg(long, value_name = "CLASS")]
+    storage_class: Option<String>,
     /// Only show what would be added, changed and removed, with its route and cost. --timeout then defaults to 1h.
     #[arg(long, conflicts_with = "name")]
     dry_run: bool,
@@ -103,13 +127,15 @@ pub(super) struct CopyArgs {
 
 impl CopyArgs {
     pub(super) fn apply(&self, spec: DataMigrateSpec) -> DataMigrateSpec {
-        let Self { verify, parallelism, max_cost, max_delete, dry_run } = *self;
+        let Self { verify, parallelism, max_cost, max_delete, restore_archived, ref storage_class, dry_run } = *self;
         let ttl_seconds_after_finished = dry_run.then_some(operation::DRY_RUN_TTL_SECONDS);
         DataMigrateSpec {
             verify: verify.into(),
             parallelism,
             max_cost,
             max_delete,
+            restore_archived: restore_archived.map(Into::into),
+            storage_class: storage_class.clone().unwrap_or_default(),
             dry_run,
             ttl_seconds_after_finished,
             ..spec
@@ -193,6 +219,10 @@ pub(super) async fn start(
     let outcome = operation::report_created(&client, (&DataMigrate::INFO, namespace, &name), &created, start).await;
     if request.spec.mode == MigrateMode::Verify && start.wait && start.output == output::Form::Table {
         return outcome.and(report::print_lines(&client, &path, |reason| reason != "Foreign").await);
+    }
+    if request.spec.relocate_tables && start.wait && start.output == output::Form::Table {
+        let ended = objects::decode::<DataMigrate>(&client::get(&client, &path, client::JSON).await?)?;
+        output::write(plan::tables(&ended.status.unwrap_or_default()).as_bytes())?;
     }
     outcome
 }

@@ -62,6 +62,12 @@ pub struct Create {
     /// The price of 1,000 requests that write, copy or list.
     #[arg(long, value_name = "AMOUNT")]
     price_per_thousand_writes: Option<f64>,
+    /// The price of restoring a GB of archived objects.
+    #[arg(long, value_name = "AMOUNT")]
+    price_per_gb_restored: Option<f64>,
+    /// The price of 1,000 requests that restore an archived object.
+    #[arg(long, value_name = "AMOUNT")]
+    price_per_thousand_restores: Option<f64>,
     /// The price of keeping a GB for a month.
     #[arg(long)]
     price_per_gb_month: Option<f64>,
@@ -91,6 +97,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         region: arguments.region.unwrap_or_default(),
         price_per_thousand_reads: arguments.price_per_thousand_reads,
         price_per_thousand_writes: arguments.price_per_thousand_writes,
+        price_per_gb_restored: arguments.price_per_gb_restored,
+        price_per_thousand_restores: arguments.price_per_thousand_restores,
         price_per_gb_month: arguments.price_per_gb_month,
         check_every: arguments.check_every,
         ..StorageSpec::default()

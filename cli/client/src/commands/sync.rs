@@ -100,9 +100,14 @@ pub struct Cutover {
     /// sizes, times and ETags do not show.
     #[arg(long, conflicts_with = "undo")]
     read_source: bool,
-    /// Switch although the source has entries that the dataset cannot hold, such as an object `a` beside `a/b`.
+    /// Switch although the source has entries that the dataset cannot hold, such as an object `a` beside `a/b`, or tables that
+    /// cannot be relocated.
     #[arg(long, conflicts_with = "undo")]
     allow_left_out: bool,
+    /// Write new metadata for Iceberg tables, so that they read and write their new place, and name the files to register.
+    /// This also works after the cutover.
+    #[arg(long, conflicts_with_all = ["undo", "cluster", "cloud"])]
+    relocate_tables: bool,
     /// Give up if the source still changes this long after the first pass. Default: 30s.
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     deadline: Option<Duration>,
@@ -172,6 +177,7 @@ pub(crate) async fn cutover(kubeconfig: Option<PathBuf>, arguments: Cutover) -> 
         undo,
         read_source,
         allow_left_out,
+        relocate_tables,
         deadline,
         no_wait,
         mirror,
@@ -189,6 +195,7 @@ pub(crate) async fn cutover(kubeconfig: Option<PathBuf>, arguments: Cutover) -> 
         source_lost,
         read_source,
         allow_left_out,
+        relocate_tables,
         deadline_seconds: deadline.map(seconds),
         ..mirror.apply(spec)
     };

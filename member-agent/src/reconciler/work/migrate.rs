@@ -139,6 +139,7 @@ impl WorkContext {
         job.series = Some(format!("{} {parent}", work.dataset.uid));
         if let Some(pass) = &work.pass {
             (job.reports_failures, job.dry_run, job.max_bytes) = (true, pass.dry_run, pass.max_bytes);
+            job.restore = pass.restore;
             // Only S3 sends notifications, and a relay lists everything.
             let is_notified = work.relay.is_none() && work.sources.iter().any(|source| source.uri.scheme() == "s3");
             if let Some(follows) = pass.follows.as_ref().filter(|_| is_notified) {
@@ -228,7 +229,8 @@ impl WorkContext {
                 (Problem::INCOMPLETE, "some files could not be copied".to_owned())
             };
             report.problem = Some(Problem { reason: reason.to_owned(), message, retrying: false });
-            (report.phase, report.kept) = (MigratePhase::Failed, self.keep_output(work));
+            (report.phase, report.kept) =
+                (MigratePhase::Failed, copied.restores.pending == 0 && self.keep_output(work));
         }
         report
     }

@@ -2,11 +2,39 @@
 
 use fluvial_base::manifest::RelativePath;
 
-use super::{Listed, Listing};
+use super::{Listed, Listing, Rows};
 use crate::TransferError;
-use crate::table_formats::{Commit, table_path};
+use crate::table_formats::{Commit, DELTA, ICEBERG, Role, table_path};
+
+/// A table of Iceberg or Delta Lake, whose commits may name files by absolute paths.
+pub struct TableLog {
+    pub directory: RelativePath,
+    pub is_iceberg: bool,
+    /// The paths of its metadata files, or of its commits and checkpoints.
+    pub commits: Vec<String>,
+}
 
 impl Listing {
+    /// The tables that may not survive a move.
+    ///
+    /// # Errors
+    /// When the file cannot be read.
+    pub fn table_logs(&self) -> Result<Vec<TableLog>, TransferError> {
+        let (mut rows, mut tables) = (Rows::of(self), std::collections::BTreeMap::<_, Vec<_>>::new());
+        while let Some(row) = rows.next()? {
+            if let Some(Commit { table, format, role: Role::Snapshot(_) | Role::Log(_) }) = Commit::at(&row.path)
+                && [DELTA, ICEBERG].contains(&format.name)
+                && !row.entry.is_directory()
+            {
+                tables.entry((table, format.name == ICEBERG)).or_default().push(row.path.to_string());
+            }
+        }
+        Ok(tables
+            .into_iter()
+            .map(|((directory, is_iceberg), commits)| TableLog { directory, is_iceberg, commits })
+            .collect())
+    }
+
     /// Adds the SQL table, which a listing that an earlier release has kept lacks.
     pub(super) fn with_tables(self) -> Result<Self, TransferError> {
         let sql = "CREATE TABLE IF NOT EXISTS tables (

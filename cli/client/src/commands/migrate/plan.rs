@@ -3,7 +3,7 @@
 use anyhow::{Context as _, Result, bail};
 use fluvial_base::transfer::Changes;
 use fluvial_kinds::display::amount;
-use fluvial_kinds::kinds::datamigrate::{Leg, LegKind, MigratePlan, Requests};
+use fluvial_kinds::kinds::datamigrate::{ArchivedObjects, Leg, LegKind, MigratePlan, RelocatedTable, Requests};
 use fluvial_kinds::kinds::{DataMigrate, DataMigrateStatus, OperationPhase, Site};
 use fluvial_kinds::resource::Resource as _;
 use kube::Client;
@@ -38,6 +38,9 @@ pub(super) async fn show(
         shown["changes"] = json!(status.changes);
         shown["report"] = json!(status.operation.report);
         shown["message"] = json!(status.operation.message);
+        if request.spec.relocate_tables {
+            shown["tables"] = json!(status.tables);
+        }
         if request.fans_out() {
             shown["targets"] = json!(status.targets);
         }
@@ -73,7 +76,25 @@ async fn show_one(client: &Client, path: &str, request: &DataMigrate, status: &D
             text += &line("Skipped", &format!("{} left out, {} cannot be copied", files.left_out, files.failed));
         }
     }
+    if plan.archived.is_some() && request.spec.restore_archived.is_none() {
+        text += &line("Note", "archived objects are copied, and counted in the costs, only with --restore-archived");
+    }
+    text += &tables(status);
     output::print(&(text + &details(plan) + &line("Result", &status.operation.message)))
+}
+
+/// A line for each table of a cutover.
+pub(super) fn tables(status: &DataMigrateStatus) -> String {
+    let describe = |RelocatedTable { path, metadata, from, problem }: &RelocatedTable| {
+        let from = from.as_deref().unwrap_or_default();
+        let text = match (problem, metadata) {
+            (Some(problem), _) => format!("{path} cannot be relocated: {problem}"),
+            (None, Some(metadata)) => format!("{path}: register {metadata} in place of {from}"),
+            (None, None) => format!("{path} can be relocated from {from}"),
+        };
+        line("Table", &text)
+    };
+    status.tables.iter().map(describe).collect()
 }
 
 fn line(label: &str, text: &str) -> String {
@@ -112,6 +133,11 @@ fn details(plan: &MigratePlan) -> String {
         let price = cost.map_or_else(|| "no price, not counted".to_owned(), amount);
         text += &line("Requests", &format!("{reads} to read and {writes} to write or list at {uri}: {price}"));
     }
+    if let Some(ArchivedObjects { files, bytes, cost }) = plan.archived {
+        let price = cost.map_or_else(|| "no price".to_owned(), amount);
+        text += &line("Archived", &format!("{files} to restore ({}): {price}", output::bytes(bytes)));
+    }
+    text.extend(plan.stays_behind.iter().map(|what| line("Not copied", what)));
     text += &totals(plan);
     text += "Considered:\n";
     text.extend(plan.reasons.iter().map(|reason| format!("  {}\n", output::plain(reason))));
