@@ -1,5 +1,7 @@
 //! Scans of the keys that notifications have named, and the full scans between them.
 
+use jiff::SignedDuration;
+
 use super::*;
 
 /// The prefixes of the scan that is assigned at `second`.
