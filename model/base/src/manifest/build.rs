@@ -100,7 +100,7 @@ impl Open {
 }
 
 /// Whether the block of `level` ends with the child named `name`.
-fn is_boundary(name: &str, level: usize) -> bool {
+pub(super) fn is_boundary(name: &str, level: usize) -> bool {
     let hash = blake3::hash(name.as_bytes());
     // A different window of the hash on every level, or the boundaries of one level would all be those of the next.
     let window = (level * 2) % 28;
@@ -111,6 +111,22 @@ fn is_boundary(name: &str, level: usize) -> bool {
         hash.as_bytes()[window + 3],
     ]);
     bits & ((1 << BOUNDARY_BITS) - 1) == 0
+}
+
+/// Whether an entry can be encoded.
+pub(super) fn check_entry<E: std::error::Error + 'static>(
+    path: &RelativePath,
+    entry: &Entry,
+) -> Result<(), BuildError<E>> {
+    match entry {
+        Entry::File(File { mode, .. }) | Entry::Directory { mode } if *mode > MAX_MODE => {
+            Err(BuildError::Mode { path: path.clone(), mode: *mode })
+        }
+        Entry::Symlink { target } if target.is_empty() || target.len() > MAX_TARGET_BYTES || target.contains('\0') => {
+            Err(BuildError::Target { path: path.clone() })
+        }
+        _ => Ok(()),
+    }
 }
 
 impl<E, S> TreeBuilder<S>
@@ -128,17 +144,7 @@ where
     /// # Errors
     /// When it is out of order, below a file, or not encodable; or when the sink fails.
     pub fn push(&mut self, path: &RelativePath, entry: Entry) -> Result<(), BuildError<E>> {
-        match &entry {
-            Entry::File(File { mode, .. }) | Entry::Directory { mode } if *mode > MAX_MODE => {
-                return Err(BuildError::Mode { path: path.clone(), mode: *mode });
-            }
-            Entry::Symlink { target }
-                if target.is_empty() || target.len() > MAX_TARGET_BYTES || target.contains('\0') =>
-            {
-                return Err(BuildError::Target { path: path.clone() });
-            }
-            _ => {}
-        }
+        check_entry(path, &entry)?;
         let name = path.name().ok_or(BuildError::Root)?;
         let parents = path.depth() - 1;
         let shared = self.open[1..]
@@ -213,7 +219,13 @@ where
         Ok(())
     }
 
-    fn add(&mut self, depth: usize, name: &str, item: &Item) -> Result<(), BuildError<E>> {
+    /// Whether a block of `level` (0 is a page) would begin with the next entry of the root.
+    pub(super) fn is_at_boundary(&self, level: u8) -> bool {
+        let Open { page, indexes, .. } = &self.open[0];
+        page.count == 0 && indexes.iter().take(level.into()).all(|index| index.count == 0)
+    }
+
+    pub(super) fn add(&mut self, depth: usize, name: &str, item: &Item) -> Result<(), BuildError<E>> {
         let page = &mut self.open[depth].page;
         if page.count == 0 {
             name.clone_into(&mut page.first);
@@ -234,9 +246,9 @@ where
     }
 
     /// Adds a child to index `index` (0 is directly above pages), closing it when it is full.
-    fn add_child(&mut self, depth: usize, index: usize, child: IndexEntry) -> Result<(), BuildError<E>> {
+    pub(super) fn add_child(&mut self, depth: usize, index: usize, child: IndexEntry) -> Result<(), BuildError<E>> {
         let indexes = &mut self.open[depth].indexes;
-        if indexes.len() == index {
+        while indexes.len() <= index {
             indexes.push(Level::default());
         }
         let level = &mut indexes[index];
@@ -262,7 +274,7 @@ where
     }
 
     /// Closes a directory's open blocks and returns its topmost block.
-    fn seal(&mut self, depth: usize) -> Result<BlockRef, BuildError<E>> {
+    pub(super) fn seal(&mut self, depth: usize) -> Result<BlockRef, BuildError<E>> {
         let open = &self.open[depth];
         if open.indexes.is_empty() {
             let page = std::mem::take(&mut self.open[depth].page);

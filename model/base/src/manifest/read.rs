@@ -76,6 +76,16 @@ pub(super) enum Pending {
     Entry(PageEntry),
 }
 
+impl Pending {
+    /// Its name, or the first one in it.
+    pub(super) fn first(&self) -> Option<&str> {
+        match self {
+            Self::Block { first, .. } => first.as_deref(),
+            Self::Entry(entry) => Some(&entry.name),
+        }
+    }
+}
+
 /// A directory, read from front to back, opening only the blocks it must.
 #[derive(Debug, Clone)]
 pub(super) struct Cursor {
@@ -96,6 +106,11 @@ impl Cursor {
     /// What comes next, opened or not.
     pub(super) fn peek(&self) -> Option<&Pending> {
         self.pending.last()
+    }
+
+    /// The first name after the next block or entry.
+    pub(super) fn first_after_next(&self) -> Option<&str> {
+        self.pending.iter().nth_back(1)?.first()
     }
 
     /// Skips the next block or entry.
@@ -143,12 +158,7 @@ impl Cursor {
     }
 
     fn check_before_next(&self, last: Option<&[u8]>) -> Result<(), &'static str> {
-        let next = match self.pending.last() {
-            Some(Pending::Block { first, .. }) => first.as_deref(),
-            Some(Pending::Entry(entry)) => Some(entry.name.as_str()),
-            None => None,
-        };
-        match (last, next) {
+        match (last, self.peek().and_then(Pending::first)) {
             (Some(last), Some(next)) if last >= next.as_bytes() => Err("it overlaps the block after it"),
             _ => Ok(()),
         }
@@ -169,12 +179,7 @@ impl Cursor {
     pub(super) fn seek<G: Fn(&BlockHash) -> Option<Bytes>>(&mut self, name: &str, get: &G) -> Result<(), ReadError> {
         loop {
             // A block can be left out when the one after it starts at or before the name.
-            let after = self.pending.len().checked_sub(2).and_then(|at| self.pending.get(at));
-            let after_first = match after {
-                Some(Pending::Block { first: Some(first), .. }) => Some(first.as_bytes()),
-                Some(Pending::Entry(entry)) => Some(entry.name.as_bytes()),
-                _ => None,
-            };
+            let after_first = self.first_after_next().map(str::as_bytes);
             match self.pending.last() {
                 Some(Pending::Entry(entry)) if entry.name.as_bytes() < name.as_bytes() => self.skip(),
                 Some(Pending::Block { first: Some(first), .. }) if first.as_bytes() >= name.as_bytes() => return Ok(()),

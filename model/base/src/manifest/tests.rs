@@ -1,7 +1,7 @@
 //! Property tests of manifest trees.
 
 #![allow(clippy::unwrap_used)]
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
 use std::ops::ControlFlow;
@@ -10,6 +10,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 
 use super::block::{MAX_BLOCK_BYTES, Node, decode};
+use super::build::is_boundary;
 use super::diff::aspects;
 use super::*;
 
@@ -115,8 +116,60 @@ fn any_tree() -> impl Strategy<Value = Tree> {
     })
 }
 
+/// Patches `base` into `after`. Also returns how many blocks were read and written.
+fn patched(base: Root, before: &Tree, after: &Tree, blocks: &mut Blocks) -> (Built, usize) {
+    let edits: Vec<Edit> =
+        naive_diff(before, after).into_iter().map(|it| (it.path.clone(), after.get(&it.path).cloned())).collect();
+    let (reads, written) = (Cell::new(0), RefCell::new(Vec::new()));
+    let get = |hash: &BlockHash| {
+        reads.set(reads.get() + 1);
+        blocks.get(hash).cloned()
+    };
+    let sink = |hash, bytes: Vec<u8>| {
+        written.borrow_mut().push((hash, Bytes::from(bytes)));
+        Ok::<(), Infallible>(())
+    };
+    let built = patch(base, &edits, &get, &sink).unwrap();
+    let touched = reads.get() + written.borrow().len();
+    blocks.extend(written.take());
+    (built, touched)
+}
+
+#[test]
+fn a_patch_moves_the_boundaries_of_pages_and_indexes_as_a_build_does() {
+    // Nearly every name ends a page, so that a thousand give several indexes. The links fill pages up to their size limit.
+    let names = (0..600_000).map(|n| (n, n.to_string())).filter(|(n, name)| n % 4000 == 0 || is_boundary(name, 0));
+    let links = (0..120).map(|n| (path(&format!("3-{n}")), Entry::Symlink { target: "x".repeat(4000) }));
+    let all: Vec<_> =
+        names.map(|(n, name)| (path(&name), file(n))).chain(links).collect::<Tree>().into_iter().collect();
+    let (whole, mut blocks): (Tree, _) = (all.iter().cloned().collect(), Blocks::new());
+    let base = build(&whole, &mut blocks);
+    assert!(matches!(decode(&blocks[&base.root.block()]), Ok(Node::Index { level: 2, .. })));
+    let is_special = |name: &str| is_boundary(name, 1) || name == "3-1";
+    for at in (0..all.len()).filter(|at| is_special(all[*at].0.as_str())).chain([0, all.len() - 1]) {
+        for gap in [at..at + 1, 0..at, 0..at + 1, at..all.len(), at + 1..all.len()] {
+            let rest: Tree = all[..gap.start].iter().chain(&all[gap.end..]).cloned().collect();
+            let (smaller, touched) = patched(base.root, &whole, &rest, &mut blocks);
+            assert!(gap.len() > 1 || touched < 20, "{touched} of over a thousand blocks for {gap:?}");
+            assert_eq!(patched(smaller.root, &rest, &whole, &mut blocks).0, base, "{gap:?}");
+            assert_eq!(smaller, build(&rest, &mut Blocks::new()), "{gap:?}");
+        }
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
+
+    #[test]
+    fn a_patched_tree_is_the_one_that_is_built_from_all_entries(a in any_tree(), b in any_tree()) {
+        let (before, mut after, mut blocks) = (spelled_out(&a), b.clone(), Blocks::new());
+        let collides = |path: &RelativePath| b.keys().any(|it| it.strip_prefix(path).or(path.strip_prefix(it)).is_some());
+        after.extend(a.into_iter().step_by(2).filter(|(path, _)| !collides(path)));
+        let base = build(&before, &mut blocks).root;
+        let (built, _) = patched(base, &before, &after, &mut blocks);
+        prop_assert_eq!(built, build(&after, &mut Blocks::new()));
+        prop_assert_eq!(read(built.root, &blocks), spelled_out(&after));
+    }
 
     #[test]
     fn a_tree_reads_back_as_it_was_built(tree in any_tree()) {

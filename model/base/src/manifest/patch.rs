@@ -1,0 +1,123 @@
+//! Makes a version from an earlier one and the entries that differ, reading and writing only the blocks on the way to them.
+//!
+//! Where a block ends depends only on what it holds. So an old block without an edit is taken as it is whenever the builder
+//! stands at a boundary, and the result is the tree that [`TreeBuilder`] makes of all entries.
+
+use bytes::Bytes;
+
+use super::block::{BlockRef, IndexEntry, Item};
+use super::build::{BuildError, Built, TreeBuilder, check_entry};
+use super::entry::{DIRECTORY_MODE, Entry, Totals};
+use super::hash::{BlockHash, Root};
+use super::path::RelativePath;
+use super::read::{Cursor, Pending, ReadError};
+
+/// What is at a path now. It says nothing about the paths below: a removed directory that still has entries stays, with the
+/// default mode.
+pub type Edit = (RelativePath, Option<Entry>);
+
+/// Why a tree could not be patched.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum PatchError<E: std::error::Error + 'static> {
+    /// The earlier version cannot be read.
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    /// The edits do not give a tree, or a block cannot be stored.
+    #[error(transparent)]
+    Build(#[from] BuildError<E>),
+}
+
+/// Applies edits, which are in path order, to the tree `base`. `sink` receives the blocks that are built, children first.
+///
+/// # Errors
+/// See [`PatchError`].
+pub fn patch<E: std::error::Error + 'static>(
+    base: Root,
+    edits: &[Edit],
+    get: &impl Fn(&BlockHash) -> Option<Bytes>,
+    sink: &impl Fn(BlockHash, Vec<u8>) -> Result<(), E>,
+) -> Result<Built, PatchError<E>> {
+    if let Some(pair) = edits.windows(2).find(|pair| pair[0].0 >= pair[1].0) {
+        return Err(BuildError::Order { path: pair[1].0.clone() }.into());
+    }
+    if edits.first().is_some_and(|(path, _)| path.is_root()) {
+        return Err(BuildError::Root.into());
+    }
+    let block = directory(Cursor::new(base.block(), Totals::default()), edits, 0, get, sink)?;
+    Ok(Built { root: block.hash.into(), totals: block.totals })
+}
+
+/// Patches a directory whose path has `depth` components. All edits are below it.
+fn directory<E: std::error::Error + 'static>(
+    mut old: Cursor,
+    edits: &[Edit],
+    depth: usize,
+    get: &impl Fn(&BlockHash) -> Option<Bytes>,
+    sink: &impl Fn(BlockHash, Vec<u8>) -> Result<(), E>,
+) -> Result<BlockRef, PatchError<E>> {
+    let mut new = TreeBuilder::new(sink);
+    for group in edits.chunk_by(|one, other| name_at(one, depth) == name_at(other, depth)) {
+        let name = name_at(&group[0], depth);
+        let before = copy_until(Some(name), &mut old, &mut new, get)?;
+        let (entry, below) = match group {
+            [(path, entry), below @ ..] if path.depth() == depth + 1 => {
+                entry.iter().try_for_each(|entry| check_entry::<E>(path, entry))?;
+                (entry.clone(), below)
+            }
+            below => (before.as_ref().map(Item::entry), below),
+        };
+        let contents = match before {
+            Some(Item::Directory { block, .. }) if below.is_empty() => Some(block),
+            Some(Item::Directory { block, .. }) => {
+                Some(directory(Cursor::new(block.hash, block.totals), below, depth + 1, get, sink)?)
+            }
+            _ if below.is_empty() && !entry.as_ref().is_some_and(Entry::is_directory) => None,
+            _ => Some(directory(Cursor::empty(), below, depth + 1, get, sink)?),
+        };
+        let filled = contents.filter(|block| block.totals != Totals::default());
+        let item = match entry {
+            Some(Entry::Directory { mode }) => contents.map(|block| Item::Directory { block, mode }),
+            None => filled.map(|block| Item::Directory { block, mode: DIRECTORY_MODE }),
+            Some(_) if filled.is_some() => return Err(BuildError::NotADirectory { path: group[0].0.clone() }.into()),
+            Some(Entry::File(file)) => Some(Item::File(file)),
+            Some(Entry::Symlink { target }) => Some(Item::Symlink { target }),
+        };
+        item.iter().try_for_each(|item| new.add(0, name, item))?;
+    }
+    copy_until(None, &mut old, &mut new, get)?;
+    Ok(new.seal(0)?)
+}
+
+fn name_at((path, _): &Edit, depth: usize) -> &str {
+    path.components().nth(depth).unwrap_or_default()
+}
+
+/// Copies the entries before `name`, or all that are left, and takes out the one that has this name.
+fn copy_until<E: std::error::Error + 'static>(
+    name: Option<&str>,
+    old: &mut Cursor,
+    new: &mut TreeBuilder<impl FnMut(BlockHash, Vec<u8>) -> Result<(), E>>,
+    get: &impl Fn(&BlockHash) -> Option<Bytes>,
+) -> Result<Option<Item>, PatchError<E>> {
+    loop {
+        match old.peek() {
+            None => return Ok(None),
+            Some(next) if name.is_some() && next.first() > name => return Ok(None),
+            Some(Pending::Entry(entry)) if name == Some(&entry.name) => return Ok(old.next(get)?.map(|it| it.item)),
+            Some(Pending::Entry(entry)) => new.add(0, &entry.name, &entry.item)?,
+            // The last block of a level has ended with the directory, not at a boundary, so it is always opened.
+            Some(Pending::Block { first: Some(first), level: Some(level), hash, totals })
+                if new.is_at_boundary(*level)
+                    && old.first_after_next().is_some_and(|end| name.is_none_or(|name| end <= name)) =>
+            {
+                let block = BlockRef { hash: *hash, totals: *totals };
+                new.add_child(0, usize::from(*level), IndexEntry { first: first.clone(), block })?;
+            }
+            Some(Pending::Block { .. }) => {
+                old.open(get)?;
+                continue;
+            }
+        }
+        old.skip();
+    }
+}
