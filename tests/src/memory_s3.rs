@@ -1,7 +1,7 @@
 //! An S3 server in memory, for measurements in which MinIO would be the bottleneck, and for counting requests.
 //!
-//! It follows the Amazon S3 API Reference for ListObjects (both versions), GetObject, HeadObject, PutObject, DeleteObject and
-//! multipart uploads, with MD5 ETags and verified CRC-64/NVME checksums. Every bucket exists. Deliberately absent: signature
+//! It follows the Amazon S3 API Reference for ListObjects (both versions), GetObject, HeadObject, PutObject, DeleteObject,
+//! RestoreObject and multipart uploads, with MD5 ETags and verified CRC-64/NVME checksums. Every bucket exists. Deliberately absent: signature
 //! checks, and all other calls, which get `NotImplemented`. Tests of compatibility use MinIO.
 
 mod bucket;
@@ -13,14 +13,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::request::Parts;
-use http::{HeaderMap, Request, Response};
+use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 
-use self::bucket::{Generated, Hasher, Object};
+use self::bucket::{CLASS, Generated, Hasher, Object, RESTORE, RESTORED};
 pub use self::calls::Requests;
 use self::calls::Store;
 use crate::server_thread::ServerThread;
@@ -106,6 +106,25 @@ impl MemoryS3 {
     pub fn put_object(&self, bucket: &str, key: &str, data: &[u8]) {
         let object = object_of(data);
         lock(&self.store).bucket(bucket).objects.insert(key.to_owned(), object);
+    }
+
+    /// Moves an object to the class `GLACIER`, without a restored copy.
+    pub fn archive(&self, bucket: &str, key: &str) {
+        let mut store = lock(&self.store);
+        let headers = &mut store.bucket(bucket).objects.get_mut(key).expect("the object exists").headers;
+        headers.insert(CLASS, HeaderValue::from_static("GLACIER"));
+        headers.remove(RESTORE);
+    }
+
+    /// Completes the restore of an object, which must have been asked for.
+    pub fn finish_restore(&self, bucket: &str, key: &str) {
+        let mut store = lock(&self.store);
+        let headers = &mut store.bucket(bucket).objects.get_mut(key).expect("the object exists").headers;
+        headers.insert(RESTORE, HeaderValue::from_static(RESTORED)).expect("a restore was asked for");
+    }
+
+    pub fn storage_class(&self, bucket: &str, key: &str) -> Option<String> {
+        lock(&self.store).bucket(bucket).get(key).map(|object| object.class().to_owned())
     }
 
     pub fn get_object(&self, bucket: &str, key: &str) -> Option<Bytes> {

@@ -1,6 +1,7 @@
 //! Sync, verify and cutover as people run them, and migrations of sources that change or have bad files.
 
 mod adoption;
+mod archived;
 mod cutover;
 mod deletion;
 mod kept;

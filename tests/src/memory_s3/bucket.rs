@@ -11,6 +11,10 @@ use http::HeaderMap;
 use jiff::Timestamp;
 use md5::{Digest as _, Md5};
 
+pub(super) const CLASS: &str = "x-amz-storage-class";
+pub(super) const RESTORE: &str = "x-amz-restore";
+pub(super) const RESTORED: &str = r#"ongoing-request="false""#;
+
 /// An object, a part or a request's body.
 pub(super) struct Object {
     parts: Vec<Bytes>,
@@ -18,7 +22,7 @@ pub(super) struct Object {
     /// Without quotes.
     pub(super) etag: String,
     pub(super) modified: Timestamp,
-    /// Its user metadata and content type.
+    /// Its user metadata, content type, storage class and the state of its restore.
     pub(super) headers: HeaderMap,
 }
 
@@ -36,8 +40,9 @@ impl Hasher {
     }
 
     pub(super) fn finish(self, headers: &HeaderMap) -> Object {
-        let kept =
-            headers.iter().filter(|(name, _)| name.as_str().starts_with("x-amz-meta-") || *name == "content-type");
+        let kept = headers.iter().filter(|(name, _)| {
+            name.as_str().starts_with("x-amz-meta-") || ["content-type", CLASS].contains(&name.as_str())
+        });
         Object {
             crc: crc64_nvme(&self.data),
             parts: vec![self.data.into_boxed_slice().into()],
@@ -49,6 +54,14 @@ impl Hasher {
 }
 
 impl Object {
+    pub(super) fn class(&self) -> &str {
+        self.headers.get(CLASS).and_then(|class| class.to_str().ok()).unwrap_or("STANDARD")
+    }
+
+    pub(super) fn is_archived(&self) -> bool {
+        self.class() == "GLACIER" && self.headers.get(RESTORE).is_none_or(|state| state != RESTORED)
+    }
+
     /// The object with this one's metadata and the contents of `parts`.
     pub(super) fn with_parts(&self, parts: &[&Self]) -> Self {
         let digests: Vec<u8> = parts.iter().flat_map(|part| hex::decode(&part.etag).unwrap_or_default()).collect();

@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::request::Parts;
-use http::{Method, Response};
+use http::{HeaderValue, Method, Response};
 use jiff::Timestamp;
 use percent_encoding::percent_decode_str;
 
-use super::bucket::{Bucket, Object};
+use super::bucket::{Bucket, Object, RESTORE};
 use super::list;
 
 const CHECKSUM: &str = "x-amz-checksum-crc64nvme";
@@ -106,7 +106,9 @@ impl Store {
             Method::PUT => &mut self.requests.put,
             _ => &mut self.requests.other,
         } += 1;
-        let is_unknown = |name: &str| ["acl", "location", "tagging", "versioning", "versions"].contains(&name);
+        let is_unknown = |name: &str| {
+            ["acl", "lifecycle", "location", "object-lock", "tagging", "versioning", "versions"].contains(&name)
+        };
         if query.keys().any(|name| is_unknown(name)) || head.headers.contains_key("x-amz-copy-source") {
             return Err(NOT_IMPLEMENTED);
         }
@@ -120,6 +122,14 @@ impl Store {
             ("DELETE", _, None) => {
                 self.bucket(bucket).objects.remove(key);
                 empty(204)
+            }
+            ("POST", _, None) if query.contains_key("restore") => {
+                let object = self.bucket(bucket).objects.get_mut(key).ok_or((404, "NoSuchKey"))?;
+                if !object.is_archived() {
+                    return empty(200);
+                }
+                let earlier = object.headers.insert(RESTORE, HeaderValue::from_static(r#"ongoing-request="true""#));
+                if earlier.is_some() { Err((409, "RestoreAlreadyInProgress")) } else { empty(202) }
             }
             ("POST", _, None) if query.contains_key("uploads") => {
                 let id = rand::random::<u64>().to_string();
@@ -180,6 +190,9 @@ fn complete(upload: &Upload, request: &Object) -> Result<Object, Refusal> {
 }
 
 fn read(head: &Parts, object: &Object) -> Reply {
+    if head.method == Method::GET && object.is_archived() {
+        return Err((403, "InvalidObjectState"));
+    }
     if header(head, "if-match").is_some_and(|etag| etag.trim_matches('"') != object.etag) {
         return Err((412, "PreconditionFailed"));
     }

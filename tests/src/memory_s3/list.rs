@@ -46,10 +46,11 @@ pub(super) fn page(bucket: &Bucket, query: &BTreeMap<String, String>) -> String 
         if !described.replace(object).is_some_and(|before| std::ptr::eq(before, object)) {
             description = format!(
                 "<LastModified>{:.3}</LastModified><ETag>&quot;{}&quot;</ETag><Size>{}</Size>\
-                 <StorageClass>STANDARD</StorageClass>",
+                 <StorageClass>{}</StorageClass>",
                 object.modified,
                 object.etag,
-                object.size()
+                object.size(),
+                object.class()
             );
         }
         xml.extend(["<Contents><Key>", &shown(&key), "</Key>", &description, "</Contents>"]);

@@ -4,7 +4,7 @@ use std::fs;
 
 use fluvial_tests::federation::{Api, Up};
 use fluvial_tests::minio::Minio;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{run, small_dataset, states};
 
@@ -77,11 +77,29 @@ fn files_written_to_the_source_stay_the_datasets_and_its_patterns_apply() {
 fn what_cannot_move_needs_consent() {
     let up = Up::start(1, &["a"]);
     let (api, source) = (&up.api, small_dataset(&up.api, up.folder()));
+    let table = json!({ "format-version": 2, "location": format!("file:{}/t", source.display()) });
+    let clone = json!({ "add": { "path": "s3://other/part" } });
+    for (path, contents) in [("t/metadata/v1.metadata.json", table), ("clone/_delta_log/0.json", clone)] {
+        fs::create_dir_all(source.join(path).parent().unwrap()).unwrap();
+        fs::write(source.join(path), contents.to_string()).unwrap();
+    }
+    run(
+        api,
+        "cutover d --to one --relocate-tables",
+        1,
+        "clone cannot be relocated: its Delta log has the absolute path",
+    );
+    let relocated = up.folder().join("one/d/t/metadata/v2.metadata.json");
+    assert!(!relocated.exists());
+
     std::os::unix::fs::symlink(up.folder(), source.join("outside")).unwrap();
     run(api, "dataset set-source d --option skip_unsupported=true --wait", 0, "1 left out");
     let said = run(api, "cutover d --to one", 1, "--allow-left-out");
     assert!(said.contains("1 left out: \"outside\"") && status(api)["cutover"].is_null(), "{said}");
-    run(api, "cutover d --to one --allow-left-out", 0, "1 left out: \"outside\"");
+    run(api, "cutover d --to one --allow-left-out --relocate-tables --name last", 0, "1 left out: \"outside\"");
+    let rows = run(api, "op report last", 0, &format!("t: register file://{}", relocated.display()));
+    assert!(rows.contains("Unsupported outside") && rows.contains("Unsupported clone"), "{rows}");
+    run(api, "dataset cat d:t/metadata/v2.metadata.json", 0, "/one/d/t\"");
 
     fs::create_dir(up.folder().join("one/d/_catalog")).unwrap();
     run(api, "cutover d --to two --path /", 1, "reserved at the top of a Storage (\"_catalog\")");

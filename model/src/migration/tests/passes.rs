@@ -1,5 +1,7 @@
 //! Operations of several passes, with agents that know them.
 
+mod buckets;
+
 use super::*;
 use crate::kinds::datamigrate::Follow;
 use crate::kinds::{Absence, MigrateVerify};
