@@ -9,7 +9,8 @@ use fluvial_model::manifest::{Entry, File, RelativePath};
 use fluvial_model::report::Problem;
 use fluvial_model::uri::Uri;
 use fluvial_model::writes::{BUSY, Kind, Listed, NewFile};
-use fluvial_transfer::backend::s3::S3Backend;
+use fluvial_transfer::backend::objects::Objects;
+use fluvial_transfer::backend::uploader::Uploader;
 use fluvial_transfer::backend::{Attributes, Found, StorageBackend, Tag};
 use fluvial_transfer::{Location, TransferError};
 use futures::future::try_join_all;
@@ -21,7 +22,6 @@ use super::target::{Draft, Target, failed, io_problem, parents, problem};
 /// The memory of all uploads. One whose parts are larger runs alone.
 pub(super) const BUFFERED_MIB: usize = 128;
 const MIB: u64 = 1 << 20;
-const PART_BYTES: u64 = 8 * MIB;
 /// Enough for the largest object of S3, 5 TiB.
 const MAX_PART_BYTES: u64 = 525 * MIB;
 /// What a store copies well within the time of one call.
@@ -31,7 +31,7 @@ const MAX_RENAMED_BYTES: u64 = 1024 * MIB;
 pub(super) struct Store {
     backend: Arc<dyn StorageBackend>,
     /// The same backend, if it can be a writable source.
-    s3: Option<Arc<S3Backend>>,
+    s3: Option<Arc<Objects>>,
     /// One permit for each MiB.
     buffers: Arc<Semaphore>,
 }
@@ -39,13 +39,9 @@ pub(super) struct Store {
 /// An object that is sent part by part, or at once if it is small.
 struct Object {
     store: Store,
-    path: RelativePath,
-    file: File,
+    uploader: Uploader,
     exclusive: bool,
-    part_bytes: usize,
     buffer: Vec<u8>,
-    upload: Option<String>,
-    receipts: Vec<String>,
     _memory: OwnedSemaphorePermit,
 }
 
@@ -65,11 +61,11 @@ impl Store {
         if !uri.takes_mount_writes() {
             return Ok(Self { backend: location.open()?, s3: None, buffers });
         }
-        let s3 = Arc::new(S3Backend::new(location, &format!("{}{}", uri.authority(), uri.path()))?);
+        let s3 = Arc::new(Objects::s3(location, &format!("{}{}", uri.authority(), uri.path()))?);
         Ok(Self { backend: s3.clone(), s3: Some(s3), buffers })
     }
 
-    fn s3(&self) -> Result<&S3Backend, Problem> {
+    fn s3(&self) -> Result<&Objects, Problem> {
         self.s3.as_deref().ok_or_else(|| problem("Unsupported", "this store only takes new files"))
     }
 
@@ -136,12 +132,14 @@ impl Target for Store {
     }
 
     async fn create(&self, path: RelativePath, new: NewFile) -> Result<Box<dyn Draft>, Problem> {
-        let (size, limits) = (new.size.unwrap_or(0), self.backend.part_limits());
-        let part_bytes = size.div_ceil(limits.most).max(limits.smallest).max(PART_BYTES);
+        let size = new.size.unwrap_or(0);
+        let mtime_ns = Timestamp::now().as_nanosecond().try_into().unwrap_or(i64::MAX);
+        let file = File { size, mtime_ns, mode: 0o644, digest: None };
+        let mut uploader = Uploader::new(self.backend.clone(), path.clone(), file, Attributes::default());
+        let part_bytes = uploader.part_size();
         if part_bytes > MAX_PART_BYTES {
             return Err(problem("Invalid", format!("{size} bytes are more than an object can have")));
         }
-        let part_bytes = part_bytes.next_multiple_of(MIB);
         let mib = new.size.unwrap_or(part_bytes).min(part_bytes).div_ceil(MIB).min(BUFFERED_MIB as u64);
         let memory = self.buffers.clone().try_acquire_many_owned(mib as u32);
         let memory = memory.map_err(|_| problem(BUSY, "other uploads take all of the agent's buffers"))?;
@@ -149,18 +147,14 @@ impl Target for Store {
         let mode = match old.map(|found| found.entry) {
             Some(_) if new.exclusive => return Err(io_problem(ErrorKind::AlreadyExists)),
             Some(Entry::File(old)) => old.mode,
-            _ => 0o644,
+            _ => file.mode,
         };
-        let mtime_ns = Timestamp::now().as_nanosecond().try_into().unwrap_or(i64::MAX);
+        uploader.file.mode = new.mode.unwrap_or(mode) & 0o777;
         Ok(Box::new(Object {
             store: self.clone(),
-            path,
-            file: File { size, mtime_ns, mode: new.mode.unwrap_or(mode) & 0o777, digest: None },
+            uploader,
             exclusive: new.exclusive,
-            part_bytes: part_bytes as usize,
             buffer: Vec::new(),
-            upload: None,
-            receipts: Vec::new(),
             _memory: memory,
         }))
     }
@@ -199,52 +193,39 @@ impl Target for Store {
 
 impl Object {
     async fn send_part(&mut self) -> Result<(), Problem> {
-        let (backend, sent) = (&self.store.backend, self.receipts.len());
-        if sent as u64 >= backend.part_limits().most {
+        if self.uploader.parts_sent() >= self.store.backend.part_limits().most {
             return Err(problem("Invalid", "the size of such a large file must be given at the start of its upload"));
         }
-        let upload = match self.upload.take() {
-            Some(upload) => upload,
-            None => backend.begin(&self.path, &self.file, &Attributes::default()).await.map_err(failed)?,
-        };
-        let (upload, data) = (self.upload.insert(upload), std::mem::take(&mut self.buffer).into());
-        let part = backend.put_part(&self.path, upload, sent as u32, (sent * self.part_bytes) as u64, data);
-        self.receipts.push(part.await.map_err(failed)?);
-        Ok(())
+        self.uploader.send(std::mem::take(&mut self.buffer).into()).await.map_err(failed)
     }
 }
 
 #[async_trait]
 impl Draft for Object {
     async fn append(&mut self, _offset: u64, mut data: Bytes) -> Result<(), Problem> {
+        let part_bytes = self.uploader.part_size() as usize;
         while !data.is_empty() {
-            if self.buffer.len() == self.part_bytes {
+            if self.buffer.len() == part_bytes {
                 self.send_part().await?;
             }
-            let taken = data.split_to(data.len().min(self.part_bytes - self.buffer.len()));
+            let taken = data.split_to(data.len().min(part_bytes - self.buffer.len()));
             self.buffer.extend_from_slice(&taken);
         }
         Ok(())
     }
 
     async fn commit(&mut self, size: u64) -> Result<(), Problem> {
-        self.file.size = size;
-        if self.upload.is_some() {
+        self.uploader.file.size = size;
+        if self.uploader.parts_sent() > 0 {
             self.send_part().await?;
         }
-        if self.exclusive && self.store.object(&self.path).await?.is_some() {
+        if self.exclusive && self.store.object(&self.uploader.path).await?.is_some() {
             return Err(io_problem(ErrorKind::AlreadyExists));
         }
-        let Self { store: Store { backend, .. }, path, file, upload, receipts, buffer, .. } = self;
-        let written = match upload {
-            Some(upload) => backend.complete(path, upload, file, receipts).await,
-            None => backend.put(path, file, &Attributes::default(), std::mem::take(buffer).into()).await,
-        };
-        written.map(drop).map_err(failed)
+        self.uploader.finish(std::mem::take(&mut self.buffer).into()).await.map(drop).map_err(failed)
     }
 
     async fn discard(&mut self) -> Result<(), Problem> {
-        let Some(upload) = &self.upload else { return Ok(()) };
-        self.store.backend.abort(&self.path, upload).await.map_err(failed)
+        self.uploader.abort().await.map_err(failed)
     }
 }

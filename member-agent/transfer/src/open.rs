@@ -11,7 +11,6 @@ use crate::backend::hf::HuggingFace;
 use crate::backend::local::LocalBackend;
 use crate::backend::objects::Objects;
 use crate::backend::readonly::ReadOnly;
-use crate::backend::s3::S3Backend;
 use crate::backend::sftp::Sftp;
 use crate::backend::web::Web;
 use crate::backend::webhdfs::WebHdfs;
@@ -35,7 +34,7 @@ impl SourceMount {
     /// As [`Location::open`].
     pub fn open(&self) -> Result<OpenMount, TransferError> {
         let backend: Arc<dyn Reader> = match self.location.split()? {
-            ("s3" | "cos" | "obs", rest) => Arc::new(S3Backend::new(&self.location, rest)?.or_single_object()),
+            ("s3" | "cos" | "obs", rest) => Arc::new(Objects::s3(&self.location, rest)?.or_single_object()),
             ("file", rest) if self.location.selection.is_home => {
                 Arc::new(LocalBackend::open(&self.location, rest)?.skipping(true))
             }
@@ -76,7 +75,7 @@ impl Location {
         self.check()?;
         match self.split()? {
             ("file", rest) => Ok(Arc::new(LocalBackend::open(self, rest)?)),
-            ("s3" | "cos" | "obs", rest) => Ok(Arc::new(S3Backend::new(self, rest)?)),
+            ("s3" | "cos" | "obs", rest) => Ok(Arc::new(Objects::s3(self, rest)?)),
             ("oss", rest) => Ok(Arc::new(Objects::oss(self, rest)?)),
             ("gs", rest) => Ok(Arc::new(Objects::gcs(self, rest)?)),
             ("azblob" | "abfs" | "abfss", rest) => Ok(Arc::new(Objects::azblob(self, rest)?)),

@@ -145,7 +145,7 @@ fn archive(port: u16, class: &'static str) -> Proxy {
         match asked.method.as_str() {
             _ if !asked.object() => Act::Reply(200, format!("<ListBucketResult>{objects}</ListBucketResult>")),
             "HEAD" if asked.target.contains("thawed") => Act::Answer(format!("200 OK\r\nx-amz-restore: {RESTORED}")),
-            "HEAD" => Act::Answer("200 OK".into()),
+            "HEAD" => Act::Answer(format!("200 OK\r\nx-amz-storage-class: {class}")),
             _ => Act::Reply(403, "<Error><Code>InvalidObjectState</Code></Error>".into()),
         }
     })

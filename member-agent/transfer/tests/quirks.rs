@@ -8,7 +8,7 @@ use std::sync::Mutex;
 
 use fluvial_base::manifest::RelativePath;
 use fluvial_transfer::backend::Detail;
-use fluvial_transfer::backend::s3::S3Backend;
+use fluvial_transfer::backend::objects::Objects;
 use fluvial_transfer::{Access, Location, Scan, TransferError, copy};
 use tokio_util::sync::CancellationToken;
 
@@ -135,7 +135,7 @@ async fn a_listing_takes_any_order_and_namespace_and_skips_odd_or_vanished_keys(
         assert_eq!(found.root, scanned(minio.location("x")).await.unwrap().root);
         let summary = found.skipped.line();
         assert!(["3 left out", "\"a//b\"", "\"out/\"", "\"a\""].iter().all(|part| summary.contains(part)), "{summary}");
-        let backend = S3Backend::new(&location, location.uri.trim_start_matches("s3://")).unwrap();
+        let backend = Objects::s3(&location, location.uri.trim_start_matches("s3://")).unwrap();
         let shown = backend.children(&RelativePath::root()).await.unwrap();
         assert!(shown.iter().any(|found| found.path.as_str() == "z"));
     }
@@ -203,7 +203,7 @@ async fn an_empty_page_with_a_token_is_not_an_empty_prefix() {
     source.stat(&RelativePath::parse("x").unwrap()).await.unwrap_err();
     assert!(!proxy.asked.lock().unwrap().contains(&"HEAD /bucket/x".to_owned()), "taken for a single object");
 
-    let backend = S3Backend::new(&location, "bucket/x").unwrap();
+    let backend = Objects::s3(&location, "bucket/x").unwrap();
     assert!(!backend.directory(&RelativePath::root()).await.unwrap().unwrap().empty);
     assert_eq!(backend.children(&RelativePath::root()).await.unwrap().len(), 1);
 

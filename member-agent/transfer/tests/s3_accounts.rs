@@ -135,15 +135,9 @@ async fn an_object_over_5_gib_is_copied_in_ranges_and_a_refused_copy_is_aborted(
     const SIZE: u64 = (5 << 30) + 1;
     let (minio, path) = (Minio::start(), RelativePath::parse("huge").unwrap());
     let small = File { size: 1, mtime_ns: 1, mode: 0o644, digest: None };
-    let tag = minio
-        .location("from")
-        .open()
-        .unwrap()
-        .put(&path, &small, &Attributes::default(), "1".into())
-        .await
-        .unwrap()
-        .tag;
-    minio.location("to").open().unwrap().put(&path, &small, &Attributes::default(), "1".into()).await.unwrap();
+    for prefix in ["from", "to"] {
+        minio.location(prefix).open().unwrap().put(&path, &small, &Attributes::default(), "1".into()).await.unwrap();
+    }
     let ranges = Arc::new(Mutex::new(Vec::<(u64, u64)>::new()));
     let copied = ranges.clone();
     let proxy = Proxy::start(minio.port, move |asked| match asked.value("x-amz-copy-source-range") {
@@ -158,11 +152,14 @@ async fn an_object_over_5_gib_is_copied_in_ranges_and_a_refused_copy_is_aborted(
             let fields = "<Location>l</Location><Bucket>b</Bucket><Key>k</Key><ETag>e</ETag>";
             Act::Reply(200, format!("<CompleteMultipartUploadResult>{fields}</CompleteMultipartUploadResult>"))
         }
+        None if asked.method == "HEAD" => Act::EditAnswer(Box::new(|line| {
+            Some(if line.starts_with("Content-Length") { format!("Content-Length: {SIZE}") } else { line.to_owned() })
+        })),
         None => Act::Pass,
     });
     let [from, to, denied] =
         ["from", "to", "denied"].map(|prefix| minio.location_at(proxy.port, prefix).open().unwrap());
-    let file = File { size: SIZE, ..small };
+    let (file, tag) = (File { size: SIZE, ..small }, from.stat(&path).await.unwrap().tag);
     assert!(denied.copy_server_side(&path, &file, &*from, &path, &tag).await.unwrap().is_none());
     assert_eq!(proxy.count("DELETE"), 1);
     assert!(to.copy_server_side(&path, &file, &*from, &path, &tag).await.unwrap().is_some());

@@ -11,8 +11,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant, SystemTime};
 
 use fluvial_base::manifest::{Entry, File as FileEntry, RelativePath};
-use fluvial_transfer::backend::s3::S3Backend;
-use fluvial_transfer::backend::s3::live::{Level, MAX_SERVER_SIDE_COPY_BYTES};
+use fluvial_transfer::backend::objects::Objects;
+use fluvial_transfer::backend::objects::live::{Level, MAX_SERVER_SIDE_COPY_BYTES};
 use fluvial_transfer::backend::{Found, Reader, StorageBackend, Tag};
 use fluvial_transfer::{Location, TransferError};
 use nix::libc;
@@ -52,7 +52,7 @@ impl S3Target {
     /// If the location is invalid.
     pub fn open(location: &Location, staging: Staging, number: usize, runtime: Handle) -> Result<Self, TransferError> {
         let rest = location.uri.strip_prefix("s3://").unwrap_or_default();
-        let backend = S3Backend::new(location, rest)?;
+        let backend = Arc::new(Objects::s3(location, rest)?);
         Ok(Self {
             context: Arc::new(Context {
                 backend,
@@ -76,7 +76,7 @@ impl S3Target {
         self.context.backend.abort(&path, &upload.upload).await
     }
 
-    fn backend(&self) -> &S3Backend {
+    fn backend(&self) -> &Objects {
         &self.context.backend
     }
 

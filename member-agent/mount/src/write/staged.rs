@@ -13,10 +13,10 @@ use std::time::{Instant, SystemTime};
 use bytes::Bytes;
 use fluvial_base::manifest::{File as FileEntry, RelativePath};
 use fluvial_transfer::TransferError;
-use fluvial_transfer::backend::s3::S3Backend;
-use fluvial_transfer::backend::s3::live::MAX_SERVER_SIDE_COPY_BYTES;
-use fluvial_transfer::backend::{Attributes, Found, Reader, StorageBackend, Tag};
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use fluvial_transfer::backend::objects::Objects;
+use fluvial_transfer::backend::objects::live::MAX_SERVER_SIDE_COPY_BYTES;
+use fluvial_transfer::backend::uploader::Uploader;
+use fluvial_transfer::backend::{Attributes, Found, Reader, Tag};
 use nix::libc;
 use quick_cache::sync::Cache;
 use tokio::runtime::Handle;
@@ -27,14 +27,12 @@ use crate::write::staging::{Staging, Unfinished};
 
 /// The unit in which a file is staged.
 pub const CHUNK_BYTES: u64 = 1 << 20;
-/// Files up to this size are uploaded at once, larger ones in parts of at least it.
-const PART_BYTES: u64 = 8 << 20;
 /// Concurrent part uploads per file. They buffer 32 MiB, unless the file needs more than 10,000 minimum-size parts.
 const CONCURRENT_PARTS: usize = 4;
 
 /// State shared by a write target's open files.
 pub(super) struct Context {
-    pub backend: S3Backend,
+    pub backend: Arc<Objects>,
     pub staging: Staging,
     /// The write target's index within the mount.
     pub target: usize,
@@ -60,6 +58,7 @@ pub(super) fn to_io_error(error: &TransferError) -> io::Error {
         TransferError::ReadOnly { .. } => libc::EROFS,
         TransferError::NoSpace { .. } => libc::ENOSPC,
         TransferError::Changed { .. } => libc::ESTALE,
+        TransferError::Io { source, .. } => source.raw_os_error().unwrap_or(libc::EIO),
         _ => libc::EIO,
     };
     tracing::warn!(error = error as &dyn std::error::Error, "the source rejected a request");
@@ -359,11 +358,8 @@ impl Staged {
         let unchanged = !content.dirty && content.base.is_some() && content.size <= MAX_SERVER_SIDE_COPY_BYTES;
         let tag = if unchanged && content.dirty_metadata && *from == path {
             self.context.wait(backend.copy(&path, &path, content.size, Some(&entry)))?.tag
-        } else if content.size <= PART_BYTES {
-            let data = self.part(content, from, 0, content.size)?;
-            self.context.wait(backend.put(&path, &entry, &Attributes::default(), data))?.tag
         } else {
-            self.upload_parts(content, from, &entry)?
+            self.upload_contents(content, from)?
         };
         self.context.seen.remove(&path);
         content.base = Some((tag, content.size));
@@ -371,38 +367,27 @@ impl Staged {
         Ok(())
     }
 
-    fn upload_parts(&self, content: &Content, from: &RelativePath, entry: &FileEntry) -> io::Result<Tag> {
-        let (backend, path) = (&self.context.backend, &content.path);
-        let part_bytes =
-            content.size.div_ceil(backend.part_limits().most).max(PART_BYTES).next_multiple_of(CHUNK_BYTES);
-        let parts = content.size.div_ceil(part_bytes);
-        let upload = self.context.wait(backend.begin(path, entry, &Attributes::default()))?;
-        let unfinished = Unfinished { target: self.context.target, path: path.to_string(), upload: upload.clone() };
-        let uploaded = self.context.staging.record_upload(&unfinished).and_then(|record| {
-            let put = |number: u64| {
-                let (start, end) = (number * part_bytes, ((number + 1) * part_bytes).min(content.size));
-                let upload = &upload;
-                async move {
-                    let data = self.gather(content, from, start, end).await?;
-                    let number = u32::try_from(number).unwrap_or(u32::MAX);
-                    backend.put_part(path, upload, number, start, data).await.map_err(|error| to_io_error(&error))
-                }
-            };
-            let receipts = stream::iter(0..parts).map(put).buffered(CONCURRENT_PARTS).try_collect::<Vec<String>>();
-            let receipts = self.context.runtime.block_on(receipts)?;
-            let tag = self.context.wait(backend.complete(path, &upload, entry, &receipts))?.tag;
-            drop(record);
-            Ok(tag)
-        });
-        if uploaded.is_err() {
-            // Ignore abort errors, to report the original failure.
-            let _ = self.context.wait(backend.abort(path, &upload));
-        }
-        uploaded
-    }
-
-    fn part(&self, content: &Content, from: &RelativePath, start: u64, end: u64) -> io::Result<Bytes> {
-        self.context.runtime.block_on(self.gather(content, from, start, end))
+    fn upload_contents(&self, content: &Content, from: &RelativePath) -> io::Result<Tag> {
+        let (context, path) = (&self.context, &content.path);
+        let mut uploader = Uploader::new(context.backend.clone(), path.clone(), content.entry(), Attributes::default());
+        let _record = if content.size > uploader.part_size() {
+            let upload = context.wait(uploader.begin())?;
+            let record =
+                context.staging.record_upload(&Unfinished { target: context.target, path: path.to_string(), upload });
+            Some(record.inspect_err(|_| drop(context.wait(uploader.abort())))?)
+        } else {
+            None
+        };
+        let failed = |source| TransferError::Io {
+            op: "read",
+            backend: context.backend.name().to_owned(),
+            path: path.to_string(),
+            source,
+        };
+        let read = |start: u64, length: u64| async move {
+            self.gather(content, from, start, start + length).await.map_err(failed)
+        };
+        Ok(context.wait(uploader.run(CONCURRENT_PARTS, read))?.tag)
     }
 
     /// Assembles a range from staged chunks and the base object.

@@ -51,6 +51,11 @@ pub(super) fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
     xml.split_once(&format!("<{name}>"))?.1.split_once(&format!("</{name}>")).map(|(inner, _)| inner)
 }
 
+/// The text of an element, with its entities replaced.
+pub(super) fn unescaped(xml: &str, name: &str) -> Option<String> {
+    Some(quick_xml::escape::unescape(element(xml, name)?).ok()?.into_owned())
+}
+
 /// Whether a response was cut off at its size limit.
 pub(super) fn is_too_long(error: &TransferError) -> bool {
     matches!(error, TransferError::Server { status: 200, code, .. } if code.ends_with(TOO_LONG))

@@ -146,25 +146,23 @@ pub(super) async fn list<T: Keyed, F: Future<Output = Result<Page<T>, TransferEr
     }
 }
 
-/// Sends the entries of the objects in `pages` to `found`, until either is closed. Returns whether there were any objects.
+/// Sends the entries of the objects in `pages` to `found`, until either is closed.
 pub(super) async fn forward<T, F: Future<Output = Result<Option<Found>, TransferError>>>(
     mut pages: mpsc::Receiver<Vec<T>>,
     entry_of: impl Fn(T) -> F,
     found: &mpsc::Sender<Found>,
-) -> Result<bool, TransferError> {
-    let mut any = false;
+) -> Result<(), TransferError> {
     while let Some(page) = pages.recv().await {
-        any |= !page.is_empty();
         let mut entries = stream::iter(page).map(&entry_of).buffer_unordered(CONCURRENT_LOOKUPS);
         while let Some(entry) = entries.try_next().await? {
             if let Some(entry) = entry
                 && found.send(entry).await.is_err()
             {
-                return Ok(true);
+                return Ok(());
             }
         }
     }
-    Ok(any)
+    Ok(())
 }
 
 #[cfg(test)]

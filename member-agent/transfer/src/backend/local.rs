@@ -391,7 +391,7 @@ impl StorageBackend for LocalBackend {
     }
 
     fn part_limits(&self) -> PartLimits {
-        PartLimits { smallest: 1024, most: u64::MAX }
+        PartLimits { smallest: 1024, most: u64::MAX, in_order: false }
     }
 
     async fn put(

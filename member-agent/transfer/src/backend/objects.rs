@@ -1,11 +1,12 @@
-//! A bucket prefix in Azure Blob Storage, OSS or GCS. Each store's requests are a [`Service`].
+//! A bucket prefix in S3, GCS, Azure Blob Storage or OSS. Each store's requests are a [`Service`], and one [`Client`] sends them.
 //!
-//! The layout matches S3 (`s3.rs`): a file is an object with mode and mtime metadata, an empty directory is an empty
-//! `dir/` object, and a symlink is a small marked object. Objects appear only when complete. Metadata names match S3's,
-//! except that Azure forbids `-`.
+//! A file is an object, whose mode and time are user metadata (`mtime` as decimal seconds, as other tools write it). An empty
+//! directory is an empty object `dir/`, as is on S3 one whose mode is not 755. A link is a small marked object that holds its
+//! target. Objects appear only when complete. Those written by other tools get mode 644 and their upload time.
 //!
-//! Why these backends do not use OpenDAL: `docs/decisions/0010-opendal-backends.md`.
+//! Why this uses no library: `docs/decisions/0004-resumable-multipart.md`.
 
+mod archive;
 mod azblob;
 mod checksum;
 mod client;
@@ -13,36 +14,40 @@ mod directories;
 mod errors;
 mod gcs;
 mod list;
+pub mod live;
 mod multipart;
 mod names;
 mod open;
-mod oss;
+mod options;
 mod resource;
+mod route;
+mod s3;
 mod service;
+mod types;
 mod write;
 
 use std::any::Any;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_base::backends::Capabilities;
 use fluvial_base::file_report::ReportedFile;
-use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
+use fluvial_base::manifest::{DIRECTORY_MODE, Digest, Entry, File, RelativePath};
 use tokio::sync::{OnceCell, mpsc};
 
-use self::checksum::{Payload, Receipt};
-use self::client::{Client, refusal_of_tags};
-use self::service::{Dialect, Object, Service};
+use self::checksum::Payload;
+use self::client::Client;
+use self::service::Service;
+use self::types::{Dialect, Object, SYMLINK};
 use super::attributes::Attributes;
 use super::bucket::Bucket;
 use super::relay::Relay;
-use super::s3::parse_seconds;
 use super::selector::Selector;
 use super::skipped::SkipLog;
 use super::types::{
-    DEFAULT_MODE, Detail, Found, PartLimits, RESERVED_NAME, Tag, TargetState, Written, check_link, if_possible,
-    if_present, is_probe, listed_file,
+    Detail, Found, PartLimits, RESERVED_NAME, Tag, TargetState, Written, check_link, if_possible, is_probe, listed_file,
 };
 use super::{Reader, StorageBackend};
 use crate::TransferError;
@@ -52,16 +57,18 @@ use crate::location::Access;
 const LINK_LIMIT: u64 = 4096;
 /// Maximum bytes to accept when an object is larger than expected.
 const MAX_OTHER_VERSION: u64 = 16 << 20;
-/// The kind of an object that holds the target of a link.
-const SYMLINK: &str = "symlink";
 
 /// A prefix of a bucket.
-pub(crate) struct Objects {
+pub struct Objects {
     client: Arc<Client>,
     service: Box<dyn Service>,
     dialect: &'static Dialect,
-    /// Whether the store rejects a wrong MD5. Probed once, if a write has nothing else to show for it.
-    compares_md5: OnceCell<bool>,
+    /// Whether the store rejects a wrong checksum. Probed once, if a write has nothing else to show for it.
+    compares: OnceCell<bool>,
+    /// Set once the store has rejected a server-side copy.
+    without_copies: AtomicBool,
+    /// For a source: set once the location turned out to name one object and not a prefix.
+    single: Option<AtomicBool>,
     has_listed_metadata: bool,
     skipped: SkipLog,
     selector: Selector,
@@ -70,6 +77,15 @@ pub(crate) struct Objects {
 impl Objects {
     fn key(&self, path: &RelativePath) -> String {
         format!("{}{path}", self.client.prefix)
+    }
+
+    /// The key prefix of a directory's contents, which is also the key of its marker.
+    fn marker(&self, directory: &RelativePath) -> String {
+        if directory.is_root() { self.client.prefix.clone() } else { format!("{}/", self.key(directory)) }
+    }
+
+    async fn object(&self, path: &RelativePath) -> Result<Object, TransferError> {
+        self.service.stat(&self.key_to_read(path).await?).await
     }
 
     /// The key for a new object, rejecting names that the store would not preserve.
@@ -106,8 +122,8 @@ impl Objects {
         if object.is_directory {
             return Ok(Found { path: path.clone(), entry: Entry::DIRECTORY, tag: Tag(String::new()) });
         }
-        if is_file(object) {
-            return Ok(Found { path: path.clone(), entry: Entry::File(file_of(object)), tag });
+        if object.is_file() {
+            return Ok(Found { path: path.clone(), entry: Entry::File(object.file()), tag });
         }
         let bad = |why: &str| self.client.bad_entry(path.as_str(), why);
         if object.size > LINK_LIMIT {
@@ -135,41 +151,12 @@ impl Objects {
         Ok(Found { path: path.clone(), entry: listed_file(object.size, object.modified_ns), tag: object.tag() })
     }
 
-    /// An object's attributes. Only tags take a request.
-    async fn attributes_of(&self, object: &Object) -> Result<Attributes, TransferError> {
-        let mut attributes = object.attributes.clone();
-        if object.has_tags {
-            match self.service.tags(&object.key).await {
-                Ok(xml) => attributes.read_tags(Ok(&xml)),
-                Err(error) => match refusal_of_tags(&error) {
-                    Some(code) => attributes.read_tags(Err(code)),
-                    None => return Err(error),
-                },
-            }
-        }
-        Ok(attributes)
-    }
-
     /// Whether requests here reach the other's bucket as well: one endpoint, the same identity.
     fn reaches(&self, other: &Self) -> bool {
-        let (own, theirs) = (&self.client.account, &other.client.account);
+        let (own, theirs) = (&self.client.route.account, &other.client.route.account);
         std::ptr::eq(self.dialect, other.dialect)
-            && own.endpoint == theirs.endpoint
+            && (&own.endpoint, &own.region) == (&theirs.endpoint, &theirs.region)
             && own.signer.same_identity(&theirs.signer)
-    }
-}
-
-fn is_file(object: &Object) -> bool {
-    !object.is_directory && object.kind.as_deref() != Some(SYMLINK)
-}
-
-fn file_of(object: &Object) -> File {
-    let mode = object.mode.as_ref().and_then(|mode| u32::from_str_radix(mode, 8).ok());
-    File {
-        size: object.size,
-        mtime_ns: object.mtime.as_deref().and_then(parse_seconds).unwrap_or(object.modified_ns),
-        mode: mode.filter(|mode| *mode <= 0o7777).unwrap_or(DEFAULT_MODE),
-        digest: None,
     }
 }
 
@@ -187,7 +174,12 @@ impl Reader for Objects {
         match access {
             Access::Read if self.is_empty().await? => self.require_top("probe").await,
             Access::Read => Ok(()),
-            Access::Write => self.write_probe(Payload::of("1".into(), None)).await,
+            Access::Write => {
+                if self.client.is_s3() {
+                    self.is_empty().await?;
+                }
+                self.write_probe(Payload::of("1".into(), None)).await
+            }
         }
     }
 
@@ -200,15 +192,16 @@ impl Reader for Objects {
     }
 
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {
-        self.shown(path, &self.service.stat(&self.key(path)).await?, None).await
+        self.shown(path, &self.object(path).await?, None).await
     }
 
     async fn describe(&self, path: &RelativePath) -> Result<Found, TransferError> {
-        self.found(path, &self.service.stat(&self.key(path)).await?, None).await
+        self.found(path, &self.object(path).await?, None).await
     }
 
     async fn fetch(&self, path: &RelativePath, size: u64) -> Result<(Found, Bytes), TransferError> {
-        let (object, data) = self.service.fetch(&self.key(path), None, size.max(MAX_OTHER_VERSION)).await?;
+        let (object, data) =
+            self.service.fetch(&self.key_to_read(path).await?, None, size.max(MAX_OTHER_VERSION)).await?;
         let data = self.whole(data, object.size)?;
         Ok((self.shown(path, &object, Some(data.clone())).await?, data))
     }
@@ -220,12 +213,16 @@ impl Reader for Objects {
         size: u64,
     ) -> Result<(Entry, Attributes, Bytes), TransferError> {
         let (version, _) = self.version_in(path, tag)?;
-        let (object, data) = self.service.fetch(&self.key(path), Some(version), size).await?;
+        let (object, data) = self.service.fetch(&self.key_to_read(path).await?, Some(version), size).await?;
         if object.tag() != *tag {
             return Err(self.changed(path));
         }
         let data = self.whole(data, object.size)?;
-        Ok((self.found(path, &object, Some(data.clone())).await?.entry, self.attributes_of(&object).await?, data))
+        Ok((
+            self.found(path, &object, Some(data.clone())).await?.entry,
+            self.client.attributes_of(&object).await?,
+            data,
+        ))
     }
 
     async fn read(
@@ -240,7 +237,7 @@ impl Reader for Objects {
         if length == 0 {
             return Ok(Bytes::new());
         }
-        let data = self.service.read(&self.key(path), version, offset, length).await?;
+        let data = self.service.read(&self.key_to_read(path).await?, version, offset, length).await?;
         match size {
             // The version has this range, so a store that refuses it has another.
             Some(_) if data.is_empty() => Err(self.changed(path)),
@@ -250,19 +247,36 @@ impl Reader for Objects {
     }
 
     async fn attributes(&self, path: &RelativePath) -> Result<Attributes, TransferError> {
-        self.attributes_of(&self.service.stat(&self.key(path)).await?).await
+        self.client.attributes_of(&self.object(path).await?).await
     }
 
     fn as_any(&self) -> Option<&dyn Any> {
         Some(self)
     }
 
-    async fn list_prefixes(&self, _: &[&str], _: mpsc::Sender<Found>) -> Result<bool, TransferError> {
-        Ok(false)
+    async fn list_prefixes(&self, prefixes: &[&str], found: mpsc::Sender<Found>) -> Result<bool, TransferError> {
+        if self.selector.has_include() {
+            return Ok(false);
+        }
+        let list = |found| async move { self.list_keys(prefixes, Detail::Tags, &found).await.map(drop) };
+        self.selector.select(found, list).await.map(|()| true)
     }
 
-    async fn directory_mode(&self, _: &RelativePath) -> Result<Option<u32>, TransferError> {
-        Ok(None)
+    async fn directory_mode(&self, path: &RelativePath) -> Result<Option<u32>, TransferError> {
+        let key = self.marker(path);
+        if !self.client.is_s3() || key.is_empty() || self.has_listed_metadata {
+            return Ok(None);
+        }
+        match self.service.stat(&key).await {
+            Ok(marker) => Ok(marker.permissions()),
+            // Stores differ in how they say that there is no marker.
+            Err(
+                TransferError::NotFound { .. }
+                | TransferError::Denied { .. }
+                | TransferError::Server { status: 400, .. },
+            ) => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
     async fn remote_digest(&self, _: &RelativePath, _: &Tag, _: u64) -> Result<Option<Digest>, TransferError> {
@@ -278,15 +292,15 @@ impl Reader for Objects {
     }
 
     fn as_bucket(&self) -> Option<&dyn Bucket> {
-        None
+        Some(self)
     }
 }
 
 #[async_trait]
 impl StorageBackend for Objects {
     async fn written_as(&self, path: &RelativePath) -> Result<Option<File>, TransferError> {
-        let object = self.service.stat(&self.key(path)).await?;
-        Ok(object.mode.is_some().then(|| file_of(&object)))
+        let object = self.object(path).await?;
+        Ok(object.permissions().map(|_| object.file()))
     }
 
     fn dropped_attributes(&self, attributes: &Attributes) -> Option<String> {
@@ -308,7 +322,7 @@ impl StorageBackend for Objects {
         attributes: &Attributes,
         data: Bytes,
     ) -> Result<Written, TransferError> {
-        self.write(path, self.stored(file, attributes), data).await
+        self.write(path, self.client.stored(file, attributes), data).await
     }
 
     fn copies_from(&self, from: &dyn Reader) -> bool {
@@ -323,18 +337,16 @@ impl StorageBackend for Objects {
         below: &RelativePath,
         tag: &Tag,
     ) -> Result<Option<Written>, TransferError> {
-        let Some(from) = from.downcast_ref::<Self>().filter(|from| self.reaches(from)) else { return Ok(None) };
-        let source = from.service.stat(&from.key(below)).await?;
+        let from = from.downcast_ref::<Self>().filter(|_| !self.without_copies.load(Ordering::Relaxed));
+        let Some(from) = from.filter(|from| self.reaches(from)) else { return Ok(None) };
+        let source = from.service.stat_with_crc(&from.key_to_read(below).await?).await?;
+        if !source.is_file() || source.archive.is_some() || source.file() != (File { digest: None, ..*file }) {
+            return Ok(None);
+        }
         if source.tag() != *tag {
             return Err(from.changed(below));
         }
-        let attributes = from.attributes_of(&source).await?;
-        let is_as_recorded = is_file(&source) && file_of(&source) == File { digest: None, ..*file };
-        // Only a transfer reports attributes that are dropped.
-        if !is_as_recorded || self.dropped_attributes(&attributes).is_some() {
-            return Ok(None);
-        }
-        self.copy_as(from, &source, path, self.stored(file, &attributes)).await
+        self.copy_unchanged(from, &source, path).await
     }
 
     async fn rename(
@@ -345,15 +357,18 @@ impl StorageBackend for Objects {
         file: &File,
         attributes: &Attributes,
     ) -> Result<Option<Written>, TransferError> {
-        let source = if_possible(self.service.stat(&self.key(from)).await)?;
-        match source.filter(|source| is_file(source) && source.tag() == *tag && source.size == file.size) {
-            Some(source) => self.copy_as(self, &source, to, self.stored(file, attributes)).await,
+        if self.without_copies.load(Ordering::Relaxed) {
+            return Ok(None);
+        }
+        let source = if_possible(self.service.stat_with_crc(&self.key(from)).await)?.filter(|it| it.archive.is_none());
+        match source.filter(|source| source.is_file() && source.tag() == *tag && source.size == file.size) {
+            Some(source) => self.copy_as(self, &source, to, self.client.stored(file, attributes)).await,
             None => Ok(None),
         }
     }
 
     async fn begin(&self, path: &RelativePath, file: &File, attributes: &Attributes) -> Result<String, TransferError> {
-        self.service.begin(&self.new_key(path)?, &self.stored(file, attributes)).await
+        self.service.begin(&self.new_key(path)?, &self.client.stored(file, attributes)).await
     }
 
     async fn can_continue(&self, path: &RelativePath, upload: &str) -> Result<bool, TransferError> {
@@ -368,10 +383,7 @@ impl StorageBackend for Objects {
         _offset: u64,
         data: Bytes,
     ) -> Result<String, TransferError> {
-        let (key, payload) = (self.key(path), Payload::compute(data, self.dialect.crc).await?);
-        let name = if_present(self.service.put_part(&key, upload, number, &payload).await)?;
-        let name = name.ok_or_else(|| self.client.lost_upload(&key))?;
-        Ok(Receipt { name, crc: payload.crc, length: payload.data.len() as u64 }.to_string())
+        self.write_part(&self.key(path), upload, number, data).await
     }
 
     async fn complete(
@@ -391,6 +403,9 @@ impl StorageBackend for Objects {
     }
 
     async fn make_directory(&self, path: &RelativePath, empty: bool) -> Result<(), TransferError> {
+        if self.client.is_s3() {
+            return if empty { self.put_directory(path, DIRECTORY_MODE).await } else { Ok(()) };
+        }
         let name =
             if path.is_root() { self.client.prefix.trim_end_matches('/').to_owned() } else { self.new_key(path)? };
         if empty && !name.is_empty() { self.service.make_directory(&name).await } else { Ok(()) }
@@ -412,7 +427,11 @@ impl StorageBackend for Objects {
             return Ok(());
         }
         self.service.delete(&key).await?;
-        match self.service.delete(&format!("{key}/")).await {
+        let marker = key + "/";
+        if self.client.is_s3() && (self.dialect.refuses)(&marker).is_some() {
+            return Ok(());
+        }
+        match self.service.delete(&marker).await {
             // The store takes no marker of that name, so there is none.
             Err(TransferError::Server { status: 400, .. }) => Ok(()),
             done => done,
@@ -440,8 +459,8 @@ impl StorageBackend for Objects {
         Ok(())
     }
 
-    async fn set_directory_mode(&self, _: &RelativePath, _: u32) -> Result<(), TransferError> {
-        Ok(())
+    async fn set_directory_mode(&self, path: &RelativePath, mode: u32) -> Result<(), TransferError> {
+        if self.client.is_s3() && mode != DIRECTORY_MODE { self.put_directory(path, mode).await } else { Ok(()) }
     }
 
     async fn hard_link(&self, _: &RelativePath, _: &dyn Reader, _: &Found) -> Result<bool, TransferError> {

@@ -279,7 +279,7 @@ impl Reader for Sftp {
 #[async_trait]
 impl StorageBackend for Sftp {
     fn part_limits(&self) -> PartLimits {
-        PartLimits { smallest: 1024, most: u64::MAX }
+        PartLimits { smallest: 1024, most: u64::MAX, in_order: false }
     }
 
     async fn set_directory_mode(&self, path: &RelativePath, mode: u32) -> Result<(), TransferError> {

@@ -17,8 +17,9 @@ impl SkipLog {
     }
 
     /// Records an object that the store must restore before it can be read.
-    pub(super) fn record_archived(&self, path: impl Display) {
-        self.extend([ReportedFile::new(path, Reason::Archived, super::advice::ARCHIVED)]);
+    pub(super) fn record_archived(&self, path: impl Display, class: &str) {
+        let message = format!("the object is archived in {class}; restore it in the store first");
+        self.extend([ReportedFile::new(path, Reason::Archived, message)]);
     }
 
     /// Records entries with any reason.

@@ -70,6 +70,8 @@ pub struct PartLimits {
     pub smallest: u64,
     /// Largest number of parts.
     pub most: u64,
+    /// Parts must be written one at a time, from the first. This is known once an upload has begun.
+    pub in_order: bool,
 }
 
 /// The state of a copy target.

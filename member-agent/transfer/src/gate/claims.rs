@@ -11,7 +11,8 @@ use fluvial_base::manifest::{Entry, File, RelativePath};
 use fluvial_base::place::is_within;
 
 use super::types::Intent;
-use crate::backend::s3::{Precondition, S3Backend, etag_of};
+use crate::backend::objects::Objects;
+use crate::backend::objects::live::Precondition;
 use crate::backend::{Attributes, StorageBackend, Tag};
 use crate::description::{self, Fetch, Update};
 use crate::journal::Journal;
@@ -268,12 +269,12 @@ impl Records {
         let file = File { size: data.len() as u64, mtime_ns, mode: 0o644, digest: None };
         let precondition = match seen {
             Stored::Absent => Precondition::Absent,
-            Stored::Present(_, tag) => Precondition::ETag(etag_of(tag)),
+            Stored::Present(_, tag) => Precondition::Version(tag),
             Stored::Unavailable => Precondition::None,
         };
         let put = || async {
-            if let Some(s3) = backend.as_any().and_then(|it| it.downcast_ref::<S3Backend>()) {
-                return s3.put_if(&name, precondition.clone(), data.clone()).await;
+            if let Some(s3) = Objects::if_s3(&*backend) {
+                return s3.put_if(&name, precondition, data.clone()).await;
             }
             backend.put(&name, &file, &Attributes::default(), data.clone()).await?;
             backend.sync(std::slice::from_ref(&name)).await

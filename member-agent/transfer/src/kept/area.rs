@@ -7,13 +7,13 @@ use std::sync::Arc;
 use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
 use tokio::sync::{OnceCell, Semaphore, SemaphorePermit};
 
+use crate::backend::uploader::Uploader;
 use crate::backend::{Detail, Found, StorageBackend, Written};
 use crate::listing::{Listing, OpenMount};
 use crate::{Location, TransferError, read_digest};
 
 /// Files that pass through the agent together. Each holds one part, on top of the memory of a pass.
 const BUFFERS: usize = 4;
-const PART_SIZE: u64 = 8 << 20;
 
 /// How a file of a directory gets into the area.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -127,30 +127,10 @@ impl Area {
             return Ok(written);
         }
         let _buffer = self.buffer().await?;
-        let (attributes, limits) = (from.attributes(path).await?, to.part_limits());
-        let part_size = PART_SIZE.max(limits.smallest).max(file.size.div_ceil(limits.most)).next_power_of_two();
-        let read = |offset: u64| async move {
-            let length = part_size.min(file.size - offset);
+        let read = |offset, length| async move {
             let data = from.read(path, Some(tag), offset, length).await?;
             if data.len() as u64 == length { Ok(data) } else { Err(changed()) }
         };
-        if file.size <= part_size {
-            return to.put(&name, &file, &attributes, read(0).await?).await;
-        }
-        let upload = to.begin(&name, &file, &attributes).await?;
-        let write = async {
-            let mut receipts = Vec::new();
-            for (number, part) in (0..).zip(0..file.size.div_ceil(part_size)) {
-                let offset = part * part_size;
-                receipts.push(to.put_part(&name, &upload, number, offset, read(offset).await?).await?);
-            }
-            to.complete(&name, &upload, &file, &receipts).await
-        };
-        let written = write.await;
-        if written.is_err() {
-            // The first error is the one to report.
-            let _ = to.abort(&name, &upload).await;
-        }
-        written
+        Uploader::new(to.clone(), name, file, from.attributes(path).await?).run(1, read).await
     }
 }

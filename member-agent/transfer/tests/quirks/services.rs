@@ -1,6 +1,6 @@
 //! Where single services differ from the servers of the contract suite. A proxy plays the difference.
 
-use fluvial_transfer::backend::s3::S3Backend;
+use fluvial_transfer::backend::objects::Objects;
 use fluvial_transfer::backend::{Attributes, Detail, StorageBackend, Tag};
 use fluvial_transfer::{Access, TransferError, probe};
 
@@ -105,7 +105,7 @@ async fn a_denied_key_is_missing_for_a_mount_only_if_the_listing_lacks_it() {
     let proxy = Proxy::start(minio.port, |asked| {
         if asked.object() || asked.target.contains("unlisted") { error(403, "AccessDenied") } else { Act::Pass }
     });
-    let backend = S3Backend::new(&minio.location_at(proxy.port, "x"), "bucket/x").unwrap();
+    let backend = Objects::s3(&minio.location_at(proxy.port, "x"), "bucket/x").unwrap();
     for name in ["new", "sec", "directory"] {
         assert!(matches!(backend.find(&path(name)).await, Err(TransferError::NotFound { .. })), "{name}");
         assert!(matches!(backend.stat(&path(name)).await, Err(TransferError::Denied { .. })), "{name}");

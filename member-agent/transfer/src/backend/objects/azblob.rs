@@ -12,6 +12,7 @@ use async_trait::async_trait;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
+use fluvial_base::archive::{BucketSettings, RestoreTier};
 use fluvial_base::backends;
 use fluvial_base::backoff::Backoff;
 use http::Method;
@@ -21,15 +22,16 @@ use tokio::time::Instant;
 use super::checksum::{Payload, Receipt};
 use super::client::{Client, Request, encoded_path};
 use super::names::refused_by_azure;
-use super::service::{Created, Dialect, Object, Page, Service, nanoseconds, unquoted};
+use super::service::Service;
+use super::types::{Created, Dialect, Object, Page, is_archive, nanoseconds, unquoted};
 use crate::TransferError;
 use crate::backend::attributes::{Attributes, HeaderNames, Limits};
 use crate::backend::exchange::Reply;
 use crate::backend::http::{COMPLETE_LIMIT, FIRST_PAUSE, MAX_PAUSE};
-use crate::backend::key_ranges::KeyRange;
+use crate::backend::key_ranges::{self, KeyRange};
 use crate::backend::types::{PartLimits, if_possible, if_present};
+use crate::credentials::Cloud;
 
-const API_VERSION: &str = "2022-11-02";
 /// Metadata: `true` on an empty blob that stands for a directory.
 const IS_FOLDER: &str = "hdi_isfolder";
 /// The kind of the empty blob that replaces the blocks of an aborted upload, until it is deleted.
@@ -37,6 +39,10 @@ const ABORTED: &str = "aborted";
 
 /// Azure's ETag changes on every write, including metadata updates. Metadata names cannot contain `-`.
 pub(super) static DIALECT: Dialect = Dialect {
+    cloud: Cloud::Azure,
+    vendor: "x-ms-",
+    class: "x-ms-access-tier",
+    tagging: "comp=tags",
     capabilities: backends::AZBLOB.capabilities,
     crc: None,
     mode: "fluvial_mode",
@@ -49,7 +55,7 @@ pub(super) static DIALECT: Dialect = Dialect {
         tag_punctuation: Some(" +-=._:/"),
         unicode: false,
     },
-    parts: PartLimits { smallest: 1 << 20, most: 50_000 },
+    parts: PartLimits { smallest: 1 << 20, most: 50_000, in_order: false },
     page: 5000,
     lists_from_key: false,
     refuses: refused_by_azure,
@@ -73,6 +79,9 @@ struct Blobs {
 #[serde(default, rename_all = "PascalCase")]
 struct Blob {
     name: String,
+    snapshot: String,
+    version_id: String,
+    is_current_version: String,
     properties: Properties,
     metadata: BTreeMap<String, String>,
 }
@@ -90,7 +99,7 @@ struct Properties {
 }
 
 impl From<Blob> for Object {
-    fn from(Blob { name, properties, metadata }: Blob) -> Self {
+    fn from(Blob { name, properties, metadata, .. }: Blob) -> Self {
         let is_marked = metadata.iter().any(|(name, value)| name.eq_ignore_ascii_case(IS_FOLDER) && value == "true");
         Self {
             key: name,
@@ -98,7 +107,7 @@ impl From<Blob> for Object {
             size: properties.size,
             modified_ns: nanoseconds(&properties.modified),
             is_directory: (is_marked && properties.size == 0) || properties.resource_type == "directory",
-            is_archived: properties.access_tier == "Archive",
+            archive: Some(properties.access_tier).filter(|tier| is_archive(tier)),
             ..Self::default()
         }
     }
@@ -118,6 +127,7 @@ fn object(key: &str, reply: &Reply) -> Object {
     let is_marked = reply.header("x-ms-meta-hdi_isfolder") == Some("true") && object.size == 0;
     Object {
         is_directory: is_marked || reply.header("x-ms-resource-type") == Some("directory"),
+        is_restoring: reply.header("x-ms-archive-status").is_some(),
         has_tags: reply.header("x-ms-tag-count").is_some_and(|count| count != "0"),
         ..object
     }
@@ -138,9 +148,14 @@ pub(super) struct Azure {
 }
 
 impl Azure {
+    fn container(&self, op: &'static str) -> Request<'_> {
+        self.request(op, Method::GET, "").at(self.client.route.url.clone()).flag("restype=container")
+    }
+
     async fn listing(&self, range: &KeyRange, delimiter: &str, most: usize) -> Result<Listing, TransferError> {
-        let request = (self.request("list", Method::GET, "").at(self.client.url.clone()))
-            .flag("restype=container&comp=list&include=metadata")
+        let request = self
+            .container("list")
+            .flag("comp=list&include=metadata")
             .query("prefix", &range.prefix)
             .query("delimiter", delimiter)
             .query("maxresults", &most.to_string())
@@ -157,12 +172,12 @@ impl Azure {
     }
 
     fn request<'a>(&'a self, op: &'static str, method: Method, key: &'a str) -> Request<'a> {
-        self.client.request(op, method, key).header("x-ms-version", API_VERSION)
+        self.client.request(op, method, key)
     }
 
     /// A request for contents or metadata, which a customer's key protects.
     fn encrypted<'a>(&'a self, op: &'static str, method: Method, key: &'a str) -> Request<'a> {
-        self.request(op, method, key).encrypted("x-ms-", &self.client)
+        self.request(op, method, key).encrypted()
     }
 
     /// Sends a request about a name that ends with a slash. Returns false if the account has no such names.
@@ -180,7 +195,7 @@ impl Azure {
 
     fn directory<'a>(&'a self, key: &'a str) -> Request<'a> {
         let request = self.request("make directory", Method::PUT, key).header("x-ms-blob-type", "BlockBlob");
-        request.header(format!("x-ms-meta-{IS_FOLDER}"), "true").payload(&Payload::of(Bytes::new(), None))
+        request.header(format!("x-ms-meta-{IS_FOLDER}"), "true").document(String::new())
     }
 
     async fn put_block(&self, key: &str, id: &str, payload: &Payload) -> Result<(), TransferError> {
@@ -192,8 +207,8 @@ impl Azure {
     fn block_list<'a>(&'a self, op: &'static str, key: &'a str, parts: &[Receipt]) -> Request<'a> {
         let blocks: String = parts.iter().flat_map(|part| ["<Latest>", &part.name, "</Latest>"]).collect();
         let list = format!("<?xml version=\"1.0\" encoding=\"utf-8\"?><BlockList>{blocks}</BlockList>");
-        let request = self.encrypted(op, Method::PUT, key).flag("comp=blocklist");
-        request.payload(&Payload::of(list.into(), None)).waiting(COMPLETE_LIMIT)
+        let request = self.request(op, Method::PUT, key).flag("comp=blocklist");
+        request.document(list).waiting(COMPLETE_LIMIT)
     }
 
     /// Whether the list of uncommitted blocks has this text. Without the right to ask, it may.
@@ -229,6 +244,35 @@ impl Azure {
 
 #[async_trait]
 impl Service for Azure {
+    fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// Azure has no temporary copies: the blob moves to the cool tier, and keeps its ETag.
+    async fn restore(&self, key: &str, _: &str, tier: RestoreTier, _: u32) -> Result<(), TransferError> {
+        let priority = if tier == RestoreTier::Expedited { "High" } else { "Standard" };
+        let request = self.request("restore", Method::PUT, key).flag("comp=tier").header(DIALECT.class, "Cool");
+        request.header("x-ms-rehydrate-priority", priority).send().await.map(drop)
+    }
+
+    /// Versioning and lifecycle rules belong to the account, and the Blob service does not show them.
+    async fn settings(&self) -> BucketSettings {
+        let locks =
+            ["x-ms-has-immutability-policy", "x-ms-has-legal-hold", "x-ms-immutable-storage-with-versioning-enabled"];
+        let reply = self.container("read settings").send().await.ok();
+        let object_lock = reply.map(|reply| locks.iter().any(|lock| reply.header(lock) == Some("true")));
+        BucketSettings { object_lock, ..BucketSettings::default() }
+    }
+
+    async fn old_versions(&self, token: &str) -> Result<key_ranges::Page<u64>, TransferError> {
+        let request = self.container("list versions").flag("comp=list").query("include", "snapshots,versions");
+        let Listing { blobs, next_marker } = request.query("marker", token).xml("EnumerationResults").await?;
+        let is_old =
+            |it: &&Blob| !it.snapshot.is_empty() || (!it.version_id.is_empty() && it.is_current_version != "true");
+        let objects = blobs.blob.iter().filter(is_old).map(|blob| blob.properties.size).collect();
+        Ok(key_ranges::Page { objects, next: next_marker })
+    }
+
     async fn list(&self, range: &KeyRange, most: usize) -> Result<Page, TransferError> {
         let Listing { blobs, next_marker } = self.listing(range, "", most).await?;
         Ok(Page { objects: blobs.blob.into_iter().map(Object::from).collect(), next: next_marker })
@@ -259,12 +303,8 @@ impl Service for Azure {
         Ok((object(key, &reply), reply.body))
     }
 
-    async fn tags(&self, key: &str) -> Result<Bytes, TransferError> {
-        Ok(self.request("stat", Method::GET, key).flag("comp=tags").send().await?.body)
-    }
-
     async fn put(&self, key: &str, attributes: &Attributes, payload: &Payload) -> Result<Created, TransferError> {
-        let request = self.encrypted("write", Method::PUT, key).header("x-ms-blob-type", "BlockBlob");
+        let request = self.request("write", Method::PUT, key).header("x-ms-blob-type", "BlockBlob");
         Ok(created(&request.payload(payload).create(attributes).await?.0))
     }
 
@@ -276,12 +316,12 @@ impl Service for Azure {
         key: &str,
         attributes: &Attributes,
     ) -> Result<Option<Created>, TransferError> {
-        if from.customer_key.is_some() || self.client.customer_key.is_some() {
+        if !from.options.customer_key.is_empty() || !self.client.options.customer_key.is_empty() {
             return Ok(None);
         }
-        let token = from.account.signer.sas_token().map(|token| format!("?{token}")).unwrap_or_default();
+        let token = from.route.account.signer.sas_token().map(|token| format!("?{token}")).unwrap_or_default();
         let request = (self.request("copy", Method::PUT, key).waiting(COMPLETE_LIMIT))
-            .header("x-ms-copy-source", format!("{}/{}{token}", from.url, encoded_path(&source.key)))
+            .header("x-ms-copy-source", format!("{}/{}{token}", from.route.url, encoded_path(&source.key)))
             .header("x-ms-source-if-match", format!("\"{}\"", source.version));
         let (accepted, _) = request.create(attributes).await?;
         let copy = self.copied(key, accepted.header("x-ms-copy-id").unwrap_or_default()).await?;
@@ -312,9 +352,9 @@ impl Service for Azure {
         self.has_uncommitted(key, &marker).await
     }
 
-    async fn put_part(&self, key: &str, _: &str, number: u32, payload: &Payload) -> Result<String, TransferError> {
-        let id = BASE64_STANDARD.encode([&number.to_be_bytes(), &payload.md5[..12]].concat());
-        self.put_block(key, &id, payload).await.map(|()| id)
+    async fn put_part(&self, key: &str, _: &str, number: u32, payload: &Payload) -> Result<Created, TransferError> {
+        let id = BASE64_STANDARD.encode([&number.to_be_bytes(), &payload.md5()[..12]].concat());
+        self.put_block(key, &id, payload).await.map(|()| Created { version: id, crc: None })
     }
 
     async fn complete(&self, key: &str, upload: &str, parts: &[Receipt]) -> Result<Created, TransferError> {
@@ -331,7 +371,7 @@ impl Service for Azure {
     async fn abort(&self, key: &str, _: &str) -> Result<(), TransferError> {
         if self.has_uncommitted(key, "<Block>").await? && if_possible(self.stat(key).await)?.is_none() {
             let empty = self.block_list("give up", key, &[]).header(format!("x-ms-meta-{}", DIALECT.kind), ABORTED);
-            match empty.header("if-none-match", "*").send().await {
+            match empty.encrypted().header("if-none-match", "*").send().await {
                 Ok(_) | Err(TransferError::Changed { .. } | TransferError::Server { status: 409, .. }) => {}
                 Err(error) => return Err(error),
             }

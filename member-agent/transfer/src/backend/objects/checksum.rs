@@ -1,9 +1,9 @@
-//! The checksums of uploads.
+//! The checksums of uploads (`docs/decisions/0009`).
 //!
-//! Every body is sent with its MD5, which all three stores compare before they keep it. GCS and OSS also report a CRC of
-//! the whole object. That one is never sent, so a store can only have computed it from the bytes that it holds.
+//! S3 is sent a CRC-64/NVME and repeats it, which proves something only if it also rejects a wrong one. The other stores are
+//! sent an MD5. GCS and OSS report a CRC that was never sent, so they can only have computed it from the bytes that they hold.
 
-use std::fmt;
+use std::sync::OnceLock;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -14,64 +14,109 @@ use md5::{Digest as _, Md5};
 use crate::TransferError;
 use crate::backend::local::blocking;
 
-/// Shorter data is summed inline: 0.2 ms for MD5.
-const SUM_INLINE: usize = 128 << 10;
+/// Shorter data is summed inline, in under a millisecond.
+const MD5_INLINE: usize = 128 << 10;
+const CRC_INLINE: usize = 8 << 20;
+/// S3's header for the CRC, in requests and responses.
+pub(super) const CRC_HEADER: &str = "x-amz-checksum-crc64nvme";
 
 pub(super) type Crc = CrcAlgorithm;
+
+/// A CRC as S3 writes it.
+pub(super) fn show_crc(crc: u64) -> String {
+    BASE64_STANDARD.encode(crc.to_be_bytes())
+}
+
+pub(super) fn parse_crc(text: &str) -> Option<u64> {
+    Some(u64::from_be_bytes(BASE64_STANDARD.decode(text.trim()).ok()?.try_into().ok()?))
+}
 
 /// The body of an upload, with its checksums.
 pub(super) struct Payload {
     pub(super) data: Bytes,
-    pub(super) md5: [u8; 16],
-    /// 0 for a store that has no CRC.
-    pub(super) crc: u64,
-    /// The MD5 is wrong on purpose, so a rejection is not retried.
+    md5: OnceLock<[u8; 16]>,
+    pub(super) crc: Option<u64>,
+    /// The checksums are wrong on purpose, so a rejection is not retried.
     pub(super) is_probe: bool,
 }
 
 impl Payload {
     pub(super) fn of(data: Bytes, crc: Option<Crc>) -> Self {
-        Self { md5: Md5::digest(&data).into(), crc: crc.map_or(0, |crc| checksum(crc, &data)), data, is_probe: false }
+        Self { md5: OnceLock::new(), crc: crc.map(|crc| checksum(crc, &data)), data, is_probe: false }
     }
 
     /// As [`Payload::of`], on a blocking thread if the data is large.
-    pub(super) async fn compute(data: Bytes, crc: Option<Crc>) -> Result<Self, TransferError> {
-        if data.len() < SUM_INLINE { Ok(Self::of(data, crc)) } else { blocking(move || Ok(Self::of(data, crc))).await }
+    pub(super) async fn compute(data: Bytes, crc: Option<Crc>, needs_md5: bool) -> Result<Self, TransferError> {
+        if data.len() < if needs_md5 { MD5_INLINE } else { CRC_INLINE } {
+            return Ok(Self::of(data, crc));
+        }
+        blocking(move || {
+            let payload = Self::of(data, crc);
+            if needs_md5 {
+                payload.md5();
+            }
+            Ok(payload)
+        })
+        .await
     }
 
-    pub(super) fn with_wrong_md5() -> Self {
-        Self { data: "1".into(), is_probe: true, ..Self::of("2".into(), None) }
+    pub(super) fn with_wrong_sums(crc: Option<Crc>) -> Self {
+        let other = Self::of("2".into(), crc);
+        Self { data: "1".into(), md5: other.md5().into(), crc: other.crc, is_probe: true }
+    }
+
+    pub(super) fn md5(&self) -> [u8; 16] {
+        *self.md5.get_or_init(|| Md5::digest(&self.data).into())
     }
 
     pub(super) fn content_md5(&self) -> String {
-        BASE64_STANDARD.encode(self.md5)
+        BASE64_STANDARD.encode(self.md5())
     }
 }
 
-/// What the journal keeps of a part.
+/// What the journal keeps of a part. Journals and the nodes of a copy have two spellings of it: `ETAG[ CRC LENGTH 0|1]` for S3,
+/// and `CRC LENGTH NAME` for the others.
+#[derive(Debug, PartialEq, Eq)]
 pub(super) struct Receipt {
     /// Its ETag or block id.
     pub(super) name: String,
-    pub(super) crc: u64,
-    pub(super) length: u64,
+    /// Its CRC, which is 0 on Azure, and its length. `None` if S3 was sent no CRC.
+    pub(super) sum: Option<(u64, u64)>,
+    /// False if S3 has not confirmed the CRC.
+    pub(super) is_confirmed: bool,
 }
 
 impl Receipt {
-    pub(super) fn parse(text: &str) -> Option<Self> {
-        let mut words = text.splitn(3, ' ');
-        Some(Self { crc: words.next()?.parse().ok()?, length: words.next()?.parse().ok()?, name: words.next()?.into() })
+    pub(super) fn parse(text: &str, is_s3: bool) -> Option<Self> {
+        let words: Vec<_> = text.splitn(if is_s3 { 4 } else { 3 }, ' ').collect();
+        let (name, sum, is_confirmed) = match words[..] {
+            [name] if is_s3 => (name, None, false),
+            [name, crc, length, flag] => {
+                (name, Some((u64::from_str_radix(crc, 16).ok()?, length.parse().ok()?)), flag == "1")
+            }
+            [crc, length, name] => (name, Some((crc.parse().ok()?, length.parse().ok()?)), true),
+            _ => return None,
+        };
+        Some(Self { name: name.to_owned(), sum, is_confirmed })
+    }
+
+    pub(super) fn text(&self, is_s3: bool) -> String {
+        match self.sum {
+            None => self.name.clone(),
+            Some((crc, length)) if is_s3 => {
+                format!("{} {crc:016x} {length} {}", self.name, u8::from(self.is_confirmed))
+            }
+            Some((crc, length)) => format!("{crc} {length} {}", self.name),
+        }
     }
 }
 
-impl fmt::Display for Receipt {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {} {}", self.crc, self.length, self.name)
-    }
-}
-
-/// The CRC of the object that these parts make.
-pub(super) fn combined(crc: Crc, parts: &[Receipt]) -> u64 {
-    parts.iter().fold(checksum(crc, &[]), |sum, part| checksum_combine(crc, sum, part.crc, part.length))
+/// The CRC of the object that these parts make, if each has one.
+pub(super) fn combined(crc: Option<Crc>, parts: &[Receipt]) -> Option<u64> {
+    let crc = crc?;
+    parts.iter().try_fold(checksum(crc, &[]), |sum, part| {
+        part.sum.map(|(next, length)| checksum_combine(crc, sum, next, length))
+    })
 }
 
 #[cfg(test)]
@@ -80,12 +125,33 @@ mod tests {
 
     #[test]
     fn receipts_combine_to_the_check_value_of_the_crc() {
-        for (crc, check) in [(Crc::Crc32Iscsi, 0xe306_9283), (Crc::Crc64Xz, 0x995d_c9bb_df19_39fa)] {
-            let parts = ["1234", "5678", "9"].map(|data| {
-                let (crc, length) = (Payload::of(data.into(), Some(crc)).crc, data.len() as u64);
-                Receipt::parse(&Receipt { name: "\"a b\"".into(), crc, length }.to_string()).unwrap()
+        for (crc, check) in [
+            (Crc::Crc32Iscsi, 0xe306_9283),
+            (Crc::Crc64Xz, 0x995d_c9bb_df19_39fa),
+            (Crc::Crc64Nvme, 0xae8b_1486_0a79_9888),
+        ] {
+            let mut parts = ["", "1234", "5678", "9"].map(|data| {
+                let sum = Payload::of(data.into(), Some(crc)).crc.zip(Some(data.len() as u64));
+                Receipt { name: String::new(), sum, is_confirmed: true }
             });
-            assert_eq!((combined(crc, &parts), parts[0].name.as_str()), (check, "\"a b\""));
+            assert_eq!(combined(Some(crc), &parts), Some(check));
+            parts[1].sum = None;
+            assert_eq!(combined(Some(crc), &parts), None);
+        }
+        assert_eq!(["AAAAAAAAAAE=", "AAAA", "not base64!"].map(parse_crc), [Some(1), None, None]);
+    }
+
+    #[test]
+    fn receipts_are_spelled_as_in_stored_journals() {
+        for (text, is_s3, name, sum, is_confirmed) in [
+            ("\"e\" 0000000000000010 3 1", true, "\"e\"", Some((16, 3)), true),
+            ("\"e\" 0000000000000010 3 0", true, "\"e\"", Some((16, 3)), false),
+            ("\"e\"", true, "\"e\"", None, false),
+            ("10 3 \"a b\"", false, "\"a b\"", Some((10, 3)), true),
+        ] {
+            let receipt = Receipt { name: name.into(), sum, is_confirmed };
+            assert_eq!(receipt.text(is_s3), text);
+            assert_eq!(Receipt::parse(text, is_s3), Some(receipt));
         }
     }
 }

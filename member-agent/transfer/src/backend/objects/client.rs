@@ -1,26 +1,30 @@
-//! Signs, sends and retries the requests to one bucket of Azure, GCS or OSS.
+//! Signs, sends and retries the requests to one bucket.
 
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::borrow::Cow;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use http::Method;
+use fluvial_base::manifest::File;
 use http::request::Parts;
+use http::{Method, StatusCode};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use secrecy::{ExposeSecret as _, SecretString};
 use serde::de::DeserializeOwned;
-use sha2::{Digest as _, Sha256};
 
-use super::checksum::Payload;
-use super::errors::Failed;
+use super::checksum::{CRC_HEADER, Payload, show_crc};
+use super::errors::{Failed, may_refuse_crc, refusal_of_tags};
+use super::options::{Header, Options};
+use super::route::Route;
+use super::types::{Dialect, MTIME, Object, is_archive, show_seconds};
 use crate::TransferError;
 use crate::backend::attributes::{AttributeSupport, Attributes};
-use crate::backend::exchange::{Connection, MAX_BUFFERED, Reply};
+use crate::backend::exchange::{Connection, MAX_BUFFERED, Reply, element, is_too_long};
 use crate::backend::http::{DOT_SEGMENT, REQUEST_LIMIT, body_limit, has_dot_segment, retried};
-use crate::credentials::Account;
+use crate::credentials::Cloud;
 
+/// How often one attempt changes its route: for the region, and for the style of the address.
+const MAX_CORRECTIONS: u32 = 2;
 /// The longest listing: 5,000 blobs with 8 KiB of metadata each.
 const MAX_DOCUMENT: u64 = 64 << 20;
 const UNRESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
@@ -35,34 +39,25 @@ pub(super) fn encoded_path(key: &str) -> String {
     utf8_percent_encode(key, IN_PATHS).to_string()
 }
 
-/// A key with which the store encrypts objects, and which it does not keep.
-pub(super) struct CustomerKey {
-    base64: SecretString,
-    sha256: String,
-}
-
-impl CustomerKey {
-    pub(super) fn parse(text: &str) -> Option<Self> {
-        let key = BASE64_STANDARD.decode(text.trim()).ok().filter(|key| key.len() == 32)?;
-        Some(Self { base64: text.trim().into(), sha256: BASE64_STANDARD.encode(Sha256::digest(key)) })
-    }
-}
-
 /// A prefix of a bucket, and the means to reach it.
 pub(super) struct Client {
-    pub(super) account: Account,
+    pub(super) dialect: &'static Dialect,
     /// The display name.
     pub(super) name: String,
     pub(super) bucket: String,
-    /// The bucket's URL, without a final slash.
-    pub(super) url: String,
+    /// As configured.
+    pub(super) route: Arc<Route>,
+    /// That route, or the one that the store asked for instead.
+    pub(super) current: Mutex<Arc<Route>>,
     /// The endpoint stands for the bucket. Requests are signed with the bucket in the host name, and sent without.
     pub(super) has_custom_domain: bool,
     /// Empty, or with a `/` at its end.
     pub(super) prefix: String,
-    pub(super) customer_key: Option<CustomerKey>,
-    /// The project of Google Cloud that pays for the requests.
-    pub(super) user_project: Option<String>,
+    pub(super) options: Options,
+    /// Whether uploads carry a CRC in place of an MD5: on S3, until the store refuses one.
+    pub(super) sends_crc: AtomicBool,
+    /// Set once S3 has answered a listing in version 1.
+    pub(super) lists_by_markers: AtomicBool,
     pub(super) support: AttributeSupport,
     pub(super) connection: Connection,
 }
@@ -75,13 +70,52 @@ impl Client {
             op,
             path: self.below(key),
             method,
-            url: format!("{}/{}", self.url, encoded_path(key)),
+            url: format!("/{}", utf8_percent_encode(key, IN_PATHS)),
             headers: Vec::new(),
             body: Bytes::new(),
             limit: REQUEST_LIMIT,
             most: MAX_DOCUMENT,
+            crc_headers: Vec::new(),
+            payload: None,
             expects_damage: false,
+            needs_result: false,
         }
+    }
+
+    pub(super) fn is_s3(&self) -> bool {
+        self.dialect.cloud == Cloud::Aws
+    }
+
+    pub(super) fn sends_crc(&self) -> bool {
+        self.sends_crc.load(Ordering::Relaxed)
+    }
+
+    /// What the store can keep of `attributes`, with the mode and time of `file`.
+    pub(super) fn stored(&self, file: &File, attributes: &Attributes) -> Attributes {
+        let mut stored = self.support.kept(attributes);
+        stored.metadata.insert(self.dialect.mode.to_owned(), format!("{:o}", file.mode));
+        stored.metadata.insert(MTIME.to_owned(), show_seconds(file.mtime_ns));
+        stored
+    }
+
+    /// An object's attributes. Only tags take a request.
+    pub(super) async fn attributes_of(&self, object: &Object) -> Result<Attributes, TransferError> {
+        let mut attributes = object.attributes.clone();
+        if object.has_tags {
+            match self.request("read tags", Method::GET, &object.key).flag(self.dialect.tagging).send().await {
+                Ok(reply) => attributes.read_tags(Ok(&reply.body)),
+                Err(TransferError::Refused { code, .. }) => attributes.read_tags(Err(&code)),
+                Err(error) => match refusal_of_tags(&error) {
+                    Some(code) => attributes.read_tags(Err(code)),
+                    None => return Err(error),
+                },
+            }
+        }
+        Ok(attributes)
+    }
+
+    pub(super) fn not_found(&self, op: &'static str, path: &str) -> TransferError {
+        TransferError::NotFound { op, backend: self.name.clone(), path: path.to_owned() }
     }
 
     pub(super) fn below<'a>(&self, key: &'a str) -> &'a str {
@@ -111,17 +145,23 @@ pub(super) struct Request<'a> {
     /// The path for error messages.
     path: &'a str,
     method: Method,
+    /// Relative to the bucket's URL if it begins with a slash.
     url: String,
-    headers: Vec<(String, String)>,
+    headers: Vec<Header>,
+    /// Sent if [`Client::sends_crc()`].
+    crc_headers: Vec<Header>,
+    /// Its MD5 is sent otherwise: a bucket with Object Lock needs one or the other.
+    payload: Option<&'a Payload>,
     body: Bytes,
     /// How long it may go without progress.
     limit: Duration,
     /// The longest response.
     most: u64,
     expects_damage: bool,
+    needs_result: bool,
 }
 
-impl Request<'_> {
+impl<'a> Request<'a> {
     pub(super) fn at(self, url: String) -> Self {
         Self { url, ..self }
     }
@@ -138,7 +178,7 @@ impl Request<'_> {
         if value.is_empty() { self } else { self.flag(&format!("{name}={}", encoded(value))) }
     }
 
-    pub(super) fn header(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
+    pub(super) fn header(mut self, name: impl Into<Cow<'static, str>>, value: impl Into<String>) -> Self {
         self.headers.push((name.into(), value.into()));
         self
     }
@@ -150,12 +190,35 @@ impl Request<'_> {
         }
     }
 
-    /// Adds the customer's key of `owner`, if there is one, in headers that begin with `prefix`.
-    pub(super) fn encrypted(self, prefix: &str, owner: &Client) -> Self {
-        let Some(key) = &owner.customer_key else { return self };
-        self.header(format!("{prefix}encryption-algorithm"), "AES256")
-            .header(format!("{prefix}encryption-key"), key.base64.expose_secret())
-            .header(format!("{prefix}encryption-key-sha256"), &key.sha256)
+    pub(super) fn headers(mut self, headers: &[Header]) -> Self {
+        self.headers.extend_from_slice(headers);
+        self
+    }
+
+    pub(super) fn crc_header(mut self, name: &'static str, value: impl Into<String>) -> Self {
+        if self.client.is_s3() {
+            self.crc_headers.push((name.into(), value.into()));
+        }
+        self
+    }
+
+    /// Adds the customer's key, if there is one.
+    pub(super) fn encrypted(self) -> Self {
+        let client = self.client;
+        self.headers(&client.options.customer_key)
+    }
+
+    /// Adds what the options say about new objects. Only the user's files go into an archive: links, directories, probes and
+    /// Fluvial's records must stay readable.
+    pub(super) fn creating(mut self, is_file: bool) -> Self {
+        let Client { options, dialect, prefix, .. } = self.client;
+        let is_own = |key: &str| key.split('/').any(|name| name.starts_with(".fluvial-"));
+        if let Some(class) = &options.storage_class
+            && (!is_archive(class) || (is_file && !is_own(prefix) && !is_own(self.path)))
+        {
+            self = self.header(dialect.class, class);
+        }
+        self.headers(&options.creating).encrypted()
     }
 
     pub(super) fn body(self, body: impl Into<Bytes>) -> Self {
@@ -163,9 +226,18 @@ impl Request<'_> {
         Self { limit: body_limit(MAX_BUFFERED.min(body.len() as u64)), body, ..self }
     }
 
-    /// Sends the data with its MD5.
-    pub(super) fn payload(self, payload: &Payload) -> Self {
-        self.header("content-md5", payload.content_md5()).body(payload.data.clone()).probing(payload.is_probe)
+    /// Sends the data with a checksum.
+    pub(super) fn payload(mut self, payload: &'a Payload) -> Self {
+        if let Some(crc) = payload.crc {
+            self = self.crc_header(CRC_HEADER, show_crc(crc));
+        }
+        Self { payload: Some(payload), ..self }.body(payload.data.clone()).probing(payload.is_probe)
+    }
+
+    /// Sends a short text with its MD5.
+    pub(super) fn document(self, text: String) -> Self {
+        let payload = Payload::of(text.into(), None);
+        self.header("content-md5", payload.content_md5()).body(payload.data)
     }
 
     pub(super) fn probing(self, expects_damage: bool) -> Self {
@@ -176,38 +248,76 @@ impl Request<'_> {
         Self { limit, ..self }
     }
 
+    /// The store sends 200 before it has done the work, and may then be silent for `limit`: the body tells the outcome.
+    pub(super) fn working(self, limit: Duration) -> Self {
+        Self { limit, needs_result: true, ..self }
+    }
+
     pub(super) fn expecting(self, most: u64) -> Self {
         Self { most, ..self }
     }
 
     /// Sends the request until it succeeds, fails permanently, or runs out of attempts.
     pub(super) async fn send(&self) -> Result<Reply, TransferError> {
-        self.send_counting(&AtomicU32::new(0)).await
+        Box::pin(self.send_noting(&AtomicBool::new(false))).await
     }
 
-    async fn send_counting(&self, attempts: &AtomicU32) -> Result<Reply, TransferError> {
-        retried(|| async {
-            attempts.fetch_add(1, Ordering::Relaxed);
-            match Box::pin(self.send_once()).await {
+    /// Sets `is_unsure` if an attempt that failed may have taken effect.
+    async fn send_noting(&self, is_unsure: &AtomicBool) -> Result<Reply, TransferError> {
+        let attempt = |with_crc: bool| async move {
+            match Box::pin(self.send_once(with_crc)).await {
                 Err(error @ TransferError::Damaged { .. }) if self.expects_damage => Ok(Err(error)),
-                done => done.map(Ok),
+                done => {
+                    is_unsure.fetch_or(done.as_ref().is_err_and(TransferError::is_transient), Ordering::Relaxed);
+                    done.map(Ok)
+                }
             }
-        })
-        .await?
+        };
+        let with_crc = !self.crc_headers.is_empty() && (self.expects_damage || self.client.sends_crc());
+        match retried(|| attempt(with_crc)).await {
+            Err(error) if with_crc && !self.expects_damage && may_refuse_crc(&error) => {}
+            done => return done?,
+        }
+        // Blame the CRC only if the same request succeeds without it.
+        let reply = retried(|| attempt(false)).await??;
+        if self.client.sends_crc.swap(false, Ordering::Relaxed) {
+            let backend = &self.client.name;
+            tracing::info!(backend, "the store does not accept checksums: verifying writes by reading them back");
+        }
+        Ok(reply)
     }
 
     /// Sends a request that creates an object with `attributes`, and again without tags if the store may have refused
-    /// those. Also returns whether it was sent more than once.
+    /// those. Also returns whether it may have taken effect more than once.
     pub(super) async fn create(mut self, attributes: &Attributes) -> Result<(Reply, bool), TransferError> {
-        let (support, attempts) = (&self.client.support, AtomicU32::new(0));
-        self.headers.extend(attributes.to_headers(&support.limits.headers));
-        let first = self.send_counting(&attempts).await;
+        let (support, is_unsure) = (&self.client.support, AtomicBool::new(false));
+        self = self.creating(attributes.metadata.contains_key(MTIME));
+        let described = attributes.to_headers(&support.limits.headers);
+        self.headers.extend(described.into_iter().map(|(name, value)| (name.into(), value)));
+        let first = self.send_noting(&is_unsure).await;
         let refusal = first.as_ref().err().and_then(refusal_of_tags).filter(|_| !attributes.tags.is_empty());
-        let Some(code) = refusal else { return Ok((first?, attempts.into_inner() > 1)) };
+        let Some(code) = refusal else { return Ok((first?, is_unsure.into_inner())) };
         self.headers.retain(|(name, _)| name != support.limits.headers.tags);
-        let second = self.send().await?;
+        let second = self.send_noting(&is_unsure).await?;
         support.tags_refused(attributes, code);
-        Ok((second, true))
+        Ok((second, is_unsure.into_inner()))
+    }
+
+    /// Sends a GET or HEAD for an object as it is stored. Through S3, R2 and GCS unpack gzip unless the request accepts it, and
+    /// R2 compresses other objects if it does. So only a second request accepts it.
+    pub(super) async fn read(&self) -> Result<Reply, TransferError> {
+        let first = match self.send().await {
+            Ok(reply) if self.client.is_s3() && may_be_unpacked(&self.method, &reply) => Some(reply),
+            Err(error) if self.client.is_s3() && is_too_long(&error) => None,
+            done => return done,
+        };
+        let why = "the store sends more bytes than were asked for; it may unpack the object";
+        match self.clone().header("accept-encoding", "gzip").send().await {
+            // What is compressed on the way has no length.
+            Ok(reply) if reply.header("content-encoding").and(reply.header("content-length")).is_some() => Ok(reply),
+            Err(error) if !is_too_long(&error) => Err(error),
+            _ => first.ok_or_else(|| self.client.bad_entry(self.path, why)),
+        }
     }
 
     /// Reads a range that is not empty; fewer bytes at the end of the object.
@@ -215,7 +325,7 @@ impl Request<'_> {
         let last = offset.saturating_add(length - 1).min(i64::MAX.cast_unsigned());
         let request = self.header("range", format!("bytes={offset}-{last}")).expecting(length);
         let start = format!("bytes {offset}-");
-        match request.send().await {
+        match request.read().await {
             Ok(reply) if reply.header("content-range").map_or(offset == 0, |range| range.starts_with(&start)) => {
                 Ok(reply.body)
             }
@@ -237,48 +347,64 @@ impl Request<'_> {
         serde_json::from_slice(&self.send().await?.body).map_err(|_| self.malformed("JSON that cannot be parsed"))
     }
 
-    fn malformed(&self, what: &str) -> TransferError {
+    pub(super) fn malformed(&self, what: &str) -> TransferError {
         self.client.connection.malformed(self.op, self.path, what)
     }
 
-    /// One attempt. It is repeated at once if the store refuses a credential that can be renewed.
-    pub(super) async fn send_once(&self) -> Result<Reply, TransferError> {
-        let Client { account, name, bucket, connection, .. } = self.client;
-        let mut may_renew = true;
+    /// One attempt. It is repeated at once on a corrected route, or with a renewed credential.
+    pub(super) async fn send_once(&self, with_crc: bool) -> Result<Reply, TransferError> {
+        let Self { client, op, path, .. } = *self;
+        let current = || client.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let (bucket, endpoint, is_s3) = (&client.bucket, &client.route.account.endpoint, client.is_s3());
+        let (mut corrections, mut may_renew) = (0, true);
         loop {
-            let mut parts = self.parts()?;
-            let signed = account.signer.sign(self.op, &mut parts).await?;
-            if self.client.has_custom_domain {
-                let url = self.url.replacen(&self.client.url, &account.endpoint, 1);
-                parts.uri = url.parse().map_err(|_| self.client.bad_entry(self.path, "it does not form a URL"))?;
+            let route = current().clone();
+            let mut parts = self.parts(&route.url, with_crc)?;
+            let signed = route.account.signer.sign(op, &mut parts).await?;
+            if client.has_custom_domain {
+                parts.uri = self.parts(endpoint, with_crc)?.uri;
             }
             let request = http::Request::from_parts(parts, self.body.clone());
-            let reply = connection.transmit(self.op, self.path, request, self.limit, self.most).await?;
+            let mut reply = client.connection.transmit(op, path, request, self.limit, self.most).await?;
             if reply.status.is_success() {
-                return Ok(reply);
+                if !self.needs_result || is_finished(&reply.text(), is_s3) {
+                    return Ok(reply);
+                }
+                reply.status = StatusCode::INTERNAL_SERVER_ERROR;
             }
-            let error = Failed { op: self.op, backend: name, bucket, path: self.path }.with(&reply);
+            if is_s3
+                && corrections < MAX_CORRECTIONS
+                && let Some(corrected) = route.corrected(bucket, &reply)
+            {
+                *current() = Arc::new(corrected);
+                corrections += 1;
+                continue;
+            }
+            let error = Failed { op, backend: &client.name, bucket, endpoint, path, is_s3 }.with(&reply);
             let is_refused = matches!(error, TransferError::CredentialsRefused { .. });
-            if !(is_refused && std::mem::take(&mut may_renew) && account.signer.refused(&signed)) {
+            if !(is_refused && std::mem::take(&mut may_renew) && route.account.signer.refused(&signed)) {
                 return Err(error);
             }
         }
     }
 
-    fn parts(&self) -> Result<Parts, TransferError> {
+    fn parts(&self, bucket_url: &str, with_crc: bool) -> Result<Parts, TransferError> {
         if self.url.split('?').take(1).any(has_dot_segment) {
             return Err(self.client.bad_entry(self.path, DOT_SEGMENT));
         }
-        let mut builder = http::Request::builder().method(self.method.clone()).uri(&self.url);
-        for (name, value) in &self.headers {
-            builder = builder.header(name, value);
-        }
-        if let Some(project) = &self.client.user_project {
-            builder = builder.header("x-goog-user-project", project);
+        let url = match &self.client.options.user_project {
+            _ if self.url.starts_with('/') => [bucket_url, &self.url].concat(),
             // The JSON API has a parameter for it.
-            if self.url.contains("/storage/v1/b/") {
-                builder = builder.uri(self.clone().query("userProject", project).url);
-            }
+            Some(project) => self.clone().query("userProject", project).url,
+            None => self.url.clone(),
+        };
+        let mut builder = http::Request::builder().method(self.method.clone()).uri(url);
+        let crc_headers = self.crc_headers.iter().filter(|_| with_crc);
+        for (name, value) in self.headers.iter().chain(&self.client.options.always).chain(crc_headers) {
+            builder = builder.header(&**name, value);
+        }
+        if let Some(payload) = self.payload.filter(|_| !with_crc) {
+            builder = builder.header("content-md5", payload.content_md5());
         }
         if matches!(self.method, Method::PUT | Method::POST) {
             builder = builder.header("content-length", self.body.len());
@@ -288,12 +414,16 @@ impl Request<'_> {
     }
 }
 
-/// The code of an error by which a store may mean that it has no tags, or none for these credentials.
-pub(super) fn refusal_of_tags(error: &TransferError) -> Option<&str> {
-    match error {
-        TransferError::Denied { .. } => Some("AccessDenied"),
-        TransferError::CredentialsRefused { code, .. } if code == "AuthorizationFailure" => Some(code),
-        TransferError::Server { status: 400 | 501, code, .. } => Some(code),
-        _ => None,
-    }
+/// Whether the body after an early 200 reports success. That of S3 may be cut off, and Ceph's may lack the ETag.
+fn is_finished(xml: &str, is_s3: bool) -> bool {
+    element(xml, "ETag").is_some_and(|etag| !etag.is_empty())
+        || (element(xml, "Code").is_none() && (!is_s3 || xml.contains("</CompleteMultipartUploadResult>")))
+}
+
+/// Whether the headers suggest that the store has removed an object's content encoding.
+fn may_be_unpacked(method: &Method, reply: &Reply) -> bool {
+    reply.header("content-encoding").is_none()
+        && (reply.header("x-goog-stored-content-encoding") == Some("gzip")
+            || reply.header("etag").is_some_and(|etag| etag.starts_with("W/"))
+            || (method == Method::HEAD && reply.header("content-length").is_none()))
 }

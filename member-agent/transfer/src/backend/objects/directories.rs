@@ -7,7 +7,7 @@ use futures::stream::FuturesUnordered;
 use tokio::sync::mpsc;
 
 use super::Objects;
-use super::service::Object;
+use super::types::Object;
 use crate::TransferError;
 use crate::backend::key_ranges::{CONCURRENCY, KeyRange};
 
@@ -15,9 +15,13 @@ use crate::backend::key_ranges::{CONCURRENCY, KeyRange};
 const DIRECTORIES_PER_PAGE: usize = 8;
 
 impl Objects {
-    /// Sends all objects below the prefix to `pages`, in any order.
-    pub(super) async fn list_by_directories(&self, pages: &mpsc::Sender<Vec<Object>>) -> Result<(), TransferError> {
-        let (mut waiting, mut running) = (vec![self.client.prefix.clone()], FuturesUnordered::new());
+    /// Sends all objects that begin with `prefix` to `pages`, in any order.
+    pub(super) async fn list_by_directories(
+        &self,
+        prefix: String,
+        pages: &mpsc::Sender<Vec<Object>>,
+    ) -> Result<(), TransferError> {
+        let (mut waiting, mut running) = (vec![prefix], FuturesUnordered::new());
         loop {
             let started = waiting.len().saturating_sub(CONCURRENCY - running.len());
             running.extend(waiting.drain(started..).map(|prefix| self.list_or_split(prefix, pages)));

@@ -1,17 +1,17 @@
-//! Classifies the error responses of Azure, GCS and OSS by their status and code.
+//! Classifies the error responses of all object stores by their status and code.
 //!
-//! Sources: Azure's "Common REST API error codes" and "Blob Storage error codes", GCS's "Retry strategy" and "HTTP status
-//! and error codes", and OSS's "HTTP status codes". Messages are never repeated: they can quote the signed request.
+//! Sources: S3's "Error responses", Azure's "Common REST API error codes" and "Blob Storage error codes", GCS's "Retry strategy"
+//! and "HTTP status and error codes", and OSS's "HTTP status codes". Messages are never repeated: they can quote the signed request.
 
 use serde_json::Value;
 
 use crate::TransferError;
 use crate::backend::advice::{
-    ARCHIVED, ARCHIVED_CODE, CLOCK, CUSTOM_DOMAIN, CUSTOMER_KEY, POLICY, REGION, USER_PROJECT,
+    ARCHIVED, ARCHIVED_CODE, CLOCK, CUSTOM_DOMAIN, CUSTOMER_KEY, KMS, POLICY, REGION, USER_PROJECT, VIRTUAL_HOST,
 };
 use crate::backend::exchange::{Reply, element};
 
-const CREDENTIALS: [&str; 9] = [
+const CREDENTIALS: &[&str] = &[
     "AuthenticationFailed",
     "AuthorizationFailure",
     "InvalidAuthenticationInfo",
@@ -21,10 +21,12 @@ const CREDENTIALS: [&str; 9] = [
     "InvalidSecurityToken",
     "SecurityTokenExpired",
     "ExpiredToken",
+    "InvalidToken",
+    "InvalidTokenId",
+    "TokenRefreshRequired",
 ];
-const THROTTLED: [&str; 9] = [
+const THROTTLED: &[&str] = &[
     "ServerBusy",
-    "SlowDown",
     "rateLimitExceeded",
     "userRateLimitExceeded",
     "QpsLimitExceeded",
@@ -34,9 +36,15 @@ const THROTTLED: [&str; 9] = [
     "UploadTrafficRateLimitExceeded",
 ];
 /// Transient, although their status is 400 or 409.
-const TRANSIENT: [&str; 4] = ["RequestTimeout", "IncompleteBody", "OperationAborted", "PendingCopyOperation"];
+const TRANSIENT: &[&str] =
+    &["RequestTimeout", "IncompleteBody", "OperationAborted", "PendingCopyOperation", "ConditionalRequestConflict"];
+const DAMAGED: &[&str] = &["BadDigest", "Md5Mismatch", "XAmzContentChecksumMismatch", "ContentChecksumMismatch"];
+const FULL: &[&str] = &["XMinioStorageFull", "QuotaExceeded", "XMinioAdminBucketQuotaExceeded"];
+/// COS, OBS and OSS refuse a bucket in the path with these.
+pub(super) const PATH_STYLE: &[&str] =
+    &["PathStyleDomainForbidden", "VirtualHostDomainRequired", "SecondLevelDomainForbidden"];
 /// Refusals that no permission would lift.
-const BLOCKED: [&str; 7] = [
+const BLOCKED: &[&str] = &[
     "AccountIsDisabled",
     "accountDisabled",
     "UserDisable",
@@ -51,7 +59,9 @@ pub(super) struct Failed<'a> {
     pub(super) op: &'static str,
     pub(super) backend: &'a str,
     pub(super) bucket: &'a str,
+    pub(super) endpoint: &'a str,
     pub(super) path: &'a str,
+    pub(super) is_s3: bool,
 }
 
 impl Failed<'_> {
@@ -60,41 +70,62 @@ impl Failed<'_> {
         let code = json["error"]["errors"][0]["reason"].as_str().or_else(|| element(&text, "Code"));
         let code = code.or_else(|| reply.header("x-ms-error-code")).unwrap_or_default();
         let message = json["error"]["message"].as_str().or_else(|| element(&text, "Message")).unwrap_or_default();
-        self.classify(reply.status.as_u16(), &code[..code.floor_char_boundary(100)], &message.to_ascii_lowercase())
+        self.classify(reply.status.as_u16(), &code[..code.floor_char_boundary(100)], message)
     }
 
     fn classify(&self, status: u16, given: &str, message: &str) -> TransferError {
         let (op, backend, path, code) = (self.op, self.backend.to_owned(), self.path.to_owned(), given.to_owned());
+        let (is_s3, lower) = (self.is_s3, message.to_ascii_lowercase());
+        let says = |phrases: &[&str]| phrases.iter().any(|phrase| lower.contains(phrase));
         let is_about_key = given.contains("ustomerEncryptionKey") || given.contains("CustomerSpecifiedEncryption");
+        let is_about_kms = given.starts_with("KMS.") || message.contains("kms:") || message.contains("KMS");
         match (status, given) {
             (_, "ContainerNotFound" | "NoSuchBucket") => self.no_bucket(),
-            (404, _) if message.starts_with("the specified bucket does not exist") => self.no_bucket(),
-            (404, _) => TransferError::NotFound { op, backend, path },
-            _ if THROTTLED.contains(&given) => TransferError::Server { op, backend, path, status: 429, code },
+            (404, _) if lower.starts_with("the specified bucket does not exist") => self.no_bucket(),
+            _ if THROTTLED.contains(&given) || given.contains("Throttl") => {
+                TransferError::Server { op, backend, path, status: 429, code }
+            }
+            _ if status == 507 || FULL.contains(&given) => TransferError::NoSpace { op, backend, path },
             _ if status == 408 || TRANSIENT.contains(&given) => {
                 TransferError::Unreachable { op, backend, why: format!("status {status} {code}") }
             }
             _ if status == 401 || CREDENTIALS.contains(&given) => {
                 TransferError::CredentialsRefused { op, backend, code }
             }
+            (429 | 500 | 502.., _) => TransferError::Server { op, backend, path, status, code },
             (_, ARCHIVED_CODE | "BlobArchived" | "BlobBeingRehydrated") => self.refused(ARCHIVED_CODE, ARCHIVED),
             (_, "RequestTimeTooSkewed") => self.refused(given, CLOCK),
-            (_, "PublicEndpointForbidden") => self.refused(given, CUSTOM_DOMAIN),
-            (400, _) if message.contains("requester pays") => self.refused(given, USER_PROJECT),
+            _ if is_s3 && says(&["request has expired", "not yet valid", "not valid yet"]) => {
+                self.refused(given, CLOCK)
+            }
+            _ if is_s3 && is_about_kms => self.refused(given, KMS),
+            _ if is_s3 && PATH_STYLE.contains(&given) => self.refused(given, VIRTUAL_HOST),
+            (404, _) => TransferError::NotFound { op, backend, path },
+            (_, "PermanentRedirect" | "IllegalLocationConstraintException") => self.refused(given, REGION),
+            (403, _) if says(&["using the specified endpoint"]) => self.refused(given, REGION),
+            (_, "PublicEndpointForbidden") if !is_s3 => self.refused(given, CUSTOM_DOMAIN),
+            (400, _) if !is_s3 && says(&["requester pays"]) => self.refused(given, USER_PROJECT),
             _ if is_about_key => self.refused(given, CUSTOMER_KEY),
+            (400, _) if says(&["stored using a form of server side encryption"]) => {
+                let code = format!("{code} (it is encrypted with a customer's key: set `sse_customer_key`)");
+                TransferError::Server { op, backend, path, status, code }
+            }
             _ if BLOCKED.contains(&given) => self.refused(given, POLICY),
-            (403, _) if message.contains("using the specified endpoint") => self.refused(given, REGION),
+            // S3 has one code for a missing permission, and the others have many.
+            (403, _) if is_s3 && !["", "AccessDenied"].contains(&given) => self.refused(given, POLICY),
             (403, _) => TransferError::Denied { op, backend, path },
-            (400, "BadDigest" | "InvalidDigest" | "Md5Mismatch") => TransferError::Damaged { op, backend, path, code },
+            (405, _) if is_s3 => TransferError::ReadOnly { op, backend, path },
             // The JSON API of GCS, and Azurite, have no code of their own for it.
-            (400, _) if message.contains("md5") => TransferError::Damaged { op, backend, path, code },
+            (400, _) if DAMAGED.contains(&given) || (!is_s3 && (given == "InvalidDigest" || says(&["md5"]))) => {
+                TransferError::Damaged { op, backend, path, code }
+            }
             (412, _) if !given.starts_with("Lease") => TransferError::Changed { backend, path },
             _ => TransferError::Server { op, backend, path, status, code },
         }
     }
 
     fn no_bucket(&self) -> TransferError {
-        TransferError::NoSuchBucket { op: self.op, bucket: self.bucket.to_owned(), endpoint: self.backend.to_owned() }
+        TransferError::NoSuchBucket { op: self.op, bucket: self.bucket.to_owned(), endpoint: self.endpoint.to_owned() }
     }
 
     fn refused(&self, code: &str, advice: &'static str) -> TransferError {
@@ -103,13 +134,31 @@ impl Failed<'_> {
     }
 }
 
+/// The code of an error by which a store may mean that it has no tags, or none for these credentials.
+pub(super) fn refusal_of_tags(error: &TransferError) -> Option<&str> {
+    match error {
+        TransferError::Denied { .. } => Some("AccessDenied"),
+        TransferError::CredentialsRefused { code, .. } if code == "AuthorizationFailure" => Some(code),
+        TransferError::Server { status: 400 | 501, code, .. } => Some(code),
+        _ => None,
+    }
+}
+
+/// Whether S3 may mean that it does not know the headers of a CRC.
+pub(super) fn may_refuse_crc(error: &TransferError) -> bool {
+    const WORDS: [&str; 6] = ["NotImplemented", "NotSupported", "Unsupported", "Checksum", "Header", "MD5"];
+    let TransferError::Server { status: 400 | 501, code, .. } = error else { return false };
+    matches!(code.as_str(), "" | "InvalidArgument" | "InvalidRequest" | "BadRequest" | "InvalidDigest")
+        || WORDS.iter().any(|word| code.contains(word))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn what_the_services_call_transient_is_retried() {
-        let failed = Failed { op: "write", backend: "gs://b", bucket: "b", path: "a" };
+        let failed = Failed { op: "write", backend: "gs://b", bucket: "b", endpoint: "", path: "a", is_s3: false };
         for (status, code, transient, throttled) in [
             (408, "", true, false),
             (400, "RequestTimeout", true, false),

@@ -9,6 +9,7 @@ use async_trait::async_trait;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
+use fluvial_base::archive::{BucketSettings, RestoreTier};
 use fluvial_base::backends;
 use http::Method;
 use serde::Deserialize;
@@ -18,15 +19,21 @@ use super::client::{Client, Request, encoded};
 use super::multipart;
 use super::names::refused_by_oss_and_gcs;
 use super::resource::{Resource, ResourceCache, describing};
-use super::service::{Created, Dialect, MTIME, Object, Page, Service, deepest_first, nanoseconds};
+use super::service::{Service, deepest_first};
+use super::types::{Created, Dialect, MTIME, Object, Page, nanoseconds};
 use crate::TransferError;
 use crate::backend::attributes::{Attributes, HEADER_PUNCTUATION, HeaderNames, Limits};
 use crate::backend::http::COMPLETE_LIMIT;
-use crate::backend::key_ranges::KeyRange;
+use crate::backend::key_ranges::{self, KeyRange};
 use crate::backend::local::blocking;
 use crate::backend::types::{PartLimits, if_present};
+use crate::credentials::Cloud;
 
 pub(super) static DIALECT: Dialect = Dialect {
+    cloud: Cloud::Google,
+    vendor: "x-goog-",
+    class: "x-goog-storage-class",
+    tagging: "",
     capabilities: backends::GS.capabilities,
     crc: Some(Crc::Crc32Iscsi),
     mode: "fluvial-mode",
@@ -39,7 +46,7 @@ pub(super) static DIALECT: Dialect = Dialect {
         tag_punctuation: None,
         unicode: false,
     },
-    parts: PartLimits { smallest: 5 << 20, most: 10_000 },
+    parts: PartLimits { smallest: 5 << 20, most: 10_000, in_order: false },
     page: 1000,
     lists_from_key: true,
     refuses: refused_by_oss_and_gcs,
@@ -71,7 +78,7 @@ fn created(resource: Resource) -> Created {
 
 /// The JSON API's URL of something in a bucket.
 fn json_url(client: &Client, below: &str) -> String {
-    format!("{}/storage/v1/b/{}/{below}", client.account.endpoint, client.bucket)
+    format!("{}/storage/v1/b/{}/{below}", client.route.account.endpoint, client.bucket)
 }
 
 pub(super) struct Gcs {
@@ -94,7 +101,7 @@ impl Gcs {
     }
 
     fn download<'a>(&'a self, key: &'a str, generation: Option<&str>) -> Request<'a> {
-        let request = self.request("read", Method::GET, key).flag("alt=media").encrypted("x-goog-", &self.client);
+        let request = self.request("read", Method::GET, key).flag("alt=media").encrypted();
         // GCS would otherwise decompress objects with `Content-Encoding: gzip`, ignoring the range and the listed size.
         request.query("ifGenerationMatch", generation.unwrap_or_default()).header("accept-encoding", "gzip")
     }
@@ -122,6 +129,35 @@ impl Gcs {
 
 #[async_trait]
 impl Service for Gcs {
+    fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// Objects of every class can be read at once.
+    async fn restore(&self, _: &str, _: &str, _: RestoreTier, _: u32) -> Result<(), TransferError> {
+        Ok(())
+    }
+
+    async fn settings(&self) -> BucketSettings {
+        let url = json_url(&self.client, "").trim_end_matches('/').to_owned();
+        let request = self.client.request("read settings", Method::GET, "").at(url);
+        let Ok(bucket) = request.json::<serde_json::Value>().await else { return BucketSettings::default() };
+        let retains = bucket["retentionPolicy"].is_object() || bucket["objectRetention"]["mode"] == "Enabled";
+        BucketSettings {
+            // If it is turned off, only old versions show whether it was ever on.
+            versioning: bucket["versioning"]["enabled"].as_bool().map_or(Some(false), |is_on| is_on.then_some(true)),
+            object_lock: Some(retains || bucket["defaultEventBasedHold"].as_bool() == Some(true)),
+            lifecycle_rules: Some(bucket["lifecycle"]["rule"].as_array().map_or(0, Vec::len) as u64),
+            ..BucketSettings::default()
+        }
+    }
+
+    async fn old_versions(&self, token: &str) -> Result<key_ranges::Page<u64>, TransferError> {
+        let Listing { items, next_page_token } = self.listing("o", "", token).flag("versions=true").json().await?;
+        let sizes = items.iter().filter(|item| item.time_deleted.is_some()).filter_map(|item| item.size.parse().ok());
+        Ok(key_ranges::Page { objects: sizes.collect(), next: next_page_token.unwrap_or_default() })
+    }
+
     async fn list(&self, range: &KeyRange, most: usize) -> Result<Page, TransferError> {
         let request = self.listing("o", &range.prefix, &range.token).query("startOffset", &range.after);
         let request = request.query("maxResults", &most.to_string());
@@ -135,7 +171,7 @@ impl Service for Gcs {
     }
 
     async fn stat(&self, key: &str) -> Result<Object, TransferError> {
-        self.object(&self.request("stat", Method::GET, key).encrypted("x-goog-", &self.client).json().await?)
+        self.object(&self.request("stat", Method::GET, key).encrypted().json().await?)
     }
 
     async fn read(&self, key: &str, version: Option<&str>, offset: u64, length: u64) -> Result<Bytes, TransferError> {
@@ -152,7 +188,8 @@ impl Service for Gcs {
     }
 
     async fn put(&self, key: &str, attributes: &Attributes, payload: &Payload) -> Result<Created, TransferError> {
-        let (client, mut resource) = (&*self.client, describing(attributes));
+        let (client, mut resource) =
+            (&*self.client, describing(attributes, self.client.options.storage_class.as_deref()));
         resource["md5Hash"] = payload.content_md5().into();
         let boundary = format!("{:032x}", rand::random::<u128>());
         let kind = resource["contentType"].as_str().unwrap_or_default();
@@ -162,9 +199,12 @@ impl Service for Gcs {
         );
         let request = client
             .request("write", Method::POST, key)
-            .at(format!("{}/upload/storage/v1/b/{}/o?uploadType=multipart", client.account.endpoint, client.bucket))
+            .at(format!(
+                "{}/upload/storage/v1/b/{}/o?uploadType=multipart",
+                client.route.account.endpoint, client.bucket
+            ))
             .query("name", key)
-            .encrypted("x-goog-", client)
+            .encrypted()
             .header("content-type", format!("multipart/related; boundary={boundary}"))
             .body([before.as_bytes(), &payload.data, format!("\r\n--{boundary}--\r\n").as_bytes()].concat());
         request.probing(payload.is_probe).json().await.map(created)
@@ -181,10 +221,10 @@ impl Service for Gcs {
         let path = format!("o/{}/rewriteTo/b/{}/o/{}", encoded(&source.key), self.client.bucket, encoded(key));
         let request = (self.client.request("copy", Method::POST, key).at(json_url(from, &path)))
             .query("ifSourceGenerationMatch", &source.version)
-            .encrypted("x-goog-", &self.client)
-            .encrypted("x-goog-copy-source-", from)
+            .encrypted()
+            .headers(&from.options.source_key)
             .header("content-type", "application/json")
-            .body(describing(attributes).to_string())
+            .body(describing(attributes, self.client.options.storage_class.as_deref()).to_string())
             .waiting(COMPLETE_LIMIT);
         let mut token = String::new();
         // A call copies a multiple of 1 MiB, so a store that needs many more is making no progress.
@@ -198,29 +238,12 @@ impl Service for Gcs {
         Ok(None)
     }
 
-    async fn begin(&self, key: &str, attributes: &Attributes) -> Result<String, TransferError> {
-        multipart::begin(&self.client, key, attributes).await
-    }
-
-    async fn has_upload(&self, key: &str, upload: &str) -> Result<bool, TransferError> {
-        multipart::exists(&self.client, key, upload).await
-    }
-
-    async fn put_part(&self, key: &str, upload: &str, number: u32, payload: &Payload) -> Result<String, TransferError> {
-        multipart::put_part(&self.client, key, upload, number, payload).await
-    }
-
     async fn complete(&self, key: &str, upload: &str, parts: &[Receipt]) -> Result<Created, TransferError> {
-        let etags = parts.iter().map(|part| part.name.as_str()).collect();
-        let reply = multipart::complete(&self.client, key, upload, etags).await?;
+        let reply = multipart::complete(&self.client, key, upload, parts).await?;
         let hashes = reply.headers.get_all("x-goog-hash").iter().filter_map(|value| value.to_str().ok());
         let crc =
             hashes.flat_map(|value| value.split(',')).find_map(|hash| crc_of(hash.trim().strip_prefix("crc32c=")?));
         Ok(Created { version: reply.header("x-goog-generation").unwrap_or_default().to_owned(), crc })
-    }
-
-    async fn abort(&self, key: &str, upload: &str) -> Result<(), TransferError> {
-        multipart::abort(&self.client, key, upload).await
     }
 
     async fn delete(&self, key: &str) -> Result<(), TransferError> {
@@ -230,7 +253,7 @@ impl Service for Gcs {
     /// The folders of a hierarchical namespace outlast their objects. GCS deletes only empty ones.
     async fn remove_unlisted_directories(&self) -> Result<(), TransferError> {
         // Other buckets, and emulators, refuse the question in various ways. Empty folders hold no data.
-        let first = self.listing("folders", &self.client.prefix, "").send_once().await.ok();
+        let first = self.listing("folders", &self.client.prefix, "").send_once(false).await.ok();
         let mut page: Listing = first.and_then(|reply| serde_json::from_slice(&reply.body).ok()).unwrap_or_default();
         let mut folders = Vec::new();
         loop {

@@ -1,21 +1,28 @@
 //! Lists and removes everything below a prefix.
+//!
+//! Keys may come in any order. A bucket is shared with other writers: a key that is not a valid path is skipped and
+//! reported, an object that vanishes is left out, and one that is replaced is listed as it is now.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use fluvial_base::manifest::{Entry, File, RelativePath};
+use fluvial_base::manifest::{DIRECTORY_MODE, Entry, File, RelativePath};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::sync::mpsc;
 
 use super::Objects;
 use super::names::padded;
-use super::service::{CONCURRENCY, Object, Page, deepest_first};
+use super::service::{CONCURRENCY, deepest_first};
+use super::types::{Object, Page};
 use crate::TransferError;
 use crate::backend::Reader as _;
+use crate::backend::http::{DOT_SEGMENT, has_dot_segment};
 use crate::backend::key_ranges::{self, KeyRange, QUEUED_PAGES, forward};
 use crate::backend::types::{DEFAULT_MODE, Detail, Found, Tag, if_present, is_probe, listed_file};
 
 /// The page size for finding out whether there is any object.
 const SHORT_PAGE: usize = 16;
+/// Prefixes that are listed together. Most are the keys of single objects.
+const CONCURRENT_PREFIXES: usize = 16;
 
 impl Objects {
     pub(super) async fn page(&self, range: KeyRange, most: usize) -> Result<Page, TransferError> {
@@ -50,39 +57,97 @@ impl Objects {
 
     /// Succeeds if the tree exists although it has no objects.
     pub(super) async fn require_top(&self, op: &'static str) -> Result<(), TransferError> {
-        if self.client.prefix.is_empty() || self.service.has_top_directory().await? {
+        if self.client.prefix.is_empty()
+            || self.service.has_top_directory().await?
+            || self.single_object().await?.is_some()
+        {
             return Ok(());
         }
-        Err(TransferError::NotFound { op, backend: self.client.name.clone(), path: String::new() })
+        Err(self.client.not_found(op, ""))
     }
 
-    pub(super) async fn list_tree(&self, detail: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
+    /// The name of the only file, if the location is an object.
+    pub(super) async fn single_object(&self) -> Result<Option<RelativePath>, TransferError> {
+        let key = self.client.prefix.trim_end_matches('/');
+        let name = key.rsplit('/').next().and_then(|name| RelativePath::parse(name).ok());
+        let (Some(single), Some(name)) = (&self.single, name) else { return Ok(None) };
+        if !single.load(Ordering::Relaxed) {
+            if !self.is_empty().await? {
+                return Ok(None);
+            }
+            match self.service.stat(key).await {
+                Ok(_) => single.store(true, Ordering::Relaxed),
+                // A policy for the prefix does not cover the key beside it.
+                Err(TransferError::NotFound { .. } | TransferError::Denied { .. }) => return Ok(None),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(Some(name))
+    }
+
+    pub(super) async fn key_to_read(&self, path: &RelativePath) -> Result<String, TransferError> {
+        let own = self.client.prefix.trim_end_matches('/');
+        let is_own_name = own.rsplit('/').next() == Some(path.as_str());
+        Ok(if is_own_name && self.single_object().await?.is_some() { own.to_owned() } else { self.key(path) })
+    }
+
+    /// Lists the paths that begin with one of `prefixes`. Returns whether there are any.
+    pub(super) async fn list_keys(
+        &self,
+        prefixes: &[&str],
+        detail: Detail,
+        found: &mpsc::Sender<Found>,
+    ) -> Result<bool, TransferError> {
+        let prefixes: Vec<_> = prefixes.iter().map(|below| format!("{}{below}", self.client.prefix)).collect();
         let (pages, receiver) = mpsc::channel(QUEUED_PAGES);
         let list = async move {
-            if self.dialect.lists_from_key {
-                key_ranges::list(&self.client.prefix, |range| self.page(range, self.dialect.page), &pages).await
-            } else {
-                self.list_by_directories(&pages).await
-            }
+            let pages = &pages;
+            let list = |prefix: String| async move {
+                if self.dialect.lists_from_key {
+                    key_ranges::list(&prefix, |range| self.page(range, self.dialect.page), pages).await
+                } else {
+                    self.list_by_directories(prefix, pages).await
+                }
+            };
+            stream::iter(prefixes).map(list).buffer_unordered(CONCURRENT_PREFIXES).try_collect::<()>().await
         };
         let any = AtomicBool::new(false);
         let entry_of = |object: Object| {
-            any.fetch_or(!is_probe(&object.key), Ordering::Relaxed);
+            if !any.load(Ordering::Relaxed) {
+                any.store(!is_probe(&object.key), Ordering::Relaxed);
+            }
             self.listed(object, detail)
         };
-        futures::try_join!(list, forward(receiver, entry_of, &found))?;
-        if any.into_inner() { Ok(()) } else { self.require_top("list").await }
+        futures::try_join!(list, forward(receiver, entry_of, found))?;
+        Ok(any.into_inner())
+    }
+
+    pub(super) async fn list_tree(&self, detail: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
+        if self.list_keys(&[""], detail, &found).await? {
+            return Ok(());
+        }
+        self.require_top("list").await?;
+        if let Some(name) = self.single_object().await? {
+            let object = self.object(&name).await?;
+            if let Some(class) = &object.archive {
+                self.skipped.record_archived(&name, class);
+            }
+            // A receiver that is gone wants nothing more.
+            let _ = found.send(self.shown(&name, &object, None).await?).await;
+        }
+        Ok(())
     }
 
     /// The entry for a listed object; `None` for the root, and for an object that is skipped or has vanished.
     async fn listed(&self, object: Object, detail: Detail) -> Result<Option<Found>, TransferError> {
         let below = self.client.below(&object.key);
-        let name = below.trim_end_matches('/');
+        let is_s3 = self.client.is_s3();
+        let name = if is_s3 { below.strip_suffix('/').unwrap_or(below) } else { below.trim_end_matches('/') };
         if name.is_empty() || is_probe(below) || self.selector.skips_key(below) {
             return Ok(None);
         }
         let path = RelativePath::parse(name).map_err(|error| error.to_string());
-        let path = match padded(&object.key).map_or(path, |why| Err(why.to_owned())) {
+        let path = match padded(&object.key).filter(|_| !is_s3).map_or(path, |why| Err(why.to_owned())) {
             Ok(path) => path,
             Err(why) => {
                 self.skipped.record(below, why);
@@ -90,38 +155,50 @@ impl Objects {
             }
         };
         if object.is_directory || below.ends_with('/') {
-            // On OSS, all markers have the ETag of no bytes.
+            if is_s3 && object.size > 0 {
+                self.skipped.record(below, "its key ends in `/` but it holds data");
+            }
+            let mode = if detail == Detail::Full { self.directory_mode(&path).await? } else { None };
+            // On S3 and OSS, all markers have the ETag of no bytes.
             let tag = Tag(format!("{}@{}", object.version, object.modified_ns));
-            return Ok(Some(Found { path, entry: Entry::DIRECTORY, tag }));
+            return Ok(Some(Found { path, entry: Entry::Directory { mode: mode.unwrap_or(DIRECTORY_MODE) }, tag }));
         }
-        if object.is_archived {
-            self.skipped.record_archived(&path);
+        let archive = if object.archive.is_some() { self.service.archive_of(&object).await? } else { None };
+        if let Some(class) = &archive {
+            self.skipped.record_archived(&path, class);
         }
-        if self.has_listed_metadata {
-            return Ok(Some(Found { path, entry: listed_file(object.size, object.modified_ns), tag: object.tag() }));
-        }
-        if detail == Detail::Full {
+        // Some servers list no ETags: their objects are inspected one by one.
+        if (detail == Detail::Full && !self.has_listed_metadata) || object.version.is_empty() {
             match self.stat(&path).await {
                 // The target of an archived link cannot be read.
-                Err(TransferError::Refused { .. }) if object.is_archived => {}
+                Err(TransferError::Refused { .. }) if archive.is_some() => {}
                 found => return if_present(found),
             }
         }
         let file = File { size: object.size, mtime_ns: object.modified_ns, mode: DEFAULT_MODE, digest: None };
-        Ok(Some(Found { path, entry: Entry::File(file), tag: object.tag() }))
+        let entry = if self.has_listed_metadata { listed_file(file.size, file.mtime_ns) } else { Entry::File(file) };
+        Ok(Some(Found { path, entry, tag: object.tag() }))
     }
 
+    /// A key that no request can name fails the call, after the others are gone.
     pub(super) async fn remove_tree(&self) -> Result<(), TransferError> {
-        let (mut cursor, mut directories) = (Some(String::new()), Vec::new());
+        let (mut cursor, mut directories, mut left) = (Some(String::new()), Vec::new(), None);
         let delete = |key: String| async move { self.service.delete(&key).await };
         while let Some(page) = self.next_page(&mut cursor, self.dialect.page).await? {
             let mut files = Vec::new();
             for Object { key, is_directory, .. } in page {
-                if is_directory || key.ends_with('/') { directories.push(key) } else { files.push(key) }
+                if has_dot_segment(&key) {
+                    left.get_or_insert(key);
+                } else if is_directory || key.ends_with('/') {
+                    directories.push(key)
+                } else {
+                    files.push(key)
+                }
             }
             stream::iter(files).map(delete).buffer_unordered(CONCURRENCY).try_collect::<()>().await?;
         }
         deepest_first(directories, delete).await?;
-        self.service.remove_unlisted_directories().await
+        self.service.remove_unlisted_directories().await?;
+        left.map_or(Ok(()), |key| Err(self.client.bad_entry(&key, DOT_SEGMENT)))
     }
 }

@@ -1,24 +1,49 @@
-//! Multipart uploads in the XML APIs of GCS and OSS, which both follow S3's.
+//! The multipart uploads of S3, which OSS and the XML API of GCS follow.
 
-use async_trait::async_trait;
 use http::Method;
 use quick_xml::escape::partial_escape;
+use serde::Deserialize;
 
-use super::checksum::Payload;
+use super::checksum::{CRC_HEADER, Payload, Receipt, combined, parse_crc, show_crc};
 use super::client::{Client, Request};
+use super::types::Created;
 use crate::TransferError;
 use crate::backend::attributes::Attributes;
-use crate::backend::exchange::{Reply, element};
+use crate::backend::exchange::{Reply, unescaped};
 use crate::backend::http::COMPLETE_LIMIT;
-use crate::backend::uploads::{UNRECORDED_UPLOAD, Uploads, abort_unrecorded, is_placeholder};
+use crate::backend::types::if_present;
+use crate::backend::uploads::{UNRECORDED_COPY, UNRECORDED_UPLOAD};
 
-/// Of the two stores, only GCS takes a customer's key.
-const KEY_HEADERS: &str = "x-goog-";
+/// The attribute of the root of S3's documents.
+pub(super) const NAMESPACE: &str = " xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"";
 
-pub(super) async fn begin(client: &Client, key: &str, attributes: &Attributes) -> Result<String, TransferError> {
-    let request = client.request("write", Method::POST, key).flag("uploads").encrypted(KEY_HEADERS, client);
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Listing {
+    upload: Vec<Upload>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Upload {
+    key: String,
+    upload_id: String,
+}
+
+pub(super) async fn begin(
+    client: &Client,
+    key: &str,
+    attributes: &Attributes,
+    with_crc: bool,
+) -> Result<String, TransferError> {
+    let mut request = client.request("write", Method::POST, key).flag("uploads");
+    if with_crc {
+        request = request
+            .crc_header("x-amz-checksum-algorithm", "CRC64NVME")
+            .crc_header("x-amz-checksum-type", "FULL_OBJECT");
+    }
     let (reply, was_repeated) = request.create(attributes).await?;
-    let upload = element(&reply.text(), "UploadId").filter(|id| !id.is_empty()).map(str::to_owned);
+    let upload = unescaped(&reply.text(), "UploadId").filter(|id| !id.is_empty());
     let upload = upload.ok_or_else(|| client.server_error("write", key, 200, "with no upload id"))?;
     if was_repeated {
         abort_unrecorded(client, key, UNRECORDED_UPLOAD, Some(&upload)).await?;
@@ -26,18 +51,31 @@ pub(super) async fn begin(client: &Client, key: &str, attributes: &Attributes) -
     Ok(upload)
 }
 
+/// The first page of an upload's parts.
+async fn list_parts(client: &Client, key: &str, upload: &str) -> Result<Reply, TransferError> {
+    let request = client.request("list parts", Method::GET, key).query("uploadId", upload);
+    if client.is_s3() { request.encrypted().send().await } else { request.send().await }
+}
+
+/// Old journals for GCS and OSS have ids that the store never issued.
+fn is_unknown(client: &Client, error: &TransferError) -> bool {
+    matches!(error, TransferError::NotFound { .. })
+        || (!client.is_s3() && matches!(error, TransferError::Server { status: 400, .. }))
+}
+
 pub(super) async fn exists(client: &Client, key: &str, upload: &str) -> Result<bool, TransferError> {
-    match client.list_parts(key, upload).await {
-        // Without the right to ask, the next part will tell.
-        Ok(_) | Err(TransferError::Denied { .. } | TransferError::Server { status: 501, .. }) => Ok(true),
-        Err(TransferError::NotFound { .. } | TransferError::Server { status: 400, .. }) => Ok(false),
-        Err(error) => Err(error),
+    match list_parts(client, key, upload).await {
+        Err(error) if is_unknown(client, &error) => Ok(false),
+        // Without the right to ask, the next part will tell. On S3, the check of a Storage names the missing right.
+        Err(TransferError::Denied { .. } | TransferError::Server { status: 501, .. }) if !client.is_s3() => Ok(true),
+        listed => listed.map(|_| true),
     }
 }
 
 /// The request for a part, counted from 0.
-pub(super) fn part<'a>(client: &'a Client, key: &'a str, upload: &str, number: u32) -> Request<'a> {
-    client.request("write", Method::PUT, key).query("partNumber", &(number + 1).to_string()).query("uploadId", upload)
+pub(super) fn part<'a>(client: &'a Client, key: &'a str, upload: &str, number: u64) -> Request<'a> {
+    let request = client.request("write", Method::PUT, key).encrypted();
+    request.query("partNumber", &(number + 1).to_string()).query("uploadId", upload)
 }
 
 pub(super) async fn put_part(
@@ -46,54 +84,79 @@ pub(super) async fn put_part(
     upload: &str,
     number: u32,
     payload: &Payload,
-) -> Result<String, TransferError> {
-    Ok(part(client, key, upload, number).encrypted(KEY_HEADERS, client).payload(payload).send().await?.etag())
+) -> Result<Created, TransferError> {
+    let reply = part(client, key, upload, number.into()).payload(payload).send().await?;
+    Ok(Created { version: reply.etag(), crc: reply.header(CRC_HEADER).and_then(parse_crc) })
 }
 
 pub(super) async fn complete(
     client: &Client,
     key: &str,
     upload: &str,
-    etags: Vec<&str>,
+    parts: &[Receipt],
 ) -> Result<Reply, TransferError> {
-    let mut body = "<CompleteMultipartUpload>".to_owned();
-    for (number, etag) in (1u32..).zip(etags) {
-        body += &format!("<Part><PartNumber>{number}</PartNumber><ETag>{}</ETag></Part>", partial_escape(etag));
+    let mut request = client.request("complete", Method::POST, key).query("uploadId", upload).encrypted();
+    let whole = combined(client.dialect.crc.filter(|_| client.is_s3()), parts);
+    if let Some(whole) = whole {
+        request = request.header(CRC_HEADER, show_crc(whole)).header("x-amz-checksum-type", "FULL_OBJECT");
     }
-    let request = client.request("complete", Method::POST, key).query("uploadId", upload);
-    let request = request.encrypted(KEY_HEADERS, client).header("content-type", "application/xml");
-    let reply = request.body(body + "</CompleteMultipartUpload>").waiting(COMPLETE_LIMIT).send().await?;
-    // The status may be sent before the work is done.
-    if let Some(code) = element(&reply.text(), "Code") {
-        return Err(client.server_error("complete", key, 500, code));
+    let namespace = if client.is_s3() { NAMESPACE } else { "" };
+    let mut body = format!("<CompleteMultipartUpload{namespace}>");
+    for (number, part) in (1u32..).zip(parts) {
+        let crc =
+            whole.and(part.sum).map(|(crc, _)| format!("<ChecksumCRC64NVME>{}</ChecksumCRC64NVME>", show_crc(crc)));
+        let (etag, crc) = (partial_escape(part.name.as_str()), crc.unwrap_or_default());
+        body += &format!("<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag>{crc}</Part>");
     }
-    Ok(reply)
+    let request = request.header("content-type", "application/xml").body(body + "</CompleteMultipartUpload>");
+    request.working(COMPLETE_LIMIT).send().await
 }
 
 pub(super) async fn abort(client: &Client, key: &str, upload: &str) -> Result<(), TransferError> {
-    if is_placeholder(upload) {
-        return abort_unrecorded(client, key, upload, None).await;
-    }
-    match client.abort_upload(key, upload).await {
-        // A journal of an earlier release has ids that the store never issued.
-        Err(TransferError::NotFound { .. } | TransferError::Server { status: 400, .. }) => Ok(()),
-        done => done,
+    match upload {
+        UNRECORDED_UPLOAD | UNRECORDED_COPY => abort_unrecorded(client, key, upload, None).await,
+        _ => abort_upload(client, key, upload).await,
     }
 }
 
-#[async_trait]
-impl Uploads for Client {
-    async fn list_uploads(&self, key: &str) -> Result<String, TransferError> {
-        let request = self.request("list uploads", Method::GET, "").flag("uploads").query("prefix", key);
-        Ok(request.send().await?.text().into_owned())
+async fn abort_upload(client: &Client, key: &str, upload: &str) -> Result<(), TransferError> {
+    // Without an id, the request would delete the object.
+    if upload.is_empty() {
+        return Ok(());
     }
-
-    async fn list_parts(&self, key: &str, upload: &str) -> Result<String, TransferError> {
-        let request = self.request("list parts", Method::GET, key).query("uploadId", upload);
-        Ok(request.send().await?.text().into_owned())
+    match client.request("abort", Method::DELETE, key).query("uploadId", upload).send().await {
+        Err(error) if is_unknown(client, &error) => Ok(()),
+        done => done.map(drop),
     }
+}
 
-    async fn abort_upload(&self, key: &str, upload: &str) -> Result<(), TransferError> {
-        self.request("give up", Method::DELETE, key).query("uploadId", upload).send().await.map(drop)
+/// Aborts the uploads of `key` that a placeholder stands for, except the one to `keep`. A store or a policy that does not
+/// allow the search fails no copy.
+async fn abort_unrecorded(
+    client: &Client,
+    key: &str,
+    placeholder: &str,
+    keep: Option<&str>,
+) -> Result<(), TransferError> {
+    let search = async {
+        let request = client.request("list uploads", Method::GET, "").flag("uploads").query("prefix", key);
+        // The key itself sorts first, so one page is enough.
+        let listing: Listing = quick_xml::de::from_str(&request.send().await?.text()).unwrap_or_default();
+        let ids = listing.upload.iter().filter(|upload| upload.key == key).map(|upload| upload.upload_id.as_str());
+        for id in ids.filter(|id| !id.is_empty() && Some(*id) != keep).collect::<Vec<_>>() {
+            if placeholder == UNRECORDED_COPY
+                || if_present(list_parts(client, key, id).await)?.is_some_and(|parts| !parts.text().contains("<Part>"))
+            {
+                abort_upload(client, key, id).await?;
+            }
+        }
+        Ok::<_, TransferError>(())
+    };
+    match search.await {
+        Err(error) if !error.is_transient() && !matches!(error, TransferError::CredentialsRefused { .. }) => {
+            tracing::warn!(key, error = &error as &dyn std::error::Error, "an unfinished upload may remain");
+            Ok(())
+        }
+        done => done,
     }
 }

@@ -1,51 +1,57 @@
-//! Opens the locations of Azure, GCS and OSS. Endpoints and credentials are the business of [`Account`].
+//! Opens the locations of object stores. Endpoints and credentials are the business of [`Account`].
 
-use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex};
 
 use fluvial_base::manifest::RelativePath;
 use tokio::sync::OnceCell;
 
 use super::Objects;
 use super::azblob::{self, Azure};
-use super::client::{Client, CustomerKey};
+use super::client::Client;
 use super::gcs::{self, Gcs};
-use super::oss::{self, Oss};
-use super::service::{Dialect, Service};
+use super::options::Options;
+use super::route::Route;
+use super::s3::{self, S3};
+use super::service::Service;
+use super::types::Dialect;
 use crate::TransferError;
 use crate::backend::attributes::AttributeSupport;
 use crate::backend::exchange::Connection;
 use crate::backend::selector::Selector;
 use crate::backend::skipped::SkipLog;
-use crate::credentials::{Account, Cloud};
+use crate::credentials::{Account, Cloud, s3_endpoints};
 use crate::location::Location;
 
 /// The domains of Azure's clouds, the public one first.
 const AZURE_DOMAINS: [&str; 3] = ["core.windows.net", "core.chinacloudapi.cn", "core.usgovcloudapi.net"];
 
 impl Objects {
+    /// Opens `s3://`, `cos://` or `obs://` followed by `rest`.
+    ///
+    /// # Errors
+    /// If the URI or an option is invalid.
+    pub fn s3(location: &Location, rest: &str) -> Result<Self, TransferError> {
+        location.check_options().map_err(|why| location.bad(why))?;
+        if rest.split('/').next().is_some_and(|bucket| bucket.ends_with("--x-s3")) {
+            return Err(location.bad("directory buckets (S3 Express) are not supported; use a general purpose bucket"));
+        }
+        Self::new(location, client(location, rest, "s3://bucket/prefix", &s3::DIALECT)?, S3::new)
+    }
+
+    /// As a source: if nothing is below the prefix and an object has its name, the tree is that one file.
+    pub(crate) fn or_single_object(self) -> Self {
+        Self { single: Some(AtomicBool::new(false)), ..self }
+    }
+
     /// Opens `gs://` followed by `rest`.
     pub(crate) fn gcs(location: &Location, rest: &str) -> Result<Self, TransferError> {
-        let client = Arc::new(client(location, rest, "gs://bucket/prefix", Cloud::Google, &gcs::DIALECT)?);
-        Self::new(location, Box::new(Gcs::new(client.clone())), client, &gcs::DIALECT)
+        Self::new(location, client(location, rest, "gs://bucket/prefix", &gcs::DIALECT)?, Gcs::new)
     }
 
     /// Opens `oss://` followed by `rest`.
     pub(crate) fn oss(location: &Location, rest: &str) -> Result<Self, TransferError> {
-        let mut client = client(location, rest, "oss://bucket/prefix", Cloud::Alibaba, &oss::DIALECT)?;
-        let style = location.option("addressing_style").unwrap_or("virtual");
-        client.has_custom_domain = style == "cname";
-        match style {
-            "cname" if location.option("endpoint").is_none() => {
-                return Err(location.bad("`addressing_style=cname` needs the bucket's domain in the option `endpoint`"));
-            }
-            "virtual" | "cname" => {
-                client.url = client.account.endpoint.replacen("://", &format!("://{}.", client.bucket), 1)
-            }
-            "path" => {}
-            _ => return Err(location.bad("option `addressing_style` must be `virtual`, `path` or `cname`")),
-        }
-        let client = Arc::new(client);
-        Self::new(location, Box::new(Oss(client.clone())), client, &oss::DIALECT)
+        Self::new(location, client(location, rest, "oss://bucket/prefix", &s3::OSS)?, S3::new)
     }
 
     /// Opens `azblob://`, `abfs://` or `abfss://` followed by `rest`.
@@ -55,19 +61,42 @@ impl Objects {
             Some((container, host)) => (with_account(location, host)?, format!("{container}/{path}")),
             None => (location.clone(), rest.to_owned()),
         };
-        let client = Arc::new(client(&location, &rest, "azblob://container/prefix", Cloud::Azure, &azblob::DIALECT)?);
-        Self::new(&location, Box::new(Azure::new(client.clone())), client, &azblob::DIALECT)
+        Self::new(&location, client(&location, &rest, "azblob://container/prefix", &azblob::DIALECT)?, Azure::new)
     }
 
-    fn new(
+    fn new<S: Service + 'static>(
         location: &Location,
-        service: Box<dyn Service>,
         client: Arc<Client>,
-        dialect: &'static Dialect,
+        service: fn(Arc<Client>) -> S,
     ) -> Result<Self, TransferError> {
-        let (selector, has_listed_metadata) = (Selector::of(location)?, location.has_listed_metadata()?);
-        let (compares_md5, skipped) = (OnceCell::new(), SkipLog::default());
-        Ok(Self { client, service, dialect, compares_md5, has_listed_metadata, skipped, selector })
+        Ok(Self {
+            service: Box::new(service(client.clone())),
+            dialect: client.dialect,
+            client,
+            compares: OnceCell::new(),
+            without_copies: AtomicBool::new(false),
+            single: None,
+            has_listed_metadata: location.has_listed_metadata()?,
+            skipped: SkipLog::default(),
+            selector: Selector::of(location)?,
+        })
+    }
+}
+
+/// Whether the bucket goes into the host name.
+fn is_virtual(location: &Location, cloud: Cloud, endpoint: &str) -> Result<bool, &'static str> {
+    match (cloud, location.option("addressing_style").unwrap_or("virtual")) {
+        (Cloud::Aws, _) => {
+            let spellings = [("enable_virtual_host_style", "true"), ("force_path_style", "false")];
+            let given = spellings.into_iter().find_map(|(option, yes)| Some(location.option(option)? == yes));
+            Ok(given.unwrap_or(s3_endpoints::vendor_region(endpoint).is_some()))
+        }
+        (Cloud::Google | Cloud::Azure, _) | (_, "path") => Ok(false),
+        (_, "cname") if location.option("endpoint").is_none() => {
+            Err("`addressing_style=cname` needs the bucket's domain in the option `endpoint`")
+        }
+        (_, "virtual" | "cname") => Ok(true),
+        _ => Err("option `addressing_style` must be `virtual`, `path` or `cname`"),
     }
 }
 
@@ -99,9 +128,8 @@ fn client(
     location: &Location,
     rest: &str,
     example: &str,
-    cloud: Cloud,
     dialect: &'static Dialect,
-) -> Result<Client, TransferError> {
+) -> Result<Arc<Client>, TransferError> {
     let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
     // The name may become part of a host name.
     if bucket.is_empty() || !bucket.chars().all(|c| c.is_ascii_alphanumeric() || "-_.$".contains(c)) {
@@ -111,34 +139,39 @@ fn client(
     if !prefix.is_empty() {
         RelativePath::parse(prefix).map_err(|error| location.bad(error.to_string()))?;
     }
-    if prefix.trim_start() != prefix {
+    let cloud = dialect.cloud;
+    if cloud != Cloud::Aws && prefix.trim_start() != prefix {
         return Err(location.bad("the prefix must not begin with white space"));
     }
-    let wrong_key = || location.bad("option `sse_customer_key` must be 32 bytes in base64");
-    let customer_key = location.option("sse_customer_key").map(|key| CustomerKey::parse(key).ok_or_else(wrong_key));
     let (account, name) = (Account::open(location, cloud, bucket)?, location.redacted());
-    Ok(Client {
-        url: format!("{}/{bucket}", account.endpoint),
-        has_custom_domain: false,
+    let is_virtual = is_virtual(location, cloud, &account.endpoint).map_err(|why| location.bad(why))?;
+    let route = Route::new(account, cloud, bucket, is_virtual).map(Arc::new);
+    let route = route.ok_or_else(|| location.bad("the bucket and the endpoint do not form a URL"))?;
+    Ok(Arc::new(Client {
+        dialect,
+        has_custom_domain: location.option("addressing_style") == Some("cname"),
         bucket: bucket.to_owned(),
         prefix: if prefix.is_empty() { String::new() } else { format!("{prefix}/") },
-        user_project: location.option("user_project").map(str::to_owned),
-        customer_key: customer_key.transpose()?,
+        options: Options::of(location, dialect, &route.account.endpoint)?,
+        sends_crc: AtomicBool::new(cloud == Cloud::Aws),
+        lists_by_markers: AtomicBool::new(false),
         support: AttributeSupport::new(&dialect.limits),
-        connection: Connection::new(account.http.clone(), name.clone()),
-        account,
+        connection: Connection::new(route.account.http.clone(), name.clone()),
+        current: Mutex::new(route.clone()),
+        route,
         name,
-    })
+    }))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::backend::exchange::Reply;
 
     #[test]
     fn abfs_uris_name_the_blob_endpoint_of_their_account() {
         let url = |rest: &str| {
-            Objects::azblob(&Location::new(format!("abfss://{rest}")), rest).ok().map(|it| it.client.url.clone())
+            Objects::azblob(&Location::new(format!("abfss://{rest}")), rest).ok().map(|it| it.client.route.url.clone())
         };
         assert_eq!(url("c@acme.dfs.core.windows.net/a@b").unwrap(), "https://acme.blob.core.windows.net/c");
         assert_eq!(url("c@acme.dfs.core.chinacloudapi.cn").unwrap(), "https://acme.blob.core.chinacloudapi.cn/c");
@@ -152,7 +185,43 @@ mod tests {
         let mut location = Location::new("oss://bucket/x");
         location.options.insert("endpoint".into(), "oss-cn-hangzhou-internal.aliyuncs.com/".into());
         let client = Objects::oss(&location, "bucket/x").unwrap().client;
-        assert_eq!(client.url, "https://bucket.oss-cn-hangzhou-internal.aliyuncs.com");
-        assert_eq!(client.account.region.as_deref(), Some("cn-hangzhou"));
+        assert_eq!(client.route.url, "https://bucket.oss-cn-hangzhou-internal.aliyuncs.com");
+        assert_eq!(client.route.account.region.as_deref(), Some("cn-hangzhou"));
+    }
+
+    fn route(scheme: &str, options: &[(&str, &str)]) -> Arc<Route> {
+        let mut location = Location::new(format!("{scheme}://b-1"));
+        location.options.extend(options.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())));
+        Objects::s3(&location, "b-1").unwrap().client.route.clone()
+    }
+
+    #[test]
+    fn the_bucket_is_in_the_host_where_the_store_or_an_option_wants_it() {
+        let virtual_host = ("force_path_style", "false");
+        for (route, expected) in [
+            (route("cos", &[("region", "ap-beijing")]), "https://b-1.cos.ap-beijing.myqcloud.com"),
+            (route("obs", &[("region", "cn-north-4")]), "https://b-1.obs.cn-north-4.myhuaweicloud.com"),
+            (route("s3", &[("endpoint", "cos.ap-beijing.myqcloud.com")]), "https://b-1.cos.ap-beijing.myqcloud.com"),
+            (route("s3", &[]), "https://s3.us-east-1.amazonaws.com/b-1"),
+            (route("s3", &[virtual_host]), "https://b-1.s3.us-east-1.amazonaws.com"),
+            (route("s3", &[virtual_host, ("endpoint", "http://127.0.0.1:1")]), "http://127.0.0.1:1/b-1"),
+        ] {
+            assert_eq!(route.url.as_str(), expected);
+        }
+    }
+
+    #[test]
+    fn a_refusal_changes_the_host_only_within_the_store() {
+        let (aws, own) = (route("s3", &[]), route("s3", &[("endpoint", "store.test")]));
+        for (route, body, expected) in [
+            (&own, "<Code>PathStyleDomainForbidden</Code>", Some("https://b-1.store.test")),
+            (&own, "<Region>eu-west-1</Region>", Some("https://store.test/b-1")),
+            (&aws, "<Region>eu-west-1</Region>", Some("https://s3.eu-west-1.amazonaws.com/b-1")),
+            (&aws, "<Region>other.test/</Region><Endpoint>other.test</Endpoint>", None),
+        ] {
+            let reply =
+                Reply { status: http::StatusCode::BAD_REQUEST, headers: http::HeaderMap::new(), body: body.into() };
+            assert_eq!(route.corrected("b-1", &reply).as_ref().map(|route| route.url.as_str()), expected);
+        }
     }
 }

@@ -16,6 +16,9 @@ pub(super) struct Resource {
     pub(super) generation: String,
     pub(super) size: String,
     pub(super) updated: String,
+    /// Only an old version has it.
+    #[serde(skip_serializing)]
+    pub(super) time_deleted: Option<String>,
     pub(super) crc32c: Option<String>,
     pub(super) metadata: Option<BTreeMap<String, String>>,
     content_type: Option<String>,
@@ -40,8 +43,11 @@ impl Resource {
 }
 
 /// The resource of a new object.
-pub(super) fn describing(attributes: &Attributes) -> serde_json::Value {
+pub(super) fn describing(attributes: &Attributes, class: Option<&str>) -> serde_json::Value {
     let mut resource = serde_json::json!({ "metadata": attributes.metadata });
+    if let Some(class) = class {
+        resource["storageClass"] = class.into();
+    }
     for (header, value) in attributes.content_headers() {
         if let Some((first, second)) = header.split_once('-') {
             resource[format!("{first}{}{}", second[..1].to_ascii_uppercase(), &second[1..])] = value.into();

@@ -1,26 +1,20 @@
 //! Writes and copies objects, and decides whether the store has verified them.
 
+use std::sync::atomic::Ordering;
+
 use bytes::Bytes;
 use fluvial_base::manifest::{File, RelativePath};
 
+use super::Objects;
 use super::checksum::{Payload, Receipt, combined};
-use super::service::{Created, MTIME, Object, tag};
-use super::{Objects, file_of};
+use super::s3::copy::Copying;
+use super::types::{Created, Object, tag};
 use crate::TransferError;
 use crate::backend::attributes::Attributes;
 use crate::backend::checksum_probe::remembered;
-use crate::backend::s3::show_seconds;
 use crate::backend::types::{PROBE, Written, if_possible, if_present};
 
 impl Objects {
-    /// What the store can keep of `attributes`, with the mode and time of `file`.
-    pub(super) fn stored(&self, file: &File, attributes: &Attributes) -> Attributes {
-        let mut stored = self.client.support.kept(attributes);
-        stored.metadata.insert(self.dialect.mode.to_owned(), format!("{:o}", file.mode));
-        stored.metadata.insert(MTIME.to_owned(), show_seconds(file.mtime_ns));
-        stored
-    }
-
     /// Writes and deletes an object below the prefix, which is all that a policy may allow. Listings leave it out.
     pub(super) async fn write_probe(&self, payload: Payload) -> Result<(), TransferError> {
         let key = format!("{}{PROBE}{:016x}", self.client.prefix, rand::random::<u64>());
@@ -28,36 +22,52 @@ impl Objects {
         self.service.delete(&key).await
     }
 
-    /// Whether the store rejects a body whose MD5 is wrong. Some emulators and gateways do not.
-    async fn compares_md5(&self) -> Result<bool, TransferError> {
+    /// Whether the store rejects a body whose checksum is wrong. Some emulators and gateways do not, and a store that forbids
+    /// the probe is not known to.
+    async fn rejects_wrong_sums(&self) -> Result<bool, TransferError> {
         let probe = async {
-            match self.write_probe(Payload::with_wrong_md5()).await {
+            match self.write_probe(Payload::with_wrong_sums(self.dialect.crc)).await {
                 Err(TransferError::Damaged { .. }) => Ok(true),
-                other => if_possible(other).map(|_| false),
+                Err(error) if error.is_transient() => Err(error),
+                _ => Ok(false),
             }
         };
-        let location = || format!("{}/{}", self.client.url, self.client.prefix);
-        self.compares_md5.get_or_try_init(|| remembered(location(), probe)).await.copied()
+        let location = || format!("{}/{}", self.client.route.url, self.client.prefix);
+        self.compares.get_or_try_init(|| Box::pin(remembered(location(), probe))).await.copied()
     }
 
-    /// The new object's tag. It is checked if the store reports the `expected` CRC, and an error if it reports another.
-    async fn compared(
+    /// Whether a write is verified, by the expected and the reported CRC or else, if it `has_md5`, by that. Different CRCs are
+    /// an error.
+    async fn is_verified(&self, key: &str, crcs: Option<(u64, u64)>, has_md5: bool) -> Result<bool, TransferError> {
+        if crcs.is_some_and(|(expected, found)| expected != found) {
+            let (backend, path) = (self.client.name.clone(), self.client.below(key).to_owned());
+            return Err(TransferError::DigestMismatch { backend, path });
+        }
+        if self.client.is_s3() {
+            return Ok(crcs.is_some() && self.rejects_wrong_sums().await?);
+        }
+        Ok(crcs.is_some() || (has_md5 && self.rejects_wrong_sums().await?))
+    }
+
+    /// The outcome of writing `size` bytes with the CRC `expected`.
+    async fn written(
         &self,
         key: &str,
         mut created: Created,
         size: u64,
         expected: Option<u64>,
+        has_md5: bool,
     ) -> Result<Written, TransferError> {
         if created.version.is_empty() {
-            let Object { version, crc, .. } = self.service.stat(key).await?;
+            let Object { version, crc, .. } = self.service.stat_with_crc(key).await?;
             created = Created { version, crc };
         }
-        let crcs = expected.zip(created.crc);
-        if crcs.is_some_and(|(expected, found)| expected != found) {
-            let (backend, path) = (self.client.name.clone(), self.client.below(key).to_owned());
-            return Err(TransferError::DigestMismatch { backend, path });
-        }
-        Ok(Written { tag: tag(&created.version, size), checked: crcs.is_some() })
+        let checked = self.is_verified(key, expected.zip(created.crc), has_md5).await?;
+        Ok(Written { tag: tag(&created.version, size), checked })
+    }
+
+    async fn payload(&self, data: Bytes) -> Result<Payload, TransferError> {
+        Payload::compute(data, self.dialect.crc, !self.client.sends_crc()).await
     }
 
     pub(super) async fn write(
@@ -66,11 +76,24 @@ impl Objects {
         stored: Attributes,
         data: Bytes,
     ) -> Result<Written, TransferError> {
-        let (key, payload) = (self.new_key(path)?, Payload::compute(data, self.dialect.crc).await?);
+        let (key, payload) = (self.new_key(path)?, self.payload(data).await?);
         let created = self.service.put(&key, &stored, &payload).await?;
-        let Written { tag, checked } =
-            self.compared(&key, created, payload.data.len() as u64, Some(payload.crc)).await?;
-        Ok(Written { tag, checked: checked || self.compares_md5().await? })
+        self.written(&key, created, payload.data.len() as u64, payload.crc, true).await
+    }
+
+    pub(super) async fn write_part(
+        &self,
+        key: &str,
+        upload: &str,
+        number: u32,
+        data: Bytes,
+    ) -> Result<String, TransferError> {
+        let (payload, is_s3) = (self.payload(data).await?, self.client.is_s3());
+        let part = if_present(self.service.put_part(key, upload, number, &payload).await)?;
+        let Created { version: name, crc } = part.ok_or_else(|| self.client.lost_upload(key))?;
+        let is_confirmed = self.is_verified(key, payload.crc.zip(crc), false).await?;
+        let sum = (!is_s3 || self.client.sends_crc()).then(|| (payload.crc.unwrap_or(0), payload.data.len() as u64));
+        Ok(Receipt { name, sum, is_confirmed }.text(is_s3))
     }
 
     pub(super) async fn join_parts(
@@ -80,24 +103,28 @@ impl Objects {
         file: &File,
         receipts: &[String],
     ) -> Result<Written, TransferError> {
-        let parts: Option<Vec<_>> = receipts.iter().map(|receipt| Receipt::parse(receipt)).collect();
-        let parts = parts.filter(|parts| parts.iter().map(|part| part.length).sum::<u64>() == file.size);
-        let parts = parts.ok_or_else(|| self.client.lost_upload(key))?;
-        let crc = self.dialect.crc.map(|crc| combined(crc, &parts));
-        if let Some(created) = if_present(self.service.complete(key, upload, &parts).await)? {
-            let Written { tag, checked } = self.compared(key, created, file.size, crc).await?;
-            return Ok(Written { tag, checked: checked || self.compares_md5().await? });
-        }
-        // The upload is gone. An attempt whose response was lost may have completed it.
-        let is_ours = |there: &Object| {
-            file_of(there) == File { digest: None, ..*file } && (there.crc.is_none() || there.crc == crc)
+        let (is_s3, lost) = (self.client.is_s3(), || self.client.lost_upload(key));
+        let parts: Option<Vec<_>> = receipts.iter().map(|receipt| Receipt::parse(receipt, is_s3)).collect();
+        let size: Option<u64> = parts.iter().flatten().map(|part| Some(part.sum?.1)).sum();
+        let parts = parts.filter(|_| size.is_none_or(|size| size == file.size)).ok_or_else(lost)?;
+        let crc = combined(self.dialect.crc, &parts);
+        let (created, has_md5) = match if_present(self.service.complete(key, upload, &parts).await)? {
+            Some(created) if !is_s3 || !created.version.is_empty() => (created, true),
+            // The upload is gone, or Ceph gives no ETag. An attempt whose response was lost may have completed it.
+            _ => {
+                let is_ours = |there: &Object| {
+                    there.file() == File { digest: None, ..*file }
+                        && crc.zip(there.crc).is_none_or(|(sent, kept)| sent == kept)
+                };
+                let there = if_present(self.service.stat_with_crc(key).await)?.filter(is_ours).ok_or_else(lost)?;
+                (Created { version: there.version, crc: there.crc }, false)
+            }
         };
-        let there = if_present(self.service.stat(key).await)?.filter(is_ours);
-        let there = there.ok_or_else(|| self.client.lost_upload(key))?;
-        Ok(Written { tag: there.tag(), checked: there.crc.is_some() })
+        let Written { tag, checked } = self.written(key, created, file.size, crc, has_md5).await?;
+        Ok(Written { tag, checked: checked && parts.iter().all(|part| part.is_confirmed) })
     }
 
-    /// Has the store copy `source`, an object of `from`. Returns `None` if it cannot or will not.
+    /// Has the store copy `source`, an object of `from`, with these attributes. Returns `None` if it cannot or will not.
     pub(super) async fn copy_as(
         &self,
         from: &Self,
@@ -108,8 +135,35 @@ impl Objects {
         let key = self.new_key(to)?;
         let copied = if_possible(self.service.copy(&from.client, source, &key, &stored).await)?;
         let Some(created) = copied.flatten() else { return Ok(None) };
-        let Written { tag, checked } = self.compared(&key, created, source.size, source.crc).await?;
         // Azure computes no checksum of a copy. It confirms that it has copied all of exactly this version.
-        Ok(Some(Written { tag, checked: checked || (self.dialect.crc.is_none() && self.compares_md5().await?) }))
+        self.written(&key, created, source.size, source.crc, self.dialect.crc.is_none()).await.map(Some)
+    }
+
+    /// Like [`Self::copy_as`], with the source's own attributes.
+    pub(super) async fn copy_unchanged(
+        &self,
+        from: &Self,
+        source: &Object,
+        to: &RelativePath,
+    ) -> Result<Option<Written>, TransferError> {
+        if !self.client.is_s3() {
+            let attributes = from.client.attributes_of(source).await?;
+            // Only a transfer reports attributes that are dropped.
+            if self.client.support.dropped(&attributes).is_some() {
+                return Ok(None);
+            }
+            return self.copy_as(from, source, to, self.client.stored(&source.file(), &attributes)).await;
+        }
+        let key = &self.new_key(to)?;
+        let copying = Copying { client: &self.client, from: &from.client, source, key };
+        match Box::pin(copying.run(None)).await {
+            Err(error @ (TransferError::Denied { .. } | TransferError::Server { status: 400..=499 | 501, .. })) => {
+                let (backend, error) = (&self.client.name, &error as &dyn std::error::Error);
+                tracing::info!(backend, error, "the store cannot perform the copy itself (server-side)");
+                self.without_copies.store(true, Ordering::Relaxed);
+                Ok(None)
+            }
+            created => self.written(key, created?, source.size, source.crc, false).await.map(Some),
+        }
     }
 }

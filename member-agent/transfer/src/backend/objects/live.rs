@@ -1,0 +1,180 @@
+//! What only S3 is asked: the listings, markers and copies of writable mounts, and conditional writes.
+
+use bytes::Bytes;
+use fluvial_base::manifest::{Entry, File, RelativePath};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use http::Method;
+
+use super::checksum::Payload;
+use super::s3::copy::Copying;
+pub use super::s3::copy::MAX_SERVER_SIDE_COPY_BYTES;
+use super::s3::listing;
+use super::service::CONCURRENCY;
+use super::types::Object;
+use super::{LINK_LIMIT, Objects};
+use crate::TransferError;
+use crate::backend::Reader;
+use crate::backend::attributes::Attributes;
+use crate::backend::key_ranges::KeyRange;
+use crate::backend::types::{Found, Tag};
+
+/// What a write expects at its key.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Precondition<'a> {
+    None,
+    Absent,
+    Version(&'a Tag),
+}
+
+/// A directory's state in the store.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Level {
+    /// Whether it has a marker object, and so persists when empty.
+    pub marked: bool,
+    /// Nothing is in it.
+    pub empty: bool,
+}
+
+impl Objects {
+    /// The backend, if it is S3.
+    pub(crate) fn if_s3(backend: &dyn Reader) -> Option<&Self> {
+        backend.downcast_ref::<Self>().filter(|it| it.client.is_s3())
+    }
+
+    /// The first `count` keys and common prefixes, or all if there are fewer. A store may spend whole pages on delete markers.
+    async fn first(&self, prefix: &str, delimiter: &str, count: usize) -> Result<Vec<Object>, TransferError> {
+        let (mut range, mut objects) = (KeyRange::all(prefix), Vec::new());
+        loop {
+            let page = listing::page(&self.client, &range, delimiter, count.min(self.dialect.page)).await?;
+            objects.extend(page.objects);
+            if page.next.is_empty() || objects.len() >= count {
+                return Ok(objects);
+            }
+            range.token = page.next;
+        }
+    }
+
+    /// Lists one directory with types, sizes and version tokens. Mode and mtime are omitted for objects too large to be
+    /// symlinks.
+    ///
+    /// # Errors
+    /// [`TransferError::NotFound`] if the directory does not exist.
+    pub async fn children(&self, directory: &RelativePath) -> Result<Vec<Found>, TransferError> {
+        let prefix = self.marker(directory);
+        let (mut found, mut looks) = (Vec::new(), Vec::new());
+        let objects = self.first(&prefix, "/", usize::MAX).await?;
+        if objects.is_empty() && !directory.is_root() {
+            return Err(self.client.not_found("list", directory.as_str()));
+        }
+        for object in objects {
+            let name = object.key.strip_prefix(&prefix).unwrap_or(&object.key).trim_end_matches('/');
+            // A key that is no file name is not shown; a scan reports it.
+            let Some(path) = directory.join(name).ok().filter(|_| !name.is_empty()) else { continue };
+            if object.is_directory {
+                found.push(Found { path, entry: Entry::DIRECTORY, tag: Tag(String::new()) });
+            } else if object.size <= LINK_LIMIT {
+                looks.push(path);
+            } else {
+                found.push(Found {
+                    path,
+                    entry: Entry::File(File { mtime_ns: 0, ..object.file() }),
+                    tag: object.tag(),
+                });
+            }
+        }
+        let look = |path: RelativePath| async move {
+            match self.stat(&path).await {
+                Ok(found) => Ok(Some(found)),
+                // Removed since it was listed, or a link that a dataset cannot hold.
+                Err(TransferError::NotFound { .. } | TransferError::BadEntry { .. }) => Ok(None),
+                Err(error) => Err(error),
+            }
+        };
+        let looked: Vec<Option<Found>> =
+            stream::iter(looks).map(look).buffer_unordered(CONCURRENCY).try_collect().await?;
+        found.extend(looked.into_iter().flatten());
+        Ok(found)
+    }
+
+    /// Looks up a name that may well be missing. Under a policy with an `s3:prefix` condition, Ceph denies access to missing
+    /// keys, so after a denial the listing decides.
+    ///
+    /// # Errors
+    /// As [`Reader::stat`].
+    pub async fn find(&self, path: &RelativePath) -> Result<Found, TransferError> {
+        let found = self.stat(path).await;
+        if matches!(found, Err(TransferError::Denied { .. })) {
+            let key = self.key(path);
+            if self.first(&key, "", 1).await.is_ok_and(|first| first.iter().all(|object| object.key != key)) {
+                return Err(self.client.not_found("stat", path.as_str()));
+            }
+        }
+        found
+    }
+
+    /// Returns whether a directory exists and whether it is empty.
+    ///
+    /// # Errors
+    /// If the list request fails.
+    pub async fn directory(&self, directory: &RelativePath) -> Result<Option<Level>, TransferError> {
+        let prefix = self.marker(directory);
+        let keys = self.first(&prefix, "/", 2).await?;
+        let marked = keys.iter().any(|object| object.key == prefix);
+        let entries = keys.len() - usize::from(marked);
+        let there = directory.is_root() || marked || entries > 0;
+        Ok(there.then_some(Level { marked, empty: entries == 0 }))
+    }
+
+    /// Copies a file of `size` bytes server-side, overwriting `to`. If given, `file` replaces the metadata.
+    ///
+    /// # Errors
+    /// As [`Reader::stat`], or if the store rejects the copy.
+    pub async fn copy(
+        &self,
+        from: &RelativePath,
+        to: &RelativePath,
+        size: u64,
+        file: Option<&File>,
+    ) -> Result<Found, TransferError> {
+        let (client, source) = (&self.client, &Object { key: self.key(from), size, ..Object::default() });
+        let stored = file.map(|file| client.stored(file, &Attributes::default()));
+        Copying { client, from: client, source, key: &self.key(to) }.whole(stored.as_ref()).await?;
+        self.stat(to).await
+    }
+
+    /// Writes the marker object of a directory, with its mode.
+    ///
+    /// # Errors
+    /// When the store refuses.
+    pub async fn put_directory(&self, path: &RelativePath, mode: u32) -> Result<(), TransferError> {
+        let key = self.marker(path);
+        if key.is_empty() {
+            return Ok(());
+        }
+        let request = self.client.request("write", Method::PUT, &key).creating(false).document(String::new());
+        request.header("x-amz-meta-fluvial-mode", format!("{mode:o}")).send().await.map(drop)
+    }
+
+    /// Writes a small object of Fluvial's own. Fails with [`TransferError::Changed`] if the precondition does not hold. A store
+    /// that does not know it writes anyway.
+    pub(crate) async fn put_if(
+        &self,
+        path: &RelativePath,
+        seen: Precondition<'_>,
+        data: Bytes,
+    ) -> Result<(), TransferError> {
+        let (key, payload) = (self.key(path), Payload::of(data, self.dialect.crc));
+        let plain = self.client.request("write", Method::PUT, &key).creating(false).payload(&payload);
+        let conditional = match seen {
+            Precondition::None => return plain.send().await.map(drop),
+            Precondition::Absent => plain.clone().header("if-none-match", "*"),
+            Precondition::Version(tag) => plain.clone().if_match(Some(self.version_in(path, tag)?.0)),
+        };
+        match conditional.send().await {
+            // AWS answers 409 to the loser of two writes at once, and 404 if the object was deleted.
+            Err(TransferError::Server { status: 409, .. } | TransferError::NotFound { .. }) => Err(self.changed(path)),
+            Err(TransferError::Server { status: 400 | 501, .. }) => plain.send().await.map(drop),
+            written => written.map(drop),
+        }
+    }
+}

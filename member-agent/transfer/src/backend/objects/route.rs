@@ -1,0 +1,50 @@
+//! Where the requests to a bucket go. S3 may ask for another region or style of address.
+
+use url::{Position, Url};
+
+use super::errors::PATH_STYLE;
+use crate::backend::exchange::{Reply, element};
+use crate::credentials::{Account, Cloud, s3_endpoints};
+
+pub(super) struct Route {
+    pub(super) account: Account,
+    /// The bucket's URL, without a final slash.
+    pub(super) url: String,
+    /// Whether the bucket is in the host name.
+    is_virtual: bool,
+}
+
+impl Route {
+    pub(super) fn new(account: Account, cloud: Cloud, bucket: &str, is_virtual: bool) -> Option<Self> {
+        let url = Url::parse(&account.endpoint).ok()?;
+        // An IP address has no subdomains. A custom domain of OSS is only signed as if it had.
+        let is_virtual = is_virtual && (url.domain().is_some() || cloud == Cloud::Alibaba);
+        let (scheme, server) = (url.scheme(), url[Position::BeforeHost..Position::AfterPath].trim_end_matches('/'));
+        let url = if is_virtual {
+            format!("{scheme}://{}.{server}", bucket.to_ascii_lowercase())
+        } else {
+            format!("{scheme}://{server}/{bucket}")
+        };
+        Some(Self { account, url, is_virtual })
+    }
+
+    /// The route that a refusal of S3 asks for, if it is another. A `Location` header is never followed: the host stays the
+    /// endpoint, its subdomain for the bucket, or AWS's own for a region.
+    pub(super) fn corrected(&self, bucket: &str, reply: &Reply) -> Option<Self> {
+        let (text, region, mut account) = (reply.text(), self.account.region.as_deref()?, self.account.clone());
+        if !self.is_virtual && element(&text, "Code").is_some_and(|code| PATH_STYLE.contains(&code)) {
+            return Self::new(account, Cloud::Aws, bucket, true).filter(|route| route.is_virtual);
+        }
+        let named = reply.header("x-amz-bucket-region").or_else(|| element(&text, "Region"))?;
+        // It may become part of a host name.
+        let is_label = (1..64).contains(&named.len()) && named.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
+        if !is_label || named == region || !matches!(reply.status.as_u16(), 301 | 307 | 400) {
+            return None;
+        }
+        if account.endpoint == s3_endpoints::of_aws("s3", region) || account.endpoint == "https://s3.amazonaws.com" {
+            account.endpoint = s3_endpoints::of_aws("s3", named);
+        }
+        (account.signer, account.region) = (account.signer.in_s3_region(named), Some(named.to_owned()));
+        Self::new(account, Cloud::Aws, bucket, self.is_virtual)
+    }
+}

@@ -1,0 +1,235 @@
+//! The requests of S3, and of Alibaba Cloud OSS, whose API is that of S3 with other names for headers.
+//!
+//! ETags depend only on content, so rewriting the same bytes with other metadata keeps the version.
+
+pub(super) mod copy;
+pub(super) mod listing;
+mod response;
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use fluvial_base::archive::{BucketSettings, RestoreTier};
+use fluvial_base::backends;
+use http::Method;
+use jiff::{SignedDuration, Timestamp};
+use tokio::sync::OnceCell;
+
+use self::response::{TIERING, created, object};
+use super::checksum::{Crc, Payload, Receipt};
+use super::client::{Client, Request};
+use super::multipart;
+use super::names::refused_by_oss_and_gcs;
+use super::service::Service;
+use super::types::{Created, Dialect, Object, Page};
+use crate::TransferError;
+use crate::backend::attributes::{Attributes, HEADER_PUNCTUATION, HeaderNames, Limits};
+use crate::backend::key_ranges::{self, KeyRange};
+use crate::backend::types::{PartLimits, if_possible, if_present};
+use crate::credentials::Cloud;
+
+/// Intelligent-Tiering archives no object that is smaller or younger.
+const MIN_TIERED_BYTES: u64 = 128_000;
+const MIN_TIERED_AGE: SignedDuration = SignedDuration::from_hours(90 * 24);
+
+pub(super) static DIALECT: Dialect = Dialect {
+    cloud: Cloud::Aws,
+    vendor: "x-amz-",
+    class: "x-amz-storage-class",
+    tagging: "tagging",
+    capabilities: backends::S3.capabilities,
+    crc: Some(Crc::Crc64Nvme),
+    mode: "fluvial-mode",
+    kind: "fluvial-kind",
+    limits: Limits {
+        headers: HeaderNames { content: "", metadata: "x-amz-meta-", tags: "x-amz-tagging" },
+        name_punctuation: HEADER_PUNCTUATION,
+        names_begin_with_digits: true,
+        metadata_bytes: 2048,
+        tag_punctuation: Some(" +-=._:/@"),
+        unicode: true,
+    },
+    parts: PartLimits { smallest: 5 << 20, most: 10_000, in_order: false },
+    page: 1000,
+    lists_from_key: true,
+    refuses: |key| (key.len() > 1024).then_some("with its prefix its key is longer than the 1,024 bytes of S3"),
+};
+
+pub(super) static OSS: Dialect = Dialect {
+    cloud: Cloud::Alibaba,
+    vendor: "x-oss-",
+    class: "x-oss-storage-class",
+    tagging: "tagging",
+    capabilities: backends::OSS.capabilities,
+    crc: Some(Crc::Crc64Xz),
+    mode: "fluvial-mode",
+    kind: "fluvial-kind",
+    limits: Limits {
+        headers: HeaderNames { content: "", metadata: "x-oss-meta-", tags: "x-oss-tagging" },
+        name_punctuation: "-",
+        names_begin_with_digits: true,
+        metadata_bytes: 8192,
+        tag_punctuation: Some(" +-=._:/"),
+        unicode: false,
+    },
+    parts: PartLimits { smallest: 1 << 20, most: 10_000, in_order: false },
+    page: 1000,
+    lists_from_key: true,
+    refuses: refused_by_oss_and_gcs,
+};
+
+pub(super) struct S3 {
+    client: Arc<Client>,
+    /// Whether the bucket is known to have Intelligent-Tiering's archive tiers.
+    has_archive_tiers: OnceCell<bool>,
+}
+
+impl S3 {
+    pub(super) fn new(client: Arc<Client>) -> Self {
+        Self { client, has_archive_tiers: OnceCell::new() }
+    }
+
+    async fn head(&self, key: &str, request: Request<'_>) -> Result<Object, TransferError> {
+        let request = request.encrypted();
+        let reply = match request.read().await {
+            // Only the response to a GET has a body with the reason: expired credentials, a skewed clock, another region.
+            Err(TransferError::Denied { .. } | TransferError::Server { status: 400, .. }) if self.client.is_s3() => {
+                self.read(key, None, 0, 1).await?;
+                request.read().await?
+            }
+            reply => reply?,
+        };
+        if reply.header("content-length").is_none() && !key.ends_with('/') {
+            return Err(self.client.bad_entry(self.client.below(key), "the server does not report its size"));
+        }
+        Ok(object(&self.client, key, &reply))
+    }
+
+    /// How often `text` occurs in a configuration of the bucket. A store that does not know the query may answer with a listing.
+    async fn count_in(&self, query: &str, text: &str) -> Option<u64> {
+        let reply = if_present(self.client.request("read settings", Method::GET, "").flag(query).send().await).ok()?;
+        let Some(reply) = reply else { return Some(0) };
+        let xml = reply.text();
+        (xml.contains("Configuration") && !xml.contains("<ListBucketResult")).then(|| xml.matches(text).count() as u64)
+    }
+
+    async fn may_be_tiered(&self, listed: &Object) -> bool {
+        let age = Timestamp::now().as_nanosecond() - i128::from(listed.modified_ns);
+        let ask = || async { self.count_in("intelligent-tiering", "ARCHIVE_ACCESS").await > Some(0) };
+        listed.size >= MIN_TIERED_BYTES
+            && age >= MIN_TIERED_AGE.as_nanos()
+            && *self.has_archive_tiers.get_or_init(ask).await
+    }
+}
+
+/// The body of RestoreObject. A tier that an archive lacks becomes the standard one.
+fn restore_request(archive: &str, tier: RestoreTier, days: u32) -> String {
+    let tier = match tier {
+        RestoreTier::Bulk if archive != "DeepColdArchive" => "Bulk",
+        RestoreTier::Expedited if !archive.starts_with("DEEP_ARCHIVE") => "Expedited",
+        _ => "Standard",
+    };
+    let glacier = format!("<GlacierJobParameters><Tier>{tier}</Tier></GlacierJobParameters>");
+    let fields = match archive {
+        "Archive" => format!("<Days>{}</Days>", days.min(7)),
+        "ColdArchive" | "DeepColdArchive" => {
+            format!("<Days>{days}</Days><JobParameters><Tier>{tier}</Tier></JobParameters>")
+        }
+        // Intelligent-Tiering moves the object back for good, and refuses a number of days.
+        "ARCHIVE_ACCESS" | "DEEP_ARCHIVE_ACCESS" => glacier,
+        _ => format!("<Days>{days}</Days>{glacier}"),
+    };
+    let namespace = if archive.ends_with("Archive") { "" } else { multipart::NAMESPACE };
+    format!("<RestoreRequest{namespace}>{fields}</RestoreRequest>")
+}
+
+#[async_trait]
+impl Service for S3 {
+    fn client(&self) -> &Client {
+        &self.client
+    }
+
+    async fn list(&self, range: &KeyRange, most: usize) -> Result<Page, TransferError> {
+        listing::page(&self.client, range, "", most).await
+    }
+
+    async fn stat(&self, key: &str) -> Result<Object, TransferError> {
+        self.head(key, self.client.request("stat", Method::HEAD, key)).await
+    }
+
+    async fn stat_with_crc(&self, key: &str) -> Result<Object, TransferError> {
+        let request = self.client.request("stat", Method::HEAD, key);
+        self.head(key, if self.client.sends_crc() { request.header("x-amz-checksum-mode", "ENABLED") } else { request })
+            .await
+    }
+
+    /// A listing of S3 shows neither restores nor the tier within Intelligent-Tiering.
+    async fn archive_of(&self, listed: &Object) -> Result<Option<String>, TransferError> {
+        let class = listed.archive.clone().filter(|class| class != TIERING);
+        if !self.client.is_s3() || (class.is_none() && !self.may_be_tiered(listed).await) {
+            return Ok(class);
+        }
+        Ok(if_possible(self.stat(&listed.key).await)?.map_or(class, |object| object.archive))
+    }
+
+    async fn restore(&self, key: &str, archive: &str, tier: RestoreTier, days: u32) -> Result<(), TransferError> {
+        let body = restore_request(archive, tier, days);
+        let request = self.client.request("restore", Method::POST, key).flag("restore");
+        request.header("content-type", "application/xml").document(body).send().await.map(drop)
+    }
+
+    async fn settings(&self) -> BucketSettings {
+        let (lock, sign) = if self.client.is_s3() { ("object-lock", ">Enabled<") } else { ("worm", "<WormId>") };
+        // The status is `Enabled` or `Suspended`, or absent if versioning was never on.
+        let (versioning, locks, lifecycle_rules) = futures::join!(
+            self.count_in("versioning", "ed</Status>"),
+            self.count_in(lock, sign),
+            self.count_in("lifecycle", "</Rule>")
+        );
+        let [versioning, object_lock] = [versioning, locks].map(|count| count.map(|count| count > 0));
+        BucketSettings { versioning, object_lock, lifecycle_rules, ..BucketSettings::default() }
+    }
+
+    async fn old_versions(&self, token: &str) -> Result<key_ranges::Page<u64>, TransferError> {
+        listing::old_versions(&self.client, token).await
+    }
+
+    async fn read(&self, key: &str, version: Option<&str>, offset: u64, length: u64) -> Result<Bytes, TransferError> {
+        let mut request = self.client.request("read", Method::GET, key).encrypted().if_match(version);
+        if !self.client.is_s3() {
+            // OSS would otherwise answer a range beyond the end with the whole object.
+            request = request.header("x-oss-range-behavior", "standard");
+        }
+        request.range(offset, length).await
+    }
+
+    async fn fetch(&self, key: &str, version: Option<&str>, most: u64) -> Result<(Object, Bytes), TransferError> {
+        let request = self.client.request("read", Method::GET, key).encrypted().if_match(version);
+        let reply = request.expecting(most).read().await?;
+        Ok((object(&self.client, key, &reply), reply.body))
+    }
+
+    async fn put(&self, key: &str, attributes: &Attributes, payload: &Payload) -> Result<Created, TransferError> {
+        let (reply, _) = self.client.request("write", Method::PUT, key).payload(payload).create(attributes).await?;
+        Ok(created(&self.client, &reply))
+    }
+
+    async fn copy(
+        &self,
+        from: &Client,
+        source: &Object,
+        key: &str,
+        attributes: &Attributes,
+    ) -> Result<Option<Created>, TransferError> {
+        copy::Copying { client: &self.client, from, source, key }.run(Some(attributes)).await.map(Some)
+    }
+
+    async fn complete(&self, key: &str, upload: &str, parts: &[Receipt]) -> Result<Created, TransferError> {
+        Ok(created(&self.client, &multipart::complete(&self.client, key, upload, parts).await?))
+    }
+
+    async fn delete(&self, key: &str) -> Result<(), TransferError> {
+        if_present(self.client.request("remove", Method::DELETE, key).send().await).map(drop)
+    }
+}

@@ -1,0 +1,138 @@
+//! Copies inside S3 or OSS. An object that is too large for one request is copied in parts.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use http::Method;
+
+use super::response::created;
+use crate::TransferError;
+use crate::backend::attributes::Attributes;
+use crate::backend::exchange::Reply;
+use crate::backend::http::COMPLETE_LIMIT;
+use crate::backend::objects::checksum::Receipt;
+use crate::backend::objects::client::{Client, Request, encoded_path};
+use crate::backend::objects::errors::may_refuse_crc;
+use crate::backend::objects::multipart;
+use crate::backend::objects::types::{Created, Object};
+use crate::backend::types::if_present;
+use crate::backend::uploads::MAX_COPY_WITHOUT_PARTS;
+
+/// The largest object that one request copies (Amazon S3 API reference, CopyObject).
+pub const MAX_SERVER_SIDE_COPY_BYTES: u64 = 5 << 30;
+/// Parts of one object that the store copies at a time.
+const CONCURRENT_PARTS: usize = 8;
+/// The size of a copied part, unless the object needs larger ones or has too few.
+const PART_BYTES: u64 = 256 << 20;
+
+/// The upload of a copy in parts. No journal knows it, so it is aborted when the copy is dropped.
+struct Upload {
+    client: Arc<Client>,
+    key: String,
+    /// `None` once it has ended.
+    id: Option<String>,
+}
+
+impl Drop for Upload {
+    fn drop(&mut self) {
+        let (Some(id), Ok(runtime)) = (self.id.take(), tokio::runtime::Handle::try_current()) else { return };
+        let (client, key) = (self.client.clone(), std::mem::take(&mut self.key));
+        runtime.spawn(async move {
+            if let Err(error) = multipart::abort(&client, &key, &id).await {
+                tracing::warn!(error = &error as &dyn std::error::Error, "failed to abort an unfinished copy");
+            }
+        });
+    }
+}
+
+pub(in crate::backend::objects) struct Copying<'a> {
+    pub client: &'a Arc<Client>,
+    pub from: &'a Client,
+    /// An empty version stands for any.
+    pub source: &'a Object,
+    pub key: &'a str,
+}
+
+impl Copying<'_> {
+    /// Without `attributes`, the copy keeps those of the source.
+    pub async fn run(&self, attributes: Option<&Attributes>) -> Result<Created, TransferError> {
+        let Self { client, from, source, .. } = *self;
+        let most = if client.is_s3() { MAX_SERVER_SIDE_COPY_BYTES } else { MAX_COPY_WITHOUT_PARTS };
+        // Stores that speak S3 differ in what they say of a copy, so the caller is left to ask.
+        let outcome = |reply: Reply| if client.is_s3() { Created::default() } else { created(client, &reply) };
+        if source.size <= most {
+            match self.whole(attributes).await {
+                Err(TransferError::Server { code, .. }) if code == "EntityTooLarge" => {}
+                copied => return copied.map(outcome),
+            }
+        }
+        let attributes = match attributes {
+            Some(given) => given.clone(),
+            None => client.stored(&source.file(), &from.attributes_of(source).await?),
+        };
+        let with_crc = client.is_s3() && source.crc.is_some();
+        match Box::pin(self.in_parts(&attributes, with_crc)).await {
+            Err(error) if with_crc && may_refuse_crc(&error) => {
+                Box::pin(self.in_parts(&attributes, false)).await.map(outcome)
+            }
+            copied => copied.map(outcome),
+        }
+    }
+
+    /// Names the source. The store may be silent while it copies, at 1 MiB/s or more.
+    fn sourced<'r>(&self, mut request: Request<'r>, bytes: u64) -> Request<'r> {
+        let (vendor, slash) = (self.client.dialect.vendor, if self.client.is_s3() { "" } else { "/" });
+        if !self.source.version.is_empty() {
+            request = request.header(format!("{vendor}copy-source-if-match"), format!("\"{}\"", self.source.version));
+        }
+        let name = format!("{slash}{}/{}", self.from.bucket, encoded_path(&self.source.key));
+        let request = request.header(format!("{vendor}copy-source"), name).headers(&self.from.options.source_key);
+        request.working(COMPLETE_LIMIT.max(Duration::from_secs(bytes >> 20)))
+    }
+
+    /// Copies in one request.
+    pub async fn whole(&self, attributes: Option<&Attributes>) -> Result<Reply, TransferError> {
+        let Self { client, source, key, .. } = *self;
+        let mut request = self.sourced(client.request("copy", Method::PUT, key), source.size);
+        if client.is_s3() && source.crc.is_some() {
+            request = request.header("x-amz-checksum-algorithm", "CRC64NVME");
+        }
+        let Some(attributes) = attributes else { return request.creating(true).send().await };
+        if !client.is_s3() {
+            request = request.header("x-oss-tagging-directive", "Replace");
+        } else if source.has_tags || !attributes.tags.is_empty() {
+            request = request.header("x-amz-tagging-directive", "REPLACE");
+        }
+        let request = request.header(format!("{}metadata-directive", client.dialect.vendor), "REPLACE");
+        Ok(request.create(attributes).await?.0)
+    }
+
+    async fn in_parts(&self, attributes: &Attributes, with_crc: bool) -> Result<Reply, TransferError> {
+        let id = multipart::begin(self.client, self.key, attributes, with_crc).await?;
+        let mut upload = Upload { client: self.client.clone(), key: self.key.to_owned(), id: Some(id.clone()) };
+        let copied = self.fill(&id).await;
+        if copied.is_ok() || multipart::abort(self.client, self.key, &id).await.is_ok() {
+            upload.id = None;
+        }
+        // The store has dropped either the upload or the source. The next attempt finds out which.
+        if_present(copied)?.ok_or_else(|| self.client.lost_upload(self.key))
+    }
+
+    /// Copies every part of an upload, and completes it.
+    async fn fill(&self, upload: &str) -> Result<Reply, TransferError> {
+        let (client, size, limits) = (self.client, self.source.size, self.client.dialect.parts);
+        let step = (size / CONCURRENT_PARTS as u64).clamp(limits.smallest, PART_BYTES).max(size.div_ceil(limits.most));
+        let copies = stream::iter(0..size.div_ceil(step)).map(|number| async move {
+            let (start, end) = (number * step, size.min((number + 1) * step));
+            let request = self.sourced(multipart::part(client, self.key, upload, number), end - start);
+            let range = format!("bytes={start}-{}", end - 1);
+            let reply = request.header(format!("{}copy-source-range", client.dialect.vendor), range).send().await?;
+            let Created { version, crc } = created(client, &reply);
+            let sum = crc.map(|crc| (crc, end - start));
+            Ok::<_, TransferError>(Receipt { name: format!("\"{version}\""), sum, is_confirmed: false })
+        });
+        let parts: Vec<_> = copies.buffered(CONCURRENT_PARTS).try_collect().await?;
+        multipart::complete(client, self.key, upload, &parts).await
+    }
+}

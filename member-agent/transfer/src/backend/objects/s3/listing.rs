@@ -1,0 +1,159 @@
+//! The listings of S3 and OSS. Compatible stores use any namespace, and some only version 1 of ListObjects.
+
+use std::borrow::Cow;
+use std::sync::atomic::Ordering;
+
+use http::Method;
+use percent_encoding::percent_decode_str;
+use quick_xml::escape::unescape;
+use quick_xml::events::Event;
+
+use super::response::{RESTORED, TIERING};
+use crate::TransferError;
+use crate::backend::key_ranges::{self, KeyRange};
+use crate::backend::objects::client::{Client, Request};
+use crate::backend::objects::types::{Object, Page, is_archive, nanoseconds, unquoted};
+
+/// Begins a token that is a marker of version 1, and joins the two markers of versions. XML cannot carry it.
+const MARKER: char = '\0';
+
+#[derive(Default)]
+struct Listing {
+    /// A common prefix is a directory.
+    objects: Vec<Object>,
+    is_truncated: Option<bool>,
+    token: String,
+    marker: String,
+    version_marker: String,
+}
+
+/// `None` unless the whole document is there. Of versions it takes only the old ones. Scans spend their time here, and keys
+/// must keep their white space, so this does not use serde.
+fn parse(xml: &str, root: &str) -> Option<Listing> {
+    let xml = xml.trim_start_matches('\u{feff}');
+    let (mut reader, mut listing) = (quick_xml::Reader::from_str(xml), Listing::default());
+    let (mut object, mut is_left_out, mut is_restored, mut is_encoded) = (Object::default(), false, false, false);
+    loop {
+        let start = match reader.read_event().ok()? {
+            Event::Start(start) => start,
+            Event::End(end) if end.local_name().into_inner() == root => break,
+            Event::Empty(empty) if empty.local_name().into_inner() == root => break,
+            Event::End(_) if object.key.is_empty() => return None,
+            Event::End(_) => {
+                object.archive.take_if(|_| is_restored);
+                listing.objects.extend(Some(std::mem::take(&mut object)).filter(|_| !is_left_out));
+                continue;
+            }
+            Event::Eof => return None,
+            _ => continue,
+        };
+        let name = start.local_name().into_inner();
+        if name == root || matches!(name, "Contents" | "CommonPrefixes" | "Version") {
+            (object.is_directory, is_left_out, is_restored) = (name == "CommonPrefixes", false, false);
+            continue;
+        }
+        let span = reader.read_to_end(start.name()).ok()?;
+        let raw = xml.get(span.start as usize..span.end as usize)?;
+        let literal = raw.strip_prefix("<![CDATA[").and_then(|rest| rest.strip_suffix("]]>"));
+        let text = literal.map(Cow::Borrowed).or_else(|| unescape(raw).ok())?;
+        match name {
+            "Key" => object.key = text.into_owned(),
+            "Prefix" if object.is_directory => object.key = text.into_owned(),
+            "ETag" => object.version = unquoted(&text),
+            "Size" => object.size = text.trim().parse().ok()?,
+            "LastModified" => object.modified_ns = nanoseconds(&text),
+            "StorageClass" if is_archive(&text) || text == TIERING => object.archive = Some(text.into_owned()),
+            "RestoreInfo" => is_restored = text.contains(RESTORED),
+            "IsLatest" => is_left_out = text == "true",
+            "IsTruncated" => listing.is_truncated = Some(!matches!(text.trim(), "false" | "0")),
+            "NextContinuationToken" => listing.token = text.into_owned(),
+            "NextMarker" | "NextKeyMarker" => listing.marker = text.into_owned(),
+            "NextVersionIdMarker" => listing.version_marker = text.into_owned(),
+            "EncodingType" => is_encoded = text == "url",
+            _ => {}
+        }
+    }
+    for Object { key, .. } in listing.objects.iter_mut().filter(|it| is_encoded && it.key.contains(['+', '%'])) {
+        // AWS and MinIO write a space as `+`.
+        if let Ok(decoded) = percent_decode_str(&key.replace('+', " ")).decode_utf8() {
+            *key = decoded.into_owned();
+        }
+    }
+    Some(listing)
+}
+
+async fn fetch(request: &Request<'_>, root: &str) -> Result<Listing, TransferError> {
+    let reply = request.send().await?;
+    let listing = str::from_utf8(&reply.body).ok().and_then(|xml| parse(xml, root));
+    listing.ok_or_else(|| request.malformed("a list that cannot be parsed"))
+}
+
+/// One page of keys, or with a `delimiter` of one level. It may be empty although more follow.
+pub(in crate::backend::objects) async fn page(
+    client: &Client,
+    KeyRange { prefix, after, token }: &KeyRange,
+    delimiter: &str,
+    most: usize,
+) -> Result<Page, TransferError> {
+    let marker = if token.is_empty() { Some(after.as_str()) } else { token.strip_prefix(MARKER) };
+    loop {
+        let marker = marker.filter(|_| client.lists_by_markers.load(Ordering::Relaxed));
+        let request = client.request("list", Method::GET, "");
+        let request = match marker {
+            // OBS ignores a marker beside an encoding.
+            Some(marker) => request.query("marker", marker),
+            None => request
+                .query("continuation-token", token)
+                .query("encoding-type", if client.is_s3() { "url" } else { "" })
+                .flag("list-type=2")
+                .query("start-after", if token.is_empty() { after } else { "" }),
+        };
+        let request =
+            request.query("delimiter", delimiter).query("max-keys", &most.to_string()).query("prefix", prefix);
+        let listing = fetch(&request, "ListBucketResult").await?;
+        let no_token = || request.malformed("a truncated list and no token");
+        let next = match listing.is_truncated {
+            Some(false) => String::new(),
+            Some(true) if marker.is_some() => {
+                let last = || listing.objects.iter().map(|object| &object.key).max();
+                let next = Some(&listing.marker).filter(|next| !next.is_empty()).or_else(last);
+                format!("{MARKER}{}", next.ok_or_else(no_token)?)
+            }
+            Some(true) if listing.token.is_empty() => {
+                if !token.is_empty() || !client.is_s3() {
+                    return Err(no_token());
+                }
+                client.lists_by_markers.store(true, Ordering::Relaxed);
+                continue;
+            }
+            _ => listing.token,
+        };
+        if !next.is_empty() && next == *token {
+            return Err(request.malformed("the same page again"));
+        }
+        return Ok(Page { objects: listing.objects, next });
+    }
+}
+
+pub(super) async fn old_versions(client: &Client, token: &str) -> Result<key_ranges::Page<u64>, TransferError> {
+    let (key, version) = token.split_once(MARKER).unwrap_or_default();
+    let request = client.request("list versions", Method::GET, "").flag("versions&max-keys=1000");
+    let request = request.query("key-marker", key).query("version-id-marker", version);
+    let Listing { objects, is_truncated, marker, version_marker, .. } = fetch(&request, "ListVersionsResult").await?;
+    let next = if is_truncated == Some(true) { format!("{marker}{MARKER}{version_marker}") } else { String::new() };
+    Ok(key_ranges::Page { objects: objects.iter().map(|object| object.size).collect(), next })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_stay_exact_and_no_part_of_a_document_is_a_listing() {
+        let xml = "<L><Prefix>p</Prefix><Contents><Key> a+%2B&amp; </Key><Owner><ID>1</ID></Owner></Contents>\
+            <CommonPrefixes><Prefix><![CDATA[b&/]]></Prefix></CommonPrefixes><EncodingType>url</EncodingType></L>";
+        let keys: Vec<_> = parse(xml, "L").unwrap().objects.into_iter().map(|it| (it.key, it.is_directory)).collect();
+        assert_eq!(keys, [(" a +& ".to_owned(), false), ("b&/".to_owned(), true)]);
+        assert!((0..xml.len()).all(|end| parse(&xml[..end], "L").is_none()) && parse(xml, "Other").is_none());
+    }
+}

@@ -1,0 +1,40 @@
+//! What the responses of S3 and OSS say about an object.
+
+use crate::backend::exchange::{Reply, element, unescaped};
+use crate::backend::objects::checksum::{CRC_HEADER, parse_crc};
+use crate::backend::objects::client::Client;
+use crate::backend::objects::types::{Created, Object, unquoted};
+
+/// The storage class whose objects may or may not be archived.
+pub(super) const TIERING: &str = "INTELLIGENT_TIERING";
+/// In the state of a restore that has ended.
+pub(super) const RESTORED: &str = "ongoing-request=\"false\"";
+
+fn crc_of(client: &Client, reply: &Reply) -> Option<u64> {
+    if client.is_s3() {
+        parse_crc(reply.header(CRC_HEADER)?)
+    } else {
+        reply.header("x-oss-hash-crc64ecma")?.parse().ok()
+    }
+}
+
+pub(super) fn object(client: &Client, key: &str, reply: &Reply) -> Object {
+    let either = |s3, oss| reply.header(if client.is_s3() { s3 } else { oss });
+    let (object, restore) =
+        (Object::from_headers(key, reply, client.dialect), either("x-amz-restore", "x-oss-restore"));
+    let archive = reply.header("x-amz-archive-status").map(str::to_owned).or(object.archive);
+    let is_restored = restore.is_some_and(|state| state.contains(RESTORED));
+    Object {
+        crc: crc_of(client, reply),
+        has_tags: either("x-amz-tagging-count", "x-oss-tagging-count").is_some_and(|count| count != "0"),
+        archive: archive.filter(|_| !is_restored),
+        is_restoring: restore.is_some() && !is_restored,
+        ..object
+    }
+}
+
+pub(super) fn created(client: &Client, reply: &Reply) -> Created {
+    let text = reply.text();
+    let crc = crc_of(client, reply).or_else(|| element(&text, "ChecksumCRC64NVME").and_then(parse_crc));
+    Created { version: unquoted(&unescaped(&text, "ETag").unwrap_or_else(|| reply.etag())), crc }
+}

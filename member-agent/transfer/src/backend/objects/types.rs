@@ -1,0 +1,172 @@
+//! A store's conventions, and what its responses say about objects.
+
+use fluvial_base::backends::Capabilities;
+use fluvial_base::manifest::File;
+use jiff::Timestamp;
+
+use super::checksum::Crc;
+use crate::backend::attributes::{Attributes, Limits};
+use crate::backend::exchange::Reply;
+use crate::backend::key_ranges::{self, Keyed};
+use crate::backend::types::{DEFAULT_MODE, PartLimits, Tag};
+use crate::credentials::Cloud;
+
+/// The kind of an object that holds the target of a link.
+pub(super) const SYMLINK: &str = "symlink";
+/// Metadata: decimal seconds since the epoch.
+pub(super) const MTIME: &str = "mtime";
+
+/// A store's conventions.
+pub(super) struct Dialect {
+    pub(super) cloud: Cloud,
+    /// How the store's own headers begin.
+    pub(super) vendor: &'static str,
+    /// The header with an object's storage class.
+    pub(super) class: &'static str,
+    /// The query that asks for an object's tags.
+    pub(super) tagging: &'static str,
+    pub(super) capabilities: Capabilities,
+    /// The checksum that the store computes of whole objects.
+    pub(super) crc: Option<Crc>,
+    /// Metadata: octal permission bits.
+    pub(super) mode: &'static str,
+    /// Metadata: `symlink` on an object that holds the target of a link.
+    pub(super) kind: &'static str,
+    pub(super) limits: Limits,
+    pub(super) parts: PartLimits,
+    /// Maximum listing page size.
+    pub(super) page: usize,
+    /// Whether a listing can begin at any key.
+    pub(super) lists_from_key: bool,
+    /// Why a key cannot be written, if it cannot.
+    pub(super) refuses: fn(&str) -> Option<&'static str>,
+}
+
+/// One version of an object, as far as a response describes it.
+#[derive(Default)]
+pub(super) struct Object {
+    pub(super) key: String,
+    /// The ETag without quotes, or the generation.
+    pub(super) version: String,
+    pub(super) size: u64,
+    /// When the store wrote it.
+    pub(super) modified_ns: i64,
+    /// The value of [`Dialect::crc`].
+    pub(super) crc: Option<u64>,
+    /// A directory of a hierarchical namespace, whose key has no final slash.
+    pub(super) is_directory: bool,
+    /// The class or tier from which it has to be restored, unless it is known to be readable.
+    pub(super) archive: Option<String>,
+    pub(super) is_restoring: bool,
+    pub(super) has_tags: bool,
+    /// Fluvial's own metadata.
+    pub(super) mtime: Option<String>,
+    pub(super) mode: Option<String>,
+    pub(super) kind: Option<String>,
+    /// Without tags.
+    pub(super) attributes: Attributes,
+}
+
+impl Object {
+    /// The object in a response to HEAD, or to a GET without a range.
+    pub(super) fn from_headers(key: &str, reply: &Reply, dialect: &Dialect) -> Self {
+        let prefix = dialect.limits.headers.metadata;
+        let own = |name| reply.header(&format!("{prefix}{name}")).map(str::to_owned);
+        Self {
+            key: key.to_owned(),
+            version: unquoted(&reply.etag()),
+            size: reply.header("content-length").and_then(|size| size.parse().ok()).unwrap_or(reply.body.len() as u64),
+            modified_ns: reply.modified_ns().unwrap_or(0),
+            archive: reply.header(dialect.class).filter(|class| is_archive(class)).map(str::to_owned),
+            mtime: own(MTIME),
+            mode: own(dialect.mode),
+            kind: own(dialect.kind),
+            attributes: Attributes::from_headers(&reply.headers, prefix),
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn is_file(&self) -> bool {
+        !self.is_directory && self.kind.as_deref() != Some(SYMLINK)
+    }
+
+    pub(super) fn permissions(&self) -> Option<u32> {
+        u32::from_str_radix(self.mode.as_ref()?, 8).ok().filter(|mode| *mode <= 0o7777)
+    }
+
+    pub(super) fn file(&self) -> File {
+        let mtime_ns = self.mtime.as_deref().and_then(parse_seconds).unwrap_or(self.modified_ns);
+        File { size: self.size, mtime_ns, mode: self.permissions().unwrap_or(DEFAULT_MODE), digest: None }
+    }
+
+    pub(super) fn tag(&self) -> Tag {
+        tag(&self.version, self.size)
+    }
+}
+
+pub(super) fn tag(version: &str, size: u64) -> Tag {
+    Tag(format!("{version}-{size}"))
+}
+
+pub(super) fn unquoted(etag: &str) -> String {
+    etag.trim_matches('"').to_owned()
+}
+
+/// A time of RFC 3339 or RFC 2822 in nanoseconds; 0 for anything else.
+pub(super) fn nanoseconds(time: &str) -> i64 {
+    let time = time.parse::<Timestamp>().or_else(|_| jiff::fmt::rfc2822::parse(time).map(|time| time.timestamp()));
+    time.ok().and_then(|time| i64::try_from(time.as_nanosecond()).ok()).unwrap_or(0)
+}
+
+/// What the response to a write says about the new object. The version is empty if it says nothing.
+#[derive(Default)]
+pub(super) struct Created {
+    pub(super) version: String,
+    pub(super) crc: Option<u64>,
+}
+
+pub(super) type Page = key_ranges::Page<Object>;
+
+impl Keyed for Object {
+    fn key(&self) -> &str {
+        &self.key
+    }
+}
+
+/// Whether objects of this storage class must be restored before they are read. GCS's `ARCHIVE` is readable.
+pub(super) fn is_archive(class: &str) -> bool {
+    matches!(class, "GLACIER" | "DEEP_ARCHIVE") || class.ends_with("Archive")
+}
+
+/// Decimal seconds as nanoseconds; `None` for anything else.
+fn parse_seconds(text: &str) -> Option<i64> {
+    let (negative, text) = text.strip_prefix('-').map_or((false, text), |rest| (true, rest));
+    let (seconds, fraction) = text.split_once('.').unwrap_or((text, "0"));
+    let digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+    if !digits(seconds) || !digits(fraction) {
+        return None;
+    }
+    let fraction: String = fraction.chars().chain("000000000".chars()).take(9).collect();
+    let total = seconds.parse::<i128>().ok()?.checked_mul(1_000_000_000)?.checked_add(fraction.parse().ok()?)?;
+    i64::try_from(if negative { -total } else { total }).ok()
+}
+
+pub(super) fn show_seconds(mtime_ns: i64) -> String {
+    let distance = mtime_ns.unsigned_abs();
+    let sign = if mtime_ns < 0 { "-" } else { "" };
+    format!("{sign}{}.{:09}", distance / 1_000_000_000, distance % 1_000_000_000)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mtimes_round_trip_through_text() {
+        for mtime in [0, 1, -1, 1_700_000_000_123_456_789, -5_000_000_001, i64::MAX, i64::MIN] {
+            assert_eq!(parse_seconds(&show_seconds(mtime)), Some(mtime));
+        }
+        assert_eq!(parse_seconds("1354823593"), Some(1_354_823_593_000_000_000));
+        assert_eq!(parse_seconds("soon"), None);
+    }
+}

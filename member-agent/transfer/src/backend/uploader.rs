@@ -1,0 +1,110 @@
+//! Writes one file of any size outside a copy: at once if it fits into a part, and otherwise in parts.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use fluvial_base::manifest::{File, RelativePath};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+
+use super::{Attributes, StorageBackend, Written};
+use crate::TransferError;
+
+const MIB: u64 = 1 << 20;
+
+/// An upload that no journal knows. Either [`Uploader::run`] it, or send its parts and then finish or abort it.
+pub struct Uploader {
+    backend: Arc<dyn StorageBackend>,
+    pub path: RelativePath,
+    /// Its size may be corrected before the end.
+    pub file: File,
+    attributes: Attributes,
+    part_size: u64,
+    id: Option<String>,
+    receipts: Vec<String>,
+}
+
+impl Uploader {
+    #[must_use]
+    pub fn new(backend: Arc<dyn StorageBackend>, path: RelativePath, file: File, attributes: Attributes) -> Self {
+        let limits = backend.part_limits();
+        let part_size = file.size.div_ceil(limits.most).max(limits.smallest).max(8 * MIB).next_multiple_of(MIB);
+        Self { backend, path, file, attributes, part_size, id: None, receipts: Vec::new() }
+    }
+
+    /// A multiple of 1 MiB.
+    #[must_use]
+    pub fn part_size(&self) -> u64 {
+        self.part_size
+    }
+
+    #[must_use]
+    pub fn parts_sent(&self) -> u64 {
+        self.receipts.len() as u64
+    }
+
+    /// The id of the multipart upload, which the first call starts.
+    ///
+    /// # Errors
+    /// The backend's, as for the other calls.
+    pub async fn begin(&mut self) -> Result<String, TransferError> {
+        if let Some(id) = &self.id {
+            return Ok(id.clone());
+        }
+        let id = self.backend.begin(&self.path, &self.file, &self.attributes).await?;
+        Ok(self.id.insert(id).clone())
+    }
+
+    async fn put_part(&self, id: &str, number: u64, data: Bytes) -> Result<String, TransferError> {
+        self.backend.put_part(&self.path, id, number as u32, number * self.part_size, data).await
+    }
+
+    /// Sends the next part. Only the last may be shorter than [`Uploader::part_size`].
+    pub async fn send(&mut self, data: Bytes) -> Result<(), TransferError> {
+        let id = self.begin().await?;
+        let receipt = self.put_part(&id, self.parts_sent(), data).await?;
+        self.receipts.push(receipt);
+        Ok(())
+    }
+
+    /// Sends the `rest`, which is at most a part, and makes the file appear.
+    pub async fn finish(&mut self, rest: Bytes) -> Result<Written, TransferError> {
+        let Some(id) = self.id.clone() else {
+            return self.backend.put(&self.path, &self.file, &self.attributes, rest).await;
+        };
+        if !rest.is_empty() {
+            self.send(rest).await?;
+        }
+        self.backend.complete(&self.path, &id, &self.file, &self.receipts).await
+    }
+
+    pub async fn abort(&self) -> Result<(), TransferError> {
+        let Some(id) = &self.id else { return Ok(()) };
+        self.backend.abort(&self.path, id).await
+    }
+
+    /// Uploads what `read` returns for an offset and a length, up to `at_once` parts at a time. A failure aborts the upload.
+    pub async fn run<F>(mut self, at_once: usize, read: impl Fn(u64, u64) -> F) -> Result<Written, TransferError>
+    where
+        F: Future<Output = Result<Bytes, TransferError>>,
+    {
+        let (size, step) = (self.file.size, self.part_size);
+        if size <= step {
+            return self.finish(read(0, size).await?).await;
+        }
+        let id = &self.begin().await?;
+        let (this, at_once) = (&self, if self.backend.part_limits().in_order { 1 } else { at_once });
+        let parts = stream::iter(0..size.div_ceil(step)).map(|number| {
+            let data = read(number * step, step.min(size - number * step));
+            async move { this.put_part(id, number, data.await?).await }
+        });
+        let written = match parts.buffered(at_once).try_collect::<Vec<_>>().await {
+            Ok(receipts) => self.backend.complete(&self.path, id, &self.file, &receipts).await,
+            Err(error) => Err(error),
+        };
+        if written.is_err() {
+            // The first error is the one to report.
+            let _ = self.abort().await;
+        }
+        written
+    }
+}
