@@ -10,6 +10,7 @@ mod host_keys;
 mod login;
 mod place;
 mod pool;
+mod sequential;
 mod session;
 mod tree;
 mod walk;
@@ -26,12 +27,13 @@ use fluvial_base::file_report::ReportedFile;
 use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use nix::libc::PATH_MAX;
-use tokio::sync::mpsc;
+use tokio::sync::{OnceCell, mpsc};
 
 use self::clock::{Settling, is_fresh};
 use self::error::{if_possible, if_present};
 use self::place::{parent, tag_of};
 use self::pool::Pool;
+use self::sequential::OpenUploads;
 use self::session::Open;
 use self::tree::{CONCURRENT_DIRECTORIES, Tree};
 use self::walk::View;
@@ -60,6 +62,8 @@ pub(crate) struct Sftp {
     /// For a source: the name of its only entry, should the root be a file.
     own_name: Option<RelativePath>,
     temporaries: Temporaries,
+    /// Set by the first upload; `None` if the server writes at any offset.
+    sequential: OnceCell<Option<OpenUploads>>,
 }
 
 impl Sftp {
@@ -80,7 +84,14 @@ impl Sftp {
         };
         let skips_unsupported = location.flag("skip_unsupported")?;
         let view = View { selector: Selector::of(location)?, skips_unsupported, ..View::default() };
-        Ok(Self { tree, view, visible: None, own_name: None, temporaries: Temporaries::default() })
+        Ok(Self {
+            tree,
+            view,
+            visible: None,
+            own_name: None,
+            temporaries: Temporaries::default(),
+            sequential: OnceCell::new(),
+        })
     }
 
     /// A source or a home of a dataset.
@@ -147,6 +158,21 @@ impl Sftp {
     async fn look_up(&self, path: &RelativePath) -> Result<Found, TransferError> {
         let found = self.tree.run("stat", self.locate("stat", path).await?, |at| async move { at.describe().await });
         Ok(Found { path: path.clone(), ..found.await? })
+    }
+
+    /// Finds out beside `path` whether uploads must be [`sequential`].
+    async fn is_sequential(&self, path: &RelativePath) -> Result<bool, TransferError> {
+        let name = temporary_name();
+        let probe = || {
+            self.tree.run("write", path, |at| async move {
+                Ok(sequential::is_needed(&at, &name).await?.then(OpenUploads::default))
+            })
+        };
+        Ok(self.sequential.get_or_try_init(probe).await?.is_some())
+    }
+
+    fn open_uploads(&self) -> Option<OpenUploads> {
+        self.sequential.get()?.clone()
     }
 
     /// Removes the listed temporary files in `directory`, or all, unless somebody still writes them.
@@ -279,7 +305,7 @@ impl Reader for Sftp {
 #[async_trait]
 impl StorageBackend for Sftp {
     fn part_limits(&self) -> PartLimits {
-        PartLimits { smallest: 1024, most: u64::MAX, in_order: false }
+        PartLimits { smallest: 1024, most: u64::MAX, in_order: self.open_uploads().is_some() }
     }
 
     async fn set_directory_mode(&self, path: &RelativePath, mode: u32) -> Result<(), TransferError> {
@@ -343,6 +369,9 @@ impl StorageBackend for Sftp {
     async fn begin(&self, path: &RelativePath, _: &File, _: &Attributes) -> Result<String, TransferError> {
         let upload = temporary_name();
         self.temporaries.began(&upload);
+        if self.is_sequential(path).await? {
+            return Ok(upload);
+        }
         self.tree.run("write", path, |at| async move { at.create(&upload, &[]).await.map(|()| upload) }).await
     }
 
@@ -350,7 +379,9 @@ impl StorageBackend for Sftp {
         let name = upload.to_owned();
         let there =
             self.tree.run("write", path, |at| async move { if_present(at.session.lstat(&at.sibling(&name)).await) });
-        let is_open = is_temporary(upload) && there.await?.is_some_and(|there| there.is_file());
+        let is_open = is_temporary(upload)
+            && there.await?.is_some_and(|there| there.is_file())
+            && !self.is_sequential(path).await?;
         if is_open {
             self.temporaries.began(upload);
         }
@@ -365,9 +396,14 @@ impl StorageBackend for Sftp {
         offset: u64,
         data: Bytes,
     ) -> Result<String, TransferError> {
-        let upload = upload.to_owned();
-        self.tree.run("write", path, move |at| async move { at.put_part(&upload, offset, &data).await }).await?;
-        Ok(String::new())
+        let (upload, open) = (upload.to_owned(), self.open_uploads());
+        let write = self.tree.run("write", path, move |at| async move {
+            match open {
+                Some(open) => open.append(&at, &upload, offset, &data).await,
+                None => at.put_part(&upload, offset, &data).await,
+            }
+        });
+        write.await.map(|()| String::new())
     }
 
     async fn complete(
@@ -379,6 +415,12 @@ impl StorageBackend for Sftp {
     ) -> Result<Written, TransferError> {
         self.temporaries.ended(upload);
         let (upload, file) = (upload.to_owned(), *file);
+        if let Some(open) = self.open_uploads() {
+            let upload = upload.clone();
+            self.tree
+                .run("write", path, move |_| async move { open.take(&upload, Some(file.size))?.close().await })
+                .await?;
+        }
         self.tree
             .run("write", path, move |at| async move { at.complete(&upload, &file).await })
             .await
@@ -390,6 +432,10 @@ impl StorageBackend for Sftp {
             return Ok(());
         }
         self.temporaries.ended(upload);
+        if let Some(out) = self.open_uploads().and_then(|open| open.take(upload, None).ok()) {
+            // The file may only appear when it is closed. Its connection may be gone.
+            let _ = out.close().await;
+        }
         let upload = upload.to_owned();
         self.tree
             .run("abort", path, |at| async move { at.session.remove_file(at.sibling(&upload).as_bytes()).await })

@@ -59,8 +59,8 @@ impl Shared {
             }
         }
         let missing: Vec<usize> = (0..count).filter(|number| parts[*number].is_none()).collect();
-        let copied = self
-            .for_parts(missing, self.flow.turn().await, |shared, number| {
+        for together in missing.chunks(if self.target.part_limits().in_order { 1 } else { usize::MAX }) {
+            let copied = self.for_parts(together.to_vec(), self.flow.turn().await, |shared, number| {
                 let (row, upload, delta) = (row.clone(), upload.clone(), delta.cloned());
                 let (offset, length) = (number as u64 * part_size, part_length(file.size, part_size, number));
                 async move {
@@ -70,11 +70,11 @@ impl Shared {
                     }
                     copied
                 }
-            })
-            .await?;
-        for part in copied {
-            let number = part.number as usize;
-            parts[number] = Some(part);
+            });
+            for part in copied.await? {
+                let number = part.number as usize;
+                parts[number] = Some(part);
+            }
         }
         let parts: Vec<DonePart> = parts.into_iter().flatten().collect();
         let values: Arc<Vec<ChainingValue>> = Arc::new(parts.iter().map(|part| part.value).collect());

@@ -60,10 +60,20 @@ impl Channel {
     }
 
     pub(super) async fn call(&self, request: Request, expected: Answer) -> Result<Response> {
-        let lost = || self.failure.get().cloned().unwrap_or_else(|| Error::Lost("the connection was closed".into()));
+        self.send(request, expected).await?.await
+    }
+
+    /// Queues a request behind those that were sent before, and returns the wait for its response.
+    pub(super) async fn send(
+        &self,
+        request: Request,
+        expected: Answer,
+    ) -> Result<impl Future<Output = Result<Response>>> {
+        let lost =
+            move || self.failure.get().cloned().unwrap_or_else(|| Error::Lost("the connection was closed".into()));
         let (sender, response) = oneshot::channel();
         self.queue.send((request, sender)).await.map_err(|_| lost())?;
-        response.await.map_err(|_| lost())?.of_type(expected)
+        Ok(async move { response.await.map_err(|_| lost())?.of_type(expected) })
     }
 }
 

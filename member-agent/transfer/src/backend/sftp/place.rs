@@ -9,7 +9,7 @@ use fluvial_base::backends::SFTP;
 use fluvial_base::manifest::{Entry, File, RelativePath};
 
 use super::error::{Error, Result, if_possible, if_present};
-use super::session::{Open, Session};
+use super::session::{Handle, Open, Session};
 use super::wire::Stat;
 use crate::backend::types::{Found, Tag, check_link, written_mode};
 
@@ -143,10 +143,13 @@ impl Place {
         result
     }
 
-    pub(super) async fn create(&self, temporary: &str, data: &[u8]) -> Result<()> {
+    pub(super) async fn open_new(&self, temporary: &str) -> Result<Handle> {
         let at = self.sibling(temporary);
-        let out = self.in_directory(|| self.session.open(&at, Open::Create)).await?;
-        self.tidy(temporary, out.write_and_close(0, data).await).await
+        self.in_directory(|| self.session.open(&at, Open::Create)).await
+    }
+
+    pub(super) async fn create(&self, temporary: &str, data: &[u8]) -> Result<()> {
+        self.tidy(temporary, self.open_new(temporary).await?.write_and_close(0, data).await).await
     }
 
     pub(super) async fn put(&self, temporary: &str, file: &File, data: &[u8]) -> Result<Tag> {

@@ -1,6 +1,7 @@
 //! The requests of SFTP, with the extensions of OpenSSH (its file `PROTOCOL`, section 4) where the server has them.
 
-use std::collections::HashSet;
+use std::collections::{HashSet, VecDeque};
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use futures::future::join_all;
@@ -30,25 +31,26 @@ pub(super) enum Open {
 }
 
 /// One connection.
+#[derive(Clone)]
 pub(super) struct Session {
     channel: Channel,
-    extensions: HashSet<Bytes>,
+    extensions: Arc<HashSet<Bytes>>,
     chunk: u64,
 }
 
 /// An open file or directory. Dropping it closes it without waiting.
-pub(super) struct Handle<'a> {
-    session: &'a Session,
+pub(super) struct Handle {
+    session: Session,
     id: Bytes,
     is_open: bool,
 }
 
 impl Session {
     pub(super) async fn new(channel: Channel, mut greeting: Response) -> Result<Self> {
-        let mut session = Self { channel, extensions: HashSet::new(), chunk: MIN_CHUNK };
+        let mut session = Self { channel, extensions: Arc::default(), chunk: MIN_CHUNK };
         while !greeting.is_empty() {
             let (name, _version) = (greeting.string()?, greeting.string()?);
-            session.extensions.insert(name);
+            Arc::make_mut(&mut session.extensions).insert(name);
         }
         if let Some(request) = session.extended("limits@openssh.com")
             && let Some(mut limits) = if_possible(session.channel.call(request, Answer::Extended).await)?
@@ -71,8 +73,12 @@ impl Session {
         self.channel.call(request, Answer::Status).await.map(drop)
     }
 
-    async fn handle(&self, request: Request) -> Result<Handle<'_>> {
-        Ok(Handle { session: self, id: self.channel.call(request, Answer::Handle).await?.string()?, is_open: true })
+    async fn handle(&self, request: Request) -> Result<Handle> {
+        Ok(Handle {
+            session: self.clone(),
+            id: self.channel.call(request, Answer::Handle).await?.string()?,
+            is_open: true,
+        })
     }
 
     /// Describes what a path leads to.
@@ -93,7 +99,7 @@ impl Session {
         }
     }
 
-    pub(super) async fn open(&self, path: &str, how: Open) -> Result<Handle<'_>> {
+    pub(super) async fn open(&self, path: &str, how: Open) -> Result<Handle> {
         let mode = (how == Open::Create).then_some(0o600);
         self.handle(Request::new(Call::Open).string(path).u32(how as u32).attributes(mode, None)).await
     }
@@ -158,7 +164,7 @@ impl Session {
         Ok(names.pop().map(|(target, _)| target).unwrap_or_default())
     }
 
-    pub(super) async fn open_directory(&self, path: &str) -> Result<Handle<'_>> {
+    pub(super) async fn open_directory(&self, path: &str) -> Result<Handle> {
         self.handle(Request::new(Call::OpenDirectory).string(path)).await
     }
 
@@ -208,7 +214,7 @@ impl Session {
     }
 }
 
-impl Handle<'_> {
+impl Handle {
     const FSYNC: &'static str = "fsync@openssh.com";
 
     fn request(&self, call: Call) -> Request {
@@ -250,19 +256,38 @@ impl Handle<'_> {
         Ok(data)
     }
 
-    /// Writes the data, makes it durable if the server can, and closes the file.
-    pub(super) async fn write_and_close(mut self, offset: u64, data: &[u8]) -> Result<()> {
-        let (session, chunk) = (self.session, self.session.chunk as usize);
-        let writes = (0..data.len()).step_by(chunk).map(|at| {
-            let bytes = &data[at..data.len().min(at + chunk)];
-            session.command(self.request(Call::Write).u64(offset + at as u64).string(bytes))
-        });
-        match stream::iter(writes).buffered(IN_FLIGHT as usize / chunk).try_collect::<()>().await {
-            Err(Error::Failed(_)) if self.free_bytes().await.is_ok_and(|free| free < IN_FLIGHT) => {
-                return Err(Error::NoSpace);
+    pub(super) async fn write_and_close(self, offset: u64, data: &[u8]) -> Result<()> {
+        self.write(offset, data).await?;
+        self.close().await
+    }
+
+    /// The requests reach the server in the order of their offsets.
+    pub(super) async fn write(&self, offset: u64, data: &[u8]) -> Result<()> {
+        let chunk = self.session.chunk as usize;
+        let write = async {
+            let mut waiting = VecDeque::new();
+            for at in (0..data.len()).step_by(chunk) {
+                let end = data.len().min(at + chunk);
+                let request = self.request(Call::Write).u64(offset + at as u64).string(&data[at..end]);
+                waiting.push_back(self.session.channel.send(request, Answer::Status).await?);
+                let most = if end == data.len() { 0 } else { IN_FLIGHT as usize / chunk - 1 };
+                while waiting.len() > most
+                    && let Some(answer) = waiting.pop_front()
+                {
+                    answer.await?;
+                }
             }
-            written => written?,
+            Ok(())
+        };
+        match write.await {
+            Err(Error::Failed(_)) if self.free_bytes().await.is_ok_and(|free| free < IN_FLIGHT) => Err(Error::NoSpace),
+            written => written,
         }
+    }
+
+    /// Makes what was written durable if the server can, and closes the file.
+    pub(super) async fn close(mut self) -> Result<()> {
+        let session = &self.session;
         if let Some(sync) = session.extended(Self::FSYNC) {
             session.command(sync.string(&self.id)).await?;
         }
@@ -279,7 +304,7 @@ impl Handle<'_> {
     }
 }
 
-impl Drop for Handle<'_> {
+impl Drop for Handle {
     fn drop(&mut self) {
         if self.is_open && tokio::runtime::Handle::try_current().is_ok() {
             let (channel, close) = (self.session.channel.clone(), self.request(Call::Close));

@@ -1,0 +1,48 @@
+//! Uploads to a server that writes a file only once, from its start and through one handle, as gateways to object stores do.
+//!
+//! Such an upload lasts as long as its connection. After any failure it is gone, and the file starts over.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use super::error::{Error, Result, if_possible};
+use super::place::Place;
+use super::session::{Handle, Open};
+
+/// Whether the server needs this. It is tried on a temporary file, since some refuse a second write and others lose the first.
+pub(super) async fn is_needed(at: &Place, temporary: &str) -> Result<bool> {
+    at.create(temporary, b"1").await?;
+    let file = at.sibling(temporary);
+    let trial = async {
+        at.put_part(temporary, 2, b"3").await?;
+        at.put_part(temporary, 1, b"2").await?;
+        at.session.open(&file, Open::Read).await?.read(0, 3).await
+    };
+    let read = if_possible(trial.await)?;
+    if_possible(at.session.remove_file(file.as_bytes()).await)?;
+    Ok(read.is_none_or(|read| read != "123"))
+}
+
+/// The open file of each upload, and its length.
+#[derive(Clone, Default)]
+pub(super) struct OpenUploads(Arc<Mutex<HashMap<String, (Handle, u64)>>>);
+
+impl OpenUploads {
+    fn all(&self) -> MutexGuard<'_, HashMap<String, (Handle, u64)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Takes the file of an upload that has this length.
+    pub(super) fn take(&self, upload: &str, length: Option<u64>) -> Result<Handle> {
+        let open = self.all().remove(upload).filter(|(_, written)| length.is_none_or(|length| length == *written));
+        Ok(open.ok_or(Error::NoSuchUpload)?.0)
+    }
+
+    /// The first part creates the file, so that none is held open while it waits for its turn.
+    pub(super) async fn append(&self, at: &Place, upload: &str, offset: u64, data: &[u8]) -> Result<()> {
+        let out = if offset == 0 { at.open_new(upload).await? } else { self.take(upload, Some(offset))? };
+        out.write(offset, data).await?;
+        self.all().insert(upload.to_owned(), (out, offset + data.len() as u64));
+        Ok(())
+    }
+}
