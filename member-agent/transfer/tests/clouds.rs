@@ -115,7 +115,8 @@ async fn copy_between_stores_preserves_the_root() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn copy_survives_thirty_interruptions() {
-    for cloud in Cloud::all() {
+    // The OSS signature version is irrelevant here.
+    for cloud in Cloud::all().into_iter().skip(1) {
         let bench = Bench::new();
         make_source(&bench);
         assert_interrupted_round_trip(&bench, cloud.location("x"), 300).await;

@@ -1,11 +1,15 @@
 //! The contract of object stores: attributes, copies inside a bucket, listings, names and archived objects.
 
+mod archives;
+
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use fluvial_base::archive::RestoreTier;
 use fluvial_base::file_report::Reason;
 use fluvial_base::manifest::{Entry, File};
-use fluvial_transfer::backend::{Attributes, Detail, StorageBackend};
+use fluvial_transfer::backend::bucket::Restore;
+use fluvial_transfer::backend::{Attributes, Detail, Reader, StorageBackend};
 use fluvial_transfer::{Location, TransferError};
 
 use crate::contract::{file, listed, path};
@@ -57,7 +61,7 @@ async fn holds(port: u16, at: impl Fn(u16, &str) -> Location, has_tags: bool) {
     assert_eq!(backend.read_listed(&path("plain"), &plain, 3).await.unwrap().1, Attributes::default());
     assert_eq!(proxy.count("") - before, 1, "requests for a small file");
     let twin = backend.put(&path("twin"), &file(3), &Attributes::default(), "xyz".into()).await.unwrap().tag;
-    assert_eq!(backend.tag_identifies_contents(&plain), plain == twin);
+    assert_eq!(<dyn Reader>::tag_identifies_contents(&*backend, &plain), plain == twin);
 
     // Copies inside the bucket keep or replace everything, and take only the version that is named.
     let beside = at(proxy.port, "y").open_target().unwrap();
@@ -103,6 +107,10 @@ async fn holds(port: u16, at: impl Fn(u16, &str) -> Location, has_tags: bool) {
     assert!(matches!(before[&small].entry, Entry::File(listed) if listed.mtime_ns > file(3).mtime_ns));
     backend.make_directory(&path("empty"), true).await.unwrap();
     assert_ne!(listed(&*backend, Detail::Tags).await[&path("empty")].tag, before[&path("empty")].tag);
+
+    let (sender, mut found) = tokio::sync::mpsc::channel(100);
+    assert!(backend.list_prefixes(&["pla", "none/"], sender).await.unwrap());
+    assert_eq!((found.recv().await.unwrap().tag, found.recv().await), (plain, None));
 
     if has_tags {
         denied_tags_are_named(port, at).await;
@@ -155,6 +163,11 @@ fn archive(port: u16, class: &'static str) -> Proxy {
 async fn s3_meets_the_contract() {
     let minio = Minio::start();
     holds(minio.port, |port, prefix| minio.location_at(port, prefix), true).await;
+    let settings = minio.location("").open().unwrap().as_bucket().unwrap().settings().await.unwrap().unwrap();
+    assert_eq!(
+        (settings.versioning, settings.object_lock, settings.lifecycle_rules),
+        (Some(false), Some(false), Some(0))
+    );
     assert_archived(&*minio.location_at(archive(minio.port, "DEEP_ARCHIVE").port, "x").open().unwrap()).await;
 }
 
@@ -166,10 +179,19 @@ async fn azure_meets_the_contract() {
     let backend = location.open().unwrap();
     let tag = backend.put(&path("hot"), &file(1), &Attributes::default(), "1".into()).await.unwrap().tag;
     backend.rename(&path("hot"), &tag, &path("cold's"), &file(1), &Attributes::default()).await.unwrap().unwrap();
-    let url = format!("http://127.0.0.1:{}/{ACCOUNT}/{CONTAINER}/tiers/cold's?comp=tier&{token}", azurite.port);
-    let set_tier = reqwest::Client::new().put(url).header("x-ms-access-tier", "Archive");
-    set_tier.send().await.unwrap().error_for_status().unwrap();
+    location.options.insert("storage_class".into(), "Archive".into());
+    let cold =
+        location.open().unwrap().put(&path("cold's"), &file(1), &Attributes::default(), "1".into()).await.unwrap();
     assert_archived(&*backend).await;
+    // Azurite rehydrates at once.
+    for state in [Restore::Requested, Restore::Readable] {
+        assert_eq!(backend.as_bucket().unwrap().restore(&path("cold's"), RestoreTier::Bulk, 1).await.unwrap(), state);
+    }
+    assert_eq!(backend.read(&path("cold's"), Some(&cold.tag), 0, 1).await.unwrap(), "1");
+    let snapshot = format!("http://127.0.0.1:{}/{ACCOUNT}/{CONTAINER}/tiers/hot?comp=snapshot&{token}", azurite.port);
+    reqwest::Client::new().put(snapshot).send().await.unwrap().error_for_status().unwrap();
+    let settings = azurite.location("").open().unwrap().as_bucket().unwrap().settings().await.unwrap().unwrap();
+    assert_eq!((settings.old_versions, settings.object_lock, settings.lifecycle_rules), (Some(1), Some(false), None));
     holds(azurite.port, |port, prefix| azurite.location_at(port, prefix), true).await;
 }
 
