@@ -54,6 +54,7 @@ fn roots_of(work: &Work, report: Option<&Report>, journal: &Journal) -> Result<V
         | Work::Remove(_)
         | Work::Keep(_)
         | Work::Claim(_)
+        | Work::Watch(_)
         | Work::Serve(_)
         | Work::Restore(_)
         | Work::Repository(_)

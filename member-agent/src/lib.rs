@@ -72,6 +72,7 @@ pub mod stores;
 pub mod uplink;
 pub mod usage;
 pub mod volumes;
+mod watch;
 pub mod workers;
 mod writes;
 

@@ -123,6 +123,7 @@ fn has_problem(report: &Report) -> bool {
         Report::Process(report) => &report.problem,
         Report::Keep(report) => &report.problem,
         Report::Claim(report) => &report.problem,
+        Report::Watch(report) => &report.problem,
         Report::Leave(report) => &report.problem,
     };
     problem.as_ref().is_some_and(Problem::is_fault)

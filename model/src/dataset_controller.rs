@@ -46,6 +46,7 @@ mod pins;
 mod removals;
 pub mod rescan;
 mod runtimes;
+mod watches;
 pub mod writes;
 
 /// The key in `status.operationRef` for the unfinished migrations, whose names are joined by commas.
@@ -73,6 +74,7 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
     writes::record_change(inputs, &mut next.status);
     runtimes::plan(inputs, &mut next);
     folders::reconcile(inputs.dataset, &mut next.status);
+    watches::read_queues(inputs, &mut next, |sources| scanners(inputs, sources).ok()?.into_iter().next());
     scan(inputs, &mut next);
     copies::reconcile(&mut next.status, inputs.storages, inputs.now);
     availability::reconcile(inputs.dataset, &mut next.status, inputs.storages, inputs.clusters, inputs.now);
@@ -84,6 +86,7 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
     let pins = pins::resolve(inputs, &mut next);
     caches::plan(inputs, &pins, &mut next);
     mounts::plan(inputs, &pins, &mut next);
+    watches::plan(inputs, &mut next);
     identities::explain(inputs, &mut next);
     granted::enforce(inputs, &mut next);
     hold::confirm(inputs, &mut next);

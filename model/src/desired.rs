@@ -13,6 +13,7 @@ mod fallback;
 mod follows;
 mod pinned;
 mod process;
+mod watch;
 
 use std::collections::BTreeMap;
 
@@ -32,6 +33,7 @@ pub use self::fallback::Fallback;
 pub use self::follows::Follows;
 pub use self::pinned::PinnedVersion;
 pub use self::process::{ProcessMount, ProcessWork};
+pub use self::watch::{WatchTask, WatchWork};
 pub use crate::endpoint::{Endpoint, KeptVersion, WorkerNodes};
 use crate::engines::EngineWork;
 use crate::guard::{FolderCheck, Guard};
@@ -342,6 +344,7 @@ pub enum Work {
     Remove(RemoveWork),
     Keep(KeepWork),
     Claim(ClaimWork),
+    Watch(WatchWork),
     Mount(MountWork),
     Serve(ServeWork),
     Backup(BackupWork),
@@ -375,6 +378,7 @@ impl Work {
             | Self::Remove(_)
             | Self::Keep(_)
             | Self::Claim(_)
+            | Self::Watch(_)
             | Self::Mount(_)
             | Self::Repository(_)
             | Self::Paused(_)
@@ -402,6 +406,7 @@ impl Work {
             ),
             Self::Keep(w) => format!("keep/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.request),
             Self::Claim(w) => format!("claim/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.request),
+            Self::Watch(w) => format!("watch/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.request),
             Self::Mount(w) => format!("mount/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.mount),
             Self::Serve(w) => format!("serve/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.operation),
             Self::Backup(w) => format!("backup/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.operation),
@@ -428,6 +433,7 @@ impl Work {
             Self::Remove(w) => &w.dataset,
             Self::Keep(w) => &w.dataset,
             Self::Claim(w) => &w.dataset,
+            Self::Watch(w) => &w.dataset,
             Self::Mount(w) => &w.dataset,
             Self::Serve(w) => &w.dataset,
             Self::Backup(w) => &w.dataset,
@@ -445,6 +451,7 @@ impl Work {
     pub fn sources(&self) -> &[Endpoint] {
         match self.underlying() {
             Self::Scan(w) => &w.sources,
+            Self::Watch(w) => &w.sources,
             Self::Cache(w) => &w.sources,
             Self::Migrate(w) if w.relay.is_none() => &w.sources,
             Self::Serve(w) => &w.sources,
@@ -512,6 +519,7 @@ impl Work {
         let (others, target): (&[Endpoint], Option<&Endpoint>) = match self.underlying() {
             Self::Cache(w) => (&w.write_targets, None),
             Self::Mount(w) => (&w.write_targets, None),
+            Self::Watch(w) => (&w.mirrors, None),
             Self::Migrate(w) => (&[], w.comparison().is_none().then_some(&w.target)),
             Self::Remove(w) => (&[], Some(&w.target)),
             Self::Keep(w) => (&[], Some(&w.area)),

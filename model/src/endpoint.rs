@@ -107,6 +107,12 @@ pub struct KeptVersion {
 }
 
 impl Endpoint {
+    /// Whether it names a queue with its notifications.
+    pub(crate) fn has_queue(&self) -> bool {
+        let option = crate::backends::QUEUE_OPTION;
+        self.uri.scheme() == "s3" && (self.options.contains_key(option) || self.secrets.contains_key(option))
+    }
+
     /// The only option of a backend that names a file.
     pub const PATH_OPTION: &str = "ca_file";
 

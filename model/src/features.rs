@@ -56,6 +56,9 @@ pub const ARCHIVES: &str = "archives";
 /// The option `relocateTables` of a cutover.
 pub const TABLE_RELOCATION: &str = "table-relocation";
 
+/// Watched folders, polls, and the option `sqs_queue`. Followers do without the first two if an agent lacks them.
+pub const WATCHES: &str = "watches";
+
 /// The features of this build, besides those in the table of backends.
 const SUPPORTED: &[&str] = &[
     AGENT_IDENTITY,
@@ -78,6 +81,7 @@ const SUPPORTED: &[&str] = &[
     TABLE_RELOCATION,
     USAGE,
     VERSIONS,
+    WATCHES,
 ];
 
 /// The reason in a status when work waits for the upgrade of an agent.
@@ -119,6 +123,7 @@ pub fn needed(work: &Work) -> Vec<String> {
         Work::Cache(cache) => cache.hold.is_some() || hides_files(&cache.write_targets),
         _ => false,
     };
+    features.extend(matches!(work, Work::Watch(_)).then(|| WATCHES.to_owned()));
     features.extend(matches!(work, Work::Claim(_)).then(|| CLAIMS.to_owned()));
     features.extend(matches!(work, Work::Claim(it) if it.describe.is_some()).then(|| DESCRIPTIONS.to_owned()));
     features.extend(work.target_area().map(|_| KEPT_VERSIONS.to_owned()));
@@ -179,7 +184,16 @@ pub fn needed_to_read(sources: &[Endpoint]) -> Vec<String> {
     let kept = reads_area(sources).then_some(KEPT_VERSIONS);
     let schemes: BTreeSet<_> = sources.iter().filter_map(of_scheme).collect();
     let identity = sources.iter().any(|source| source.identity.is_some()).then_some(AGENT_IDENTITY);
-    identity.into_iter().chain(kept).chain(nested).chain(schemes).chain(filtered).map(str::to_owned).collect()
+    let queue = sources.iter().any(Endpoint::has_queue).then_some(WATCHES);
+    identity
+        .into_iter()
+        .chain(kept)
+        .chain(nested)
+        .chain(schemes)
+        .chain(filtered)
+        .chain(queue)
+        .map(str::to_owned)
+        .collect()
 }
 
 fn of_scheme(endpoint: &Endpoint) -> Option<&'static str> {

@@ -78,6 +78,7 @@ pub(crate) fn guard_mut(work: &mut Work) -> Option<&mut Guard> {
 pub(crate) fn endpoints_mut(work: &mut Work) -> Vec<&mut Endpoint> {
     match work {
         Work::Scan(w) => w.sources.iter_mut().collect(),
+        Work::Watch(w) => w.sources.iter_mut().chain(&mut w.mirrors).collect(),
         Work::Serve(w) => w.sources.iter_mut().collect(),
         Work::Cache(w) => {
             let mut all: Vec<_> = w.sources.iter_mut().chain(&mut w.write_targets).collect();

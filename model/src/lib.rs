@@ -63,6 +63,8 @@ pub mod route;
 pub mod schedule;
 pub mod sites;
 pub mod versions;
+pub mod watch;
+mod watchers;
 pub mod writes;
 
 pub use fluvial_base::{

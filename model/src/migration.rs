@@ -46,6 +46,7 @@ mod start;
 #[must_use]
 pub fn step(inputs: &Inputs<'_>) -> Plan {
     let mut state = State::new(inputs);
+    follow::observe(&mut state);
     let mut next = match inputs.assigned {
         // An agent may still hold the work; unassigning makes it drop its state.
         _ if state.status.operation.phase.is_final() => Next::Idle,
@@ -63,9 +64,7 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
             next = refusal;
         }
     }
-    if inputs.operation.spec.follow.is_some() {
-        follow::update_lag(inputs.operation, &mut state.status, inputs.now);
-    }
+    follow::conclude(&mut state);
     cutover::release_writers(&mut state);
     state.into_plan(next)
 }

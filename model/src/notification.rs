@@ -16,6 +16,9 @@ use crate::kinds::Dataset;
 use crate::names::printable;
 use crate::uri::Uri;
 
+/// How long one request to a queue waits for a message: the most that SQS allows.
+pub const QUEUE_WAIT_SECONDS: u64 = 20;
+
 /// An object that was created, changed or removed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChangedObject {
@@ -106,17 +109,21 @@ fn decoded(key: &str, at: impl Fn() -> String) -> Result<String, NotificationErr
 pub fn changed_paths(dataset: &Dataset, changed: &[ChangedObject]) -> Vec<String> {
     let mut paths = Vec::new();
     for mount in dataset.sources().iter() {
-        let Some(uri) = Uri::parse(&mount.mount_point).ok().filter(|uri| uri.scheme() == "s3") else { continue };
-        let (prefix, top) = (uri.path().trim_matches('/'), mount.tree_path());
-        for ChangedObject { key, .. } in changed.iter().filter(|object| object.bucket == uri.authority()) {
-            let below = match key.strip_prefix(prefix) {
-                Some(rest) if prefix.is_empty() || rest.is_empty() => Some(rest),
-                rest => rest.and_then(|rest| rest.strip_prefix('/')),
-            };
-            paths.extend(below.map(|below| if top.is_empty() { below.to_owned() } else { format!("{top}/{below}") }));
-        }
+        paths.extend(Uri::parse(&mount.mount_point).iter().flat_map(|uri| paths_in(uri, mount.tree_path(), changed)));
     }
     paths
+}
+
+/// [`changed_paths`] for one source, which appears at `top`.
+#[must_use]
+pub fn paths_in(source: &Uri, top: &str, changed: &[ChangedObject]) -> Vec<String> {
+    let prefix = source.path().trim_matches('/');
+    let path = |ChangedObject { key, .. }: &ChangedObject| {
+        let rest = key.strip_prefix(prefix)?;
+        let below = if prefix.is_empty() || rest.is_empty() { rest } else { rest.strip_prefix('/')? };
+        Some(if top.is_empty() { below.to_owned() } else { format!("{top}/{below}") })
+    };
+    changed.iter().filter(|it| source.scheme() == "s3" && it.bucket == source.authority()).filter_map(path).collect()
 }
 
 #[cfg(test)]

@@ -117,6 +117,11 @@ impl Prices<'_> {
         endpoint.uri.is_object_store().then(|| Requests { uri: endpoint.uri.to_string(), reads, writes, cost })
     }
 
+    /// The requests for listing `files` files `count` times, if they are in an object store.
+    pub(crate) fn listings(&self, endpoint: &Endpoint, files: u64, count: u64) -> Option<Requests> {
+        self.requests(endpoint, 0, (files / PAGE + 1).saturating_mul(count))
+    }
+
     /// Says so if requests to a store have no price. Unlike a leg without one, they do not make the cost unknown.
     fn uncharged(&self, endpoint: &Endpoint) -> Option<String> {
         let prices = self.price_list(endpoint).map(|it| &it.spec);

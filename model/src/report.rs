@@ -67,6 +67,7 @@ pub enum Report {
     Remove(RemoveReport),
     Keep(KeepReport),
     Claim(ClaimReport),
+    Watch(crate::watch::WatchReport),
     Mount(MountReport),
     Serve(ServeReport),
     Backup(BackupReport),

@@ -259,6 +259,7 @@ fn decide(
         reports: &reports,
         migrations: &migrations,
         syncs: &syncs,
+        followers: &running.iter().copied().filter(|it| it.follows()).collect::<Vec<_>>(),
         active: &active,
         mounts: &mounts,
         jobs: &job_inputs(informer, name, dataset),

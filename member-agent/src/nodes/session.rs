@@ -563,6 +563,7 @@ fn involves_node(work: &Work, node: &str, scans: bool) -> bool {
         | Work::Remove(_)
         | Work::Keep(_)
         | Work::Claim(_)
+        | Work::Watch(_)
         | Work::Serve(_)
         | Work::Leave(_)
         | Work::Backup(_)

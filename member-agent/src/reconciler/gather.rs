@@ -63,6 +63,7 @@ fn assigned(entry: &Entry, ended: &Ended) -> Assigned {
             | Work::Remove(_)
             | Work::Keep(_)
             | Work::Claim(_)
+            | Work::Watch(_)
             | Work::Serve(_)
             | Work::Backup(_)
             | Work::Repository(_)
@@ -79,7 +80,7 @@ fn finished(report: &Report) -> bool {
     let given_up = |problem: &Option<Problem>| problem.as_ref().is_some_and(|problem| !problem.retrying);
     match report {
         Report::Scan(scan) => scan.found.is_some(),
-        Report::Cache(_) | Report::Engine(_) | Report::Mount(_) | Report::Serve(_) => false,
+        Report::Cache(_) | Report::Engine(_) | Report::Mount(_) | Report::Serve(_) | Report::Watch(_) => false,
         Report::Backup(backup) => backup.written.is_some() || given_up(&backup.problem),
         Report::Repository(repository) => repository.found.is_some() || given_up(&repository.problem),
         Report::Migrate(migrate) | Report::Restore(RestoreReport { copy: migrate, .. }) => match migrate.phase {

@@ -1,4 +1,4 @@
-//! Detects changes to Kubernetes Secrets used by a cache, engine, mount or relay, which must then be restarted.
+//! Detects changes to Kubernetes Secrets used by a cache, engine, mount, relay or watch, which must then be restarted.
 //!
 //! Changing a hub Secret raises the generation of its assignments. The hub never sees a cluster's Secrets: the
 //! cluster's agent reads them from the API server, and its nodes find them in their ledger.
@@ -39,7 +39,8 @@ impl Rotation {
         self.ledger.assignment(id).filter(|Assignment { work, unassigned, .. }| {
             let mut secrets =
                 work.endpoints().chain(work.fallback_endpoints()).flat_map(|endpoint| endpoint.secrets.values());
-            let is_long_lived = matches!(work, Work::Cache(_) | Work::Engine(_) | Work::Mount(_) | Work::Serve(_));
+            let is_long_lived =
+                matches!(work, Work::Cache(_) | Work::Engine(_) | Work::Mount(_) | Work::Serve(_) | Work::Watch(_));
             !unassigned && is_long_lived && secrets.any(|secret| !secret.cluster.is_empty())
         })
     }

@@ -27,6 +27,7 @@ mod replacements;
 mod survey;
 mod tables;
 mod trace;
+mod watch;
 
 use std::time::Duration;
 
@@ -232,6 +233,9 @@ impl WorkContext {
             Work::Remove(remove) => self.remove(remove, &secrets, cancel).await,
             Work::Keep(keep) => Box::pin(self.maintain_area(keep, &secrets)).await,
             Work::Claim(claim) => Box::pin(self.claim(claim, &secrets)).await,
+            Work::Watch(work) => {
+                Box::pin(watch::Watcher { context: self, id, generation, work, secrets: &secrets }.run()).await
+            }
             Work::Backup(backup) => self.backup(id, generation, backup, &secrets, cancel).await,
             Work::Restore(restore) if restore.copy.cancel => {
                 self.discard(&restore.copy, &secrets).await.map(backup::unfinished)
@@ -306,6 +310,7 @@ impl WorkContext {
                 let problem = Problem { retrying: !problem.is_refusal(), ..problem };
                 Report::Claim(ClaimReport { problem: Some(problem), ..ClaimReport::default() })
             }
+            Work::Watch(_) => Report::Watch(watch::failed(problem)),
             Work::Serve(_) => Report::Serve(ServeReport { problem: Some(problem) }),
             Work::Load(load) => self.load_failed(id, load, problem),
             Work::Process(_) | Work::Paused(_) => process::failed(problem),
@@ -469,6 +474,7 @@ impl WorkContext {
             | Work::Remove(_)
             | Work::Keep(_)
             | Work::Claim(_)
+            | Work::Watch(_)
             | Work::Serve(_)
             | Work::Backup(_)
             | Work::Repository(_)
@@ -484,7 +490,7 @@ impl WorkContext {
 /// at any time, and nothing announces it. The hub still gets the failure, so that it can show it or ask another cluster.
 fn is_polled(work: &Work, problem: &Problem) -> bool {
     match work {
-        Work::Scan(_) => true,
+        Work::Scan(_) | Work::Watch(_) => true,
         Work::Claim(_) => !problem.is_refusal(),
         Work::Cache(cache) if cache.external.is_none() && !cache.adopted => cache_versions::may_pass(problem),
         _ => false,

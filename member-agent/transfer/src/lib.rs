@@ -21,6 +21,7 @@ pub mod description;
 mod digest;
 mod environment;
 pub mod error;
+pub mod fingerprint;
 pub mod first_scan;
 mod flow;
 pub mod gate;
@@ -36,6 +37,7 @@ pub mod protected;
 pub mod remove;
 pub mod scan;
 mod signals;
+pub mod sqs;
 pub mod survey;
 mod table_formats;
 

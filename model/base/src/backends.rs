@@ -10,7 +10,9 @@ mod table;
 
 pub use self::capabilities::{Capabilities, ContentTags, Layout};
 pub use self::row::{Authority, Backend, BackendOption, BucketRule, OtherOptions, Secrecy, Writes};
-pub use self::table::{ABFS, ALL, AZBLOB, COS, FILE, GS, HF, HTTP, HTTPS, OBS, OSS, PVC, S3, SFTP, WEBHDFS};
+pub use self::table::{
+    ABFS, ALL, AZBLOB, COS, FILE, GS, HF, HTTP, HTTPS, OBS, OSS, PVC, QUEUE_OPTION, S3, SFTP, WEBHDFS,
+};
 
 /// OpenDAL's name for `sse_customer_key`. No backend reads it, but its value is a key all the same.
 const FOREIGN_SECRET: &str = "server_side_encryption_customer_key";

@@ -7,7 +7,8 @@ use jiff::Timestamp;
 use crate::desired::{DatasetKey, Work, WorkerNodes};
 use crate::engines::Runtime;
 use crate::kinds::{
-    CacheLocation, Cluster, Dataset, DatasetMount, DatasetMountStatus, DatasetSpec, DatasetStatus, Placement, Storage,
+    CacheLocation, Cluster, DataMigrate, Dataset, DatasetMount, DatasetMountStatus, DatasetSpec, DatasetStatus,
+    Placement, Storage,
 };
 use crate::meta::{Condition, ConditionStatus, set_condition};
 use crate::neighbours::Registry;
@@ -29,6 +30,8 @@ pub struct Inputs<'a> {
     pub migrations: &'a [String],
     /// Names of its unfinished syncs, verifications and cutovers.
     pub syncs: &'a [String],
+    /// The syncs that follow its sources.
+    pub followers: &'a [&'a DataMigrate],
     /// The uids of those that may hold its writers: not paused, cancelled or being deleted.
     pub active: &'a [&'a str],
     /// The mounts of the dataset.

@@ -41,6 +41,8 @@ pub(super) fn enforce(inputs: &Inputs<'_>, next: &mut Plan) {
                 let admitted = boundary.admit(&cluster, &work, false);
                 next.assignments.extend(admitted.map(|work| (cluster, WorkById(work.into_owned()))));
             }
+            // Scans and passes say what is missing.
+            Some(_) if matches!(work, Work::Watch(_)) => {}
             Some(why) if matches!(work, Work::Scan(_)) => {
                 next.status.scans_answered = next.status.scans_requested;
                 condition(
@@ -78,7 +80,7 @@ pub(super) fn enforce(inputs: &Inputs<'_>, next: &mut Plan) {
 /// Limits the paths that users have named. Returns the refusal if the work is there to write, and must not.
 fn confine(inputs: &Inputs<'_>, boundary: &Boundary<'_>, cluster: &str, work: &mut Work) -> Option<String> {
     let unwritable = boundary.scope.write_refusal(inputs.dataset);
-    if matches!(work, Work::Scan(_) | Work::Cache(_) | Work::Mount(_)) {
+    if matches!(work, Work::Scan(_) | Work::Watch(_) | Work::Cache(_) | Work::Mount(_)) {
         boundary.confine_sources(inputs.dataset, cluster, lending::endpoints_mut(work));
     }
     match work {

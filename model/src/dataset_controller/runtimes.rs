@@ -250,6 +250,7 @@ mod tests {
             runtimes: &[runtime],
             now: jiff::Timestamp::UNIX_EPOCH,
             syncs: &[],
+            followers: &[],
             active: &[],
             registry: Box::leak(Box::default()),
         });
@@ -277,6 +278,7 @@ mod tests {
                 runtimes: &[&runtime],
                 now: jiff::Timestamp::UNIX_EPOCH,
                 syncs: &[],
+                followers: &[],
                 active: &[],
                 registry: Box::leak(Box::default()),
             });

@@ -95,6 +95,7 @@ impl World {
             mounts: &mounts,
             now: self.now,
             syncs: &[],
+            followers: &[],
             active: &[],
             registry: &self.registry,
         })

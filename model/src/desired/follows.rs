@@ -10,6 +10,9 @@ pub struct Follows {
     /// The prefixes of the paths that have changed since the last pass; none for a full pass. An agent may list everything
     /// instead.
     pub prefixes: Vec<String>,
+    /// All sources are watched folders, so the prefixes are complete and the pass stands for a scan.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_watched: bool,
 }
 
 impl Follows {

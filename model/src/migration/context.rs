@@ -20,6 +20,7 @@ use crate::neighbours::Registry;
 use crate::report::{MigrateReport, Problem, Version};
 use crate::residency::Scope;
 use crate::versions::{self, Found};
+use crate::watch::WatchReport;
 use crate::{copies, home_state, kept, route};
 
 /// The inputs for reconciling a migration.
@@ -44,6 +45,8 @@ pub struct Inputs<'a> {
     pub report: Option<&'a MigrateReport>,
     /// The problem reported by the relay agent, if it cannot serve the sources.
     pub not_served: Option<&'a Problem>,
+    /// The reports on the dataset's watches and polls, each after its cluster and id.
+    pub watches: &'a [(&'a str, &'a str, &'a WatchReport)],
     /// The state of the dependency, if the migration runs after another operation.
     pub dependency_state: Option<&'a DependencyState>,
     /// With the neighbours of the target of a pass that begins.
@@ -179,7 +182,7 @@ impl<'a> State<'a> {
             || self.known.scanned_root.as_ref() == listed;
         // A pass that has listed only some paths knows less than the last scan.
         let was_listed_since =
-            work.pass.as_ref().is_some_and(|pass| self.known.scanned_time > Some(pass.assigned) || !lists_all(pass));
+            work.pass.as_ref().is_some_and(|pass| self.known.scanned_time > Some(pass.assigned) || !knows_all(pass));
         route::refreshed_sources(&work.sources, dataset, self.inputs.storages).is_none()
             || (was_listed_since && !is_same)
     }
@@ -208,9 +211,10 @@ impl<'a> State<'a> {
         copies::make_current(&mut self.known, &found);
         derive_size_texts(&mut self.known);
         if let (None, Some(pass), Some(result)) = (&work.root, &work.pass, &report.result)
-            && lists_all(pass)
+            && knows_all(pass)
         {
-            self.known.full_scan_time = None;
+            let is_partial = pass.follows.as_ref().is_some_and(Follows::is_partial);
+            self.known.full_scan_time = self.known.full_scan_time.or(self.known.scanned_time).filter(|_| is_partial);
             self.known.scanned_root.clone_from(&result.listed_as);
             self.known.scanned_time = self.known.scanned_time.max(Some(pass.assigned));
             // A report that also names files of the target cannot stand for a scan's.
@@ -293,8 +297,8 @@ impl<'a> State<'a> {
     }
 }
 
-fn lists_all(pass: &Pass) -> bool {
-    !pass.follows.as_ref().is_some_and(Follows::is_partial)
+fn knows_all(pass: &Pass) -> bool {
+    pass.follows.as_ref().is_none_or(|follows| follows.is_watched || !follows.is_partial())
 }
 
 /// The reason and message of a pass that has failed.

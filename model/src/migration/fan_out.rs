@@ -39,6 +39,7 @@ pub struct PartChanges {
 #[must_use]
 pub fn step(inputs: &Inputs<'_>, parts: &[&DataMigrate], quotas: &[Quota]) -> (Plan, PartChanges) {
     let mut state = State::new(inputs);
+    follow::observe(&mut state);
     let targets = std::mem::take(&mut state.status.targets);
     let mut round = Round { state, targets, parts, quotas, changes: PartChanges::default() };
     let next = if inputs.operation.phase().is_final() { Next::Idle } else { round.advance() };
@@ -46,9 +47,7 @@ pub fn step(inputs: &Inputs<'_>, parts: &[&DataMigrate], quotas: &[Quota]) -> (P
     let is_unused = |name: &String| targets.iter().all(|target| target.operation.as_ref() != Some(name));
     changes.delete = parts.iter().map(|part| part.metadata.name.clone()).filter(is_unused).collect();
     state.status.targets = targets;
-    if inputs.operation.spec.follow.is_some() {
-        follow::update_lag(inputs.operation, &mut state.status, inputs.now);
-    }
+    follow::conclude(&mut state);
     (state.into_plan(next), changes)
 }
 
@@ -113,7 +112,7 @@ impl Round<'_> {
             (target.phase, target.reason, target.message) = (own.phase, own.reason, own.message);
             (target.progress, target.changes, target.root) = (own.progress, status.changes, status.root);
             target.plan = status.plan.or(target.plan.take());
-            if operation.spec.follow.is_some() && target.phase.is_final() {
+            if operation.follows() && target.phase.is_final() {
                 let follow = self.state.status.follow.get_or_insert_default();
                 rules::record(follow, &target.storage, &target.reason, target.changes, now);
                 if target.reason == "CutOver" {
@@ -271,6 +270,7 @@ impl Round<'_> {
 
     fn finish(&mut self, phase: OperationPhase, reason: &str, message: &str) -> Next {
         self.state.status.passes.ended += 1;
+        self.state.status.targets.clone_from(&self.targets);
         follow::end_pass(&mut self.state, phase, reason, message)
     }
 

@@ -93,6 +93,7 @@ impl World {
             assigned,
             report,
             not_served: None,
+            watches: &[],
             dependency_state: None,
             now: NOW,
             registry: Box::leak(Box::default()),

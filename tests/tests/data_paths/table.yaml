@@ -497,7 +497,7 @@ exempt:
     Secret.data DataRestore.spec.snapshot DataProcess.spec.processor.script.command
   A server is opened with the team's own keys, as the rows do for S3: >-
     scheme.oss scheme.gs scheme.azblob scheme.abfss scheme.cos scheme.obs scheme.sftp scheme.hf scheme.webhdfs scheme.http scheme.https
-    option.endpoint option.region option.account_name option.username option.user_name option.tenant_id option.client_id
+    option.endpoint option.region option.account_name option.username option.user_name option.tenant_id option.client_id option.sqs_queue
     option.authority_host option.server_side_encryption_aws_kms_key_id VineyardRuntime.spec.master.endpoint.uri
   Its value is the key itself, from a Secret, and never the name of a file: >-
     option.access_key_id option.secret_access_key option.session_token option.access_key_secret option.security_token option.credential

@@ -25,10 +25,10 @@ pub struct Sync {
     /// The directory in the Storage; / is the Storage itself. Default: that of the last sync, or the dataset's name.
     #[arg(long, value_name = "DIR")]
     path: Option<String>,
-    /// Keep going until cancelled: after each change notification, and at an interval. --wait waits for the first pass.
-    #[arg(long, conflicts_with_all = ["dry_run", "schedule"])]
+    /// Keep going until cancelled: after each notification or change in a folder, and at an interval. --wait waits for the first pass.
+    #[arg(long, conflicts_with = "schedule")]
     follow: bool,
-    /// The pause between the passes of --follow. Default: five times as long as the last pass took, from 10s to 10m.
+    /// The pause between the full listings of --follow. Default: from 10s, doubling up to 10m while nothing changes.
     #[arg(long, value_name = "DURATION", value_parser = duration, requires = "follow")]
     interval: Option<Duration>,
     /// Overwrite a copy that another fleet has claimed, that was a deleted dataset's source, or that has changed since the

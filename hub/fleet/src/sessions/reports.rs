@@ -294,6 +294,7 @@ fn without_progress(report: &Report) -> Report {
         | Report::Process(_)
         | Report::Keep(_)
         | Report::Claim(_)
+        | Report::Watch(_)
         | Report::Leave(_) => report.clone(),
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use fluvial_model::kinds::PlacementSpec;
+use fluvial_model::kinds::{DataMigrate, PlacementSpec};
 use fluvial_model::meta::ObjectMeta;
 use jiff::Timestamp;
 
@@ -149,7 +149,13 @@ impl InformerCache {
     /// Enqueues the owner of an assignment, whose id is `KIND/NAMESPACE/NAME/UID`.
     pub(super) fn enqueue_work_owner(&mut self, id: &str) {
         if let Some(dataset) = work::owner(id) {
-            self.work_queue.dataset(dataset.into());
+            let dataset = DatasetName::from(dataset);
+            if id.starts_with("watch/") {
+                let followers = self.operations.unfinished_on::<DataMigrate>(&dataset).filter(|it| it.follows());
+                let keys = followers.filter_map(|it| self.operations.key_of(&it.metadata.uid));
+                self.work_queue.operations.extend(keys.cloned());
+            }
+            self.work_queue.dataset(dataset);
             return;
         }
         let [kind, _, name, uid] = id.split('/').collect::<Vec<_>>()[..] else { return };

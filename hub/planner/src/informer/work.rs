@@ -16,7 +16,7 @@ use fluvial_model::report::{CacheReport, Report, StoredReport};
 use fluvial_model::store::Revision;
 
 /// Id prefixes of the work owned by the dataset controller.
-const OWN_WORK: [&str; 7] = ["scan", "cache", "engine", "remove", "keep", "claim", "mount"];
+const OWN_WORK: [&str; 8] = ["scan", "cache", "engine", "remove", "keep", "claim", "mount", "watch"];
 
 /// The dataset that owns the work, as `NAMESPACE/NAME`. Its ids have the form `KIND/NAMESPACE/NAME/…`.
 pub(super) fn owner(id: &str) -> Option<&str> {

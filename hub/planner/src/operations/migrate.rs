@@ -8,6 +8,8 @@ use fluvial_model::desired::Work;
 use fluvial_model::kinds::datamigrate::{MIGRATE_FINALIZER, TARGET_OF};
 use fluvial_model::kinds::{DataMigrate, MigrateMode, Operation as _, OperationKind, OperationPhase};
 use fluvial_model::migration::{self, Inputs, external, follow, order};
+use fluvial_model::report::Report;
+use fluvial_model::watch::WatchReport;
 use jiff::Timestamp;
 
 use super::handler::{Handler, Plan, dataset_of};
@@ -33,6 +35,7 @@ impl Handler for DataMigrate {
         let due = due_migrations(informer, &dataset_name);
         let peers: Vec<_> = due.iter().copied().filter(|(other, _)| other.metadata.uid != self.metadata.uid).collect();
         let dependency_state = dependencies::dependency_state(informer, OperationKind::DataMigrate, self);
+        let watches = if self.follows() { watches(informer, &dataset_name) } else { Vec::new() };
         let inputs = Inputs {
             operation: self,
             dataset: dataset.as_ref().map(|stored| &stored.object),
@@ -47,6 +50,7 @@ impl Handler for DataMigrate {
             report: assigned.as_ref().and_then(|assigned| assigned.report),
             not_served: assignments!(informer, &self.metadata.uid, Serve)
                 .find_map(|relay| relay.report?.problem.as_ref()),
+            watches: &watches,
             dependency_state: dependency_state.as_ref(),
             registry: &informer.registry,
             now: context.clock.now(),
@@ -103,8 +107,8 @@ impl Handler for DataMigrate {
     }
 
     fn update_while_paused(&mut self, now: Timestamp) {
-        if let Some(mut status) = self.status.clone().filter(|_| self.spec.follow.is_some()) {
-            follow::update_lag(self, &mut status, now);
+        if let Some(mut status) = self.status.clone().filter(|_| self.follows()) {
+            follow::update_while_paused(self, &mut status, now);
             self.status = Some(status);
         }
     }
@@ -136,6 +140,15 @@ async fn step(
     let Some(place) = begun.and_then(|(cluster, work)| work.target.place(cluster)) else { return Ok(next) };
     let registry = registry::around(context, informer, vec![place]).await?;
     Ok(migration::step(&Inputs { registry: &registry, ..*inputs }))
+}
+
+/// The reports on the dataset's watches and polls, each after its cluster and id.
+fn watches<'a>(informer: &'a InformerCache, dataset: &'a DatasetName) -> Vec<(&'a str, &'a str, &'a WatchReport)> {
+    let reports = informer.dataset_work.of(dataset.as_str()).filter_map(|(cluster, id, piece)| {
+        let stored = piece.assigned.as_ref().and(piece.report.as_deref())?;
+        if let Report::Watch(report) = &stored.report { Some((cluster, id, report)) } else { None }
+    });
+    reports.collect()
 }
 
 /// The clusters whose pods may have the dataset as a volume.

@@ -32,6 +32,8 @@ use crate::workers::Workers;
 
 /// Maximum concurrent scans: each is a listing with its database and a few connections.
 const SCANS: usize = 4;
+/// Maximum concurrent polls of quiet followers: each holds a few pages of a listing.
+const POLLS: usize = 16;
 /// Maximum concurrent cache fills; the engine bounds their total memory.
 const LOADS: usize = 4;
 /// Maximum descriptions that are written at a time; each holds a few MiB.
@@ -89,6 +91,7 @@ pub struct WorkContext {
     pub(super) volumes: Volumes,
     pub(crate) env: TaskEnvironment,
     pub(super) scans: Semaphore,
+    pub(super) polls: Semaphore,
     pub(super) first_scans: FirstScans,
     pub(super) copies: Semaphore,
     pub(super) loads: Semaphore,
@@ -125,6 +128,7 @@ impl WorkContext {
             volumes,
             env,
             scans,
+            polls: Semaphore::new(POLLS),
             first_scans: FirstScans::default(),
             copies,
             loads,

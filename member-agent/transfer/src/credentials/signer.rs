@@ -116,6 +116,11 @@ impl Signer {
         Self { protocol: Arc::new(Protocol::aws("s3", region)), ..self.clone() }
     }
 
+    /// The same identity, for SQS in a region.
+    pub(crate) fn for_sqs(&self, region: &str) -> Self {
+        Self { protocol: Arc::new(Protocol::aws("sqs", region)), ..self.clone() }
+    }
+
     async fn secret(&self, op: &'static str) -> Result<Option<Arc<Secret>>, TransferError> {
         match &self.identity {
             Identity::Anonymous => Ok(None),

@@ -6,6 +6,9 @@ use super::row::{Authority, Backend, BackendOption, BucketRule, OtherOptions, Se
 /// Every backend, in the order in which messages list them.
 pub const ALL: &[Backend] = &[FILE, S3, OSS, GS, AZBLOB, ABFS, COS, OBS, SFTP, HF, WEBHDFS, HTTP, HTTPS, PVC];
 
+/// The option of an S3 source with the URL of the SQS queue that has its notifications.
+pub const QUEUE_OPTION: &str = "sqs_queue";
+
 const fn plain(name: &'static str) -> BackendOption {
     BackendOption { name, secrecy: Secrecy::None, chooses_server: false }
 }
@@ -105,7 +108,7 @@ pub const S3: Backend = Backend {
     authority: Authority::Bucket(BUCKET),
     writes: Writes::Ranges,
     capabilities: Capabilities { content_tags: ContentTags::Md5, ..Capabilities::OBJECTS },
-    option_groups: &[S3_PROTOCOL, ROLES, TLS],
+    option_groups: &[S3_PROTOCOL, ROLES, TLS, &[server(QUEUE_OPTION)]],
     other_options: FOR_OTHERS,
     feature: None,
 };

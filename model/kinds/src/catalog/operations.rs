@@ -99,8 +99,8 @@ table! {
         passes: Integer "The number of passes." = follow.passes;
         failures: Integer "How many failed in a row; at least 1 while a pass is held up."
             = follow.failures.max(status.problem.is_some().into());
-        synced_at: Time "When the copy last matched the source." = follow.synced_time;
-        lag_seconds: Integer "How far the copy is behind." = follow.lag_seconds;
+        synced_at: Time "When a pass last found or made the copy equal to the source." = follow.synced_time;
+        lag_seconds: Integer "How far the copy may be behind." = follow.lag_seconds;
         message: Text "What it is doing." = &status.message;
         problem: Text "What holds it up; null if nothing does." = problem(status);
         problem_since: Time "When that began." = status.problem.as_ref().map(|problem| problem.since);

@@ -13,9 +13,9 @@ use fluvial_base::transfer::Changes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub use self::plan::{ArchivedObjects, Leg, LegKind, MigratePlan, Requests, TargetStatus};
+pub use self::plan::{ArchivedObjects, IdleMonth, Leg, LegKind, MigratePlan, Requests, TargetStatus};
 pub use self::sync::{
-    CheckResult, CheckedCopy, Follow, FollowStatus, PassStatus, RecentRemovals, RelocatedTable, Removed,
+    CheckResult, CheckedCopy, Follow, FollowStatus, PassStatus, Polls, RecentRemovals, RelocatedTable, Removed,
 };
 use super::dataset::history::validate_reference;
 use super::embedded::{Affinity, ResourceRequirements, Toleration};
@@ -326,6 +326,12 @@ pub struct DataMigrateStatus {
 }
 
 impl DataMigrate {
+    /// Whether it keeps following its source. The dry run of a follower ends with its plan.
+    #[must_use]
+    pub const fn follows(&self) -> bool {
+        self.spec.follow.is_some() && !self.spec.dry_run
+    }
+
     /// Namespace and name of the dataset that is migrated or imported into.
     #[must_use]
     pub fn dataset(&self) -> Option<(&str, &str)> {
@@ -514,8 +520,8 @@ impl DataMigrate {
         if !spec.from.storages.is_empty() {
             errors.push(&at.key("from").key("storages"), "must not be set: the cheapest copy is read");
         }
-        if spec.follow.is_some() && (spec.dry_run || self.repetition().is_some()) {
-            errors.push(&at.key("follow"), "never ends, so it cannot be a dry run or have a schedule");
+        if spec.follow.is_some() && self.repetition().is_some() {
+            errors.push(&at.key("follow"), "never ends, so it cannot have a schedule");
         }
         if spec.follow.is_some_and(|follow| follow.interval_seconds == Some(0)) {
             errors.push(&at.key("follow").key("intervalSeconds"), "must be at least 1");

@@ -270,6 +270,9 @@ pub struct DatasetStatus {
     /// Where the latest of those changes are. One that is missing here may be anywhere.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub reported_changes: Vec<changes::ReportedChange>,
+    /// How far the notifications from the sources' queues have been counted.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub queue_cursor: String,
     /// When the sources were last listed in full, if scans since have listed only the reported changes.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::schema::Time>")]

@@ -190,6 +190,7 @@ impl Filler {
                 mounts: &[],
                 now: self.now,
                 syncs: &[],
+                followers: &[],
                 active: &[],
                 registry: &Default::default(),
             });

@@ -149,6 +149,7 @@ impl Filler {
                 reports: &reports.iter().map(|(key, stored)| (key.clone(), stored)).collect(),
                 migrations: &[],
                 syncs: &[],
+                followers: &[],
                 active: &[],
                 mounts: &[],
                 jobs: &[],

@@ -3,7 +3,9 @@
 use anyhow::{Context as _, Result, bail};
 use fluvial_base::transfer::Changes;
 use fluvial_kinds::display::amount;
-use fluvial_kinds::kinds::datamigrate::{ArchivedObjects, Leg, LegKind, MigratePlan, RelocatedTable, Requests};
+use fluvial_kinds::kinds::datamigrate::{
+    ArchivedObjects, IdleMonth, Leg, LegKind, MigratePlan, RelocatedTable, Requests,
+};
 use fluvial_kinds::kinds::{DataMigrate, DataMigrateStatus, OperationPhase, Site};
 use fluvial_kinds::resource::Resource as _;
 use kube::Client;
@@ -144,7 +146,18 @@ fn details(plan: &MigratePlan) -> String {
     text
 }
 
+fn idle_month(IdleMonth { listings, requests, queue_requests }: &IdleMonth) -> String {
+    let mut text = line("Following", &format!("each end is listed {listings} times a month while nothing changes"));
+    for Requests { uri, writes, cost, .. } in requests {
+        let price = cost.map_or_else(|| "no price".to_owned(), amount);
+        text += &line("Following", &format!("{writes} requests a month to {uri}: {price}"));
+    }
+    text.extend((*queue_requests > 0).then(|| line("Following", &format!("{queue_requests} requests a month to SQS"))));
+    text
+}
+
 fn totals(plan: &MigratePlan) -> String {
     let time = plan.seconds.map(|seconds| line("At least", &format!("{seconds:.0} s"))).unwrap_or_default();
     time + &line("Costs", &plan.cost.map_or_else(|| format!("unknown: {}", plan.unpriced.join("; ")), amount))
+        + &plan.idle_month.as_ref().map(idle_month).unwrap_or_default()
 }

@@ -41,6 +41,8 @@ pub struct MigratePlan {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub requests: Vec<Requests>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub idle_month: Option<IdleMonth>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub archived: Option<ArchivedObjects>,
     /// In a dry run from a whole bucket: what it has that is not copied.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -105,6 +107,17 @@ pub struct Leg {
     #[serde(rename = "pricePerGB")]
     pub price_per_gb: Option<f64>,
     pub cost: Option<f64>,
+}
+
+/// What a follower asks of the stores in 30 days without a change.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct IdleMonth {
+    /// How often each end is listed.
+    pub listings: u64,
+    pub requests: Vec<Requests>,
+    /// To the SQS queues of the sources.
+    pub queue_requests: u64,
 }
 
 /// The requests to one object store.

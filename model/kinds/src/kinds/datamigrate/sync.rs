@@ -12,8 +12,8 @@ use serde_with::skip_serializing_none;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Follow {
-    /// The pause between full passes. By default five times as long as the last one took, from 10 s to 10 min. A rescan
-    /// ends it early, and change notifications cause passes in between.
+    /// The pause between full passes. By default five times as long as the last one took, at least 10 s, and doubling
+    /// up to 10 min while they find nothing. A rescan ends it early. Notifications and watched folders cause passes in between.
     pub interval_seconds: Option<u32>,
 }
 
@@ -25,7 +25,7 @@ pub struct FollowStatus {
     /// When the last complete pass began: the mirror has every change from before.
     #[schemars(with = "Option<crate::schema::Time>")]
     pub synced_time: Option<Timestamp>,
-    /// The seconds since then, or since the operation was created, to within 10 s or a tenth.
+    /// The seconds since then, or since the operation was created, to within 10 s or a tenth. Watches and polls bound it.
     pub lag_seconds: u64,
     /// The passes that have ended, and how many of the last ones have failed.
     pub passes: u64,
@@ -41,6 +41,47 @@ pub struct FollowStatus {
     /// For each target that has recently lost files.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub removals: Vec<RecentRemovals>,
+    /// Whether the folders among the sources are watched, or why not.
+    pub watch: Option<String>,
+    /// How far the reports of that watch have been read.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub watch_cursor: String,
+    /// What it has reported for the next pass.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub changed_prefixes: Vec<String>,
+    /// What it has reported for the pass that is due or running.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub pass_prefixes: Vec<String>,
+    /// Until then, its reports cause no full pass.
+    #[schemars(with = "Option<crate::schema::Time>")]
+    pub rested_time: Option<Timestamp>,
+    /// Full passes have found nothing since then.
+    #[schemars(with = "Option<crate::schema::Time>")]
+    pub quiet_time: Option<Timestamp>,
+    /// Reported changes were copied since the last full pass.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub was_notified: bool,
+    pub polls: Option<Polls>,
+    /// The lag for as long as a watch or polls report no change.
+    pub lag_bound_seconds: Option<u64>,
+    /// What the lag counts from since they have ceased to, if that is after `syncedTime`.
+    #[schemars(with = "Option<crate::schema::Time>")]
+    pub lag_time: Option<Timestamp>,
+}
+
+/// The listings that agents make by themselves for a quiet follower. They report only when their hash changes.
+#[skip_serializing_none]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Polls {
+    /// The pass after which they began, how long it took, and how long nothing had changed by then.
+    pub after_pass: u64,
+    pub pass_seconds: u64,
+    pub quiet_seconds: u64,
+    /// Their hash when the last pass became due.
+    pub fingerprint: Option<String>,
+    /// A full pass has found the ends equal, and the hash is still the same.
+    pub replace_passes: bool,
 }
 
 /// The files that a follower has recently removed from one mirror, less those that it has added since.

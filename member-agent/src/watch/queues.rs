@@ -1,0 +1,69 @@
+//! Turns the messages of SQS queues into paths.
+//!
+//! A queue gives each message to one reader, so whichever source receives it passes it to all in this process that read that
+//! queue under the same identity. A message that concerns none of them stays for other agents.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+use fluvial_model::desired::Endpoint;
+use fluvial_model::notification::{changed_objects, paths_in};
+use fluvial_transfer::sqs::{Message, Queue, QueueError};
+
+use super::inbox::Inbox;
+
+/// After so many deliveries a message is taken to concern nobody.
+const MAX_DELIVERIES: u32 = 10;
+
+/// A source that gets the messages of its queue until it is dropped.
+pub(crate) struct Subscriber {
+    queue: Queue,
+    source: Endpoint,
+    inbox: Arc<Inbox>,
+}
+
+fn subscribers() -> MutexGuard<'static, Vec<Weak<Subscriber>>> {
+    static ALL: Mutex<Vec<Weak<Subscriber>>> = Mutex::new(Vec::new());
+    ALL.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Subscriber {
+    pub(crate) fn new(queue: Queue, source: Endpoint, inbox: Arc<Inbox>) -> Arc<Self> {
+        let (new, mut all) = (Arc::new(Self { queue, source, inbox }), subscribers());
+        all.retain(|other| other.strong_count() > 0);
+        all.push(Arc::downgrade(&new));
+        new
+    }
+
+    /// Receives messages once, and hands them out. Returns whether there were any.
+    pub(crate) async fn pull(&self, wait_seconds: u64) -> Result<bool, QueueError> {
+        let mut messages = self.queue.receive(wait_seconds).await?;
+        let has_any = !messages.is_empty();
+        messages.retain(|message| self.hand_out(message) || message.deliveries >= MAX_DELIVERIES);
+        self.queue.delete(&messages).await.map(|()| has_any)
+    }
+
+    /// Returns whether each object in the message belongs to a source here.
+    fn hand_out(&self, message: &Message) -> bool {
+        let objects = serde_json::from_str(&message.body).ok().and_then(|body| changed_objects(&body).ok());
+        let Some(objects) = objects else {
+            if message.deliveries == 1 {
+                tracing::warn!(source = %self.source.uri, "its queue has a message that is no S3 notification");
+            }
+            return false;
+        };
+        let peers: Vec<_> =
+            subscribers().iter().filter_map(Weak::upgrade).filter(|peer| peer.queue.is_same(&self.queue)).collect();
+        let mut is_done = true;
+        for object in objects.chunks(1) {
+            let mut is_taken = false;
+            for peer in &peers {
+                for path in paths_in(&peer.source.uri, &peer.source.path, object) {
+                    peer.inbox.add(path, false);
+                    is_taken = true;
+                }
+            }
+            is_done &= is_taken;
+        }
+        is_done
+    }
+}

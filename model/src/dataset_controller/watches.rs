@@ -1,0 +1,58 @@
+//! ③⑧ Assigns the work that looks out for changes, and counts those that come from queues.
+
+use super::context::{Inputs, Plan, WorkById, condition, report};
+use super::{changes, hold};
+use crate::desired::{Endpoint, Work};
+use crate::kinds::{ClusterState, DatasetStatus};
+use crate::meta::ConditionStatus;
+use crate::report::Report;
+use crate::watchers::Watchers;
+
+/// The condition of a dataset whose sources name a queue.
+const CONDITION: &str = "QueueReadable";
+
+const fn watchers<'a>(inputs: &Inputs<'a>, known: &'a DatasetStatus) -> Watchers<'a> {
+    Watchers { dataset: inputs.dataset, known, storages: inputs.storages, clusters: inputs.clusters }
+}
+
+fn assign(inputs: &Inputs<'_>, next: &mut Plan, cluster: String, work: Work) {
+    if inputs.clusters.get(&cluster).is_some_and(|it| it.state() != ClusterState::Leaving) {
+        next.assignments.insert((cluster, WorkById(work)));
+    }
+}
+
+/// Has the queues read by the cluster that would scan their sources.
+pub(super) fn read_queues(inputs: &Inputs<'_>, next: &mut Plan, scanner: impl FnOnce(&[Endpoint]) -> Option<String>) {
+    let status = &mut next.status;
+    let Some(work) = watchers(inputs, status).queues() else {
+        status.conditions.retain(|condition| condition.kind != CONDITION);
+        status.queue_cursor.clear();
+        return;
+    };
+    let Some(last) = status.source_cluster.clone() else { return };
+    let (cluster, work) = (scanner(&work.sources).unwrap_or(last), Work::Watch(work));
+    if let Some(Report::Watch(report)) = report(inputs, &cluster, &work) {
+        let paths = report.read(&mut status.queue_cursor);
+        if !paths.is_empty() {
+            changes::record_paths(status, &paths);
+        }
+        let (is, reason, message) = match &report.problem {
+            None => (ConditionStatus::True, "Receiving", format!("{cluster} receives the notifications")),
+            Some(problem) => (ConditionStatus::False, &*problem.reason, format!("{cluster}: {}", problem.message)),
+        };
+        condition(inputs, status, CONDITION, is, reason, &message);
+    }
+    assign(inputs, next, cluster, work);
+}
+
+/// Assigns what the followers need.
+pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
+    let (watchers, mut wanted) = (watchers(inputs, &next.status), Vec::new());
+    for follower in inputs.followers.iter().filter(|it| hold::is_active(it)) {
+        wanted.extend(watchers.folders());
+        wanted.extend(follower.status.as_ref().and_then(|status| watchers.polls(follower, status)).unwrap_or_default());
+    }
+    for (cluster, work) in wanted {
+        assign(inputs, next, cluster, Work::Watch(work));
+    }
+}

@@ -1,0 +1,99 @@
+//! ⑤ Collects changed paths into batches. Each causes a pass and a version, so a source that never rests gets fewer.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::prefixes;
+
+/// A batch waits until no path has come for the first of these, but no longer than the second.
+const BATCH_WAIT: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
+/// Likewise a file that is being written, unless it is closed.
+const WRITE_WAIT: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(5));
+/// A token bucket: after so many batches, one at this interval.
+const BURST: u32 = 60;
+const SUSTAINED_INTERVAL: Duration = Duration::from_secs(5);
+/// Beyond this, paths are replaced by prefixes.
+const MAX_PATHS: usize = 2000;
+
+/// The times of a first and a last event.
+type Span = (Duration, Duration);
+
+fn end((first, last): Span, (stillness, longest): (Duration, Duration)) -> Duration {
+    (last + stillness).min(first + longest)
+}
+
+/// The paths that have not been reported yet. Times count from any fixed moment.
+#[derive(Debug, Default)]
+pub struct Batches {
+    paths: BTreeSet<String>,
+    span: Option<Span>,
+    being_written: BTreeMap<String, Span>,
+    /// When the token bucket is full again.
+    refilled: Duration,
+}
+
+impl Batches {
+    /// Notes a change. `is_unfinished` says that the file may still be open for writing.
+    pub fn add(&mut self, path: String, is_unfinished: bool, now: Duration) {
+        if is_unfinished && self.being_written.len() < MAX_PATHS {
+            self.being_written.entry(path).or_insert((now, now)).1 = now;
+            return;
+        }
+        self.being_written.remove(&path);
+        self.paths.insert(path);
+        self.span.get_or_insert((now, now)).1 = now;
+        if self.paths.len() > MAX_PATHS {
+            self.paths = prefixes::bounded(self.paths.iter().map(String::as_str)).into_iter().collect();
+        }
+    }
+
+    /// When the next batch is complete, unless more paths come.
+    #[must_use]
+    pub fn due(&self) -> Option<Duration> {
+        let written = self.being_written.values().map(|span| end(*span, WRITE_WAIT));
+        let earliest = written.chain(self.span.map(|span| end(span, BATCH_WAIT))).min()?;
+        Some(earliest.max(self.refilled.saturating_sub(SUSTAINED_INTERVAL * BURST)))
+    }
+
+    /// The prefixes of the batch that is due, if one is.
+    pub fn take(&mut self, now: Duration) -> Option<Vec<String>> {
+        self.due().filter(|due| *due <= now)?;
+        let mut paths = std::mem::take(&mut self.paths);
+        self.being_written.retain(|path, span| {
+            let waits = end(*span, WRITE_WAIT) > now + BATCH_WAIT.0;
+            paths.extend((!waits).then(|| path.clone()));
+            waits
+        });
+        (self.span, self.refilled) = (None, self.refilled.max(now) + SUSTAINED_INTERVAL);
+        Some(prefixes::bounded(paths.iter().map(String::as_str)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_closed_file_is_reported_at_once_and_an_open_one_when_it_rests() {
+        let (mut batches, at) = (Batches::default(), Duration::from_millis);
+        [("open", true), ("closed", true), ("closed", false)]
+            .into_iter()
+            .for_each(|(path, is_unfinished)| batches.add(path.into(), is_unfinished, at(0)));
+        let taken = [49, 50, 499, 500].map(|time| batches.take(at(time)).unwrap_or_default().join(" "));
+        assert_eq!(taken, ["", "closed", "", "open"]);
+        assert_eq!(batches.due(), None);
+    }
+
+    #[test]
+    fn a_source_that_never_rests_is_reported_every_five_seconds() {
+        for is_unfinished in [false, true] {
+            let mut batches = Batches::default();
+            let reported = (0..6000).map(|step| Duration::from_millis(step * 100)).filter(|now| {
+                let batch = batches.take(*now);
+                batches.add("log".into(), is_unfinished, *now);
+                batch.is_some() && now.as_secs() >= 100
+            });
+            assert_eq!(reported.count(), 100);
+        }
+    }
+}
