@@ -217,6 +217,17 @@ pub async fn pull_all(link: &HubLink, blocks: &BlockStore, roots: &[Root]) -> Re
     Ok(())
 }
 
+/// [`pull_all`] for work on a few changed paths: a version is gone through once, and then held in the store.
+///
+/// # Errors
+/// As [`pull`].
+pub async fn pull_once(link: &HubLink, blocks: &BlockStore, roots: &[Root]) -> Result<(), Error> {
+    let new: Vec<Root> = roots.iter().copied().filter(|root| !blocks.holds(*root)).collect();
+    pull_all(link, blocks, &new).await?;
+    roots.iter().for_each(|root| blocks.hold(*root, None));
+    Ok(())
+}
+
 /// Fetches the manifests of kept versions as their readers need them.
 pub(crate) struct Fetcher(pub HubLink, pub BlockStore);
 

@@ -2,10 +2,10 @@
 //!
 //! The hub keeps every version that it refers to, so work that needs a deleted block pulls it again.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use fluvial_model::causes::chain;
-use fluvial_model::desired::Work;
+use fluvial_model::desired::{Task, Work};
 use fluvial_model::manifest::Root;
 use fluvial_model::report::Report;
 use fluvial_transfer::{Journal, TransferError};
@@ -13,30 +13,39 @@ use fluvial_transfer::{Journal, TransferError};
 use crate::mounts::Mounts;
 use crate::stores::Stores;
 
-/// The delay of the first pass, in which mount processes reconnect and report their versions.
-const FIRST_PASS: Duration = Duration::from_mins(10);
+/// The pause before each pass. In the first, mount processes reconnect and report their versions.
+const PAUSE: Duration = Duration::from_mins(10);
+/// So many blocks of patched manifests are worth a pass of their own.
+const MANY_PATCHED: usize = 500;
 const INTERVAL: Duration = Duration::from_hours(24);
 /// How long an unused block stays.
 const GRACE: Duration = Duration::from_hours(7 * 24);
 
-/// Collects garbage daily; never returns.
+/// Collects all garbage daily, and that of followers in between; never returns.
 pub(crate) async fn run(stores: Stores, journal: Journal, mounts: Mounts) {
-    tokio::time::sleep(FIRST_PASS).await;
+    let mut due = Instant::now();
     loop {
+        tokio::time::sleep(PAUSE).await;
+        let is_due = due <= Instant::now();
+        if is_due {
+            due = Instant::now() + INTERVAL;
+        } else if stores.blocks.patched_blocks() < MANY_PATCHED {
+            continue;
+        }
         let (stores, journal, mut roots) = (stores.clone(), journal.clone(), mounts.roots());
         let pass = fluvial_runtime::spawn_blocking(move || {
             for entry in stores.ledger.with_prefix("") {
                 let report = entry.last_report.as_deref().map(|stored| &stored.report);
                 roots.extend(roots_of(&entry.assignment.work, report, &journal)?);
             }
-            stores.blocks.collect_garbage(&roots, GRACE)
+            let superseded = stores.blocks.collect_superseded(&roots, Instant::now());
+            Ok::<_, TransferError>(superseded + if is_due { stores.blocks.collect_garbage(&roots, GRACE)? } else { 0 })
         });
         match pass.await {
             Ok(Ok(deleted)) => tracing::debug!(deleted, "deleted unused manifest blocks"),
             Ok(Err(error)) => tracing::warn!(error = chain(&error), "cannot delete unused manifest blocks"),
             Err(_) => return,
         }
-        tokio::time::sleep(INTERVAL).await;
     }
 }
 
@@ -69,8 +78,16 @@ fn roots_of(work: &Work, report: Option<&Report>, journal: &Journal) -> Result<V
     };
     let pinned = if let Work::Cache(work) = work { &work.versions[..] } else { &[] };
     let cached = cached.into_iter().chain(pinned.iter().map(|version| &version.root));
+    let mirrored = match work {
+        Work::Migrate(work) => {
+            let previous =
+                if let Task::Mirror { previous_root, .. } = work.task() { previous_root.as_ref() } else { None };
+            work.keep().into_iter().flat_map(|keep| &keep.roots).chain(previous).collect()
+        }
+        _ => Vec::new(),
+    };
     let copied = work.operation().map(|job| journal.verified_root(job)).transpose()?.flatten();
-    Ok(assigned.into_iter().chain(cached).filter_map(|root| root.parse().ok()).chain(copied).collect())
+    Ok(assigned.into_iter().chain(cached).chain(mirrored).filter_map(|root| root.parse().ok()).chain(copied).collect())
 }
 
 #[cfg(test)]

@@ -349,7 +349,7 @@ impl WorkContext {
         if work.allow_empty {
             mounts = without_empty_prefixes(work, mounts).await;
         }
-        let current = self.pulled(work.current_root.as_deref()).await?;
+        let current = self.pulled_all(work.current_root.as_slice(), work.changes.is_some()).await?.pop();
         // The tags of an engine's files change whenever it is mounted again.
         let has_stable_tags = !work.sources.iter().any(|source| source.uri.is_engine());
         let place = |source: &Endpoint| {

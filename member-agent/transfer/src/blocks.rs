@@ -1,19 +1,23 @@
 //! A directory of manifest blocks by hash: two hex digits of fan-out, atomic writes, verified on every read.
 //!
 //! A block's modification time says when it was last needed, to within [`TOUCH_INTERVAL`]. Garbage collection goes by it.
+//! A follower leaves a few blocks behind with each change, so those of [`recent`] patches are collected much sooner.
+
+mod recent;
 
 use std::collections::HashSet;
 use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
-use std::time::{Duration, SystemTime};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
-use fluvial_base::manifest::{BlockHash, Root, block::MAX_BLOCK_BYTES, decode};
+use fluvial_base::manifest::{BlockHash, Built, Edit, Root, block::MAX_BLOCK_BYTES, decode, patch};
 use tempfile::TempDir;
 
+use self::recent::{Recent, SUPERSEDED};
 use crate::TransferError;
 
 /// Blocks on disk. Calls are short (one file of at most 256 KiB) and block the thread.
@@ -22,6 +26,7 @@ pub struct BlockStore {
     directory: PathBuf,
     /// Held exclusively from finding a block unused until it is deleted.
     deleting: Arc<RwLock<()>>,
+    recent: Arc<Mutex<Recent>>,
 }
 
 /// How old a block's modification time may get before use updates it.
@@ -43,7 +48,7 @@ impl BlockStore {
     pub fn open(directory: impl Into<PathBuf>) -> Result<Self, TransferError> {
         let directory = directory.into();
         fs::create_dir_all(&directory).map_err(|source| failed("open", &directory, source))?;
-        Ok(Self { directory, deleting: Arc::default() })
+        Ok(Self { directory, deleting: Arc::default(), recent: Arc::default() })
     }
 
     /// Its directory.
@@ -113,6 +118,7 @@ impl BlockStore {
     #[must_use]
     pub fn get_and_keep(&self, hash: &BlockHash) -> Option<Bytes> {
         let _kept = self.deleting.read().unwrap_or_else(PoisonError::into_inner);
+        self.recent().transient.remove(hash);
         let bytes = self.get(hash).ok()??;
         let file = self.file(hash);
         if is_older(&file, TOUCH_INTERVAL) {
@@ -120,6 +126,72 @@ impl BlockStore {
             let _ = fs::File::open(&file).and_then(|file| file.set_modified(SystemTime::now()));
         }
         Some(bytes)
+    }
+
+    fn recent(&self) -> MutexGuard<'_, Recent> {
+        self.recent.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Keeps a version, whose blocks are all here, from being collected. The one that it has `superseded` is soon let go.
+    pub fn hold(&self, root: Root, superseded: Option<Root>) {
+        self.recent().hold(root, superseded);
+    }
+
+    /// Whether a version is held, so that there is no need to look for each of its blocks.
+    #[must_use]
+    pub fn holds(&self, root: Root) -> bool {
+        self.recent().held.contains_key(&root)
+    }
+
+    /// Stores and holds the version that `edits` make of `base`; `None` if it has to be built from all its entries.
+    pub(crate) fn patch(&self, base: Root, edits: &[Edit]) -> Option<Built> {
+        let put = |hash, bytes: Vec<u8>| {
+            let is_transient = !self.has(&hash) || self.recent().transient.contains_key(&hash);
+            self.put(&bytes)?;
+            if is_transient {
+                let mut recent = self.recent();
+                recent.transient.insert(hash, Instant::now());
+                recent.written += 1;
+            }
+            Ok::<_, TransferError>(())
+        };
+        // A version that nobody has held may have lost blocks that the patch does not read.
+        if !self.holds(base) && !self.is_whole(base) {
+            return None;
+        }
+        let built = patch(base, edits, &self.getter(), &put)
+            .inspect_err(|error| tracing::debug!(error = error as &dyn std::error::Error, "cannot patch a manifest"))
+            .ok()?;
+        self.hold(built.root, Some(base));
+        Some(built)
+    }
+
+    fn is_whole(&self, root: Root) -> bool {
+        visit(&[root], |hash| self.get_and_keep(hash)).1
+    }
+
+    /// The blocks of `roots` and of the versions that are held.
+    fn reachable(&self, roots: &[Root], now: Instant, get: impl Fn(&BlockHash) -> Option<Bytes>) -> HashSet<BlockHash> {
+        let held = self.recent().held_at(now);
+        visit(&[roots, &held].concat(), get).0
+    }
+
+    /// How many blocks patches have written since the last [`Self::collect_superseded`].
+    #[must_use]
+    pub fn patched_blocks(&self) -> usize {
+        self.recent().written
+    }
+
+    /// Deletes the blocks of earlier patches that neither `roots` nor a held version has. Returns their number.
+    #[must_use]
+    pub fn collect_superseded(&self, roots: &[Root], now: Instant) -> usize {
+        let needed = self.reachable(roots, now, self.getter());
+        let _deleting = self.deleting.write().unwrap_or_else(PoisonError::into_inner);
+        let mut recent = self.recent();
+        recent.written = 0;
+        let unused = recent.transient.extract_if(|hash, written| *written + SUPERSEDED < now && !needed.contains(hash));
+        // What cannot be deleted is left to the daily collection, which reports it.
+        unused.filter(|(hash, _)| fs::remove_file(self.file(hash)).is_ok()).count()
     }
 
     /// Deletes the blocks that no version of `roots` has and that were not used for `unused_for`. Returns their number.
@@ -131,14 +203,7 @@ impl BlockStore {
         for file in listings.map(|entry| entry.path()).filter(|file| is_older(file, SCAN_LIFETIME)) {
             fs::remove_file(&file).map_err(|source| failed("delete old listing", &file, source))?;
         }
-        let mut kept = HashSet::new();
-        let mut unvisited: Vec<BlockHash> = roots.iter().map(|root| root.block()).collect();
-        while let Some(hash) = unvisited.pop() {
-            if kept.insert(hash) {
-                let node = self.get_and_keep(&hash).and_then(|bytes| decode(&bytes).ok());
-                unvisited.extend(node.iter().flat_map(|node| node.below()));
-            }
-        }
+        self.reachable(roots, Instant::now(), |hash| self.get_and_keep(hash));
         let sweep = |directory: &Path| -> io::Result<usize> {
             let mut deleted = 0;
             for entry in fs::read_dir(directory)? {
@@ -199,6 +264,20 @@ impl BlockStore {
     }
 }
 
+/// The blocks of some versions, and whether all of them could be read.
+fn visit(roots: &[Root], get: impl Fn(&BlockHash) -> Option<Bytes>) -> (HashSet<BlockHash>, bool) {
+    let (mut found, mut is_whole) = (HashSet::new(), true);
+    let mut unvisited: Vec<BlockHash> = roots.iter().map(|root| root.block()).collect();
+    while let Some(hash) = unvisited.pop() {
+        if found.insert(hash) {
+            let node = get(&hash).and_then(|bytes| decode(&bytes).ok());
+            is_whole &= node.is_some();
+            unvisited.extend(node.iter().flat_map(|node| node.below()));
+        }
+    }
+    (found, is_whole)
+}
+
 fn is_older(file: &Path, age: Duration) -> bool {
     let modified = fs::metadata(file).and_then(|metadata| metadata.modified());
     modified.is_ok_and(|modified| modified.elapsed().is_ok_and(|elapsed| elapsed > age))
@@ -227,6 +306,23 @@ mod tests {
         assert_eq!(store.getter()(&hash), None);
         store.put(b"block").unwrap();
         assert!(store.getter()(&hash).is_some(), "storing a block again repairs it");
+    }
+
+    #[test]
+    fn the_blocks_of_a_patch_go_soon_after_the_next_unless_somebody_uses_them() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = BlockStore::open(directory.path()).unwrap();
+        let mut root = TreeBuilder::new(|_, bytes: Vec<u8>| store.put(&bytes).map(drop)).finish().unwrap().root;
+        let versions @ [superseded, assigned, pulled, _] = [1, 2, 3, 4].map(|size| {
+            let file = Entry::File(File { size, mtime_ns: 0, mode: 0o644, digest: None });
+            root = store.patch(root, &[(RelativePath::parse("a/b").unwrap(), Some(file))]).unwrap().root;
+            root
+        });
+        assert!(store.is_whole(pulled));
+        assert_eq!(store.collect_superseded(&[], Instant::now()), 0);
+        assert_eq!(store.collect_superseded(&[assigned], Instant::now() + 2 * SUPERSEDED), 2);
+        assert_eq!(versions.map(|root| store.is_whole(root)), [false, true, true, true]);
+        assert_eq!(store.patch(superseded, &[]), None);
     }
 
     #[test]

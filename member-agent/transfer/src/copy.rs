@@ -23,6 +23,7 @@ mod ends;
 mod file;
 mod foreign;
 mod job;
+mod last_pass;
 mod leased;
 mod listings;
 mod live_tables;

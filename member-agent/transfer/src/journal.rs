@@ -17,6 +17,7 @@ use rusqlite::{Connection, OptionalExtension, params};
 use crate::TransferError;
 use crate::backend::Tag;
 use crate::database::{Durability, open_exclusive};
+use crate::listing::scope::Scope;
 use crate::listing::{Cursor, HasPath, PAGE, columns, entry_at, path_at};
 
 /// The journal of an agent. Clones share one connection; calls block the thread, shortly.
@@ -349,16 +350,17 @@ impl Journal {
         })
     }
 
-    /// The files that are done, in path order.
-    pub(crate) fn done_files<'a>(&'a self, job: &'a str) -> Cursor<'a, DoneFile> {
-        Cursor::new(None, move |after| {
+    /// The files of a scope that are done, in path order.
+    pub(crate) fn done_files<'a>(&'a self, job: &'a str, scope: &'a Scope) -> Cursor<'a, DoneFile> {
+        let all = Cursor::new(None, move |after| {
             self.with("read progress", |connection| {
                 let sql = "SELECT path, kind, size, mtime, mode, target, digest, source_tag, target_tag
                            FROM files WHERE job = ?1 AND key > ?2 ORDER BY key LIMIT ?3";
                 let key = after.map(RelativePath::sort_key).unwrap_or_default();
                 connection.prepare_cached(sql)?.query_map(params![job, key, PAGE as i64], done_file)?.collect()
             })
-        })
+        });
+        scope.narrow(all, move |path| self.done_file(job, path))
     }
 
     pub(crate) fn forget_files(&self, job: &str, paths: &[RelativePath]) -> Result<(), TransferError> {

@@ -1,8 +1,11 @@
 //! A point-in-time listing of a dataset's sources in path order, stored in SQLite to bound memory.
 
 mod cursor;
-mod partial;
+pub(crate) mod kept;
+pub(crate) mod partial;
 mod reported;
+pub(crate) mod scope;
+mod sieve;
 pub mod tables;
 pub(crate) mod version;
 
@@ -15,13 +18,17 @@ use fluvial_base::manifest::{
 };
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use rusqlite::{Connection, OptionalExtension, Row, params};
+use rusqlite::{Connection, OpenFlags, OptionalExtension, Row, params};
 use tokio::sync::mpsc;
 
 pub(crate) use self::cursor::{Cursor, HasPath, PAGE};
+use self::sieve::Sieve;
 use crate::backend::local::blocking;
 use crate::backend::{Detail, Found, LISTING_QUEUE, Reader, Tag};
 use crate::{BlockStore, Location, TransferError};
+
+const SUMS: &str = "SELECT COALESCE(SUM(kind <> 1), 0) AS files, COALESCE(SUM(kind = 1), 0) AS dirs,
+                    COALESCE(SUM(size), 0) AS bytes FROM entries";
 
 /// The entries of a listing one by one.
 pub(crate) type Rows<'a> = Cursor<'a, Listed>;
@@ -119,6 +126,10 @@ pub(crate) fn tag_in(revision: &Tag) -> &str {
 pub struct Listing {
     file: PathBuf,
     connection: Arc<Mutex<Connection>>,
+    /// It was [`kept`], so it notes the paths that are written, and has running sums.
+    tracks_changes: bool,
+    /// What backends list is left out if this knows it.
+    sieve: Option<Arc<Sieve>>,
 }
 
 impl Listing {
@@ -145,6 +156,7 @@ impl Listing {
                    mtime INTEGER NOT NULL, mode INTEGER NOT NULL, target TEXT NOT NULL, tag TEXT NOT NULL,
                    mount INTEGER NOT NULL, digest BLOB
                  ) WITHOUT ROWID;
+                 CREATE TABLE changed (path TEXT PRIMARY KEY) WITHOUT ROWID;
                  CREATE TABLE reported (path TEXT PRIMARY KEY, reason TEXT NOT NULL, message TEXT NOT NULL) WITHOUT ROWID;",
             )
         })?;
@@ -157,7 +169,9 @@ impl Listing {
     /// When the file cannot be opened.
     pub fn open(file: &Path) -> Result<Self, TransferError> {
         let open = || {
-            let connection = Connection::open(file)?;
+            // Only one connection writes a listing, so no statement needs to lock the file or to look for changes in it.
+            let connection = Connection::open_with_flags_and_vfs(file, OpenFlags::default(), "unix-none")?;
+            connection.execute_batch("PRAGMA locking_mode = EXCLUSIVE")?;
             // No syncing: a listing lost in a crash is rebuilt.
             connection.execute_batch("PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF")?;
             Ok(connection)
@@ -167,7 +181,12 @@ impl Listing {
             file: file.display().to_string(),
             source,
         })?;
-        Ok(Self { file: file.to_owned(), connection: Arc::new(Mutex::new(connection)) })
+        Ok(Self {
+            file: file.to_owned(),
+            connection: Arc::new(Mutex::new(connection)),
+            tracks_changes: false,
+            sieve: None,
+        })
     }
 
     /// Its file.
@@ -217,20 +236,63 @@ impl Listing {
         async move {
             let path = file.to_owned();
             let listing = blocking(move || Self::create(&path)).await?;
-            for (number, mount) in mounts.iter().enumerate() {
-                if !mount.path.is_root() {
-                    let mode = mount.backend.directory_mode(&RelativePath::root()).await?.unwrap_or(DIRECTORY_MODE);
-                    let own =
-                        Found { path: RelativePath::root(), entry: Entry::Directory { mode }, tag: Tag(String::new()) };
-                    listing.clone().store(mount, number, vec![own]).await?;
-                }
-                let (sender, receiver) = mpsc::channel(LISTING_QUEUE);
-                let list = mount.backend.list(detail.unwrap_or_else(|| mount.backend.source_detail()), sender);
-                futures::try_join!(list, listing.receive(mount, number, receiver))?;
-            }
+            listing.receive_all(mounts, detail).await?;
             blocking(move || listing.make_tree().map(|()| listing)).await
         }
         .boxed()
+    }
+
+    /// Lists all mounts again. A listing that was kept is updated in place with the help of the file `scratch`; any other is
+    /// replaced by one in that file.
+    pub(crate) fn list_again<'a>(
+        self,
+        scratch: &'a Path,
+        mounts: &'a [OpenMount],
+        detail: Option<Detail>,
+    ) -> BoxFuture<'a, Result<Self, TransferError>> {
+        async move {
+            let count = self.tracks_changes.then(|| self.sums()).transpose()?.map(|sums| sums.files + sums.dirs);
+            let Some(count) = count.filter(|count| *count <= sieve::MAX_ENTRIES) else {
+                return Self::list(scratch, mounts, detail).await;
+            };
+            let known = self.clone();
+            let read = move || known.with("read listing", |connection| Sieve::read(connection, count as usize));
+            let sieve = Arc::new(blocking(read).await?);
+            let fresh = Self { sieve: Some(sieve.clone()), ..Self::create(scratch)? };
+            fresh.receive_all(mounts, detail).await?;
+            // A walk lists every directory, and no name twice.
+            let is_tree = matches!(mounts, [only] if only.path.depth() <= 1 && only.backend.capabilities().is_local);
+            blocking(move || {
+                self.with("write listing", |connection| {
+                    connection.execute_batch("DELETE FROM reported; DELETE FROM tables")?;
+                    sieve.remove_unseen(connection)
+                })?;
+                self.add_report_of(&fresh)?;
+                let mut page = fresh.page(None)?;
+                while let Some(last) = page.last() {
+                    self.insert(&page)?;
+                    page = fresh.page(Some(&last.path))?;
+                }
+                if is_tree { Ok(self) } else { self.make_tree().map(|()| self) }
+            })
+            .await
+        }
+        .boxed()
+    }
+
+    async fn receive_all(&self, mounts: &[OpenMount], detail: Option<Detail>) -> Result<(), TransferError> {
+        for (number, mount) in mounts.iter().enumerate() {
+            if !mount.path.is_root() {
+                let mode = mount.backend.directory_mode(&RelativePath::root()).await?.unwrap_or(DIRECTORY_MODE);
+                let own =
+                    Found { path: RelativePath::root(), entry: Entry::Directory { mode }, tag: Tag(String::new()) };
+                self.clone().store(mount, number, vec![own]).await?;
+            }
+            let (sender, receiver) = mpsc::channel(LISTING_QUEUE);
+            let list = mount.backend.list(detail.unwrap_or_else(|| mount.backend.source_detail()), sender);
+            futures::try_join!(list, self.receive(mount, number, receiver))?;
+        }
+        Ok(())
     }
 
     /// Stores what a mount's backend lists.
@@ -242,9 +304,11 @@ impl Listing {
     ) -> Result<(), TransferError> {
         let mut batch = Vec::new();
         while found.recv_many(&mut batch, LISTING_QUEUE).await > 0 {
-            self.clone().store(mount, number, std::mem::take(&mut batch)).await?;
+            if batch.len() >= PAGE {
+                self.clone().store(mount, number, std::mem::take(&mut batch)).await?;
+            }
         }
-        self.clone().store(mount, number, Vec::new()).await
+        self.clone().store(mount, number, batch).await
     }
 
     /// Stores a batch of entries, and what the backend has skipped so far.
@@ -262,12 +326,23 @@ impl Listing {
                     name: path.to_string(),
                     why: error.to_string(),
                 })?;
-                rows.push(Listed { path, entry, tag, mount: number });
+                let row = Listed { path, entry, tag, mount: number };
+                if let Some(sieve) = &self.sieve {
+                    self.note_table(&row)?;
+                    if sieve.sees((row.path.as_str(), columns(&row.entry), &row.tag.0, number as i64)) {
+                        continue;
+                    }
+                }
+                rows.push(row);
             }
-            let conflict = self.with("write listing", |connection| insert(connection, &rows))?;
-            conflict.map_or(Ok(()), |path| Err(TransferError::MountConflict { path }))
+            self.insert(&rows)
         })
         .await
+    }
+
+    fn insert(&self, rows: &[Listed]) -> Result<(), TransferError> {
+        let conflict = self.with("write listing", |connection| insert(connection, rows))?;
+        conflict.map_or(Ok(()), |path| Err(TransferError::MountConflict { path }))
     }
 
     /// Adds the directories that only their contents imply, with an empty tag, and drops each object `a` that its store has
@@ -357,8 +432,7 @@ impl Listing {
     /// When the file cannot be read.
     pub fn sums(&self) -> Result<Totals, TransferError> {
         self.with("read listing", |connection| {
-            let sql =
-                "SELECT COALESCE(SUM(kind <> 1), 0), COALESCE(SUM(kind = 1), 0), COALESCE(SUM(size), 0) FROM entries";
+            let sql = if self.tracks_changes { "SELECT * FROM sums" } else { SUMS };
             let number = |row: &Row<'_>, at| row.get::<_, i64>(at).map(i64::cast_unsigned);
             connection.query_row(sql, [], |row| {
                 Ok(Totals { files: number(row, 0)?, dirs: number(row, 1)?, bytes: number(row, 2)? })

@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use fluvial_base::causes::chain;
 use fluvial_base::file_report::{Reason, ReportedFile, Summary};
-use fluvial_base::manifest::{DIRECTORY_MODE, Entry, Root, Totals, diff};
+use fluvial_base::manifest::{DIRECTORY_MODE, Edit, Entry, Root, Totals, diff, lookup};
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use tokio::sync::Semaphore;
@@ -22,6 +22,9 @@ use crate::backend::{Detail, Tag};
 use crate::digest::read_digest;
 use crate::first_scan::FirstScan;
 use crate::flow::{End, Flow, Limits, Step};
+use crate::listing::kept::Manifests;
+use crate::listing::partial::disjoint;
+use crate::listing::scope::MAX_CHANGES;
 use crate::listing::{Listed, Listing, OpenMount, PAGE, Rows, tag_in};
 use crate::{BlockStore, TransferError};
 
@@ -91,22 +94,20 @@ pub fn scan<'a>(
 
 async fn run(mounts: &[OpenMount], blocks: BlockStore, history: ScanHistory) -> Result<Scan, TransferError> {
     let scratch = blocks.scratch()?;
-    let previous = history.listing.as_ref().filter(|file| file.exists()).and_then(|file| Listing::open(file).ok());
+    let previous = history.listing.as_deref().and_then(Listing::open_kept);
     let flow = Flow::new(LOOKUPS, End::Store, End::Local);
     let first = history.first.clone().filter(|_| previous.is_none() && mounts.iter().all(asks));
     let scanner = Scanner { mounts, previous, first, lookups: flow, reads: Semaphore::new(CONCURRENT_READS) };
-    let described = match Box::pin(scanner.changes(scratch.path(), &history)).await? {
-        Some(described) => described,
-        None => {
-            let (file, began) = (scratch.path().join("listed"), Instant::now());
-            let listed = scanner.lookups.observe(Step::Source, Listing::of_sources(&file, mounts)).await?;
-            if let Some(first) = &scanner.first {
-                let listed = listed.clone();
-                first.announce(blocking(move || listed.sums()).await?, began.elapsed()).await;
-            }
-            scanner.describe_all(listed).await?
-        }
-    };
+    if let Some(scan) = Box::pin(scanner.changes(scratch.path(), &history, &blocks)).await? {
+        return Ok(scan);
+    }
+    let (file, began) = (scratch.path().join("listed"), Instant::now());
+    let listed = scanner.lookups.observe(Step::Source, Listing::of_sources(&file, mounts)).await?;
+    if let Some(first) = &scanner.first {
+        let listed = listed.clone();
+        first.announce(blocking(move || listed.sums()).await?, began.elapsed()).await;
+    }
+    let described = scanner.describe_all(listed, false).await?;
     let previous = scanner.previous;
     blocking(move || {
         let mut known = previous.as_ref().map(Rows::of);
@@ -120,47 +121,98 @@ async fn run(mounts: &[OpenMount], blocks: BlockStore, history: ScanHistory) -> 
             Ok(row.entry)
         })?;
         let listed_root = has_digests.then(|| described.build(&blocks, |row| Ok(row.entry.without_digest())));
-        let listed_root = listed_root.transpose()?.map(|built| built.root);
+        let manifests = Manifests { root: built.root, listed: listed_root.transpose()?.unwrap_or(built).root };
         let current = history.current.filter(|current| has_same_files(*current, built.root, &blocks));
-        let skipped = described.store_report(&blocks)?;
-        if let Some(kept) = &history.listing {
-            described.keep(kept, &Vec::from_iter([Some(built.root), listed_root, current].into_iter().flatten()))?;
-        }
+        let scan = finish(&described, history.listing.as_deref(), (manifests, built.totals), current, &blocks)?;
         drop(scratch);
-        Ok(Scan {
-            root: current.unwrap_or(built.root),
-            totals: built.totals,
-            digested: current.is_some(),
-            listed_root,
-            has_rewrites,
-            skipped,
-        })
+        Ok(Scan { has_rewrites, ..scan })
     })
     .await
 }
 
+/// Stores the report, and keeps the listing under every root of its version.
+fn finish(
+    listing: &Listing,
+    kept: Option<&Path>,
+    (manifests @ Manifests { root, listed }, totals): (Manifests, Totals),
+    current: Option<Root>,
+    blocks: &BlockStore,
+) -> Result<Scan, TransferError> {
+    let skipped = listing.store_report(blocks)?;
+    if let Some(kept) = kept {
+        listing.forget_changes()?;
+        listing.keep(kept, &[root, listed, current.unwrap_or(root)].map(|root| root.to_string()), manifests)?;
+    }
+    let (digested, listed_root) = (current.is_some(), (listed != root).then_some(listed));
+    Ok(Scan { root: current.unwrap_or(root), totals, digested, listed_root, has_rewrites: false, skipped })
+}
+
+/// The scan of a kept listing that has been brought up to date. `before` are the manifests that it was kept with.
+fn patched(
+    listing: &Listing,
+    before: Manifests,
+    history: &ScanHistory,
+    blocks: &BlockStore,
+) -> Result<Scan, TransferError> {
+    let edit = |path| listing.get(&path).map(|row| (path, row.map(|row| row.entry)));
+    let mut paths = listing.changed(MAX_CHANGES)?;
+    paths.iter_mut().for_each(|paths| paths.sort());
+    let edits: Option<Vec<Edit>> = paths.map(|paths| paths.into_iter().map(edit).collect()).transpose()?;
+    let build = |base, view: fn(&Entry) -> Entry| {
+        let viewed = |(path, entry): &Edit| (path.clone(), entry.as_ref().map(view));
+        let built = edits.as_ref().and_then(|edits| blocks.patch(base, &Vec::from_iter(edits.iter().map(viewed))));
+        built.map_or_else(|| listing.build(blocks, |row| Ok(view(&row.entry))), Ok)
+    };
+    let (built, listed) = (build(before.root, Entry::clone)?, build(before.listed, Entry::without_digest)?.root);
+    // A manifest with digests shares no block with one without, so comparing them is the last resort.
+    let current = history.current.filter(|current| {
+        let is_there = |(path, entry): &Edit| {
+            let found = lookup(*current, path, &blocks.getter()).ok().flatten();
+            found.map(|item| item.entry().without_digest()) == entry.as_ref().map(Entry::without_digest)
+        };
+        (built.root == before.root && listing.kept_as(&current.to_string()).is_some())
+            || (edits.iter().flatten().take(PAGE).all(is_there) && has_same_files(*current, built.root, blocks))
+    });
+    finish(listing, history.listing.as_deref(), (Manifests { root: built.root, listed }, built.totals), current, blocks)
+}
+
 impl Scanner<'_> {
-    /// The kept listing with what has changed below the reported prefixes; `None` if the sources must be listed in full.
-    async fn changes(&self, scratch: &Path, history: &ScanHistory) -> Result<Option<Listing>, TransferError> {
-        let (Some(kept), Some((root, prefixes))) = (history.listing.clone(), history.changes.clone()) else {
-            return Ok(None);
-        };
-        let file = scratch.join("patched");
-        let Some(listing) = blocking(move || Ok(Listing::copy_of_kept(&kept, root, &file))).await? else {
-            return Ok(None);
-        };
-        let fresh = match listing.list_prefixes(&scratch.join("changed"), self.mounts, &prefixes).await {
-            Ok(Some(fresh)) => self.describe_all(fresh).await?,
+    /// Scans only the reported prefixes; `None` if the sources must be listed in full.
+    async fn changes(
+        &self,
+        scratch: &Path,
+        history: &ScanHistory,
+        blocks: &BlockStore,
+    ) -> Result<Option<Scan>, TransferError> {
+        let (Some(kept), Some((root, prefixes))) = (self.previous.clone(), &history.changes) else { return Ok(None) };
+        let Some(before) = kept.kept_as(&root.to_string()) else { return Ok(None) };
+        let prefixes = disjoint(prefixes, self.mounts);
+        let fresh = match kept.list_prefixes(&scratch.join("changed"), self.mounts, &prefixes).await {
+            Ok(Some(fresh)) => self.describe_all(fresh, true).await?,
             Err(error) if error.is_transient() => return Err(error),
             // A policy may allow only the source's own prefix.
             Ok(None) | Err(_) => return Ok(None),
         };
-        let mounts = self.mounts.to_vec();
-        blocking(move || Ok(listing.replace_prefixes(&prefixes, &fresh, &mounts)?.then_some(listing))).await
+        let (mounts, history, blocks) = (self.mounts.to_vec(), history.clone(), blocks.clone());
+        blocking(move || {
+            let (mut rows, mut has_rewrites) = (Rows::of(&fresh), false);
+            while let Some(row) = rows.next()? {
+                let digest = row.entry.digest();
+                has_rewrites |= digest.is_some() && kept.get(&row.path)?.is_none_or(|it| it.entry.digest() != digest);
+            }
+            // A directory of its own, since a scan that is stopped removes the other one.
+            let scratch = blocks.scratch()?;
+            let listing = kept.take(&scratch.path().join("patched"))?;
+            if !listing.replace_prefixes(&prefixes, &fresh, &mounts)? {
+                return listing.keep(kept.file(), &[], before).map(|()| None);
+            }
+            Ok(Some(Scan { has_rewrites, ..patched(&listing, before, &history, &blocks)? }))
+        })
+        .await
     }
 
     /// Gives the entries of a listing all their metadata, and their revisions for tags.
-    async fn describe_all(&self, listed: Listing) -> Result<Listing, TransferError> {
+    async fn describe_all(&self, listed: Listing, is_partial: bool) -> Result<Listing, TransferError> {
         self.lookups.prepare(0);
         let details: Vec<_> = self.mounts.iter().map(|mount| (mount.backend.source_detail(), asks(mount))).collect();
         let details: Arc<[_]> = details.into();
@@ -174,7 +226,10 @@ impl Scanner<'_> {
                 let mut known = previous.as_ref().map(|previous| Rows::after(previous, cursor));
                 for row in page {
                     // A previous listing that cannot be read only costs requests.
-                    let known = known.as_mut().and_then(|known| known.seek(&row.path).ok()?);
+                    let known = match &previous {
+                        Some(previous) if is_partial => previous.get(&row.path).ok().flatten(),
+                        _ => known.as_mut().and_then(|known| known.seek(&row.path).ok()?),
+                    };
                     match without_request(details[row.mount], row, known) {
                         Ok(row) => done.push(row),
                         Err(pair) => open.push(pair),

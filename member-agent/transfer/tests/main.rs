@@ -13,6 +13,7 @@ mod faults;
 mod gate;
 mod hf;
 mod in_place;
+mod incremental;
 mod kept_versions;
 mod listings;
 mod mirror_model;

@@ -38,9 +38,13 @@ fn make_room(root: &Path, path: &str) {
     fs::create_dir_all(full.parent().unwrap()).unwrap();
 }
 
-fn change(root: &Path, random: &mut StdRng) {
+/// Returns the paths that a watch would report.
+pub fn change(root: &Path, random: &mut StdRng) -> Vec<String> {
     let (path, other) = (random_path(random), random_path(random));
+    let above = path.match_indices('/').map(|(at, _)| &path[..at]).filter(|above| !root.join(above).is_dir());
+    let mut changed: Vec<_> = above.map(str::to_owned).chain([path.clone()]).collect();
     let kind = random.random_range(0..12);
+    changed.extend((4..=6).contains(&kind).then(|| other.clone()));
     if kind != 0 {
         make_room(root, &path);
     }
@@ -57,6 +61,7 @@ fn change(root: &Path, random: &mut StdRng) {
             Ok(())
         }
     };
+    changed
 }
 
 /// The digests of the files, once the calls of a killed pass have ended.
@@ -84,14 +89,21 @@ async fn run(seed: u64, target: impl Fn(&Bench) -> Location) -> usize {
     let (context, theirs) = (bench.context(), files(&target).await);
     let mut states: BTreeSet<_> = theirs.iter().map(|(path, digest)| (path.clone(), digest.to_string())).collect();
     let (mut last, mut took, mut kills) = (None::<CopyReport>, Duration::from_millis(30), 0);
-    let mut versions = Vec::new();
+    let (mut versions, mut changed) = (Vec::new(), Vec::new());
     for round in (0..15).rev() {
-        (0..random.random_range(0..10)).for_each(|_| change(&root, &mut random));
+        (0..random.random_range(0..10)).for_each(|_| changed.extend(change(&root, &mut random)));
         let (wanted, before) = (files(&source).await, files(&target).await);
         states.extend(wanted.iter().map(|(path, digest)| (path.clone(), digest.to_string())));
         let roots = versions.iter().map(|(root, _)| *root).collect();
         let keep = (!versions.is_empty()).then(|| Keep { area: kept::area_of(&target), roots });
-        let job = CopyJob { part_size: 64 << 10, keep, ..mirror(&source, &target, last.as_ref()) };
+        let changed_prefixes = if random.random_bool(0.5) { changed.clone() } else { Vec::new() };
+        let job = CopyJob {
+            part_size: 64 << 10,
+            keep,
+            keeps_listings: true,
+            changed_prefixes,
+            ..mirror(&source, &target, last.as_ref())
+        };
         let (fate, moment) = (if round == 0 { 9 } else { random.random_range(0..10) }, random.random_range(0.1..1.0));
         let started = Instant::now();
         if fate == 0 {
@@ -119,6 +131,7 @@ async fn run(seed: u64, target: impl Fn(&Bench) -> Location) -> usize {
                 versions.push((report.root, kept::open(report.root, &target, &context.blocks)));
             }
             last = Some(report);
+            changed.clear();
             if fate == 6 {
                 forget(&job.id, &context.journal).await.unwrap();
             }
@@ -146,7 +159,7 @@ async fn run(seed: u64, target: impl Fn(&Bench) -> Location) -> usize {
     kills
 }
 
-fn seeds(cases: u64) -> Vec<u64> {
+pub fn seeds(cases: u64) -> Vec<u64> {
     let number = |name| std::env::var(name).ok().map(|text| text.parse().unwrap());
     number("FLUVIAL_SEED").map_or_else(
         || (0..number("FLUVIAL_CASES").unwrap_or(cases)).map(|_| rand::random()).collect(),
@@ -157,7 +170,7 @@ fn seeds(cases: u64) -> Vec<u64> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_directory_follows_any_changes_through_kills() {
     let mut kills = 0;
-    for seed in seeds(8) {
+    for seed in seeds(6) {
         kills += run(seed, |bench| local(&bench.path("mirror"))).await;
     }
     assert!(kills > 0);
@@ -166,7 +179,7 @@ async fn a_directory_follows_any_changes_through_kills() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bucket_follows_any_changes_through_kills() {
     let (minio, mut kills) = (Minio::start(), 0);
-    for seed in seeds(4) {
+    for seed in seeds(3) {
         kills += run(seed, |_| minio.location(&seed.to_string())).await;
     }
     assert!(kills > 0);

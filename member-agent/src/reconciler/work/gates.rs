@@ -87,7 +87,17 @@ impl WorkContext {
         let parse = |roots: &[String]| roots.iter().map(|root| root.parse()).collect::<Result<Vec<Root>, _>>();
         let (roots, written_roots) = (parse(&work.roots)?, parse(&work.written_roots)?);
         let update = Update { text: work.text.clone(), series: work.series, number: work.number, roots, written_roots };
-        let fetch = |hash| blocks::fetch(&self.link, &self.blocks, hash).map_err(blocks::not_fetched).boxed();
+        let fetch = |hash| {
+            async move {
+                // Fetching a block that is here would keep it for days.
+                let get = self.blocks.getter();
+                match fluvial_runtime::spawn_blocking(move || get(&hash)).await {
+                    Ok(Some(block)) => Ok(block),
+                    _ => blocks::fetch(&self.link, &self.blocks, hash).map_err(blocks::not_fetched).await,
+                }
+            }
+            .boxed()
+        };
         Ok(gate.describe(&update, &self.blocks, &fetch).await?)
     }
 

@@ -12,21 +12,31 @@ use crate::ledger::Secrets;
 use crate::{blocks, locate};
 
 impl WorkContext {
-    async fn pulled_all(&self, roots: &[String]) -> Result<Vec<Root>, WorkError> {
+    /// Roots whose blocks are on this machine. Work that `is_partial` does not check again those that were here before.
+    pub(super) async fn pulled_all(&self, roots: &[String], is_partial: bool) -> Result<Vec<Root>, WorkError> {
         let roots = roots.iter().map(|root| root.parse()).collect::<Result<Vec<Root>, _>>()?;
-        blocks::pull_all(&self.link, &self.blocks, &roots).await?;
+        if is_partial {
+            blocks::pull_once(&self.link, &self.blocks, &roots).await?;
+        } else {
+            blocks::pull_all(&self.link, &self.blocks, &roots).await?;
+        }
         Ok(roots)
     }
 
     /// The versions that a pass over `target` keeps or checks, with their blocks on this machine.
-    pub(super) async fn kept_by(&self, work: &MigrateWork, target: &Location) -> Result<Option<Keep>, WorkError> {
+    pub(super) async fn kept_by(
+        &self,
+        work: &MigrateWork,
+        target: &Location,
+        is_partial: bool,
+    ) -> Result<Option<Keep>, WorkError> {
         let Some(keep) = work.keep() else { return Ok(None) };
         let area = Location { uri: keep.area.to_string(), ..target.clone() };
-        Ok(Some(Keep { area, roots: self.pulled_all(&keep.roots).await? }))
+        Ok(Some(Keep { area, roots: self.pulled_all(&keep.roots, is_partial).await? }))
     }
 
     pub(super) async fn maintain_area(&self, work: &KeepWork, secrets: &Secrets) -> Result<Report, WorkError> {
-        let (area, roots) = (locate::location(&work.area, secrets)?, self.pulled_all(&work.roots).await?);
+        let (area, roots) = (locate::location(&work.area, secrets)?, self.pulled_all(&work.roots, false).await?);
         let (root, mut imports) = (work.root.parse()?, Vec::new());
         for endpoint in &work.imports {
             imports.extend(self.open_kept(&work.dataset, &locate::mount(endpoint, secrets)?)?);

@@ -123,28 +123,28 @@ impl WorkContext {
         let (mounts, sources) = self.sources(work, secrets)?;
         let mut job = CopyJob::new(job_id(work), mounts, target);
         job.source_root = self.pulled(work.root.as_deref()).await?;
+        if let Some(follows) = work.pass.as_ref().and_then(|pass| pass.follows.as_ref()) {
+            (job.keeps_listings, job.changed_prefixes) = (true, follows.prefixes.clone());
+        }
+        let is_partial = !job.changed_prefixes.is_empty();
         job.mode = match work.task() {
             Task::Create => Mode::Create,
             Task::Continue => Mode::Continue,
-            Task::Mirror { previous_root, rules } => {
-                Mode::Mirror { previous: self.pulled(previous_root.as_deref()).await?, rules: *rules }
-            }
+            Task::Mirror { previous_root, rules } => Mode::Mirror {
+                previous: self.pulled_all(previous_root.as_slice(), is_partial).await?.pop(),
+                rules: *rules,
+            },
             Task::Check => Mode::Check,
         };
         if work.root.is_none() && matches!(job.mode, Mode::Mirror { .. }) {
             self.first_scans.offer(&work.dataset.uid, &self.journal, &job.id);
         }
-        job.keep = self.kept_by(work, &job.target).await?;
+        job.keep = self.kept_by(work, &job.target, is_partial).await?;
         let parent = job.target.uri.rsplit_once('/').map_or("", |(parent, _)| parent);
         job.series = Some(format!("{} {parent}", work.dataset.uid));
         if let Some(pass) = &work.pass {
             (job.reports_failures, job.dry_run, job.max_bytes) = (true, pass.dry_run, pass.max_bytes);
             job.restore = pass.restore;
-            // Only S3 sends notifications, and a relay lists everything.
-            let is_notified = work.relay.is_none() && work.sources.iter().any(|source| source.uri.scheme() == "s3");
-            if let Some(follows) = pass.follows.as_ref().filter(|_| is_notified) {
-                (job.keeps_listings, job.changed_prefixes) = (true, follows.prefixes.clone());
-            }
         }
         let to = job.open_target()?;
         job.shares_target = work.shares_target;

@@ -29,6 +29,7 @@ use tokio::sync::mpsc;
 use self::files::{Inner, View, hash_range, mtime_of, read_range, tag_of};
 pub use self::files::{is_temporary, temporary_name};
 pub(crate) use self::threads::{blocking, on_one_thread};
+pub(crate) use self::walk::EXACT;
 use super::attributes::Attributes;
 use super::bucket::Bucket;
 use super::calls::Calls;
@@ -36,7 +37,7 @@ use super::relay::Relay;
 use super::selector::Selector;
 use super::skipped::SkipLog;
 use super::types::{Detail, Found, PartLimits, RESERVED_NAME, Tag, TargetState, Written};
-use super::{LISTING_QUEUE, Reader, StorageBackend, read_if_listed};
+use super::{Reader, StorageBackend, read_if_listed};
 use crate::TransferError;
 use crate::location::{Access, Location};
 use crate::protected::{self, Protected};
@@ -149,20 +150,8 @@ impl LocalBackend {
 
     /// Sends every entry except temporary files, which it returns.
     async fn list_visible(&self, visible: mpsc::Sender<Found>) -> Result<Vec<Found>, TransferError> {
-        let (inner, (found, mut all)) = (self.inner.clone(), mpsc::channel::<Found>(LISTING_QUEUE));
-        let forward = async move {
-            let mut temporary = Vec::new();
-            while let Some(found) = all.recv().await {
-                if !found.entry.is_directory() && found.path.name().is_some_and(is_temporary) {
-                    temporary.push(found);
-                } else if visible.send(found).await.is_err() {
-                    break;
-                }
-            }
-            temporary
-        };
-        let (walked, temporary) = tokio::join!(blocking(move || walk::walk(&inner, &found)), forward);
-        walked.map(|()| temporary)
+        let inner = self.inner.clone();
+        blocking(move || walk::walk(&inner, &visible)).await
     }
 
     /// Feeds a range of the version `tag` to `hasher` without holding it in memory; less at the end of the file.
@@ -283,8 +272,9 @@ impl Reader for LocalBackend {
         backends::FILE.capabilities
     }
 
-    async fn list_prefixes(&self, _: &[&str], _: mpsc::Sender<Found>) -> Result<bool, TransferError> {
-        Ok(false)
+    async fn list_prefixes(&self, prefixes: &[&str], found: mpsc::Sender<Found>) -> Result<bool, TransferError> {
+        let (inner, prefixes) = (self.inner.clone(), Vec::from_iter(prefixes.iter().map(|it| (*it).to_owned())));
+        blocking(move || walk::walk_prefixes(&inner, &prefixes, &found)).await
     }
 
     async fn describe(&self, path: &RelativePath) -> Result<Found, TransferError> {

@@ -16,7 +16,7 @@ use crate::journal::{Done, DoneFile};
 use crate::listing::{Listed, top_mode};
 
 /// Read, write and search for the owner.
-const OWNER: u32 = 0o700;
+pub(super) const OWNER: u32 = 0o700;
 /// Directories of a store that are looked up or made together.
 const CONCURRENT_REQUESTS: usize = 32;
 

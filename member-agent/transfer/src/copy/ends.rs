@@ -1,39 +1,46 @@
 //! Finds out what the two ends of a pass have, with requests in proportion to the change where that is known.
 //!
-//! A follower keeps both listings of its last complete pass. After notifications, it lists only their prefixes at the source
-//! and looks up only the changed paths at the target. Whenever that cannot give the result of a full listing, one is made.
+//! After notifications, a pass that has the listings of the last one lists only their prefixes at the source, and looks up only
+//! the changed paths at the target. Whenever that cannot give the result of a full listing, one is made.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use fluvial_base::file_report::Reason;
-use fluvial_base::manifest::{Entry, RelativePath, Root};
+use fluvial_base::manifest::{Entry, RelativePath};
 use futures::{StreamExt as _, stream};
 
 use super::job::{CopyContext, CopyJob, Mode};
+use super::last_pass::LastPass;
 use super::listings::listing_file;
 use super::shared::Shared;
+use crate::TransferError;
 use crate::backend::local::blocking;
 use crate::backend::{Detail, Found, StorageBackend};
+use crate::listing::partial::disjoint;
 use crate::listing::{Listed, Listing, OpenMount, PAGE};
-use crate::{BlockStore, TransferError};
 
 /// One path in this many may be looked up in place of a listing, which costs about the same at a store.
 const ENTRIES_PER_LOOKUP: u64 = 100;
 pub(super) const MAX_LOOKUPS: usize = 10_000;
 const CONCURRENT_LOOKUPS: usize = 64;
 
+/// Lists the sources into the file `which`, or brings a `known` listing up to date.
 pub(super) async fn list_source(
     job: &CopyJob,
     ctx: &CopyContext,
     sources: &[OpenMount],
     which: &str,
+    known: Option<Listing>,
 ) -> Result<Listing, TransferError> {
     let file = |which| listing_file(&ctx.journal, &job.id, which);
     // A prefix goes away with its last object. That is an empty source to a user who expects removals.
     let may_be_empty = job.mode.rules().is_some_and(|rules| rules.allow_empty || rules.max_delete.is_some())
         && matches!(sources, [only] if only.backend.source_detail() == Detail::Tags);
-    let listing = match Listing::to_read(&file(which), sources, job.source_root, &ctx.blocks).await {
+    let listed = match known {
+        Some(known) => known.list_again(&file("again"), sources, None).await,
+        None => Listing::to_read(&file(which), sources, job.source_root, &ctx.blocks).await,
+    };
+    let listing = match listed {
         Err(TransferError::NotFound { .. }) if may_be_empty || job.source_root.is_some() => {
             Listing::create(&file(which))?
         }
@@ -52,51 +59,35 @@ pub(super) async fn list_source(
     .await
 }
 
-/// Lists the target, treating a missing one as empty.
-pub(super) async fn list_target(target: &Arc<dyn StorageBackend>, file: PathBuf) -> Result<Listing, TransferError> {
-    let mount = OpenMount { path: RelativePath::root(), backend: target.clone() };
-    match Listing::of(&file, &[mount], target.verify_detail()).await {
+/// Lists the target, treating a missing one as empty. `file` is not that of the `known` listing, if that was kept.
+pub(super) async fn list_target(
+    target: &Arc<dyn StorageBackend>,
+    file: PathBuf,
+    known: Option<Listing>,
+) -> Result<Listing, TransferError> {
+    let (mounts, detail) =
+        ([OpenMount { path: RelativePath::root(), backend: target.clone() }], target.verify_detail());
+    let listed = match known {
+        Some(known) => known.list_again(&file, &mounts, Some(detail)).await,
+        None => Listing::of(&file, &mounts, detail).await,
+    };
+    match listed {
         Err(TransferError::NotFound { .. }) => Listing::create(&file),
         result => result,
     }
 }
 
-fn kept_files(job: &CopyJob, blocks: &BlockStore) -> Result<[PathBuf; 2], TransferError> {
-    let file = |end| blocks.scan_listing(&format!("{} {end}", job.id));
-    Ok([file("source")?, file("target")?])
-}
-
-/// Keeps the listings of a complete pass for the next one.
-pub(super) fn keep(shared: &Shared, at_target: &Listing, root: Root) -> Result<(), TransferError> {
-    let [source, target] = kept_files(&shared.job, &shared.blocks)?;
-    // The rest of the report is about this pass.
-    shared.listing.retain_reported(Reason::Unsupported)?;
-    shared.listing.keep(&source, &[root])?;
-    at_target.keep(&target, &[root])
-}
-
-/// The listings of source and target from those of the last pass, if the job knows where the source has changed since. A pass
-/// that may write uses them up.
-pub(super) async fn from_last_pass(
+/// Brings the listings of source and target up to date, if the job knows where the source has changed since the last pass.
+pub(super) async fn list_changes(
     job: &CopyJob,
     ctx: &CopyContext,
     sources: &[OpenMount],
     target: &Arc<dyn StorageBackend>,
+    last: Option<&LastPass>,
 ) -> Result<Option<(Listing, Listing)>, TransferError> {
-    let Mode::Mirror { previous: Some(root), .. } = job.mode else { return Ok(None) };
+    let Some(last) = last.filter(|last| last.is_complete && !job.changed_prefixes.is_empty()) else { return Ok(None) };
     let file = |which| listing_file(&ctx.journal, &job.id, which);
-    let (kept, files) = (kept_files(job, &ctx.blocks)?, [file("source"), file("target")]);
-    let (prefixes, dry_run) = (job.changed_prefixes.clone(), job.dry_run);
-    let is_wanted = !prefixes.is_empty() && job.source_root.is_none() && !job.rereads();
-    let copies = blocking(move || {
-        let copy = |end: usize| is_wanted.then(|| Listing::copy_of_kept(&kept[end], root, &files[end])).flatten();
-        let copies = copy(0).zip(copy(1));
-        for file in kept.iter().filter(|_| !dry_run) {
-            let _ = std::fs::remove_file(file);
-        }
-        Ok(copies)
-    });
-    let Some((listing, at_target)) = copies.await? else { return Ok(None) };
+    let (listing, prefixes) = (last.source.clone(), disjoint(&job.changed_prefixes, sources));
     let fresh = match listing.list_prefixes(&file("again"), sources, &prefixes).await {
         Ok(Some(fresh)) => fresh,
         Err(error) if error.is_transient() => return Err(error),
@@ -104,12 +95,14 @@ pub(super) async fn from_last_pass(
         Ok(None) | Err(_) => return Ok(None),
     };
     let (patched, mounts) = (listing.clone(), sources.to_vec());
-    let changed = blocking(move || {
-        let changed = patched.differences(&prefixes, &fresh, MAX_LOOKUPS + 1)?;
-        Ok(patched.replace_prefixes(&prefixes, &fresh, &mounts)?.then_some(changed))
-    });
-    let Some(changed) = changed.await? else { return Ok(None) };
-    Ok(Some((listing, refreshed(target, at_target, changed, file("target")).await?)))
+    if !blocking(move || patched.replace_prefixes(&prefixes, &fresh, &mounts)).await? {
+        return Ok(None);
+    }
+    let at_target = match listing.changed(MAX_LOOKUPS)? {
+        Some(changed) => refreshed(target, last.target.clone(), changed, file("before")).await?,
+        None => list_target(target, file("before"), Some(last.target.clone())).await?,
+    };
+    Ok(Some((listing, at_target)))
 }
 
 /// What the target has once the steps of the pass are done.
@@ -127,7 +120,7 @@ pub(super) async fn after_steps(shared: &Arc<Shared>) -> Result<Listing, Transfe
     });
     match paths.await?.filter(|_| matches!(shared.job.mode, Mode::Mirror { .. }) && !shared.job.rereads()) {
         Some(paths) => refreshed(&shared.target, shared.at_target.clone(), paths, file).await,
-        None => list_target(&shared.target, file).await,
+        None => list_target(&shared.target, file, Some(shared.at_target.clone())).await,
     }
 }
 
@@ -139,7 +132,7 @@ fn involves_marker(shared: &Shared, path: &RelativePath) -> Result<bool, Transfe
     Ok(has_marker || wanted.entry != Entry::DIRECTORY || !shared.listing.has_children(path)?)
 }
 
-/// A listing of the target in which `paths` are as they are now: `known` after looking them up, or a new one in `file`.
+/// A listing of the target in which `paths` are as they are now: `known` after looking them up, or after listing all.
 pub(super) async fn refreshed(
     target: &Arc<dyn StorageBackend>,
     known: Listing,
@@ -148,13 +141,14 @@ pub(super) async fn refreshed(
 ) -> Result<Listing, TransferError> {
     let fewest_entries = (paths.len() as u64 * ENTRIES_PER_LOOKUP).max(PAGE as u64);
     if paths.len() > MAX_LOOKUPS || !known.has_more_than(fewest_entries)? {
-        return list_target(target, file).await;
+        return list_target(target, file, Some(known)).await;
     }
     // Children come before their parents.
     paths.sort_by(|one, other| other.cmp(one));
     let lookups: Vec<_> = paths.iter().map(|path| target.stat(path)).collect();
     let results: Vec<_> = stream::iter(lookups).buffered(CONCURRENT_LOOKUPS).collect().await;
     let is_store = !target.capabilities().has_directories();
+    let outdated = known.clone();
     let patched = blocking(move || {
         for (path, result) in paths.iter().zip(results) {
             let found = match result {
@@ -170,7 +164,7 @@ pub(super) async fn refreshed(
     });
     match patched.await? {
         Some(patched) => Ok(patched),
-        None => list_target(target, file).await,
+        None => list_target(target, file, Some(outdated)).await,
     }
 }
 

@@ -112,10 +112,10 @@ pub struct CopyJob {
     pub restore: Option<RestoreTier>,
     /// The versions that a mirror must not lose, or that a check reads too.
     pub keep: Option<Keep>,
-    /// A mirror's listings are kept for a next pass with `changed_prefixes`.
+    /// Even a small mirror's listings are kept, for a next pass with `changed_prefixes`.
     pub keeps_listings: bool,
     /// If there are any, the sources have changed since the mirror's last pass only at paths that begin with one of these.
-    /// None begins with another or ends with a slash.
+    /// None ends with a slash. `PATH/.` stands for that entry and what is below it.
     pub changed_prefixes: Vec<String>,
 }
 

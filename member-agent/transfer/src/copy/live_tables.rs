@@ -18,7 +18,8 @@ use super::listings::listing_file;
 use super::tables::{Pinned, Tables, for_rows_below};
 use crate::backend::local::blocking;
 use crate::backend::{Found, StorageBackend};
-use crate::listing::{Listed, Listing, OpenMount, Rows};
+use crate::listing::scope::Scope;
+use crate::listing::{Listed, Listing, OpenMount};
 use crate::table_formats::{Commit, DELTA, Role, is_temporary};
 use crate::{Journal, TransferError};
 
@@ -26,7 +27,7 @@ use crate::{Journal, TransferError};
 const PINNED_BYTES: u64 = 32 << 20;
 const PIN_ATTEMPTS: usize = 5;
 
-/// Finds the tables of a mirror, and corrects `listing` for them. `is_kept` says that the listings are from the last pass.
+/// Finds the tables of a mirror, and corrects `listing` for them. `is_kept` says that only changes were listed.
 /// Also returns the listing of the target.
 pub(super) async fn settle(
     job: &CopyJob,
@@ -66,7 +67,7 @@ pub(super) async fn settle(
     if !is_kept || added.is_empty() {
         return Ok((tables, at_target));
     }
-    Ok((tables, ends::refreshed(target, at_target, added, listing_file(&ctx.journal, &job.id, "target")).await?))
+    Ok((tables, ends::refreshed(target, at_target, added, listing_file(&ctx.journal, &job.id, "before")).await?))
 }
 
 /// Reads a pointer as it is now. If that fails, its copy finds out why.
@@ -114,8 +115,9 @@ impl Live {
     ) -> Result<Vec<RelativePath>, TransferError> {
         let mut changed = BTreeSet::new();
         let mut note = |path: &RelativePath| changed.extend(self.tables.around(path).last().cloned());
-        let (mut rows, mut recorded) = (Rows::of(&self.listing), journal.done_files(job));
-        let mut at_target = Rows::of(&self.at_target);
+        let scope = Scope::of(&self.listing, &self.at_target)?;
+        let (mut rows, mut at_target) = (scope.rows(&self.listing), scope.rows(&self.at_target));
+        let mut recorded = journal.done_files(job, &scope);
         while let Some(row) = rows.next()? {
             let there = at_target.seek_past(&row.path, |there| {
                 recorded.seek(&there.path).map(|done| done.iter().for_each(|done| note(&done.path)))
@@ -167,7 +169,7 @@ impl Live {
         let fresh = match self.listing.list_prefixes(&file, sources, &prefixes).await {
             Ok(Some(fresh)) => fresh,
             Err(error) if error.is_transient() => return Err(error),
-            Ok(None) | Err(_) => ends::list_source(job, ctx, sources, which).await?,
+            Ok(None) | Err(_) => ends::list_source(job, ctx, sources, which, None).await?,
         };
         self.tables.add(&fresh).map(|()| fresh)
     }

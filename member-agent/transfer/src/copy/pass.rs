@@ -23,13 +23,15 @@ use super::shared::{Previous, Shared, settle};
 use super::spool::{Spool, clear_spool};
 use super::steps::Steps;
 use super::top_modes::TopModes;
-use super::{archived, directories, ends, foreign, live_tables, obstacles, plan, removal, verify};
+use super::{archived, directories, ends, foreign, last_pass, live_tables, obstacles, plan, removal, verify};
+use crate::backend::local::blocking;
 use crate::backend::{Detail, StorageBackend};
 use crate::error::NAMED_PATHS;
 use crate::flow::{End, Flow, Step};
 use crate::gate::{Gate, Intent, Permit};
 use crate::journal::{Journal, Stage};
 use crate::kept::{Inventory, Keeper};
+use crate::listing::kept::Manifests;
 use crate::listing::version::lacks_digests;
 use crate::listing::{Listing, OpenMount, built};
 use crate::table_formats::ICEBERG;
@@ -49,15 +51,22 @@ pub(super) async fn run(
     let file = |which| listing_file(&ctx.journal, &job.id, which);
     let source = sources.iter().map(|mount| End::of(&*mount.backend)).max().unwrap_or(End::Local);
     let flow = Flow::new(job.limits(), source, End::of(&*target));
+    let taken = (job.clone(), ctx.clone(), sources.clone());
+    let last = blocking(move || last_pass::take(&taken.0, &taken.1, &taken.2)).await?;
+    let (known, known_at_target) = last.as_ref().map(|last| (last.source.clone(), last.target.clone())).unzip();
     let at_target = async {
-        if nothing_there { Listing::create(&file("target")) } else { ends::list_target(&target, file("target")).await }
+        if nothing_there {
+            Listing::create(&file("target"))
+        } else {
+            ends::list_target(&target, file("before"), known_at_target).await
+        }
     };
     let listings = async {
-        if let Some(listings) = Box::pin(ends::from_last_pass(&job, &ctx, &sources, &target)).await? {
+        if let Some(listings) = Box::pin(ends::list_changes(&job, &ctx, &sources, &target, last.as_ref())).await? {
             return Ok((listings, true));
         }
         tokio::try_join!(
-            flow.observe(Step::Source, Box::pin(ends::list_source(&job, &ctx, &sources, "source"))),
+            flow.observe(Step::Source, Box::pin(ends::list_source(&job, &ctx, &sources, "source", known))),
             flow.observe(Step::Target, Box::pin(at_target)),
         )
         .map(|listings| (listings, false))
@@ -83,6 +92,7 @@ pub(super) async fn run(
         streams: Arc::new(Semaphore::new(flow.most_parts)),
         flow,
         top_modes,
+        last_pass: last.map(|last| last.manifests),
         deltas: Arc::new(Semaphore::new(DELTAS)),
         tally: Mutex::default(),
         spool: Spool::open(&ctx.journal, &job.id, source != End::Local),
@@ -134,6 +144,8 @@ async fn plan_and_apply(shared: &Arc<Shared>, gate: &Gate) -> Result<CopyReport,
     let permit = gate.open(intent(shared, stopped_by)?).await?;
     if job.dry_run || stopped_by.is_some() {
         let report = shared.blocking(move |shared| report(shared, None, planned, stopped_by)).await?;
+        let is_complete = report.is_complete() && job.restore.is_none();
+        warn_unless_kept(shared.blocking(move |shared| last_pass::put_back(shared, is_complete)).await);
         return Ok(CopyReport { traffic: Some(traffic), ..report });
     }
     if shared.listing.has_report()? {
@@ -191,24 +203,31 @@ async fn plan_and_apply(shared: &Arc<Shared>, gate: &Gate) -> Result<CopyReport,
         if has_written || has_removals { Box::pin(ends::after_steps(shared)).await? } else { shared.at_target.clone() };
     let listed = at_target.clone();
     let verify = move |shared: &Shared| {
-        let manifest = verify::manifest(shared, &at_target, files.failed == 0 && stopped_by.is_none())?;
+        let verified = verify::manifest(shared, &at_target, files.failed == 0 && stopped_by.is_none())?;
         shared.journal.retain_intents(&shared.job.id, |path| !matches!(at_target.get(path), Ok(None)))?;
-        report(shared, Some(manifest), changes, stopped_by)
+        Ok((report(shared, Some((verified.manifest, verified.listed_root)), changes, stopped_by)?, verified))
     };
-    let mut report = shared.blocking(verify).await?;
+    let (mut report, verified) = shared.blocking(verify).await?;
     report.restores = restores;
     if has_written || matches!(job.mode, Mode::Mirror { previous, .. } if previous != Some(report.root)) {
         report.inventory = inventory(shared, Some(report.root)).await?;
     }
     shared.meter.phase(Phase::Finishing);
     commit(shared, &report).await?;
-    if job.keeps_listings && report.is_complete() {
-        let root = report.root;
-        if let Err(error) = shared.blocking(move |shared| ends::keep(shared, &listed, root)).await {
-            tracing::warn!(error = &error as &dyn std::error::Error, "the next pass will list both ends in full");
-        }
-    }
+    let (manifests, is_complete) =
+        (Manifests { root: report.root, listed: verified.listed_root }, report.is_complete());
+    let keep = move |shared: &Shared| last_pass::keep(shared, &listed, manifests, &verified.unsettled, is_complete);
+    warn_unless_kept(shared.blocking(keep).await);
     Ok(report)
+}
+
+fn warn_unless_kept(kept: Result<(), TransferError>) {
+    if let Err(error) = kept {
+        tracing::warn!(
+            error = &error as &dyn std::error::Error,
+            "the next pass will list and compare both ends in full"
+        );
+    }
 }
 
 /// What a pass that has been planned does to its target.

@@ -2,7 +2,7 @@
 //! cannot be copied.
 
 use fluvial_base::file_report::{Reason, ReportedFile};
-use fluvial_base::manifest::{Entry, RelativePath, Root, walk};
+use fluvial_base::manifest::{Entry, RelativePath, Root, Totals, walk};
 use fluvial_base::transfer::{Changes, Traffic};
 
 use super::directories::final_mode;
@@ -14,6 +14,7 @@ use super::traffic::Estimate;
 use crate::TransferError;
 use crate::backend::{Detail, Tag};
 use crate::journal::{Done, DoneFile};
+use crate::listing::scope::Scope;
 use crate::listing::{Listed, PAGE, Rows, tag_in};
 
 const FOREIGN: &str = "Fluvial did not put it at the target, so it stays";
@@ -25,8 +26,14 @@ pub(super) fn plan(shared: &Shared) -> Result<(Changes, Traffic), TransferError>
         record_manifest(shared, root)?;
     }
     let mut planner = Planner { shared, changes: Changes::default(), in_previous: 0, estimate: Estimate::new(shared) };
-    planner.removals()?;
-    planner.writes()?;
+    let Shared { listing, at_target, .. } = shared;
+    if at_target.tracks_changes() {
+        at_target.mark_changed(&[listing.reported_paths()?, at_target.reported_paths()?].concat())?;
+    }
+    let scope = Scope::of(listing, at_target)?;
+    planner.count_outside(&scope)?;
+    planner.removals(&scope)?;
+    planner.writes(&scope)?;
     let Planner { mut changes, in_previous, estimate, .. } = planner;
     if let Some(previous) = shared.previous.as_ref().filter(|_| !shared.job.mode.is_in_place()) {
         changes.previous_files = shared.journal.count_files(&previous.job)?;
@@ -75,10 +82,24 @@ struct Planner<'a> {
 }
 
 impl Planner<'_> {
+    /// Counts the files outside the scope, which are all in the mirror and unchanged.
+    fn count_outside(&mut self, scope: &Scope) -> Result<(), TransferError> {
+        let (shared, Scope::Only(_)) = (self.shared, scope) else { return Ok(()) };
+        let (all, mut rows, mut inside) = (shared.listing.sums()?, scope.rows(&shared.listing), Totals::default());
+        while let Some(row) = rows.next()? {
+            inside = inside.plus(row.entry.totals());
+        }
+        let files = all.files - inside.files;
+        (self.changes.unchanged, self.changes.previous_files) = (files, files);
+        shared.tally().unchanged += files;
+        shared.meter.reused(files, all.bytes - inside.bytes);
+        Ok(())
+    }
+
     /// Goes through what the target has and the source does not.
-    fn removals(&mut self) -> Result<(), TransferError> {
+    fn removals(&mut self, scope: &Scope) -> Result<(), TransferError> {
         let shared @ Shared { job, journal, .. } = self.shared;
-        let (mut at_target, mut wanted) = (Rows::of(&shared.at_target), Rows::of(&shared.listing));
+        let (mut at_target, mut wanted) = (scope.rows(&shared.at_target), scope.rows(&shared.listing));
         // The topmost path that is a file at one end and a directory at the other, that is foreign, and that is unknown.
         let (mut conflict, mut foreign, mut unknown) = (None, None, None);
         let has_report = shared.listing.has_report()?;
@@ -131,11 +152,12 @@ impl Planner<'_> {
     }
 
     /// Goes through the source.
-    fn writes(&mut self) -> Result<(), TransferError> {
+    fn writes(&mut self, scope: &Scope) -> Result<(), TransferError> {
         let shared = self.shared;
-        let (mut rows, mut at_target) = (Rows::of(&shared.listing), Rows::of(&shared.at_target));
+        let (mut rows, mut at_target) = (scope.rows(&shared.listing), scope.rows(&shared.at_target));
         let (has_report, target_has_report) = (shared.listing.has_report()?, shared.at_target.has_report()?);
-        let (mut recorded, mut page, mut obstructed) = (shared.journal.done_files(&shared.job.id), Vec::new(), None);
+        let (mut recorded, mut page, mut obstructed) =
+            (shared.journal.done_files(&shared.job.id, scope), Vec::new(), None);
         while let Some(row) = rows.next()? {
             leave(&mut obstructed, &row.path);
             let (listed, is_directory) = (at_target.seek(&row.path)?, row.entry.is_directory());

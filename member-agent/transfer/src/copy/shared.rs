@@ -26,6 +26,7 @@ use crate::digest::{merge, part_value};
 use crate::flow::{Flow, Load, Step, Turn};
 use crate::journal::{Done, DoneFile, Journal};
 use crate::kept::{Keeper, Method};
+use crate::listing::kept::Manifests;
 use crate::listing::{Listed, Listing, OpenMount};
 use crate::{Access, BlockStore, TransferError};
 
@@ -74,6 +75,8 @@ pub(super) struct Shared {
     pub(super) listing: Listing,
     /// What the target had when the pass began.
     pub(super) at_target: Listing,
+    /// The manifests of the pass whose listings these two continue.
+    pub(super) last_pass: Option<Manifests>,
     pub(super) steps: Steps,
     pub(super) tables: Tables,
     pub(super) keeper: Option<Keeper>,

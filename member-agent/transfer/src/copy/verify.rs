@@ -1,22 +1,88 @@
 //! The last step of a pass: compares the target's listing with the journal and the source's listing, and builds the manifest
 //! of what the target has.
 
-use fluvial_base::file_report::Reason;
-use fluvial_base::manifest::{Built, RelativePath, Root, TreeBuilder};
+use std::cell::RefCell;
 
+use fluvial_base::file_report::Reason;
+use fluvial_base::manifest::{Built, Edit, Entry, RelativePath, Root, TreeBuilder};
+
+use super::directories::{OWNER, final_mode};
+use super::last_pass;
 use super::shared::Shared;
 use crate::TransferError;
 use crate::error::NAMED_PATHS;
-use crate::listing::{Listed, Listing, Rows, built};
+use crate::listing::scope::{MAX_CHANGES, Scope};
+use crate::listing::{Listed, Listing, built};
 
-/// Returns the manifest, and the root that a scan of the same files finds. A file that is not as it was written fails a new copy, and is
-/// reported for a mirror. The manifest of an incomplete pass also has the files that are yet to be removed.
-pub(super) fn manifest(
+pub(super) struct Verified {
+    /// That of an incomplete pass also has the files that are yet to be removed.
+    pub(super) manifest: Built,
+    /// The root that a scan of the same files finds.
+    pub(super) listed_root: Root,
+    /// Where the target is not simply a copy of the source's listing, up to one path more than a scope can have.
+    pub(super) unsettled: Vec<RelativePath>,
+}
+
+/// A file that is not as it was written fails a new copy, and is reported for a mirror.
+pub(super) fn manifest(shared: &Shared, at_target: &Listing, is_complete: bool) -> Result<Verified, TransferError> {
+    let (blocks, scope) = (&shared.blocks, Scope::of(&shared.listing, at_target)?);
+    if let (Some(last), Scope::Only(paths)) = (shared.last_pass, &scope) {
+        let mut edits: Vec<Edit> = paths.iter().map(|path| (path.clone(), None)).collect();
+        let mut listed_edits = edits.clone();
+        let unsettled = compare(shared, at_target, &scope, is_complete, |path, entry, as_listed| {
+            let at = paths.partition_point(|other| other < path);
+            (edits[at].1, listed_edits[at].1) = (Some(entry), Some(as_listed));
+            Ok(())
+        })?;
+        if let Some((manifest, listed)) = blocks.patch(last.root, &edits).zip(blocks.patch(last.listed, &listed_edits))
+        {
+            return Ok(Verified { manifest, listed_root: listed.root, unsettled });
+        }
+    }
+    let (put, is_patched_next) = (|_, bytes: Vec<u8>| blocks.put(&bytes).map(drop), last_pass::is_wanted(shared)?);
+    let mut tree = TreeBuilder::new(put);
+    let mut listed_tree = TreeBuilder::new(|hash, bytes| if is_patched_next { put(hash, bytes) } else { Ok(()) });
+    let unsettled = compare(shared, at_target, &Scope::All, is_complete, |path, entry, as_listed| {
+        tree.push(path, entry).and_then(|()| listed_tree.push(path, as_listed)).map_err(built)
+    })?;
+    Ok(Verified {
+        manifest: tree.finish().map_err(built)?,
+        listed_root: listed_tree.finish().map_err(built)?.root,
+        unsettled,
+    })
+}
+
+/// Whether a real directory has its mode. One that gets it only at the commit is entered in the listing with it.
+fn has_mode(shared: &Shared, at_target: &Listing, there: &Listed, wanted: &Entry) -> Result<bool, TransferError> {
+    let (&Entry::Directory { mode }, true) = (wanted, shared.target.capabilities().has_directories()) else {
+        return Ok(true);
+    };
+    let entry = Entry::Directory { mode: final_mode(shared, mode) };
+    if there.entry != entry
+        && there.entry == (Entry::Directory { mode: mode | OWNER })
+        && shared.steps.writes.get(&there.path)?.is_some()
+    {
+        return at_target.put(&[Listed { entry, ..there.clone() }]).map(|()| true);
+    }
+    Ok(there.entry == entry)
+}
+
+/// Calls `verified` with each entry of the manifest, and with what a scan would make of it. Returns the unsettled paths.
+fn compare(
     shared: &Shared,
     at_target: &Listing,
+    scope: &Scope,
     is_complete: bool,
-) -> Result<(Built, Root), TransferError> {
-    let Shared { job, journal, listing, blocks, .. } = shared;
+    mut verified: impl FnMut(&RelativePath, Entry, Entry) -> Result<(), TransferError>,
+) -> Result<Vec<RelativePath>, TransferError> {
+    let Shared { job, journal, listing, .. } = shared;
+    let unsettled = RefCell::new(Vec::new());
+    let look_again = |path: &RelativePath| {
+        let mut unsettled = unsettled.borrow_mut();
+        if unsettled.len() <= MAX_CHANGES {
+            unsettled.push(path.clone());
+        }
+    };
     let (mut missing, mut extra, mut different) = (Vec::new(), Vec::new(), Vec::new());
     let note = |paths: &mut Vec<RelativePath>, path: RelativePath, reason: Reason| {
         if listing.reported(&path)?.is_some_and(|known| known.is_failure() || known == Reason::Vanished) {
@@ -30,25 +96,28 @@ pub(super) fn manifest(
         Ok::<_, TransferError>(())
     };
 
-    let mut tree = TreeBuilder::new(|_, bytes: Vec<u8>| blocks.put(&bytes).map(drop));
-    let mut listed_tree = TreeBuilder::new(|_, _| Ok(()));
     let mut not_found = |row: Listed| {
+        look_again(&row.path);
         // A store has no directory whose files were all left out.
         if listing.has_children(&row.path)? { Ok(()) } else { note(&mut missing, row.path, Reason::Missing) }
     };
-    let (mut found, mut wanted, mut recorded) = (Rows::of(at_target), Rows::of(listing), journal.done_files(&job.id));
+    let (mut found, mut wanted, mut recorded) =
+        (scope.rows(at_target), scope.rows(listing), journal.done_files(&job.id, scope));
     while let Some(there) = found.next()? {
         let row = wanted.seek_past(&there.path, &mut not_found)?;
         let done = recorded.seek(&there.path)?.filter(|done| {
             if done.entry.is_directory() { there.entry.is_directory() } else { done.target_tag == there.tag }
         });
+        match (&row, &done) {
+            (Some(row), Some(done))
+                if shared.is_unchanged(row, done) && has_mode(shared, at_target, &there, &done.entry)? => {}
+            _ => look_again(&there.path),
+        }
         match done {
             Some(done) if row.is_some() || !is_complete => {
                 let as_listed = row.filter(|row| shared.has_listed_metadata(row)).map(|row| row.entry);
-                listed_tree
-                    .push(&there.path, as_listed.unwrap_or_else(|| done.entry.without_digest()))
-                    .map_err(built)?;
-                tree.push(&there.path, done.entry).map_err(built)?;
+                let as_listed = as_listed.unwrap_or_else(|| done.entry.without_digest());
+                verified(&there.path, done.entry, as_listed)?;
             }
             _ if row.is_some() => note(&mut different, there.path, Reason::Different)?,
             _ => note(&mut extra, there.path, Reason::Foreign)?,
@@ -65,5 +134,5 @@ pub(super) fn manifest(
             different,
         });
     }
-    Ok((tree.finish().map_err(built)?, listed_tree.finish().map_err(built)?.root))
+    Ok(unsettled.into_inner())
 }

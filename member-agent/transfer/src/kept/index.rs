@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 
-use fluvial_base::manifest::{Change, Difference, Digest, Entry, File, RelativePath, Root, diff, walk};
+use fluvial_base::manifest::{Change, Difference, Digest, Entry, File, Item, RelativePath, Root, diff, lookup, walk};
 use rusqlite::{ToSql, params};
 use tempfile::TempDir;
 
@@ -98,6 +98,20 @@ impl Index {
             let mut statement = connection.prepare_cached("SELECT digest FROM needed WHERE path = ?1")?;
             statement.query_map([path.as_str()], |row| row.get(0).map(Digest::from_bytes))?.collect()
         })
+    }
+
+    /// [`Self::needed_at`] for versions that have not been added, from their manifests.
+    pub(super) fn look_up(&self, roots: &[Root], path: &RelativePath) -> Result<Vec<Digest>, TransferError> {
+        let mut digests = Vec::new();
+        for root in roots {
+            let found = lookup(*root, path, &self.blocks.getter());
+            if let Some(Item::File(File { size: 1.., digest, .. })) =
+                found.map_err(|source| TransferError::Manifest { op: "read a kept version", source })?
+            {
+                digests.extend(digest);
+            }
+        }
+        Ok(digests)
     }
 
     /// Whether any version has these contents anywhere. The first call sorts all digests.

@@ -1,6 +1,7 @@
 //! Sets aside the files of kept versions before a copy loses them, and finds out which versions are whole.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use fluvial_base::manifest::{Digest, RelativePath, Root};
 use futures::future::BoxFuture;
@@ -18,6 +19,8 @@ use crate::{BlockStore, Location, TransferError};
 
 /// Files of an area that are worked on together.
 pub(super) const CONCURRENT_FILES: usize = 16;
+/// After this many lookups in manifests, a run indexes all their files instead.
+const MAX_LOOKUPS: usize = 1000;
 
 /// The versions that a copy keeps.
 #[derive(Debug, Clone)]
@@ -43,6 +46,7 @@ pub(crate) struct Keeper {
     pub(super) index: Arc<Index>,
     roots: Vec<Root>,
     indexed: OnceCell<()>,
+    lookups: AtomicUsize,
     /// By the first byte of a digest, so that equal files are stored once.
     locks: Vec<Mutex<()>>,
 }
@@ -55,11 +59,12 @@ impl Keeper {
             index: Arc::new(Index::create(blocks.clone())?),
             roots: keep.roots.clone(),
             indexed: OnceCell::new(),
+            lookups: AtomicUsize::new(0),
             locks: (0..=u8::MAX).map(|_| Mutex::new(())).collect(),
         })
     }
 
-    /// Reads the manifests on first use: a pass that only adds files never does.
+    /// Reads the manifests on first use: a pass that replaces few files never does.
     pub(super) async fn index_versions(&self) -> Result<(), TransferError> {
         let add = || {
             let (index, roots) = (self.index.clone(), self.roots.clone());
@@ -86,8 +91,13 @@ impl Keeper {
         replacement: Option<Digest>,
         method: Method,
     ) -> Result<(), TransferError> {
-        self.index_versions().await?;
-        let mut needed = self.index.needed_at(path)?;
+        let mut needed = if self.lookups.fetch_add(self.roots.len(), Ordering::Relaxed) < MAX_LOOKUPS {
+            let (index, roots, path) = (self.index.clone(), self.roots.clone(), path.clone());
+            blocking(move || index.look_up(&roots, &path)).await?
+        } else {
+            self.index_versions().await?;
+            self.index.needed_at(path)?
+        };
         needed.retain(|digest| Some(*digest) != replacement);
         if needed.is_empty() {
             return Ok(());

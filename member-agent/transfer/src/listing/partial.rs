@@ -2,23 +2,38 @@
 
 use std::path::Path;
 
-use fluvial_base::manifest::{DIRECTORY_MODE, RelativePath, Root};
+use fluvial_base::manifest::{DIRECTORY_MODE, RelativePath};
 use rusqlite::{Connection, params};
 use tokio::sync::mpsc;
 
-use super::{Listing, OpenMount, PAGE, path_at, put_directory};
+use super::{Listed, Listing, OpenMount, PAGE, put_directory};
 use crate::TransferError;
 use crate::backend::LISTING_QUEUE;
-use crate::backend::local::blocking;
+use crate::backend::local::{EXACT, blocking};
 
 /// Up to this many prefixes are listed one by one, even if a full listing has fewer pages.
 const FEW_PREFIXES: usize = 8;
-/// The condition for a key of `entries` that begins with `?1`. UTF-8 has no byte 0xff, which ends `?2`.
+/// The condition for a key of `entries` within [`bounds`]. UTF-8 has no byte 0xff.
 const WITHIN: &str = "key >= ?1 AND key < ?2";
 
 fn bounds(prefix: &str) -> [Vec<u8>; 2] {
-    let first = prefix.replace('/', "\0").into_bytes();
-    [first.clone(), [first, vec![0xff]].concat()]
+    let (start, end) = prefix.strip_suffix(EXACT).map_or((prefix, 0xff), |path| (path, 1));
+    let first = start.replace('/', "\0").into_bytes();
+    [first.clone(), [first, vec![end]].concat()]
+}
+
+fn start_of(prefix: &str) -> &str {
+    prefix.strip_suffix(EXACT).unwrap_or(prefix)
+}
+
+/// Prefixes that cover the reported ones without overlapping, and that all mounts understand: only folders know [`EXACT`].
+pub(crate) fn disjoint(reported: &[String], mounts: &[OpenMount]) -> Vec<String> {
+    let are_folders = mounts.iter().all(|mount| mount.backend.capabilities().is_local);
+    let prefixes = reported.iter().map(|prefix| if are_folders { prefix } else { prefix.trim_end_matches(EXACT) });
+    let mut ranges: Vec<_> = prefixes.map(|prefix| (bounds(prefix), prefix)).collect();
+    ranges.sort_by(|(one, _), (other, _)| (&one[0], &other[1]).cmp(&(&other[0], &one[1])));
+    ranges.dedup_by(|(later, _), (earlier, _)| later[0] < earlier[1]);
+    ranges.into_iter().map(|(_, prefix)| prefix.to_owned()).collect()
 }
 
 /// The directories above a path or prefix, from the innermost outwards.
@@ -27,27 +42,6 @@ fn directories_above(path: &str) -> impl Iterator<Item = RelativePath> {
 }
 
 impl Listing {
-    /// Moves the listing to `file`, durably, as that of the versions with these roots.
-    pub(crate) fn keep(&self, file: &Path, roots: &[Root]) -> Result<(), TransferError> {
-        self.with("keep listing", |connection| {
-            connection.execute_batch("DROP TABLE IF EXISTS roots; CREATE TABLE roots (root TEXT NOT NULL)")?;
-            let mut insert = connection.prepare("INSERT INTO roots VALUES (?1)")?;
-            roots.iter().try_for_each(|root| insert.execute([root.to_string()]).map(drop))
-        })?;
-        let synced = std::fs::File::open(&self.file).and_then(|file| file.sync_data());
-        let failed = |source| TransferError::Blocks { op: "keep listing", file: file.display().to_string(), source };
-        synced.and_then(|()| std::fs::rename(&self.file, file)).map_err(failed)
-    }
-
-    /// A copy in `file` of the listing that is `kept` for `root`; `None` if there is none that can be used.
-    pub(crate) fn copy_of_kept(kept: &Path, root: Root, file: &Path) -> Option<Self> {
-        let sql = "SELECT 1 FROM roots WHERE root = ?1";
-        let listing = Self::open(kept.exists().then_some(kept)?).ok()?;
-        listing.with("read listing", |connection| connection.query_row(sql, [root.to_string()], |_| Ok(()))).ok()?;
-        std::fs::copy(kept, file).ok()?;
-        Self::open(file).and_then(Self::with_tables).ok()
-    }
-
     /// Lists the paths that begin with one of `prefixes`, which are to replace those of `self`. `None` if a mount cannot do
     /// that, or a full listing takes fewer requests.
     pub(crate) async fn list_prefixes(
@@ -56,13 +50,14 @@ impl Listing {
         mounts: &[OpenMount],
         prefixes: &[String],
     ) -> Result<Option<Self>, TransferError> {
-        if prefixes.len() > FEW_PREFIXES && !self.has_more_than((prefixes.len() * PAGE) as u64)? {
+        let requests = prefixes.iter().filter(|prefix| !prefix.ends_with(EXACT)).count();
+        if requests > FEW_PREFIXES && !self.has_more_than((requests * PAGE) as u64)? {
             return Ok(None);
         }
         let listing = Self::create(file)?;
         for (number, mount) in mounts.iter().enumerate() {
             let top = if mount.path.is_root() { String::new() } else { format!("{}/", mount.path) };
-            if prefixes.iter().any(|prefix| top.starts_with(prefix)) {
+            if prefixes.iter().any(|prefix| top.starts_with(start_of(prefix))) {
                 return Ok(None);
             }
             let below: Vec<&str> = prefixes.iter().filter_map(|prefix| prefix.strip_prefix(&top)).collect();
@@ -75,52 +70,51 @@ impl Listing {
         blocking(move || listing.make_tree().map(|()| Some(listing))).await
     }
 
-    /// Up to `limit` of the paths that [`Self::replace_prefixes`] would add, change or remove.
-    pub(crate) fn differences(
-        &self,
-        prefixes: &[String],
-        fresh: &Self,
-        limit: usize,
-    ) -> Result<Vec<RelativePath>, TransferError> {
-        self.with_other(fresh, |connection| {
-            let new = "SELECT path FROM other.entries AS new WHERE NOT EXISTS (SELECT 1 FROM main.entries AS old
-                       WHERE (old.key, old.kind, old.tag, old.mtime) = (new.key, new.kind, new.tag, new.mtime))";
-            let gone =
-                format!("SELECT path FROM main.entries WHERE {WITHIN} AND key NOT IN (SELECT key FROM other.entries)");
-            let (mut new, mut gone) = (connection.prepare(new)?, connection.prepare(&gone)?);
-            let mut paths = new.query_map([], |row| path_at(row, 0))?.take(limit).collect::<Result<Vec<_>, _>>()?;
-            for prefix in prefixes {
-                for path in gone.query_map(bounds(prefix), |row| path_at(row, 0))?.take(limit - paths.len()) {
-                    paths.push(path?);
-                }
-            }
-            Ok(paths)
-        })
-    }
-
     /// Takes from `fresh` the entries and the report for the paths that begin with one of `prefixes`. Returns `false` if only a
-    /// full listing can tell the result: a file and a directory have one name, or a mount has nothing left.
+    /// full listing can tell the result: a file and a directory have one name, a folder above a prefix is gone, or a mount
+    /// has nothing left.
     pub(crate) fn replace_prefixes(
         &self,
         prefixes: &[String],
         fresh: &Self,
         mounts: &[OpenMount],
     ) -> Result<bool, TransferError> {
-        for above in prefixes.iter().flat_map(|prefix| directories_above(prefix)) {
-            if self.get(&above)?.is_some_and(|row| !row.entry.is_directory()) || self.reported(&above)?.is_some() {
+        let is_folder = |row: &Listed| mounts.get(row.mount).is_some_and(|mount| mount.backend.capabilities().is_local);
+        for above in prefixes.iter().flat_map(|prefix| directories_above(start_of(prefix))) {
+            let is_listed = fresh.get(&above)?.is_some();
+            let is_wrong =
+                |row: Listed| !row.entry.is_directory() || (!is_listed && !row.tag.0.is_empty() && is_folder(&row));
+            if self.get(&above)?.is_some_and(is_wrong) || self.reported(&above)?.is_some() {
                 return Ok(false);
             }
         }
         self.with_other(fresh, |connection| {
+            // Rows that stay as they are must not count as changed.
+            let columns = |row| {
+                ["key", "kind", "size", "mtime", "mode", "target", "tag", "mount", "digest"]
+                    .map(|it| format!("{row}.{it}"))
+                    .join(", ")
+            };
+            let same = format!("({}) IS ({})", columns("known"), columns("found"));
+            let mut remove = connection.prepare(&format!(
+                "DELETE FROM main.entries AS known
+                 WHERE {WITHIN} AND NOT EXISTS (SELECT 1 FROM other.entries AS found WHERE {same})"
+            ))?;
+            let mut clear =
+                connection.prepare("DELETE FROM main.reported WHERE substr(path || '/', 1, length(?1)) = ?1")?;
             for prefix in prefixes {
-                connection.execute(&format!("DELETE FROM main.entries WHERE {WITHIN}"), bounds(prefix))?;
-                connection.execute("DELETE FROM main.reported WHERE substr(path, 1, length(?1)) = ?1", [prefix])?;
+                remove.execute(bounds(prefix))?;
+                clear
+                    .execute([prefix.strip_suffix(EXACT).map_or_else(|| prefix.clone(), |path| format!("{path}/"))])?;
             }
-            // What is there already are the directories above the prefixes.
-            connection.execute_batch("INSERT OR IGNORE INTO main.entries SELECT * FROM other.entries")
+            // A directory above a prefix that is only implied replaces none that is known.
+            connection.execute_batch(&format!(
+                "REPLACE INTO main.entries SELECT * FROM other.entries AS found WHERE NOT EXISTS (
+                   SELECT 1 FROM main.entries AS known WHERE known.key = found.key AND (found.tag = '' OR {same}))"
+            ))
         })?;
         self.add_report_of(fresh)?;
-        prefixes.iter().try_for_each(|prefix| self.prune_above(prefix))?;
+        prefixes.iter().try_for_each(|prefix| self.prune_above(start_of(prefix)))?;
         mounts.iter().try_fold(true, |all, mount| Ok(all && self.has_children(&mount.path)?))
     }
 

@@ -3,7 +3,9 @@
 //!
 //! An entry that vanishes during the walk is left out.
 
-use std::fs::{self, DirEntry, Metadata, ReadDir};
+use std::collections::BTreeMap;
+use std::ffi::OsStr;
+use std::fs::{self, FileType, Metadata, ReadDir};
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
@@ -13,42 +15,82 @@ use fluvial_base::file_report::{Reason, ReportedFile};
 use fluvial_base::manifest::{Entry, File, RelativePath};
 use nix::fcntl::{AT_FDCWD, AtFlags};
 use nix::libc::ELOOP;
-use nix::unistd::{AccessFlags, faccessat};
+use nix::unistd::{AccessFlags, faccessat, geteuid};
 use tokio::sync::mpsc;
 
-use super::files::{Inner, OUTSIDE, mtime_of, tag_of};
+use super::files::{Inner, OUTSIDE, is_temporary, mtime_of, tag_of};
 use super::{acl, write};
 use crate::backend::selector::Pass;
 use crate::backend::types::{Found, Tag, check_link};
 use crate::{TransferError, data_dirs, protected};
 
-/// Sends every entry of the backend; stops if the receiver is dropped.
-pub(super) fn walk(inner: &Inner, found: &mpsc::Sender<Found>) -> Result<(), TransferError> {
-    let io = |error| inner.failed("list", "", error);
-    let root_metadata = || inner.resolved(&inner.root, |_, root| fs::metadata(root)).map_err(io);
-    let mut walk = Walk { inner, found, pass: inner.view.selector.pass(), open: Vec::new() };
-    let metadata = root_metadata()?;
-    if let Some(name) = inner.single_file() {
-        if inner.view.selector.skips(name.as_str(), false) {
-            return Ok(());
+/// Ends a prefix that stands for one entry and what is below it. Any other is found by reading all names in its directory.
+pub(crate) const EXACT: &str = "/.";
+/// Entries that are sent together: waking the receiver costs more than listing a file.
+const BURST: usize = 512;
+
+/// Sends every entry of the backend except temporary files, which it returns; stops if the receiver is dropped.
+pub(super) fn walk(inner: &Inner, found: &mpsc::Sender<Found>) -> Result<Vec<Found>, TransferError> {
+    let (mut walk, metadata) = (Walk::new(inner, found), root_metadata(inner)?);
+    match inner.single_file() {
+        Some(name) if inner.view.selector.skips(name.as_str(), false) => {}
+        Some(name) => walk.accept(stat_entry("list", inner, &name, &inner.root, metadata)?, &inner.root, false)?,
+        None => {
+            let entries = enter(&inner.root).map_err(|error| inner.failed("list", "", error))?;
+            walk.read(&RelativePath::root(), entries, &[""])?;
         }
-        return walk.accept(stat_entry("list", inner, &name, &inner.root, metadata)?, &inner.root);
     }
-    walk.read(&RelativePath::root(), enter(&inner.root).map_err(io)?)?;
-    while let Some(directory) = walk.open.pop().filter(|_| !found.is_closed()) {
-        let path = directory.path.clone();
-        match inner.resolved(&inner.full(&path), |_, full| enter(full)) {
-            Ok(entries) => {
-                walk.list(directory)?;
-                walk.read(&path, entries)?;
+    walk.finish()
+}
+
+/// Sends the entries whose paths begin with one of `prefixes`, and the directories above them. Returns `false` if only a
+/// whole walk can tell what is there.
+pub(super) fn walk_prefixes(
+    inner: &Inner,
+    prefixes: &[String],
+    found: &mpsc::Sender<Found>,
+) -> Result<bool, TransferError> {
+    // An empty root may be what an unmounted file system has left.
+    let has_entries = inner.resolved(&inner.root, |_, root| enter(root)).is_ok_and(|mut it| it.next().is_some());
+    if !has_entries || inner.view.selector.has_include() || inner.view.follows_links_within.is_some() {
+        return Ok(false);
+    }
+    // The whole names, and the beginnings of names, in each directory.
+    let mut wanted = BTreeMap::<&str, (Vec<&str>, Vec<&str>)>::new();
+    for prefix in prefixes {
+        let exact = prefix.strip_suffix(EXACT);
+        let path = exact.unwrap_or(prefix);
+        let (directory, name) = path.rsplit_once('/').unwrap_or(("", path));
+        let (names, starts) = wanted.entry(directory).or_default();
+        if exact.is_some() { names } else { starts }.push(name);
+    }
+    let mut walk = Walk::new(inner, found);
+    'directories: for (path, (names, starts)) in wanted {
+        let mut directory = RelativePath::root();
+        for name in path.split_terminator('/') {
+            let (Ok(next), waiting) = (directory.join(name), walk.open.len()) else { return Ok(false) };
+            if inner.view.selector.skips(next.as_str(), true) || !walk.look_up(&directory, &next)? {
+                continue 'directories;
             }
-            Err(error) if is_gone(&error) => {}
-            Err(error) if error.kind() == ErrorKind::PermissionDenied => walk.unreadable(directory)?,
-            Err(error) => return Err(inner.failed("list", path.as_str(), error)),
+            let is_open = walk.open.len() > waiting && inner.resolved(&inner.full(&next), |_, it| enter(it)).is_ok();
+            let Some(entry) = walk.open.pop().filter(|_| is_open) else { return Ok(false) };
+            walk.list(entry)?;
+            directory = next;
+        }
+        for name in names {
+            let Ok(path) = directory.join(name) else { return Ok(false) };
+            walk.look_up(&directory, &path)?;
+        }
+        if !starts.is_empty() {
+            let Ok(entries) = inner.resolved(&inner.full(&directory), |_, full| enter(full)) else { return Ok(false) };
+            walk.read(&directory, entries, &starts)?;
         }
     }
-    // A tree that was moved away as a whole is missing, not smaller.
-    root_metadata().map(drop)
+    walk.finish().map(|_| true)
+}
+
+fn root_metadata(inner: &Inner) -> Result<Metadata, TransferError> {
+    inner.resolved(&inner.root, |_, root| fs::metadata(root)).map_err(|error| inner.failed("list", "", error))
 }
 
 /// Opens a directory by its entry `.`, which fails if its names may be read but not looked up.
@@ -66,14 +108,60 @@ struct Walk<'a> {
     pass: Pass,
     /// Directories that are still to be read and listed: bounded by the directories of the tree, not by its files.
     open: Vec<Found>,
+    unsent: Vec<Found>,
+    temporary: Vec<Found>,
+    user: u32,
 }
 
-impl Walk<'_> {
-    fn read(&mut self, directory: &RelativePath, entries: ReadDir) -> Result<(), TransferError> {
+impl<'a> Walk<'a> {
+    fn new(inner: &'a Inner, found: &'a mpsc::Sender<Found>) -> Self {
+        let (pass, user) = (inner.view.selector.pass(), geteuid().as_raw());
+        Self { inner, found, pass, open: Vec::new(), unsent: Vec::new(), temporary: Vec::new(), user }
+    }
+
+    /// Walks the directories that have been found, and returns the temporary files.
+    fn finish(mut self) -> Result<Vec<Found>, TransferError> {
+        let inner = self.inner;
+        while let Some(directory) = self.open.pop().filter(|_| !self.found.is_closed()) {
+            let path = directory.path.clone();
+            match inner.resolved(&inner.full(&path), |_, full| enter(full)) {
+                Ok(entries) => {
+                    self.list(directory)?;
+                    self.read(&path, entries, &[""])?;
+                }
+                Err(error) if is_gone(&error) => {}
+                Err(error) if error.kind() == ErrorKind::PermissionDenied => self.unreadable(directory)?,
+                Err(error) => return Err(inner.failed("list", path.as_str(), error)),
+            }
+        }
+        self.flush();
+        // A tree that was moved away as a whole is missing, not smaller.
+        root_metadata(inner).map(|_| self.temporary)
+    }
+
+    /// Visits one entry of a directory. Returns whether it exists.
+    fn look_up(&mut self, directory: &RelativePath, path: &RelativePath) -> Result<bool, TransferError> {
+        let (full, name) = (self.inner.full(path), OsStr::new(path.name().unwrap_or_default()));
+        match fs::symlink_metadata(&full) {
+            Ok(metadata) => {
+                self.visit(directory, name, &full, Some(metadata.file_type()), || Ok(metadata)).map(|()| true)
+            }
+            Err(error) if is_gone(&error) => Ok(false),
+            Err(error) => Err(self.inner.failed("list", path.as_str(), error)),
+        }
+    }
+
+    /// Visits the entries whose names begin with one of `starts`.
+    fn read(&mut self, directory: &RelativePath, entries: ReadDir, starts: &[&str]) -> Result<(), TransferError> {
         let (inner, found) = (self.inner, self.found);
         for entry in entries.take_while(|_| !found.is_closed()) {
             match entry {
-                Ok(entry) => self.visit(directory, &entry)?,
+                Ok(entry) => {
+                    let name = entry.file_name();
+                    if starts.iter().any(|start| name.as_bytes().starts_with(start.as_bytes())) {
+                        self.visit(directory, &name, &entry.path(), entry.file_type().ok(), || entry.metadata())?;
+                    }
+                }
                 Err(error) if is_gone(&error) => {}
                 Err(error) => return Err(inner.failed("list", directory.as_str(), error)),
             }
@@ -81,10 +169,16 @@ impl Walk<'_> {
         Ok(())
     }
 
-    fn visit(&mut self, directory: &RelativePath, entry: &DirEntry) -> Result<(), TransferError> {
-        let (inner, name, full) = (self.inner, entry.file_name(), entry.path());
+    fn visit(
+        &mut self,
+        directory: &RelativePath,
+        name: &OsStr,
+        full: &Path,
+        kind: Option<FileType>,
+        metadata: impl FnOnce() -> io::Result<Metadata>,
+    ) -> Result<(), TransferError> {
+        let inner = self.inner;
         let below = |name: &str| if directory.is_root() { name.to_owned() } else { format!("{directory}/{name}") };
-        let kind = entry.file_type().ok();
         let is_followed = inner.view.follows_links_within.is_some() && kind.is_some_and(|kind| kind.is_symlink());
         let is_directory = if is_followed { full.is_dir() } else { kind.is_none_or(|kind| kind.is_dir()) };
         let text = below(&name.to_string_lossy());
@@ -92,7 +186,7 @@ impl Walk<'_> {
             return Ok(());
         }
         if !inner.view.folder_access.is_unrestricted()
-            && (inner.view.protected.covers(&full) || (is_directory && data_dirs::is_data_dir(&full)))
+            && (inner.view.protected.covers(full) || (is_directory && data_dirs::is_data_dir(full)))
         {
             inner.skipped.record(text, protected::REASON);
             return Ok(());
@@ -106,9 +200,10 @@ impl Walk<'_> {
                 return self.unsupported(&below(&escaped), shown, "its name is not UTF-8");
             }
         };
-        let metadata = if is_followed { self.follow(directory, &full) } else { entry.metadata() };
+        let metadata = if is_followed { self.follow(directory, full) } else { metadata() };
+        let is_own = metadata.as_ref().is_ok_and(|metadata| self.reads_as_owner(metadata));
         let inspected = match metadata {
-            Ok(metadata) => stat_entry("list", inner, &path, &full, metadata),
+            Ok(metadata) => stat_entry("list", inner, &path, full, metadata),
             // No file is lost with such a link.
             Err(error) if is_followed && (is_gone(&error) || error.raw_os_error() == Some(ELOOP)) => {
                 let why =
@@ -120,7 +215,7 @@ impl Walk<'_> {
             Err(error) => Err(inner.failed("list", &text, error)),
         };
         match inspected {
-            Ok(found) => self.accept(found, &full),
+            Ok(found) => self.accept(found, full, is_own),
             Err(TransferError::NotFound { .. }) => Ok(()),
             Err(TransferError::BadEntry { name, why, .. }) => self.unsupported(&text, name, why),
             // Only the name is known. It is listed all the same, so that nobody takes it for deleted.
@@ -148,14 +243,22 @@ impl Walk<'_> {
         })
     }
 
-    fn accept(&mut self, found: Found, full: &Path) -> Result<(), TransferError> {
+    /// Whether the mode alone shows that the agent may read a file. A file server may take root for anybody.
+    fn reads_as_owner(&self, metadata: &Metadata) -> bool {
+        let needed = if self.user == 0 { 0o444 } else { 0o400 };
+        metadata.uid() == self.user && metadata.mode() & needed == needed
+    }
+
+    fn accept(&mut self, found: Found, full: &Path, is_own: bool) -> Result<(), TransferError> {
         match found.entry {
             Entry::Directory { .. } => {
                 self.open.push(found);
                 Ok(())
             }
             Entry::File(_) if self.inner.view.protected.covers(full) => self.unreadable(found),
-            Entry::File(_) if self.inner.view.reports_unreadable && self.is_denied(full) => self.unreadable(found),
+            Entry::File(_) if self.inner.view.reports_unreadable && !is_own && self.is_denied(full) => {
+                self.unreadable(found)
+            }
             _ => self.list(found),
         }
     }
@@ -173,8 +276,18 @@ impl Walk<'_> {
         self.pass.offer(found).map(|entries| self.send(entries))
     }
 
-    fn send(&self, entries: Vec<Found>) {
-        for entry in entries {
+    fn send(&mut self, entries: Vec<Found>) {
+        for found in entries {
+            let is_hidden = !found.entry.is_directory() && found.path.name().is_some_and(is_temporary);
+            if is_hidden { &mut self.temporary } else { &mut self.unsent }.push(found);
+        }
+        if self.unsent.len() >= BURST {
+            self.flush();
+        }
+    }
+
+    fn flush(&mut self) {
+        for entry in self.unsent.drain(..) {
             // The loops end once the receiver is gone.
             let _ = self.found.blocking_send(entry);
         }

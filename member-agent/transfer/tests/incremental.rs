@@ -1,0 +1,121 @@
+//! Scans and passes that work only on what has changed give the results of those that start from nothing, at a cost that does
+//! not grow with the dataset. `FLUVIAL_SEED=N` repeats a failure; `FLUVIAL_CASES=N` runs more.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use fluvial_base::manifest::Root;
+use fluvial_base::transfer::Changes;
+use fluvial_transfer::kept::Keep;
+use fluvial_transfer::{BlockStore, CopyJob, CopyReport, Location, Scan, ScanHistory, copy};
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
+use tokio_util::sync::CancellationToken;
+
+use crate::mirror_model::{change, seeds};
+use crate::support::*;
+
+async fn rescan(blocks: &BlockStore, source: &Location, changes: Option<(Root, Vec<String>)>) -> Scan {
+    let history =
+        ScanHistory { listing: Some(blocks.scan_listing("source").unwrap()), changes, ..ScanHistory::default() };
+    let mounts = [at_root(source.clone())[0].open().unwrap()];
+    fluvial_transfer::scan(&mounts, blocks, history, CancellationToken::new()).await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn changed_paths_give_the_version_the_plan_and_the_report_of_a_full_pass() {
+    for seed in seeds(3) {
+        eprintln!("FLUVIAL_SEED={seed}");
+        let (bench, mut random) = (Bench::new(), StdRng::seed_from_u64(seed));
+        let (context, root, mut source) = (bench.context(), bench.path("source"), local(&bench.path("source")));
+        source.options.insert("skip_unsupported".into(), "true".into());
+        let mirrors = ["patched", "full"].map(|name| bench.path(name));
+        write(&root, "still/file", b"1", 0o644, 1);
+        symlink("/outside", root.join("still/unsupported")).unwrap();
+        mirrors.iter().for_each(|mirror| write(mirror, "still/theirs/file", b"theirs", 0o644, 1));
+        let (mut last, mut scanned) = (None::<CopyReport>, rescan(&context.blocks, &source, None).await);
+        for _ in 0..12 {
+            let paths: Vec<_> = (0..random.random_range(1..5)).flat_map(|_| change(&root, &mut random)).collect();
+            let prefixes: Vec<_> = paths.into_iter().map(|path| path + ["", "/."][random.random_range(0..2)]).collect();
+            let [mut job, full] = mirrors.each_ref().map(|target| mirror(&source, &local(target), last.as_ref()));
+            job.keeps_listings = true;
+            match random.random_range(0..5) {
+                0 => mirrors.iter().for_each(|mirror| drop(fs::remove_file(mirror.join("still/file")))),
+                1 => {}
+                _ => job.changed_prefixes.clone_from(&prefixes),
+            }
+            let run =
+                async |job: &CopyJob, dry_run| copy(CopyJob { dry_run, ..job.clone() }, context.clone()).await.unwrap();
+            if random.random_bool(0.4) {
+                assert_eq!(run(&job, true).await, run(&full, true).await, "{prefixes:?}");
+            }
+            let (found, expected) = (run(&job, false).await, run(&full, false).await);
+            // Which of several equal files is renamed and which is copied depends on timing.
+            let facts = |it: &CopyReport| {
+                let Changes { unchanged, previous_files, .. } = it.changes;
+                (it.root, it.listed_root, it.totals, it.files.clone(), unchanged, previous_files)
+            };
+            assert_eq!(facts(&found), facts(&expected), "{prefixes:?}");
+            assert_same(&mirrors[1], &mirrors[0]);
+            scanned = rescan(&context.blocks, &source, Some((scanned.root, prefixes))).await;
+            let full = scan(&at_root(source.clone()), &context.blocks, CancellationToken::new()).await.unwrap();
+            assert_eq!((scanned.listed_root.unwrap_or(scanned.root), &scanned.skipped), (full.root, &full.skipped));
+            assert_eq!(found.listed_root, Some(full.root));
+            last = Some(found);
+        }
+    }
+}
+
+/// Also returns how many read and write calls the work has made: those for blocks, and for pages of listings and the journal.
+fn counted<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> (T, u64) {
+    let calls = Arc::new(AtomicU64::new(0));
+    let sum = calls.clone();
+    let add = move || {
+        let counters = fs::read_to_string("/proc/thread-self/io").unwrap();
+        let count = |line: &str| line.strip_prefix("sysc")?.split_once(' ')?.1.parse::<u64>().ok();
+        sum.fetch_add(counters.lines().filter_map(count).sum(), Ordering::SeqCst);
+    };
+    let runtime =
+        tokio::runtime::Builder::new_multi_thread().worker_threads(1).on_thread_stop(add).enable_all().build().unwrap();
+    let result = runtime.block_on(runtime.spawn(work)).unwrap();
+    drop(runtime);
+    (result, calls.load(Ordering::SeqCst))
+}
+
+#[test]
+fn one_change_costs_the_same_among_five_times_as_many_files() {
+    let bench = Bench::new();
+    let (root, target, context) = (bench.path("source"), local(&bench.path("mirror")), bench.context());
+    let step = |last: Option<&(Scan, CopyReport)>, changed: Option<&str>| {
+        let (source, context, prefixes) = (local(&root), context.clone(), Vec::from_iter(changed.map(str::to_owned)));
+        let (changes, last) = (changed.and(last).map(|it| (it.0.root, prefixes.clone())), last.map(|it| &it.1));
+        let keep = changed.and(last).map(|last| Keep { area: kept::area_of(&target), roots: vec![last.root] });
+        let job = CopyJob { changed_prefixes: prefixes, keep, ..mirror(&source, &target, last) };
+        counted(async move { (rescan(&context.blocks, &source, changes).await, copy(job, context).await.unwrap()) })
+    };
+    let mut last = None;
+    let [small, large] = [0..1100, 1100..5500].map(|numbers| {
+        let files = numbers.end;
+        numbers.for_each(|number| write(&root, &format!("{:02}/{number:0100}", number / 100), b"", 0o644, 1));
+        write(&root, "05/edited", b"old", 0o644, 1);
+        let (before, _) = step(last.as_ref(), None);
+        // The least of several, since any one may include a checkpoint of the journal.
+        last = Some(before);
+        let calls = [2, 3].map(|time| {
+            write(&root, "05/edited", &bytes(files + time, 10), 0o644, time);
+            let ((scan, report), calls) = step(last.as_ref(), Some("05/edited/."));
+            assert_eq!(
+                (report.changes.changed, report.changes.unchanged, report.listed_root),
+                (1, files, Some(scan.root))
+            );
+            last = Some((scan, report));
+            calls
+        });
+        calls[0].min(calls[1])
+    });
+    // Reading one listing once more would take 300 calls.
+    eprintln!("{small} and {large} calls");
+    assert!(small > 0 && large < small + 150);
+}
