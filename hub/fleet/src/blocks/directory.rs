@@ -69,8 +69,8 @@ struct CompleteSubtrees {
 
 /// Lifetime of the complete-subtree cache. A block that was lost below a cached one is noticed after this time.
 const COMPLETE_CACHE_TTL: Duration = Duration::from_secs(3600);
-/// Capacity of the complete-subtree cache: 3 MiB.
-const COMPLETE_SUBTREES_CAPACITY: usize = 65_536;
+/// Capacity of the complete-subtree cache: 17 MiB. A version with more blocks is gone through after each change.
+const COMPLETE_SUBTREES_CAPACITY: usize = 450_000;
 
 impl Directory {
     pub(super) fn open(root: &Path) -> Result<Self, BlockError> {
@@ -218,4 +218,3 @@ pub(crate) fn below(data: &[u8]) -> Vec<BlockHash> {
         Vec::new()
     })
 }
-

@@ -21,16 +21,22 @@ use crate::catalog::query::{CatalogSource, Deadline, lock};
 
 /// Names are in ASCII lower case, as `LIKE` compares them. A head without a block could not be indexed. Ids are never
 /// used again, so a row that outlives its block is harmless.
+///
+/// A dataset that is scanned and copied in turn has versions with and without digests, which share no block. Its `twin` is the
+/// last version of the other sort, which stays indexed for the next one to share blocks with.
 pub(super) const SCHEMA: &str = "
-    CREATE TABLE blocks (id INTEGER PRIMARY KEY AUTOINCREMENT, hash BLOB NOT NULL UNIQUE);
+    CREATE TABLE blocks (id INTEGER PRIMARY KEY AUTOINCREMENT, hash BLOB NOT NULL UNIQUE, is_digested INTEGER NOT NULL);
     CREATE TABLE edges (child INTEGER, parent INTEGER, PRIMARY KEY (child, parent)) WITHOUT ROWID;
     CREATE INDEX edges_by_parent ON edges (parent);
     CREATE TABLE names (key TEXT, block INTEGER, PRIMARY KEY (key, block)) WITHOUT ROWID;
     CREATE TABLE digests (key INTEGER, block INTEGER, PRIMARY KEY (key, block)) WITHOUT ROWID;
-    CREATE TABLE heads (namespace TEXT, dataset TEXT, block INTEGER, PRIMARY KEY (namespace, dataset)) WITHOUT ROWID;
+    CREATE TABLE heads (
+        namespace TEXT, dataset TEXT, block INTEGER, twin INTEGER, PRIMARY KEY (namespace, dataset)
+    ) WITHOUT ROWID;
+    CREATE INDEX heads_by_twin ON heads (twin) WHERE twin IS NOT NULL;
     CREATE INDEX heads_by_block ON heads (block);";
 /// An index of another format is rebuilt.
-pub(super) const FORMAT: i64 = 1;
+pub(super) const FORMAT: i64 = 2;
 pub(super) const BUSY: Duration = Duration::from_secs(1);
 /// With more matches than this, the index would spare a search little.
 const MAX_MATCHES: usize = 100_000;

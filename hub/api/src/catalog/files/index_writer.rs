@@ -16,7 +16,8 @@ use super::index::{BUSY, FORMAT, FileIndex, SCHEMA, block_hash, block_id, digest
 const BATCH: usize = 500_000;
 const MAX_IDLE_LOG_BYTES: i64 = 16 * 1024 * 1024;
 const IS_UNUSED: &str =
-    "NOT EXISTS (SELECT 1 FROM edges WHERE child = id) AND NOT EXISTS (SELECT 1 FROM heads WHERE block = id)";
+    "NOT EXISTS (SELECT 1 FROM edges WHERE child = id) AND NOT EXISTS (SELECT 1 FROM heads WHERE block = id)
+     AND NOT EXISTS (SELECT 1 FROM heads WHERE twin = id)";
 
 #[derive(Debug, Error)]
 pub(super) enum IndexError {
@@ -93,17 +94,34 @@ impl<'a> IndexWriter<'a> {
     pub fn set_head(&mut self, (namespace, name): &DatasetName, root: Option<&str>) -> Result<(), IndexError> {
         self.check_running()?;
         let db = self.db;
-        let mut select = db.prepare_cached("SELECT block FROM heads WHERE namespace = ?1 AND dataset = ?2")?;
-        let old: Option<Option<i64>> = select.query_row([namespace, name], |row| row.get(0)).optional()?;
+        let mut select = db.prepare_cached("SELECT block, twin FROM heads WHERE namespace = ?1 AND dataset = ?2")?;
+        let row: Option<(Option<i64>, Option<i64>)> =
+            select.query_row([namespace, name], |row| row.try_into()).optional()?;
+        let (old, twin) = (row.map(|row| row.0), row.and_then(|row| row.1));
         let new = root.map(|root| root.parse().map_or(Ok(None), |top| self.add(top))).transpose()?;
         if new == old {
             return Ok(());
         }
         db.prepare_cached("DELETE FROM heads WHERE namespace = ?1 AND dataset = ?2")?.execute([namespace, name])?;
         if let Some(block) = new {
-            db.prepare_cached("INSERT INTO heads VALUES (?1, ?2, ?3)")?.execute((namespace, name, block))?;
+            let old = old.flatten();
+            let twin = match (self.is_digested(old)?, self.is_digested(block)?) {
+                (Some(true), Some(false)) => old,
+                // A dataset that is copied once needs none.
+                (Some(false), Some(true)) => twin.and(old),
+                _ => twin,
+            };
+            db.prepare_cached("INSERT INTO heads VALUES (?1, ?2, ?3, ?4)")?.execute((namespace, name, block, twin))?;
         }
-        self.release(old.flatten().into_iter().collect())
+        self.release(old.flatten().into_iter().chain(twin).collect())
+    }
+
+    /// Whether all files below a block have digests.
+    fn is_digested(&self, id: Option<i64>) -> rusqlite::Result<Option<bool>> {
+        self.db
+            .prepare_cached("SELECT is_digested FROM blocks WHERE id = ?1")?
+            .query_row([id], |row| row.get(0))
+            .optional()
     }
 
     /// Removes what an interrupted run has left.
@@ -123,10 +141,17 @@ impl<'a> IndexWriter<'a> {
         let mut waiting = vec![(top, None::<Node>)];
         while let Some((hash, node)) = waiting.pop() {
             if let Some(node) = node {
-                let id = self.db.prepare_cached("INSERT INTO blocks (hash) VALUES (?1)")?.insert([hash.as_bytes()])?;
-                for child in node.below() {
-                    let edge = (block_id(self.db, &child)?, id);
-                    self.db.prepare_cached("INSERT OR IGNORE INTO edges VALUES (?1, ?2)")?.execute(edge)?;
+                let lacks_digest = |item: &Item| matches!(item, Item::File(file) if file.digest.is_none());
+                let mut is_digested =
+                    !matches!(&node, Node::Page(entries) if entries.iter().any(|it| lacks_digest(&it.item)));
+                let children: Vec<_> = node.below().iter().map(|it| block_id(self.db, it)).collect::<Result<_, _>>()?;
+                for child in &children {
+                    is_digested = is_digested && self.is_digested(*child)? == Some(true);
+                }
+                let sql = "INSERT INTO blocks (hash, is_digested) VALUES (?1, ?2)";
+                let id = self.db.prepare_cached(sql)?.insert((hash.as_bytes(), is_digested))?;
+                for child in children {
+                    self.db.prepare_cached("INSERT OR IGNORE INTO edges VALUES (?1, ?2)")?.execute((child, id))?;
                 }
                 self.edit_keys(id, node, Edit::Insert)?;
             } else if block_id(self.db, &hash)?.is_none() {
@@ -148,7 +173,7 @@ impl<'a> IndexWriter<'a> {
             let Some(hash) = block_hash(db, id)? else { continue };
             if delete.execute([id])? > 0 {
                 waiting.extend(unlink.query_map([id], |row| row.get(0))?.collect::<Result<Vec<i64>, _>>()?);
-                // The block store keeps an unused block for days.
+                // The keys of a block that is gone stay, and match nothing.
                 if let Some(node) = self.node(&hash) {
                     self.edit_keys(id, node, Edit::Delete)?;
                 }

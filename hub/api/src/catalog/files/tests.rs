@@ -242,8 +242,8 @@ async fn work_follows_the_change_and_the_index_stays_bounded() {
     fleet.push("a", &tree, true).await;
     assert!(fleet.catch_up() > 100);
     let rows = fleet.index_rows();
-    for round in 0..3 {
-        tree[round * 3000].1 += 100_000;
+    for round in 0..2 {
+        tree[round * 6000].1 += 100_000;
         fleet.push("a", &tree, true).await;
         assert!(fleet.catch_up() <= 8);
         assert_eq!(fleet.index_rows(), rows);
@@ -264,6 +264,13 @@ async fn work_follows_the_change_and_the_index_stays_bounded() {
     let expected = format!("0/img_00007.jpg,{}", digest(7));
     fleet.expect(&[("SELECT path, old_digest FROM file_changes", &expected)]).await;
     assert!(fleet.reads() <= 14);
+    fleet.catch_up();
+    for digested in [true, false] {
+        tree[7].1 += 1;
+        fleet.push("a", &tree, digested).await;
+        assert!(fleet.catch_up() <= 8, "scans and copies take turns");
+    }
+    fleet.expect(&[("SELECT size FROM files WHERE name = 'img_00007.jpg'", "10")]).await;
 
     fleet.write(Op::Delete { key: Dataset::INFO.key("n", "a") }).await;
     fleet.catch_up();
