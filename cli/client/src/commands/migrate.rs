@@ -26,6 +26,8 @@ use crate::output;
 
 /// A dry run lists source and target.
 const DRY_RUN_TIMEOUT: Duration = Duration::from_hours(1);
+/// A batch of archived objects can take two days.
+const RESTORE_TIMEOUT: Duration = Duration::from_hours(30 * 24);
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Mode {
@@ -115,6 +117,7 @@ pub(super) struct CopyArgs {
     #[arg(long, value_name = "N")]
     max_delete: Option<u64>,
     /// Have the source restore its archived objects, wait for them, and copy them. Default tier: bulk, the cheapest and slowest.
+    /// --timeout then defaults to 30 days.
     #[arg(long, value_enum, value_name = "TIER", num_args = 0..=1, require_equals = true, default_missing_value = "bulk")]
     restore_archived: Option<Tier>,
     /// The storage class of the objects that are written, such as STANDARD_IA. Default: the Storage's option storage_class.
@@ -216,6 +219,8 @@ pub(super) async fn start(
         let _ = client::write(&client, Method::DELETE, &path, None).await;
         return shown;
     }
+    let timeout = start.timeout.or(request.spec.restore_archived.map(|_| RESTORE_TIMEOUT));
+    let start = &operation::StartArgs { timeout, ..start.clone() };
     let outcome = operation::report_created(&client, (&DataMigrate::INFO, namespace, &name), &created, start).await;
     if request.spec.mode == MigrateMode::Verify && start.wait && start.output == output::Form::Table {
         return outcome.and(report::print_lines(&client, &path, |reason| reason != "Foreign").await);

@@ -32,7 +32,7 @@ const DRY_RUN_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) const DRY_RUN_TTL_SECONDS: i64 = 600;
 
 /// The arguments common to all commands that start an operation.
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 pub struct StartArgs {
     /// Wait until it ends; exit with 0 only if it succeeds.
     #[arg(long)]
