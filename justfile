@@ -59,6 +59,7 @@ s3-clients:
 
 # Delta Lake, Iceberg and Lance read a mirror of tables that they write. CI leaves out their downloads. Tests $FLUVIAL_BIN if set.
 table-readers *ARGS:
+    tests/bed/install minio
     python3 -m venv ${CARGO_TARGET_DIR:-target}/table-readers
     ${CARGO_TARGET_DIR:-target}/table-readers/bin/pip install --quiet \
       deltalake==1.7.0 'pyiceberg[sql-sqlite]==0.12.0' pylance==15.0.0 pyarrow==27.0.0

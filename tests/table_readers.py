@@ -1,7 +1,8 @@
 """Writes tables with their own libraries, and reads their mirror under a follower whose agent is killed.
 
 Run it with `just table-readers`. Each table has the rows 0 to N after every commit, so a read that fails, lacks a row,
-repeats one or goes back in time is a fault.
+repeats one or goes back in time is a fault. After the cutover the source is deleted, and each table must have its
+rows and its history, and take an append.
 """
 
 import argparse
@@ -13,9 +14,12 @@ import socket
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable
+import uuid
+from collections.abc import Callable, Iterator
 from concurrent.futures import ProcessPoolExecutor
+from contextlib import contextmanager, nullcontext
 from datetime import timedelta
+from decimal import Decimal
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
@@ -25,10 +29,92 @@ arrow, deltalake, lance, iceberg_sql, iceberg_io, iceberg_table = map(
     importlib.import_module,
     ["pyarrow", "deltalake", "lance", "pyiceberg.catalog.sql", "pyiceberg.io.pyarrow", "pyiceberg.table"],
 )
+arrow_fs, parquet, iceberg_manifest = map(
+    importlib.import_module, ["pyarrow.fs", "pyarrow.parquet", "pyiceberg.manifest"]
+)
+# It would ask AWS where a bucket is.
+patch.object(iceberg_io, "_cached_resolve_s3_region", lambda bucket: None).start()
 
 ROW_BYTES = 20_000
 LINK_BYTES_PER_SECOND = 1_000_000
 COMPACT_EVERY = 10
+KEY = "table-readers"
+PATH_FIELD, POSITION_FIELD = 2147483546, 2147483545
+
+
+def endpoint() -> str | None:
+    """The address of MinIO, if the tables are in buckets."""
+    return os.environ.get("TABLE_READERS_ENDPOINT")
+
+
+def source(work: Path) -> str:
+    return "s3://source" if endpoint() else f"file://{work}/source"
+
+
+def storage(work: Path) -> str:
+    return "s3://mirror" if endpoint() else f"file://{work}/mirror"
+
+
+def mirror(work: Path) -> str:
+    return f"{storage(work)}/lake"
+
+
+def s3_options() -> dict[str, str]:
+    address = endpoint()
+    keys = {"access_key_id": KEY, "secret_access_key": KEY, "region": "us-east-1"}
+    return {"endpoint": address, **keys} if address else {}
+
+
+def store_options() -> dict[str, str] | None:
+    """For Delta Lake and Lance."""
+    return {**s3_options(), "allow_http": "true"} if endpoint() else None
+
+
+def iceberg_options() -> dict[str, str]:
+    return {f"s3.{name.replace('_', '-')}": value for name, value in s3_options().items()}
+
+
+def file_system() -> Any:
+    if not endpoint():
+        return arrow_fs.LocalFileSystem()
+    keys = {"access_key": KEY, "secret_key": KEY, "region": "us-east-1"}
+    return arrow_fs.S3FileSystem(
+        endpoint_override=endpoint(), allow_bucket_creation=True, allow_bucket_deletion=True, **keys
+    )
+
+
+def catalog(work: Path, name: str) -> Any:
+    opened = iceberg_sql.SqlCatalog(name, uri=f"sqlite:///{work}/{name}.db", **iceberg_options())
+    opened.create_namespace_if_not_exists("db")
+    return opened
+
+
+def free_address() -> str:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        return f"127.0.0.1:{listener.getsockname()[1]}"
+
+
+@contextmanager
+def minio(work: Path) -> Iterator[None]:
+    address = free_address()
+    settings = {"MINIO_ROOT_USER": KEY, "MINIO_ROOT_PASSWORD": KEY, "MINIO_BROWSER": "off", "MINIO_UPDATE": "off"}
+    command = ["minio", "server", "--quiet", "--address", address, f"{work}/minio"]
+    # The libraries must not look for a cloud identity.
+    variables = {"TABLE_READERS_ENDPOINT": f"http://{address}", "AWS_EC2_METADATA_DISABLED": "true"}
+    with subprocess.Popen(command, env={**os.environ, **settings}) as server, patch.dict(os.environ, variables):
+        try:
+            deadline = time.monotonic() + 120
+            while True:
+                try:
+                    file_system().create_dir("source")
+                    break
+                except OSError:
+                    assert server.poll() is None and time.monotonic() < deadline, "MinIO did not start"
+                    time.sleep(0.5)
+            file_system().create_dir("mirror")
+            yield
+        finally:
+            server.kill()
 
 
 def row(number: int) -> Any:
@@ -40,11 +126,13 @@ def ids(rows: Any) -> list[int]:
 
 
 def write_delta(work: Path, number: int) -> None:
-    path = work / "source/delta"
+    path = f"{source(work)}/delta"
     retention = {"delta.logRetentionDuration": "interval 5 seconds"}
-    deltalake.write_deltalake(path, row(number), mode="append", configuration=retention)
+    deltalake.write_deltalake(
+        path, row(number), mode="append", configuration=retention, storage_options=store_options()
+    )
     if number and number % COMPACT_EVERY == 0:
-        table = deltalake.DeltaTable(path)
+        table = deltalake.DeltaTable(path, storage_options=store_options())
         table.optimize.compact()
         # Without it, the mirror would have to pass through the commits whose files are vacuumed next.
         table.create_checkpoint()
@@ -52,27 +140,27 @@ def write_delta(work: Path, number: int) -> None:
         table.cleanup_metadata()
 
 
-def read_delta(work: Path) -> list[int]:
-    return ids(deltalake.DeltaTable(work / "mirror/lake/delta").to_pyarrow_table())
+def read_delta(work: Path, version: int | None = None) -> list[int]:
+    return ids(deltalake.DeltaTable(f"{mirror(work)}/delta", version, store_options()).to_pyarrow_table())
 
 
 def write_lance(work: Path, number: int) -> None:
-    table = lance.write_dataset(row(number), work / "source/lance", mode="append" if number else "create")
+    table = lance.write_dataset(
+        row(number), f"{source(work)}/lance", mode="append" if number else "create", storage_options=store_options()
+    )
     if number and number % COMPACT_EVERY == 0:
         table.optimize.compact_files()
         table.cleanup_old_versions(older_than=timedelta(0))
 
 
-def read_lance(work: Path) -> list[int]:
-    return ids(lance.dataset(work / "mirror/lake/lance").to_table())
+def read_lance(work: Path, version: int | None = None) -> list[int]:
+    return ids(lance.dataset(f"{mirror(work)}/lance", version, storage_options=store_options()).to_table())
 
 
 def write_iceberg(work: Path, number: int) -> None:
-    catalog = iceberg_sql.SqlCatalog("lake", uri=f"sqlite:///{work}/catalog.db")
     if number == 0:
-        catalog.create_namespace("db")
-        catalog.create_table("db.rows", row(0).schema, location=f"file://{work}/source/iceberg")
-    table = catalog.load_table("db.rows")
+        catalog(work, "old").create_table("db.iceberg", row(0).schema, location=f"{source(work)}/iceberg")
+    table = catalog(work, "old").load_table("db.iceberg")
     table.append(row(number))
     if number and number % COMPACT_EVERY == 0:
         replaced = [task.file.file_path for task in table.scan().plan_files()]
@@ -86,11 +174,109 @@ def read_iceberg(work: Path) -> list[int]:
     new_input = iceberg_io.PyArrowFileIO.new_input
 
     def in_mirror(io: object, location: str) -> Any:
-        return new_input(io, location.replace(f"{work}/source/", f"{work}/mirror/lake/"))
+        return new_input(io, location.replace(source(work), mirror(work)))
 
-    newest = max((work / "mirror/lake/iceberg/metadata").glob("[0-9]*.metadata.json"))
+    directory = f"{mirror(work)}/iceberg/metadata"
+    files = file_system().get_file_info(arrow_fs.FileSelector(directory.partition("://")[2]))
+    newest = max(file.base_name for file in files if file.base_name.endswith(".metadata.json"))
     with patch.object(iceberg_io.PyArrowFileIO, "new_input", in_mirror):
-        return ids(iceberg_table.StaticTable.from_metadata(f"file://{newest}").scan().to_arrow())
+        return ids(
+            iceberg_table.StaticTable.from_metadata(f"{directory}/{newest}", iceberg_options()).scan().to_arrow()
+        )
+
+
+def typed_rows(numbers: list[int]) -> Any:
+    """With a partition value that Avro stores with a logical type."""
+    price = arrow.array([Decimal("-1.50")] * len(numbers), arrow.decimal128(9, 2))
+    return arrow.table({"id": numbers, "price": price})
+
+
+def delete_position(table: Any, position: int) -> None:
+    """Commits a position delete for the largest data file. pyiceberg reads these, but has no call to write one."""
+    data = max((task.file for task in table.scan().plan_files()), key=lambda file: file.record_count)
+    columns = [("file_path", arrow.string(), PATH_FIELD), ("pos", arrow.int64(), POSITION_FIELD)]
+    schema = arrow.schema(arrow.field(name, kind, False, {"PARQUET:field_id": str(at)}) for name, kind, at in columns)
+    output = table.io.new_output(f"{table.location()}/data/{uuid.uuid4()}-deletes.parquet")
+    with output.create() as stream:
+        rows = arrow.table([[data.file_path], [position]], schema=schema)
+        parquet.write_table(rows, stream, compression=["zstd", "snappy", "gzip"][position % 3])
+    bounds = {PATH_FIELD: data.file_path.encode()}
+    file = iceberg_manifest.DataFile.from_args(
+        content=iceberg_manifest.DataFileContent.POSITION_DELETES,
+        file_path=output.location,
+        file_format=iceberg_manifest.FileFormat.PARQUET,
+        partition=data.partition,
+        record_count=1,
+        file_size_in_bytes=len(output),
+        lower_bounds=bounds,
+        upper_bounds=bounds,
+    )
+    file.spec_id = data.spec_id
+    with (
+        patch.object(iceberg_manifest.ManifestWriterV2, "content", lambda _: iceberg_manifest.ManifestContent.DELETES),
+        table.transaction() as transaction,
+        transaction.update_snapshot().fast_append() as commit,
+    ):
+        commit.append_data_file(file)
+
+
+def write_resting_tables(work: Path) -> None:
+    """Iceberg tables of both formats that name their place in another spelling."""
+    place = source(work).replace("s3://", "s3a://").replace("file://", "file:")
+    for name, version, codec in [("first", "1", "gzip"), ("deletes", "2", "zstd")]:
+        properties = {"format-version": version, "write.avro.compression-codec": codec}
+        table = catalog(work, "old").create_table(
+            f"db.{name}", typed_rows([0]).schema, location=f"{place}/{name}", properties=properties
+        )
+        table.update_spec().add_identity("price").commit()
+        table.append(typed_rows([0, 1, 2, 3]))
+        table.append(typed_rows([4]))
+    for position in range(3):
+        delete_position(table, position)
+    assert ids(table.scan().to_arrow()) == [3, 4]
+
+
+def history(table: Any) -> dict[int, list[int] | None]:
+    """The rows of the latest snapshots; None where files have been vacuumed."""
+
+    def at(snapshot: int) -> list[int] | None:
+        try:
+            return ids(table.scan(snapshot_id=snapshot).to_arrow())
+        except FileNotFoundError:
+            return None
+
+    return {snapshot.snapshot_id: at(snapshot.snapshot_id) for snapshot in table.snapshots()[-5:]}
+
+
+def check_without_source(work: Path, tables: list[dict[str, str]], rows: dict[str, int]) -> None:
+    """Deletes the source. Each table must then take an append, and still show its earlier states."""
+    old = {name: catalog(work, "old").load_table(f"db.{name}") for name in ["deletes", "first", "iceberg"]}
+    assert [table["path"] for table in tables] == list(old), tables
+    histories = {name: history(table) for name, table in old.items()}
+    file_system().delete_dir(source(work).partition("://")[2])
+    for relocated in tables:
+        name = relocated["path"]
+        assert old[name].metadata_location.endswith(relocated["from"]), relocated
+        table = catalog(work, "new").register_table(f"db.{name}", relocated["metadata"])
+        assert history(table) == histories[name], name
+        for manifest in table.current_snapshot().manifests(table.io):
+            assert len(table.io.new_input(manifest.manifest_path)) == manifest.manifest_length
+            for entry in manifest.fetch_manifest_entry(table.io):
+                assert len(table.io.new_input(entry.data_file.file_path)) == entry.data_file.file_size_in_bytes
+        before = list(range(rows[name])) if name in rows else ids(table.scan().to_arrow())
+        table.append(row(-1) if name in rows else typed_rows([-1]))
+        assert ids(table.scan().to_arrow()) == [-1, *before], name
+
+    delta, options = f"{mirror(work)}/delta", store_options()
+    deltalake.write_deltalake(delta, row(-1), mode="append", storage_options=options)
+    appended = lance.write_dataset(row(-1), f"{mirror(work)}/lance", mode="append", storage_options=options)
+    for name, read, version in [
+        ("delta", read_delta, deltalake.DeltaTable(delta, storage_options=options).version()),
+        ("lance", read_lance, appended.version),
+    ]:
+        assert read(work) == list(range(-1, rows[name])), name
+        assert read(work, version - 1) == list(range(rows[name])), name
+    print("without the source, every table has its rows and its history, and takes an append")
 
 
 Writer = Callable[[Path, int], None]
@@ -138,8 +324,7 @@ class Fleet:
     def __init__(self, work: Path) -> None:
         self.work, self.program = work, os.environ["FLUVIAL_BIN"]
         self.environment = {**os.environ, "FLUVIAL_KUBECONFIG": f"{work}/fleet/kubeconfig"}
-        with socket.create_server(("127.0.0.1", 0)) as listener:
-            self.address = f"127.0.0.1:{listener.getsockname()[1]}"
+        self.address = free_address()
         self.start()
 
     def start(self) -> None:
@@ -165,11 +350,13 @@ class Fleet:
 def follow(fleet: Fleet, work: Path) -> None:
     for write, _ in FORMATS.values():
         write(work, 0)
+    write_resting_tables(work)
+    options = " ".join(f"--{'secret-' * ('key' in name)}option {name}={value}" for name, value in s3_options().items())
     spec = {"from": "*", "to": "*", "bandwidthBytesPerSecond": LINK_BYTES_PER_SECOND}
     link = {"apiVersion": "fluvial.io/v1alpha1", "kind": "Link", "metadata": {"name": "slow"}, "spec": spec}
     fleet.run("apply -f -", json.dumps(link))
-    fleet.run(f"dataset create lake --mount {work}/source --cluster a --wait")
-    fleet.run(f"storage create new --cluster b --uri {work}/mirror")
+    fleet.run(f"dataset create lake --source {source(work)} {options} --cluster a --wait")
+    fleet.run(f"storage create new --cluster b --uri {storage(work)} {options}")
     plan = fleet.run("sync lake --to new --dry-run")
     assert "link slow" in plan, plan
     fleet.run("sync lake --to new --follow --interval 1s --max-delete 100000 --name follower --wait")
@@ -190,19 +377,19 @@ def check(fleet: Fleet, work: Path, seconds: float, kills: int) -> bool:
             time.sleep(seconds / (kills + 1))
             (work / "stop-writing").touch()
             rows = {name: writer.result() for name, writer in writers.items()}
-            cutover = fleet.run("cutover lake --to new --max-delete 100000")
+            cutover = fleet.run("cutover lake --to new --max-delete 100000 --relocate-tables --name switch")
         finally:
             (work / "stop-writing").touch()
             (work / "stop-reading").touch()
     print(cutover)
-    (work / "source").rename(work / "gone")
-    is_right = 'Iceberg tables in "iceberg"' in cutover
+    is_right = True
     for name, (_, read) in FORMATS.items():
         (counts, faults), final = readers[name].result(), read(work)
         print(f"{name}: {len(counts)} reads of {len(set(counts))} states, {len(final)} of {rows[name]} rows at the end")
         print(f"{name}: {len(faults)} faults", *faults[:5], sep="\n  ")
         # The first state and the last one alone would mean that the mirror has not followed.
         is_right &= not faults and len(set(counts)) > 2 and final == list(range(rows[name]))
+    check_without_source(work, json.loads(fleet.run("get datamigrate switch -o json"))["status"]["tables"], rows)
     return is_right
 
 
@@ -210,15 +397,22 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seconds", type=float, default=120, help="how long the tables are written")
     parser.add_argument("--kills", type=int, default=3, help="how often the agent is killed meanwhile")
+    parser.add_argument("--only", choices=["folders", "buckets"], help="where the tables are; by default both in turn")
     arguments = parser.parse_args()
-    with tempfile.TemporaryDirectory() as directory:
-        work = Path(directory)
-        fleet = Fleet(work)
-        try:
-            follow(fleet, work)
-            return 0 if check(fleet, work, arguments.seconds, arguments.kills) else 1
-        finally:
-            fleet.kill()
+    for place in [arguments.only] if arguments.only else ["folders", "buckets"]:
+        with (
+            tempfile.TemporaryDirectory() as directory,
+            minio(Path(directory)) if place == "buckets" else nullcontext(),
+        ):
+            work = Path(directory)
+            fleet = Fleet(work)
+            try:
+                follow(fleet, work)
+                if not check(fleet, work, arguments.seconds, arguments.kills):
+                    return 1
+            finally:
+                fleet.kill()
+    return 0
 
 
 if __name__ == "__main__":
