@@ -1,10 +1,12 @@
 //! Copies to a store at the end of a long line: their streams, requests and bottleneck.
 
 use std::fs;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use fluvial_tests::federation::Up;
 use fluvial_tests::line::{Line, Shape};
-use fluvial_tests::memory_s3::{MemoryS3, Requests};
+use fluvial_tests::memory_s3::{MemoryS3, Requests, Verdict};
 
 /// A fleet with the dataset `d` of small local files, and the Storage `far`.
 fn far_store(files: usize) -> (Up, MemoryS3, Line) {
@@ -51,4 +53,24 @@ fn a_target_that_throttles_is_the_bottleneck_and_gets_every_file() {
     for number in 0..400 {
         assert_eq!(store.get_object("bucket", &format!("d/{number}")).unwrap(), number.to_string());
     }
+}
+
+#[test]
+fn a_sync_of_a_new_bucket_reads_it_before_the_first_scan_has_asked_about_any_object() {
+    const OBJECTS: usize = 500;
+    let read = Arc::new(AtomicUsize::new(0));
+    let store = MemoryS3::start_with_gate(move |request| {
+        let is_object = request.uri.path().contains("/object-");
+        let read = read.fetch_add(usize::from(is_object && request.method == "GET"), Ordering::Relaxed);
+        if is_object && request.method == "HEAD" && read < OBJECTS { Verdict::Hold } else { Verdict::Pass }
+    });
+    store.generate("bucket", OBJECTS as u64, |number| format!("d/object-{number:03}"), b"1");
+    let up = Up::start(1, &["a"]);
+    up.api.path_storage("disk", "a", &up.folder().join("disk"));
+    let create = ["dataset", "create", "d", "--mount=s3://bucket/d"];
+    up.api.fluvial_with(&create, &MemoryS3::options(&store.endpoint())).unwrap();
+    up.api.fluvial(&["sync", "d", "--to=disk", "--wait"]).unwrap();
+    let status = &up.api.get("dataset", "d").unwrap()["status"];
+    assert!(status["version"] == 1 && status["digested"] == true && status["files"] == OBJECTS, "{status}");
+    assert_eq!(status["homes"][0]["root"], status["root"]);
 }

@@ -71,6 +71,35 @@ async fn target_corruption_is_detected_and_recopied() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_batch_of_small_files_notices_damage_and_copies_a_changed_file_as_it_is_now() {
+    let bench = Bench::new();
+    let (root, damaged) = (bench.path("source"), bench.path("damaged.partial/5"));
+    (0..20).for_each(|number| write(&root, &number.to_string(), b"listed", 0o640, number));
+    let source = local(&root);
+    let one_stream =
+        |name| fluvial_transfer::CopyJob { streams: 1, ..job(name, source.clone(), local(&bench.path(name))) };
+    let damage: Hook = Box::new(move |path, _| {
+        if path.as_str() == "5" {
+            fs::write(&damaged, "LISTED").unwrap();
+        }
+    });
+    let target = wrap(&local(&bench.path("damaged")), nothing(), damage);
+    let error = copy_between(one_stream("damaged"), bench.context(), open(&source), target).await.unwrap_err();
+    assert!(matches!(error, TransferError::DigestMismatch { .. } | TransferError::Changed { .. }), "{error:?}");
+
+    // The two files follow each other in one batch.
+    let change: Hook = Box::new(move |path, _| {
+        if path.as_str() == "0" {
+            write(&root, "1", b"changed", 0o600, 99);
+        }
+    });
+    let target = wrap(&local(&bench.path("target")), nothing(), change);
+    let report = copy_between(one_stream("target"), bench.context(), open(&source), target).await.unwrap();
+    assert_eq!((report.changes.added, report.changes.bytes, report.bytes_copied), (20, 121, 121));
+    assert_same(&bench.path("source"), &bench.path("target"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn late_part_from_abandoned_run_retries_the_file() {
     let (minio, bench) = (Minio::start(), Bench::new());
     make_tree(&bench.path("source"));
