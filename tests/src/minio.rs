@@ -11,8 +11,9 @@ use crate::wait::wait_for;
 use rusty_s3::actions::ListObjectsV2;
 use rusty_s3::signing::sign;
 use rusty_s3::{Bucket, Credentials, Method, S3Action, UrlStyle};
+use std::env::temp_dir;
 use std::fs::File;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, SystemTime};
 use tempfile::TempDir;
@@ -70,31 +71,41 @@ impl Minio {
     /// Like `start`, listening on `host`.
     #[track_caller]
     pub fn start_at(host: &str) -> Self {
-        Self::start_as(host, None, || Command::new(bed_bin("minio")))
+        Self::start_as(&temp_dir(), host, None, || Command::new(bed_bin("minio")))
+    }
+
+    /// Like `start`, with its data below `parent`.
+    #[track_caller]
+    pub fn start_in(parent: &Path) -> Self {
+        Self::start_as(parent, "127.0.0.1", None, || Command::new(bed_bin("minio")))
     }
 
     /// Like `start`, on a machine of a test network.
     #[track_caller]
     pub fn start_on(network: &Network, machine: usize) -> Self {
-        Self::start_as(&network.address(machine), None, || network.command(machine, bed_bin("minio")))
+        Self::start_as(&temp_dir(), &network.address(machine), None, || network.command(machine, bed_bin("minio")))
     }
 
     /// Like `start`, with a webhook for buckets configured by [`Minio::notify`].
     #[track_caller]
     pub fn start_with(webhook: Option<&Webhook>) -> Self {
-        Self::start_as("127.0.0.1", webhook, || Command::new(bed_bin("minio")))
+        Self::start_as(&temp_dir(), "127.0.0.1", webhook, || Command::new(bed_bin("minio")))
     }
 
     #[track_caller]
-    fn start_as(host: &str, webhook: Option<&Webhook>, program: impl Fn() -> Command) -> Self {
+    fn start_as(parent: &Path, host: &str, webhook: Option<&Webhook>, program: impl Fn() -> Command) -> Self {
         for attempt in 1..=START_ATTEMPTS {
-            let mut server = Self::spawn(host, webhook, program());
+            let mut server = Self::spawn(parent, host, webhook, program());
             match server.wait_until_ready() {
                 Ok(()) => return server,
                 Err(exit) => assert!(attempt < START_ATTEMPTS, "MinIO did not start: {exit}\n{}", server.log()),
             }
         }
         unreachable!("the last attempt returns or panics")
+    }
+
+    pub fn process_id(&self) -> u32 {
+        self.child.id()
     }
 
     /// Suspends the server with SIGSTOP. Connections stay open but get no responses.
@@ -247,8 +258,11 @@ impl Minio {
             .unwrap_or_else(|e| panic!("configuring notifications for `{bucket}` failed: {e}"));
     }
 
-    fn spawn(host: &str, webhook: Option<&Webhook>, mut command: Command) -> Self {
-        let dir = tempfile::Builder::new().prefix("minio-").tempdir().expect("failed to create a temporary directory");
+    fn spawn(parent: &Path, host: &str, webhook: Option<&Webhook>, mut command: Command) -> Self {
+        let dir = tempfile::Builder::new()
+            .prefix("minio-")
+            .tempdir_in(parent)
+            .expect("failed to create a temporary directory");
         let log = File::create(dir.path().join(LOG_FILE)).expect("failed to write to the new directory");
         let port = free_port();
         let access_key = "bed-root".to_owned();

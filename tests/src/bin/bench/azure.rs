@@ -11,7 +11,7 @@ use crate::figures::{Case, Report, Unit};
 use crate::rclone::Rclone;
 use crate::{copy_once, measured};
 
-const RCLONE_FLAGS: [&str; 5] =
+pub(crate) const RCLONE_FLAGS: [&str; 5] =
     ["--checksum", "--transfers=32", "--checkers=32", "--no-traverse", "--azureblob-chunk-size=8M"];
 
 /// A tree below the benchmark's folder, and its size in the unit's terms.
@@ -20,6 +20,11 @@ pub(crate) struct Workload<'a> {
     pub amount: f64,
     pub unit: Unit,
     pub rounds: usize,
+}
+
+/// The prefix `tree` as rclone names it.
+pub(crate) fn remote(azurite: &Azurite) -> String {
+    format!(":azureblob,use_emulator,no_check_container,endpoint='{}':container/tree", azurite.endpoint)
 }
 
 pub(crate) async fn run(
@@ -50,8 +55,7 @@ pub(crate) async fn run(
         drop(azurite);
 
         let azurite = Azurite::start();
-        let remote =
-            format!(":azureblob,use_emulator,no_check_container,endpoint='{}':container/tree", azurite.endpoint);
+        let remote = self::remote(&azurite);
         for (from, to, speeds) in [(&tree, &remote, &mut peer_uploads), (&remote, &copy, &mut peer_downloads)] {
             nix::unistd::sync();
             speeds.push(amount / rclone.run(&[&["copy", from, to], &RCLONE_FLAGS[..]].concat()).await?.seconds);

@@ -20,6 +20,7 @@ pub(crate) enum Unit {
     Cores,
     Seconds,
     Leaders,
+    Connections,
     Requests,
     RequestsPerObject,
     Pods,
@@ -40,6 +41,7 @@ impl Unit {
             Self::Cores => "cores",
             Self::Seconds => "s",
             Self::Leaders => "leaders",
+            Self::Connections => "connections",
             Self::Requests => "requests",
             Self::RequestsPerObject => "requests/object",
             Self::Pods => "pods",
@@ -59,6 +61,7 @@ impl Unit {
             | Self::Cores
             | Self::Seconds
             | Self::Leaders
+            | Self::Connections
             | Self::Requests
             | Self::RequestsPerObject => false,
         }

@@ -15,6 +15,7 @@ mod bind;
 mod catalog;
 mod copy_once;
 mod crowds;
+mod downloads;
 mod engines;
 mod etcd;
 mod figures;
@@ -66,7 +67,7 @@ enum Area {
     /// Three hubs against three etcd members: writes, linearizable reads, watches, a killed leader.
     Hub,
     /// Verified copies of trees between paths, S3 and Azure against rclone.
-    Transfer,
+    Transfer(transfer::Arguments),
     /// Copies, relays, listings, mounts and hubs across long lines, against tuned peers.
     Wan(wan::Arguments),
     /// Mounted S3 datasets: warm reads against the local disk, cold reads against rclone mount, s3fs and JuiceFS.
@@ -115,7 +116,7 @@ async fn run() -> Result<()> {
     let area = async {
         match area {
             Area::Hub => hub::run(size, &mut report).await,
-            Area::Transfer => transfer::run(size, &mut report).await,
+            Area::Transfer(arguments) => transfer::run(size, arguments, &mut report).await,
             Area::Wan(arguments) => wan::run(size, arguments, &mut report).await,
             Area::Mount => mount::run(size, &mut report).await,
             Area::Engines => engines::run(size, &mut report),

@@ -8,6 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
+use clap::{Args, ValueEnum};
 use fluvial_tests::minio::Minio;
 use fluvial_tests::tree;
 use tempfile::TempDir;
@@ -18,13 +19,31 @@ use crate::measured::{self, Usage};
 use crate::movers::{CopyTool, CopyTools, End};
 use crate::rclone::Setting;
 use crate::size::Size;
-use crate::{azure, copy_once, programs, resync};
+use crate::{azure, copy_once, downloads, programs, resync};
 
 const AREA: &str = "transfer";
 const BUCKET: &str = "bench";
 const MIB: f64 = (1 << 20) as f64;
 const OURS_VERIFIES: &str =
     "Fluvial has S3 verify a CRC-64/NVME of each upload, and reads local files back with BLAKE3";
+
+#[derive(Debug, Args)]
+pub(crate) struct Arguments {
+    /// Run only this part.
+    #[arg(long)]
+    only: Option<Part>,
+    /// A factor for the size of the files of `downloads`.
+    #[arg(long, default_value_t = 1.0)]
+    scale: f64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Part {
+    /// Small and large files on every route, and repeated passes.
+    Routes,
+    /// Large files to a directory, against peers that sync them.
+    Downloads,
+}
 
 /// A workload's file count and size range.
 #[derive(Debug, Clone, Copy)]
@@ -113,9 +132,20 @@ struct Bench {
 }
 
 /// Runs the benchmark.
-pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
+pub(crate) async fn run(size: Size, arguments: Arguments, report: &mut Report) -> Result<()> {
     let plan = Plan::of(size);
     programs::peer("minio")?;
+    if arguments.only != Some(Part::Downloads) {
+        routes(&plan, report).await?;
+    }
+    if arguments.only != Some(Part::Routes) {
+        let [_, Shape { files, largest, .. }] = plan.shapes;
+        Box::pin(downloads::run(files, (largest as f64 * arguments.scale) as usize, plan.rounds, report)).await?;
+    }
+    Ok(())
+}
+
+async fn routes(plan: &Plan, report: &mut Report) -> Result<()> {
     let folder = tempfile::Builder::new().prefix("bench-transfer-").tempdir()?;
     let minio = Minio::start();
     minio.create_bucket(BUCKET);

@@ -7,6 +7,7 @@ mod buckets;
 mod consensus;
 mod deployment;
 mod first_read;
+mod folders;
 mod listings;
 mod nodes;
 mod peers;
@@ -50,11 +51,16 @@ pub(crate) struct Arguments {
 enum Case {
     FromSmall,
     ToSmall,
+    FromMinio,
+    ToMinio,
     FromLarge,
     ToLarge,
+    LocalFirst,
     LocalAgain,
+    LocalFollow,
     RelaySmall,
     RelayLarge,
+    RelayTwo,
     RelayReverse,
     Nodes,
     List,
@@ -70,11 +76,16 @@ impl Case {
         match self {
             Self::FromSmall => buckets::copy(run, Direction::From, small(3000)),
             Self::ToSmall => buckets::copy(run, Direction::To, small(3000)),
+            Self::FromMinio => buckets::copy_with_minio(run, Direction::From, small(3000)),
+            Self::ToMinio => buckets::copy_with_minio(run, Direction::To, small(3000)),
             Self::FromLarge => buckets::copy(run, Direction::From, large(4, 128)),
             Self::ToLarge => buckets::copy(run, Direction::To, large(4, 128)),
+            Self::LocalFirst => folders::first(run, Workload { size: 0, ..small(300_000) }),
             Self::LocalAgain => listings::local_again(run, Workload { size: 0, ..small(300_000) }),
+            Self::LocalFollow => folders::follow(run, Workload { size: 0, ..small(100_000) }),
             Self::RelaySmall => relays::copy(run, Listener::Source, FAR, small(20_000)),
             Self::RelayLarge => relays::copy(run, Listener::Source, FAR_AND_FAST, large(4, 256)),
+            Self::RelayTwo => relays::copy(run, Listener::Source, FAR_AND_FAST, large(2, 1024)),
             Self::RelayReverse => relays::copy(run, Listener::Target, FAR_AND_FAST, large(4, 256)),
             Self::Nodes => nodes::copy(run, Workload { size: 1 << 20, ..small(320) }),
             Self::List => listings::in_directories(run, small(100_000).files),

@@ -1,13 +1,17 @@
 //! Copies between a directory and a far bucket. Small files are copied again after one has changed.
 
+use std::cell::Cell;
+
 use anyhow::Result;
 use fluvial_tests::line::Line;
+use fluvial_tests::minio::Minio;
 
 use super::deployment::{CLUSTER, Deployment, TARGET};
 use super::peers::Peer;
-use super::results::{OURS, Results};
-use super::settings::{FAR, Run};
+use super::results::{OURS, Results, Served};
+use super::settings::{BUCKET, FAR, Run};
 use super::workload::{Place, Workload};
+use crate::footprint::cpu_seconds;
 use crate::measured::Usage;
 
 /// From this size on, a copy should use 0.95 of the line.
@@ -19,11 +23,40 @@ pub(super) enum Direction {
     To,
 }
 
+/// With the test bed's own store, which counts requests.
 pub(super) fn copy(run: &mut Run<'_>, direction: Direction, workload: Workload) -> Result<()> {
+    let store = run.settings.store();
+    let line = Line::start(&store.endpoint(), run.settings.shape(FAR));
+    let served = || Ok(Served { connections: line.take_traffic().connections, ..store.take_requests().into() });
+    compare(run, direction, workload, Place::Prefix(&store, &line, "tree"), &served)
+}
+
+/// With MinIO, whose data are where the local files are.
+pub(super) fn copy_with_minio(run: &mut Run<'_>, direction: Direction, workload: Workload) -> Result<()> {
+    let folder = run.settings.folder()?;
+    let (minio, used) = (Minio::start_in(folder.path()), Cell::new(0.0));
+    minio.create_bucket(BUCKET);
+    let line = Line::start(&minio.endpoint, run.settings.shape(FAR));
+    // Otherwise the first program alone would pay for the growth of MinIO's heap.
+    Workload::small(1000, run.scale.min(1.0)).write(&Place::Minio(&minio, &line, "warm-up"))?;
+    let served = || {
+        let (connections, now) = (line.take_traffic().connections, cpu_seconds(minio.process_id())?);
+        Ok(Served { connections, cpu_seconds: now - used.replace(now), ..Served::default() })
+    };
+    compare(run, direction, workload, Place::Minio(&minio, &line, "tree"), &served)
+}
+
+/// `served` returns what the store has done since its last call.
+fn compare(
+    run: &mut Run<'_>,
+    direction: Direction,
+    workload: Workload,
+    far: Place<'_>,
+    served: &dyn Fn() -> Result<Served>,
+) -> Result<()> {
     let settings = run.settings;
-    let (folder, store, shape) = (settings.folder()?, settings.store(), settings.shape(FAR));
-    let line = Line::start(&store.endpoint(), shape);
-    let (near, far) = (Place::Folder(folder.path().join("tree")), Place::Prefix(&store, &line, "tree"));
+    let (folder, shape) = (settings.folder()?, settings.shape(FAR));
+    let near = Place::Folder(folder.path().join("tree"));
     let (source, target) = match direction {
         Direction::From => (far, near),
         Direction::To => (near, far),
@@ -32,12 +65,13 @@ pub(super) fn copy(run: &mut Run<'_>, direction: Direction, workload: Workload) 
     let mut first = Results::new(run.name, workload, Some(shape));
     let mut again = Results::new(&format!("{}-again", run.name), workload, Some(shape));
     let mut measure = |program, copy: &dyn Fn() -> Result<Usage>, update: &dyn Fn() -> Result<Usage>| {
-        store.take_requests();
-        first.add(program, copy()?, store.take_requests());
+        served()?;
+        first.add(program, copy()?, served()?);
         workload.compare(&source, &target)?;
         if workload.is_small() {
             source.change_one()?;
-            again.add(program, update()?, store.take_requests());
+            served()?;
+            again.add(program, update()?, served()?);
             workload.compare(&source, &target)?;
         }
         target.clear()

@@ -75,13 +75,18 @@ impl<'a> Deployment<'a> {
 
     pub(super) fn create_dataset(&self, source: &Place<'_>, flags: &[&str]) -> Result<()> {
         let mut arguments = source.arguments();
-        arguments.extend(self.settings.source_options().filter(|_| matches!(source, Place::Prefix(..))));
+        arguments.extend(self.settings.source_options().filter(|_| !matches!(source, Place::Folder(_))));
         self.fluvial(&[&["dataset", "create", DATASET], flags, &["--mount"]].concat(), &arguments)
     }
 
     pub(super) fn sync(&self) -> Result<()> {
         let parallelism = self.settings.parallelism.map(|streams| format!("--parallelism={streams}"));
         self.fluvial(&["sync", DATASET, "--to", TARGET, "--path=/", "--wait", "--timeout=30m"], parallelism.as_slice())
+    }
+
+    /// Starts a sync that follows its source.
+    pub(super) fn follow(&self, name: &str) -> Result<()> {
+        self.fluvial(&["sync", DATASET, "--to", TARGET, "--path=/", "--follow", "--name", name], &[])
     }
 
     /// Measures from `dataset create` to the verified copy.

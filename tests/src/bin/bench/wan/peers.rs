@@ -58,16 +58,17 @@ impl Peer {
     }
 
     fn address(self, place: &Place<'_>) -> String {
-        let key = MemoryS3::KEY;
-        match (place, self) {
-            (Place::Folder(folder), _) => format!("{}/", folder.display()),
-            (Place::Prefix(_, line, prefix), Self::Rclone) => format!(
-                ":s3,provider=Minio,access_key_id={key},secret_access_key={key},endpoint='{}':{BUCKET}/{prefix}/",
+        let (line, prefix, key, secret) = match place {
+            Place::Folder(folder) => return format!("{}/", folder.display()),
+            Place::Prefix(_, line, prefix) => (line, prefix, MemoryS3::KEY, MemoryS3::KEY),
+            Place::Minio(minio, line, prefix) => (line, prefix, &*minio.access_key, &*minio.secret_key),
+        };
+        match self {
+            Self::Rclone => format!(
+                ":s3,provider=Minio,access_key_id={key},secret_access_key={secret},endpoint='{}':{BUCKET}/{prefix}/",
                 line.endpoint()
             ),
-            (Place::Prefix(_, line, prefix), Self::Juicefs) => {
-                format!("minio://{key}:{key}@{}/{BUCKET}/{prefix}/", line.address())
-            }
+            Self::Juicefs => format!("minio://{key}:{secret}@{}/{BUCKET}/{prefix}/", line.address()),
         }
     }
 }

@@ -13,7 +13,21 @@ use crate::measured::Usage;
 
 pub(super) const OURS: &str = "fluvial";
 
-type Sample = (Usage, Requests);
+type Sample = (Usage, Served);
+
+/// What a run has cost the store. What was not measured is zero.
+#[derive(Debug, Default)]
+pub(super) struct Served {
+    pub(super) requests: Requests,
+    pub(super) connections: u64,
+    pub(super) cpu_seconds: f64,
+}
+
+impl From<Requests> for Served {
+    fn from(requests: Requests) -> Self {
+        Self { requests, ..Self::default() }
+    }
+}
 
 pub(super) struct Results {
     case: String,
@@ -29,9 +43,10 @@ impl Results {
         Self { case: case.to_owned(), note, samples: BTreeMap::new() }
     }
 
-    pub(super) fn add(&mut self, program: &'static str, usage: Usage, requests: Requests) {
-        eprintln!("{}: {program}: {usage:.2?} {requests:?}", self.case);
-        self.samples.entry(program).or_default().push((usage, requests));
+    pub(super) fn add(&mut self, program: &'static str, usage: Usage, served: impl Into<Served>) {
+        let served = served.into();
+        eprintln!("{}: {program}: {usage:.2?} {served:.2?}", self.case);
+        self.samples.entry(program).or_default().push((usage, served));
     }
 
     fn values(&self, program: &str, value: impl Fn(&Sample) -> f64) -> Vec<f64> {
@@ -46,14 +61,16 @@ impl Results {
         let peer_name = fastest.unwrap_or("none");
         let mut print = |suffix, unit, bar, value: fn(&Sample) -> f64| {
             let (ours, peer) = (&self.values(OURS, value), &self.values(peer_name, value));
-            if unit == Unit::Requests && median(ours) == 0.0 {
+            if median(ours) == 0.0 {
                 return Ok(());
             }
             let (case, note) = (format!("{}{suffix}", self.case), self.note.clone());
             run.report.add(Case { area: AREA, case, unit, ours, peer, peer_name, bar, note })
         };
         print("", Unit::Seconds, fastest.and(bar), |(usage, _)| usage.seconds)?;
-        print("-requests", Unit::Requests, None, |(_, requests)| requests.total() as f64)?;
+        print("-requests", Unit::Requests, None, |(_, served)| served.requests.total() as f64)?;
+        print("-connections", Unit::Connections, None, |(_, served)| served.connections as f64)?;
+        print("-store-cpu", Unit::Seconds, None, |(_, served)| served.cpu_seconds)?;
         print("-cpu", Unit::Seconds, None, |(usage, _)| usage.cpu_seconds)?;
         print("-rss", Unit::Mib, None, |(usage, _)| usage.peak_mib)
     }

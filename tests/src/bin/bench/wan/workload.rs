@@ -7,7 +7,8 @@ use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use fluvial_tests::line::Line;
 use fluvial_tests::memory_s3::MemoryS3;
-use fluvial_tests::steps::file_uri;
+use fluvial_tests::minio::Minio;
+use fluvial_tests::steps::{file_uri, s3_options_at};
 use fluvial_tests::tree;
 
 use super::settings::BUCKET;
@@ -19,6 +20,8 @@ pub(super) enum Place<'a> {
     Folder(PathBuf),
     /// A prefix in a store behind a line.
     Prefix(&'a MemoryS3, &'a Line, &'a str),
+    /// The same in MinIO.
+    Minio(&'a Minio, &'a Line, &'a str),
 }
 
 impl Place<'_> {
@@ -26,6 +29,9 @@ impl Place<'_> {
     pub(super) fn arguments(&self) -> Vec<String> {
         match self {
             Self::Folder(folder) => vec![file_uri(folder)],
+            Self::Minio(minio, line, prefix) => {
+                [vec![format!("s3://{BUCKET}/{prefix}")], s3_options_at(minio, &line.endpoint())].concat()
+            }
             Self::Prefix(_, line, prefix) => {
                 [vec![format!("s3://{BUCKET}/{prefix}")], MemoryS3::options(&line.endpoint())].concat()
             }
@@ -40,6 +46,7 @@ impl Place<'_> {
                 fs::write(&file, data).with_context(|| format!("writing {}", file.display()))?;
             }
             Self::Prefix(store, _, prefix) => store.put_object(BUCKET, &format!("{prefix}/{path}"), data),
+            Self::Minio(minio, _, prefix) => minio.put_object(BUCKET, &format!("{prefix}/{path}"), data),
         }
         Ok(())
     }
@@ -48,6 +55,7 @@ impl Place<'_> {
         match self {
             Self::Folder(folder) => fs::read(folder.join(path)).ok().map(Bytes::from),
             Self::Prefix(store, _, prefix) => store.get_object(BUCKET, &format!("{prefix}/{path}")),
+            Self::Minio(minio, _, prefix) => Some(minio.get_object(BUCKET, &format!("{prefix}/{path}")).into()),
         }
         .with_context(|| format!("{} lacks {path}", self.arguments()[0]))
     }
@@ -60,6 +68,13 @@ impl Place<'_> {
             }
             Self::Folder(folder) => fs::create_dir(folder)?,
             Self::Prefix(store, _, prefix) => store.remove(BUCKET, prefix),
+            // MinIO has no index beside its directories.
+            Self::Minio(minio, _, prefix) => {
+                let folder = minio.dir().join(BUCKET).join(prefix);
+                if folder.exists() {
+                    fs::remove_dir_all(folder)?;
+                }
+            }
         }
         Ok(())
     }

@@ -1,0 +1,98 @@
+//! Large files from MinIO and Azurite to a directory, against peers whose time includes a sync of the file system.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+
+use anyhow::{Context as _, Result, ensure};
+use fluvial_tests::azurite::Azurite;
+use fluvial_tests::minio::Minio;
+use fluvial_tests::steps::file_uri;
+use fluvial_tests::tree;
+use tokio::process::Command;
+
+use crate::azure::{self, RCLONE_FLAGS};
+use crate::copy_once;
+use crate::figures::{Case, Report, Unit, median};
+use crate::measured::{self, Usage};
+use crate::movers::{CopyTool, CopyTools, End};
+use crate::rclone::Setting;
+
+const BUCKET: &str = "bench";
+
+/// The runs of one case.
+#[derive(Default)]
+struct Runs {
+    ours: Vec<Usage>,
+    /// By name and settings.
+    peers: BTreeMap<(&'static str, String), Vec<Usage>>,
+}
+
+pub(crate) async fn run(files: usize, size: usize, rounds: usize, report: &mut Report) -> Result<()> {
+    let (folder, minio) = (tempfile::Builder::new().prefix("bench-downloads-").tempdir()?, Minio::start());
+    let (folder, azurite) = (folder.path(), Azurite::start());
+    let [source, copy] = ["source", "copy"].map(|name| folder.join(name).display().to_string());
+    fs::create_dir(&source)?;
+    (0..files).try_for_each(|number| fs::write(format!("{source}/{number}"), tree::bytes(number as u64, size)))?;
+    minio.create_bucket(BUCKET);
+    let (tools, blobs) = (CopyTools::new(&minio, BUCKET, folder)?, azure::remote(&azurite));
+    let (from, to) = (End::Prefix("tree".to_owned()), End::Folder(copy.clone().into()));
+    tools.rclone.copy(Setting::Checksum, &source, &tools.remote("one", &from)).await?;
+    tools.rclone.run(&[&["copy", &source, &blobs], &RCLONE_FLAGS[..]].concat()).await?;
+    nix::unistd::sync();
+
+    let ours = async |uri: &str| {
+        let mut command = Command::new(std::env::current_exe()?);
+        command.args(["copy-once", uri, &file_uri(Path::new(&copy))]).arg(folder.join("state"));
+        command.env(copy_once::ENDPOINT, &minio.endpoint).env(copy_once::REGION, Minio::REGION);
+        command.env(copy_once::ACCESS_KEY, &minio.access_key).env(copy_once::SECRET_KEY, &minio.secret_key);
+        command.env(copy_once::AZURITE_ENDPOINT, &azurite.endpoint);
+        let usage = measured::run(command, &folder.join("ours.log")).await?;
+        fs::remove_dir_all(folder.join("state"))?;
+        finish(usage, folder).await
+    };
+    let [mut s3, mut azure] = [(); 2].map(|()| Runs::default());
+    for round in 1..=rounds {
+        eprintln!("downloads: round {round} of {rounds}");
+        s3.ours.push(ours(&format!("s3://{BUCKET}/tree")).await?);
+        for tool in CopyTool::all(&from, &to) {
+            let usage = finish(tools.copy(tool, &from, &to).await?, folder).await?;
+            s3.peers.entry((tool.name(), tool.note())).or_default().push(usage);
+        }
+        azure.ours.push(ours("azblob://container/tree").await?);
+        let usage = tools.rclone.run(&[&["copy", &blobs, &copy], &RCLONE_FLAGS[..]].concat()).await?;
+        azure.peers.entry(("rclone", RCLONE_FLAGS.join(" "))).or_default().push(finish(usage, folder).await?);
+    }
+    let work = format!("{files} files of {size} bytes");
+    s3.print("s3-path-synced", &work, report)?;
+    azure.print("azure-path-synced", &work, report)
+}
+
+/// Adds the time for a sync to that of a copy, which is then compared with its source and removed.
+async fn finish(copied: Usage, folder: &Path) -> Result<Usage> {
+    let (copy, mut sync) = (folder.join("copy"), Command::new("sync"));
+    sync.arg("--file-system").arg(&copy);
+    let synced = measured::run(sync, &folder.join("sync.log")).await?;
+    let compared = Command::new("diff").arg("-rq").arg(folder.join("source")).arg(&copy).output().await?;
+    ensure!(compared.status.success(), "the copy is wrong: {}", String::from_utf8_lossy(&compared.stdout));
+    fs::remove_dir_all(copy)?;
+    nix::unistd::sync();
+    Ok(copied.and_then(synced))
+}
+
+impl Runs {
+    /// Prints time, processor time and memory beside those of the fastest peer.
+    fn print(&self, case: &str, work: &str, report: &mut Report) -> Result<()> {
+        let seconds = |runs: &[Usage]| median(&runs.iter().map(|run| run.seconds).collect::<Vec<_>>());
+        let fastest = self.peers.iter().min_by(|(_, one), (_, other)| seconds(one).total_cmp(&seconds(other)));
+        let ((peer_name, settings), peer) = fastest.context("no peer has run")?;
+        let mut print = |suffix, unit, bar, value: fn(&Usage) -> f64| {
+            let [ours, peer] = &[&self.ours, peer].map(|runs| runs.iter().map(value).collect::<Vec<_>>());
+            let (case, note) = (format!("{case}{suffix}"), format!("{work}; {settings}"));
+            report.add(Case { area: "transfer", case, unit, ours, peer, peer_name, bar, note })
+        };
+        print("", Unit::Seconds, Some(0.9), |run| run.seconds)?;
+        print("-cpu", Unit::Seconds, None, |run| run.cpu_seconds)?;
+        print("-rss", Unit::Mib, None, |run| run.peak_mib)
+    }
+}

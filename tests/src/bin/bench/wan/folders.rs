@@ -1,0 +1,98 @@
+//! Copies between two local directories: the first one, and a follower's after one change.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+
+use super::deployment::{CLUSTER, Deployment, TARGET};
+use super::peers::{self, Peer};
+use super::results::{OURS, Results, Served};
+use super::settings::{Run, Settings};
+use super::workload::{Place, Workload};
+use crate::measured::Usage;
+
+const FOLLOWER: &str = "follower";
+/// Changes in each round.
+const CHANGES: usize = 3;
+/// The time for the work that follows a pass, such as the hub's index of files. It counts towards the processor time.
+const AFTERMATH: Duration = Duration::from_secs(5);
+const LIMIT: Duration = Duration::from_mins(30);
+
+pub(super) fn first(run: &mut Run<'_>, workload: Workload) -> Result<()> {
+    let folder = run.settings.folder()?;
+    let [source, target] = ["source", "target"].map(|name| Place::Folder(folder.path().join(name)));
+    workload.write(&source)?;
+    let mut results = Results::new(run.name, workload, None);
+    for _ in 0..run.settings.rounds {
+        target.clear()?;
+        let ours = Deployment::start(run.settings)?;
+        ours.create_storage(TARGET, CLUSTER, &target)?;
+        results.add(OURS, ours.first_copy(&source)?, Served::default());
+        drop(ours);
+        workload.compare(&source, &target)?;
+        let tuned = ["--transfers=16", "--ignore-checksum", "--no-update-dir-modtime"];
+        let settings = [("rclone", &[][..]), ("rclone, tuned", &tuned[..])];
+        for (name, flags) in settings.into_iter().filter(|_| !run.settings.no_peers) {
+            target.clear()?;
+            let mut rclone = Peer::Rclone.command("sync", &[&source, &target])?;
+            rclone.args(flags);
+            results.add(name, peers::measure(rclone)?, Served::default());
+            workload.compare(&source, &target)?;
+        }
+    }
+    results.print(run, Some(1.2))
+}
+
+/// Against the same among a hundredth of the files, which should be at most twice as fast.
+pub(super) fn follow(run: &mut Run<'_>, workload: Workload) -> Result<()> {
+    let mut results = Results::new(run.name, workload, None);
+    let fewer = (!run.settings.no_peers).then(|| ("a hundredth of the files", workload.files.div_ceil(100)));
+    for (name, files) in fewer.into_iter().chain([(OURS, workload.files)]) {
+        for usage in changes(run.settings, Workload { files, ..workload })? {
+            results.add(name, usage, Served::default());
+        }
+    }
+    results.print(run, Some(0.5))
+}
+
+/// The seconds of each result are those from the change until the copy has it.
+fn changes(settings: &Settings, workload: Workload) -> Result<Vec<Usage>> {
+    let folder = settings.folder()?;
+    let [source, target] = ["source", "target"].map(|name| Place::Folder(folder.path().join(name)));
+    workload.write(&source)?;
+    target.clear()?;
+    let ours = Deployment::start(settings)?;
+    ours.create_storage(TARGET, CLUSTER, &target)?;
+    ours.create_dataset(&source, &[])?;
+    ours.follow(FOLLOWER)?;
+    let rests = || {
+        let status = &ours.federation.api.get("datamigrate", FOLLOWER).unwrap_or_default()["status"];
+        status["phase"] == "Pending" && status["follow"]["passes"].as_u64() > Some(0)
+    };
+    poll("the first pass", AFTERMATH, rests)?;
+    workload.compare(&source, &target)?;
+    let change = |_| {
+        let mut seconds = 0.0;
+        let usage = ours.measure(|| {
+            source.change_one()?;
+            let has_arrived = || Workload { files: 1, ..workload }.compare(&source, &target).is_ok();
+            seconds = poll("the change", Duration::from_millis(5), has_arrived)?.as_secs_f64();
+            poll("the end of the pass", AFTERMATH, rests).map(drop)
+        })?;
+        Ok(Usage { seconds, ..usage })
+    };
+    (0..CHANGES * usize::from(settings.rounds)).map(change).collect()
+}
+
+/// Asks after each `interval`. Returns how long it took.
+fn poll(what: &str, interval: Duration, is_done: impl Fn() -> bool) -> Result<Duration> {
+    let began = Instant::now();
+    loop {
+        sleep(interval);
+        if is_done() {
+            return Ok(began.elapsed());
+        }
+        ensure!(began.elapsed() < LIMIT, "waited {LIMIT:?} for {what}");
+    }
+}
