@@ -8,7 +8,7 @@ use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
 use tokio::sync::{OnceCell, Semaphore, SemaphorePermit};
 
 use crate::backend::uploader::Uploader;
-use crate::backend::{Detail, Found, StorageBackend, Written};
+use crate::backend::{Detail, Found, Reader, StorageBackend, Written};
 use crate::listing::{Listing, OpenMount};
 use crate::{Location, TransferError, read_digest};
 
@@ -35,7 +35,7 @@ pub(super) fn is_gone(error: &TransferError) -> bool {
 }
 
 /// The regular file at a path, if there is one.
-pub(super) async fn file_at(backend: &dyn StorageBackend, path: &RelativePath) -> Result<Option<Found>, TransferError> {
+pub(super) async fn file_at(backend: &dyn Reader, path: &RelativePath) -> Result<Option<Found>, TransferError> {
     match backend.stat(path).await {
         Ok(found) => Ok(Some(found).filter(|found| matches!(found.entry, Entry::File(_)))),
         Err(error) if is_gone(&error) => Ok(None),
@@ -67,7 +67,7 @@ impl Area {
     }
 
     /// Reads a file of any backend for its digest.
-    pub(super) async fn digest(&self, backend: &dyn StorageBackend, found: &Found) -> Result<Digest, TransferError> {
+    pub(super) async fn digest(&self, backend: &dyn Reader, found: &Found) -> Result<Digest, TransferError> {
         let _buffer = self.buffer().await?;
         read_digest(backend, &found.path, &found.tag, found.entry.totals().bytes).await
     }
@@ -75,7 +75,7 @@ impl Area {
     /// The file at a path of any backend, if reading it gives this digest.
     pub(super) async fn verified(
         &self,
-        backend: &dyn StorageBackend,
+        backend: &dyn Reader,
         path: &RelativePath,
         digest: Digest,
     ) -> Result<Option<Found>, TransferError> {
@@ -98,7 +98,7 @@ impl Area {
     /// failure may have left unfinished.
     pub(super) async fn store(
         &self,
-        from: &dyn StorageBackend,
+        from: &dyn Reader,
         found: &Found,
         digest: Digest,
         method: Method,
@@ -118,7 +118,7 @@ impl Area {
     }
 
     /// Copies inside the store, or else through this process.
-    async fn copy(&self, from: &dyn StorageBackend, found: &Found, digest: Digest) -> Result<Written, TransferError> {
+    async fn copy(&self, from: &dyn Reader, found: &Found, digest: Digest) -> Result<Written, TransferError> {
         let (to, name, Found { path, tag, entry }) = (&self.backend, name_of(digest), found);
         let changed = || TransferError::Changed { backend: from.name().to_owned(), path: path.to_string() };
         let Entry::File(file) = *entry else { return Err(changed()) };
