@@ -1,5 +1,6 @@
-"""One real fleet and one MinIO for all tests. Each test has a namespace of its own."""
+"""A real fleet for each module, and one MinIO for all. Each test has a namespace of its own."""
 
+import gc
 import os
 import socket
 import tempfile
@@ -9,6 +10,9 @@ import pytest
 from support import Proxy, minio, optional, running, unique, until
 
 import fluvial
+
+# By default, the collector walks the objects of PyTorch and pandas again and again while they are imported.
+gc.set_threshold(100_000)
 
 
 @pytest.fixture(scope="session", autouse=True)
@@ -26,8 +30,9 @@ def environment(tmp_path_factory):
         yield
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def fleet(environment):
+    """A new one is cheaper than one that keeps looking after all that earlier tests have left."""
     with fluvial.LocalFleet(members=["a", "b"]) as fleet:
         yield fleet
 
@@ -35,7 +40,7 @@ def fleet(environment):
 @pytest.fixture
 def client(fleet):
     with fleet.client(unique("test")) as client:
-        client.apply({"kind": "Namespace", "metadata": {"name": client.namespace}})
+        client.create_namespace(client.namespace)
         yield client
 
 
@@ -54,7 +59,8 @@ def dataset(client, source):
 
 @pytest.fixture
 def storage(client, tmp_path):
-    return client.create_storage(unique("storage"), tmp_path / "storage", cluster="b")
+    # It stays for the rest of the module, and would be checked every five seconds.
+    return client.create_storage(unique("storage"), tmp_path / "storage", cluster="b", check=False, check_every="1h")
 
 
 @pytest.fixture(scope="session")

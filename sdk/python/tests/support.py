@@ -14,7 +14,7 @@ from contextlib import contextmanager, suppress
 
 import pytest
 
-from fluvial._fleet import find_program
+from fluvial._program import find_program
 
 CI = os.environ.get("CI") == "true"
 needs_root = pytest.mark.skipif(os.geteuid() != 0 and not CI, reason="mounts and processes need root")

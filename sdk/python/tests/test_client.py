@@ -8,6 +8,7 @@ from support import s3fs, unique
 import fluvial
 from fluvial._specs import Backend
 from fluvial._sync.watch import differences
+from fluvial._util import parse_time
 
 
 def test_a_datasets_life(client, dataset, source, monkeypatch):
@@ -140,6 +141,10 @@ def test_queries(client, dataset):
     assert list(result) == result.arrow().to_pylist() == result.polars().to_dicts() == rows
     assert result.pandas().to_dict("records") == rows
     assert "<b>" in repr(result) and "&lt;b&gt;" in result._repr_html_()
+    times = client.query("select created_at, checked_at from datasets where namespace = ?", client.namespace)
+    rows = [{"created_at": parse_time(dataset.manifest["metadata"]["creationTimestamp"]), "checked_at": None}]
+    assert times.arrow().to_pylist() == times.polars().to_dicts() == rows
+    assert times.pandas().created_at[0] == rows[0]["created_at"]
     empty = client.query("select name from datasets where 0")
     assert empty.pandas().shape == empty.polars().shape == empty.arrow().shape == (0, 1)
 

@@ -6,7 +6,7 @@ import yaml
 from support import cli, running
 
 import fluvial
-from fluvial._fleet import find_program
+from fluvial._program import find_program
 
 
 def free_address():

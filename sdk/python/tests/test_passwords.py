@@ -2,6 +2,7 @@ import pytest
 from support import unique
 
 import fluvial
+from fluvial._passwords import repository_password
 
 pytestmark = pytest.mark.filterwarnings("error::fluvial.FluvialWarning")
 
@@ -16,9 +17,10 @@ def register(client, tmp_path):
 
 def test_password_files_are_read_as_restic_reads_them(register, tmp_path):
     register(password="pä ss\x1f")
-    for encoding in ("utf-8", "utf-16-le", "utf-16-be"):
+    for encoding in ("utf-16-le", "utf-16-be", "utf-8"):
         (tmp_path / "password").write_bytes("\ufeff pä ss\x1f\xa0\r\n".encode(encoding))
-        register(password_file=tmp_path / "password")
+        assert repository_password(None, tmp_path / "password")[0] == "pä ss\x1f"
+    register(password_file=tmp_path / "password")
     with pytest.raises(TypeError, match="either"):
         register(password="p", password_file=tmp_path / "password")
 

@@ -113,7 +113,7 @@ pub(super) async fn run(
         .cluster
         .as_ref()
         .map_or_else(|| format!("cloud {}", place.cloud.clone().unwrap_or_default()), |it| format!("cluster {it}"));
-    if lost.is_empty() {
+    if lost.is_empty() && start.output == output::Form::Table {
         return output::print(&format!("no dataset has its source in {}", output::plain(&named)));
     }
     let (mut rows, mut planned) = (Vec::new(), Vec::new());

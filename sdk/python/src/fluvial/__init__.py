@@ -36,6 +36,7 @@ from ._versions import Job, Lineage, Version
 from .errors import (
     AlreadyExists,
     ApiError,
+    CommandFailed,
     ConfigError,
     Conflict,
     FluvialError,
@@ -73,6 +74,7 @@ __all__ = [
     "AsyncStorage",
     "Client",
     "Cluster",
+    "CommandFailed",
     "ConfigError",
     "Conflict",
     "CopyRule",

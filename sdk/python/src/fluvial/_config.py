@@ -20,7 +20,7 @@ from urllib.parse import urlsplit
 
 import yaml
 
-from ._hubs import KnownHubs
+from ._hubs import EXTENSION, KnownHubs
 from ._util import Json, StrPath, compact
 from .errors import ConfigError
 
@@ -135,6 +135,29 @@ class Config:
         if not (token.isascii() and token.isprintable()):
             raise ConfigError("the token must be one line of ASCII")
         return {"Authorization": f"Bearer {token}"} if token else {}
+
+    def authority(self) -> bytes:
+        """The fleet's CA certificates as PEM; empty if the system's are trusted."""
+        return self._pem(self._cluster, "certificate-authority") or b""
+
+    def as_kubeconfig(self) -> Json:
+        """The same hubs and user for another program, with no reference to a file."""
+
+        def inline(section: Json, *keys: str) -> Json:
+            return {f"{key}-data": base64.b64encode(pem).decode() for key in keys if (pem := self._pem(section, key))}
+
+        cluster = compact(
+            server=self.server, **{key: self._cluster.get(key) for key in ("tls-server-name", "proxy-url")}
+        )
+        cluster["extensions"] = [{"name": EXTENSION, "extension": {"servers": self.hubs.all()}}]
+        user = compact(token=self.headers().get("Authorization", "").removeprefix("Bearer ") or None)
+        sections = {
+            "cluster": cluster | inline(self._cluster, "certificate-authority"),
+            "user": user | inline(self._user, "client-certificate", "client-key"),
+            "context": {"cluster": "fluvial", "user": "fluvial", "namespace": self.namespace},
+        }
+        lists = {f"{key}s": [{"name": "fluvial", key: section}] for key, section in sections.items()}
+        return {"apiVersion": "v1", "kind": "Config", "current-context": "fluvial", **lists}
 
     def _run_plugin(self, plugin: Json) -> tuple[str, float]:
         """The token of a credential plugin, such as an OIDC login, and when it expires."""

@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import atexit
-import importlib.util
 import json
 import os
 import selectors
 import shutil
 import subprocess
-import sysconfig
 import tempfile
 import time
 import warnings
@@ -19,9 +17,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from . import _host
+from ._program import find_program, search_path
 from ._sync.client import Client
 from ._util import StrPath, as_list
-from .errors import ConfigError, FluvialError, FluvialWarning, NotReady
+from .errors import FluvialError, FluvialWarning, NotReady
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -31,22 +30,6 @@ if TYPE_CHECKING:
 _TETHER = 'exec 3<&0; (read -r _ <&3; kill $$) >/dev/null 2>&1 & exec "$@" </dev/null 3<&-'
 _VARIABLE = "FLUVIAL_KUBECONFIG"
 STOP_SECONDS = 60
-
-
-def _search_path() -> str:
-    """PATH, after the programs that pip has installed: a kernel's environment is often not activated."""
-    schemes = (sysconfig.get_default_scheme(), sysconfig.get_preferred_scheme("user"))
-    vineyard = importlib.util.find_spec("vineyard")
-    servers = [f"{package}/bdist" for package in vineyard.submodule_search_locations or []] if vineyard else []
-    return os.pathsep.join([*servers, *(sysconfig.get_path("scripts", one) for one in schemes), *os.get_exec_path()])
-
-
-def find_program() -> str:
-    """`$FLUVIAL_BIN`, else the program from the wheel, else that on PATH."""
-    wanted = os.environ.get("FLUVIAL_BIN") or "fluvial"
-    if program := shutil.which(wanted, path=_search_path()):
-        return program
-    raise ConfigError(f"the program {wanted!r} was not found: install a release's wheel, or set FLUVIAL_BIN")
 
 
 class LocalFleet:
@@ -97,7 +80,7 @@ class LocalFleet:
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=log,
-                env=os.environ | {"PATH": _search_path(), "NO_COLOR": "1", _VARIABLE: str(self.kubeconfig)},
+                env=os.environ | {"PATH": search_path(), "NO_COLOR": "1", _VARIABLE: str(self.kubeconfig)},
                 start_new_session=True,
             )
         try:

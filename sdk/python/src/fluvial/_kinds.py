@@ -9,6 +9,8 @@ from ._util import Json, compact
 FLUID = "data.fluid.io/v1alpha1"
 FLUVIAL = "fluvial.io/v1alpha1"
 QUERY = f"/apis/{FLUVIAL}/query"
+HUBS = f"/apis/{FLUVIAL}/hubs"
+TOKENS = f"/apis/{FLUVIAL}/tokens"
 
 
 @dataclass(frozen=True)
@@ -45,6 +47,11 @@ def _segment(what: str, name: str) -> str:
 
 
 SECRET = Kind("v1", "Secret", "secrets")
+EVENT = Kind("v1", "Event", "events")
+NAMESPACE = Kind("v1", "Namespace", "namespaces", namespaced=False)
+USER = Kind(FLUVIAL, "User", "users", namespaced=False)
+IDENTITY_GRANT = Kind(FLUVIAL, "IdentityGrant", "identitygrants", namespaced=False)
+HOOK = Kind(FLUVIAL, "SourceHook", "sourcehooks")
 ROLE = Kind("rbac.authorization.k8s.io/v1", "Role", "roles")
 ROLE_BINDING = Kind("rbac.authorization.k8s.io/v1", "RoleBinding", "rolebindings")
 CLUSTER = Kind(FLUVIAL, "Cluster", "clusters", namespaced=False)

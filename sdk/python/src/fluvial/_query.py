@@ -6,9 +6,11 @@ import html
 import math
 import re
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from datetime import datetime
 from typing import TYPE_CHECKING, Any, TypeAlias
 
-from ._util import Json, require
+from ._util import Json, parse_time, require
 
 if TYPE_CHECKING:
     import pandas
@@ -42,12 +44,19 @@ def _literal(value: Parameter) -> str:
     raise TypeError(f"a parameter is a string without NUL, a finite number or None, not {value!r}")
 
 
+def _times(values: list[Any]) -> list[datetime | None] | None:
+    """`None` if one is not a time that Python has, such as `infinity`."""
+    with suppress(ValueError):
+        return [None if one is None else parse_time(one if ":" in str(one) else f"{one}T00:00:00") for one in values]
+    return None
+
+
 class QueryResult:
     """The result of `Client.query`. Iterating over it gives a dict for each row.
 
     Attributes:
         columns: The column names.
-        rows: The rows as tuples.
+        rows: The rows as tuples. Times are text here, and timestamps in UTC in `arrow`, `pandas` and `polars`.
 
     """
 
@@ -55,6 +64,9 @@ class QueryResult:
         self.columns: list[str] = [column["name"] for column in table["columns"]]
         self.rows: list[tuple[Any, ...]] = [tuple(row) for row in table["rows"]]
         self._declared: list[str] = [column["type"] for column in table["columns"]]
+        self._is_time = [
+            column.get("logicalType") in ("timestamptz", "timestamp", "date") for column in table["columns"]
+        ]
 
     def __len__(self) -> int:
         return len(self.rows)
@@ -72,6 +84,9 @@ class QueryResult:
         """Each column with one type. SQLite allows a type for each value."""
         for index, (name, declared) in enumerate(zip(self.columns, self._declared, strict=True)):
             values = [row[index] for row in self.rows]
+            if self._is_time[index] and (times := _times(values)) is not None:
+                yield name, datetime, times
+                continue
             seen = {type(value) for value in values if value is not None}
             seen = seen or {{"integer": int, "real": float}.get(declared, str)}
             kind = int if seen == {int} else float if seen <= {int, float} else str
@@ -80,19 +95,22 @@ class QueryResult:
     def arrow(self) -> pyarrow.Table:
         """The result as an Arrow table."""
         pa = require("pyarrow", "arrow")
-        types = {int: pa.int64(), float: pa.float64(), str: pa.string()}
+        types = {int: pa.int64(), float: pa.float64(), str: pa.string(), datetime: pa.timestamp("us", "UTC")}
         return pa.table([pa.array(values, types[kind]) for _, kind, values in self._typed()], names=self.columns)
 
     def pandas(self) -> pandas.DataFrame:
         """The result as a pandas frame. Integer columns stay exact even with nulls."""
         pd = require("pandas", "pandas")
-        types = {int: "Int64", float: "float64", str: "string"}
+        types = {int: "Int64", float: "float64", str: "string", datetime: "datetime64[us, UTC]"}
         return pd.concat([pd.Series(data, dtype=types[kind], name=name) for name, kind, data in self._typed()], axis=1)
 
     def polars(self) -> polars.DataFrame:
         """The result as a Polars frame."""
         pl = require("polars", "polars")
-        return pl.DataFrame([pl.Series(name, values, dtype=kind) for name, kind, values in self._typed()])
+        types: dict[type, Any] = {datetime: pl.Datetime("us", "UTC")}
+        return pl.DataFrame(
+            [pl.Series(name, values, dtype=types.get(kind, kind)) for name, kind, values in self._typed()]
+        )
 
     def _preview(self) -> list[list[str]]:
         rows = [["NULL" if value is None else str(value) for value in row] for row in self.rows[:_PREVIEW_ROWS]]

@@ -11,7 +11,7 @@ BackendOptions: TypeAlias = Mapping[str, str | int | bool]
 Selector: TypeAlias = str | Mapping[str, str]
 
 # Wider than the hub's list on purpose: any option may be kept in a Secret.
-_SECRET = re.compile(r"key|secret|token|password|credential|delegation|^access$", re.IGNORECASE)
+_SECRET = re.compile(r"key|secret|token|password|credential|delegation|connection_string|^access$", re.IGNORECASE)
 # The keys of Storages and repositories are kept there, where no team has a role.
 SYSTEM_NAMESPACE = "fluvial-system"
 _URI = re.compile(r"[a-zA-Z][a-zA-Z0-9+.-]*://")
@@ -22,8 +22,10 @@ class Named(Protocol):
     def name(self) -> str: ...
 
 
-# Names, objects from the client, or labels to match.
-Choice: TypeAlias = str | Named | Iterable[str | Named] | Mapping[str, str]
+# Names, or objects from the client.
+Names: TypeAlias = str | Named | Iterable[str | Named]
+# Those, or labels to match.
+Choice: TypeAlias = Names | Mapping[str, str]
 
 
 def name_of(value: str | Named) -> str:
@@ -35,11 +37,15 @@ def name_of(value: str | Named) -> str:
     return value.name
 
 
+def names_of(given: Names) -> list[str]:
+    many = given if isinstance(given, Iterable) and not isinstance(given, str) else [given]
+    return [name_of(one) for one in many]
+
+
 def choice(given: Choice) -> Json:
     if isinstance(given, Mapping):
         return {"selector": {"matchLabels": dict(given)}}
-    many = given if isinstance(given, Iterable) and not isinstance(given, str) else [given]
-    return {"names": [name_of(one) for one in many]}
+    return {"names": names_of(given)}
 
 
 def dataset_reference(value: str | Named) -> str:

@@ -30,6 +30,10 @@ class NotReady(FluvialError):
     """A source, storage, repository, cache or mount cannot be used, or a rule cannot be met."""
 
 
+class CommandFailed(FluvialError):
+    """A method that runs the `fluvial` program has failed. The message is the program's."""
+
+
 class OperationFailed(FluvialError):
     """An operation ended without success. For a process, the message ends with its last output."""
 

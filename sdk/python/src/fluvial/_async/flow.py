@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 
 DRY_RUN_TTL_SECONDS = 600
 CHECKED_PATHS = 20
+RestoreTier = Literal["bulk", "standard", "expedited"]
 
 
 class AsyncSteps(ABC):
@@ -47,6 +48,8 @@ class AsyncSteps(ABC):
         parallelism: int | None = None,
         max_cost: float | None = None,
         max_delete: int | None = None,
+        storage_class: str | None = None,
+        restore_archived: bool | RestoreTier = False,
         **options: Unpack[StepOptions],
     ) -> AsyncFlow:
         """Makes a verified copy of the dataset.
@@ -59,6 +62,8 @@ class AsyncSteps(ABC):
             parallelism: A fixed number of streams. Default: as many as the line and the stores take.
             max_cost: Fail without copying if all targets together cost more, or if the cost is unknown.
             max_delete: Keep the previous copy if more files have left the source. Default: half.
+            storage_class: As for `sync`.
+            restore_archived: As for `sync`.
             options: See `StepOptions`.
 
         """
@@ -66,7 +71,7 @@ class AsyncSteps(ABC):
         spec = compact(
             to=target, mode=mode, verify=verify, parallelism=parallelism, maxCost=max_cost, maxDelete=max_delete
         )
-        return self._migration("migrate", spec, options)
+        return self._migration("migrate", spec | _classes(storage_class, restore_archived), options)
 
     def sync(
         self,
@@ -85,6 +90,8 @@ class AsyncSteps(ABC):
         parallelism: int | None = None,
         max_cost: float | None = None,
         dry_run: bool = False,
+        storage_class: str | None = None,
+        restore_archived: bool | RestoreTier = False,
         **options: Unpack[StepOptions],
     ) -> AsyncFlow:
         """Brings a plain copy at a fixed path up to date, writing only what has changed.
@@ -104,6 +111,8 @@ class AsyncSteps(ABC):
             parallelism: A fixed number of streams. Default: as many as the line and the stores take.
             max_cost: Fail without copying if the changes cost more, or if the cost is unknown.
             dry_run: Write nothing; the run's `report()` lists what would change.
+            storage_class: That of the objects that it writes, such as `STANDARD_IA`. Default: the storage's.
+            restore_archived: Restore archived objects and wait for them, which can take days. `True` is `bulk`.
             options: See `StepOptions`.
 
         """
@@ -117,7 +126,7 @@ class AsyncSteps(ABC):
         spec |= _enabled(takeOver=take_over)
         if follow:
             spec["follow"] = compact(intervalSeconds=interval)
-        return self._migration("sync", spec, options)
+        return self._migration("sync", spec | _classes(storage_class, restore_archived), options)
 
     def verify(
         self,
@@ -157,6 +166,12 @@ class AsyncSteps(ABC):
         source_lost: bool = False,
         read_source: bool = False,
         allow_left_out: bool = False,
+        relocate_tables: bool = False,
+        verify: Literal["checksum", "read-back"] = "checksum",
+        parallelism: int | None = None,
+        max_cost: float | None = None,
+        storage_class: str | None = None,
+        restore_archived: bool | RestoreTier = False,
         **options: Unpack[StepOptions],
     ) -> AsyncFlow:
         """Syncs until both ends are equal, then makes the copy the dataset's source.
@@ -174,12 +189,20 @@ class AsyncSteps(ABC):
                 the copy with the latest version.
             read_source: Read every file at both ends in the first pass, and compare the objects' metadata and tags.
             allow_left_out: Switch although the source has entries that the dataset cannot hold.
+            relocate_tables: Write metadata for Iceberg tables at their new place. `run.status["tables"]` names it.
+            verify: As for `sync`.
+            parallelism: As for `sync`.
+            max_cost: As for `sync`.
+            storage_class: As for `sync`.
+            restore_archived: As for `sync`.
             options: See `StepOptions`.
 
         """
         spec = compact(mode="cutover", deadlineSeconds=deadline, maxDelete=max_delete)
         spec |= _enabled(allowEmpty=allow_empty, keepForeign=keep_foreign, deleteBefore=delete_before)
         spec |= _enabled(readSource=read_source, allowLeftOut=allow_left_out, sourceLost=source_lost)
+        spec |= compact(verify=verify, parallelism=parallelism, maxCost=max_cost)
+        spec |= _enabled(relocateTables=relocate_tables) | _classes(storage_class, restore_archived)
         return self._migration("cutover", {"to": _in_storage(to, path), "undo": undo, **spec}, options)
 
     def _migration(self, name: str, spec: dict[str, Any], options: StepOptions) -> AsyncFlow:
@@ -291,6 +314,7 @@ class AsyncSteps(ABC):
         snapshot: str | None = None,
         from_dataset: str | None = None,
         paths: str | Iterable[str] = (),
+        parallelism: int | None = None,
         **options: Unpack[StepOptions],
     ) -> AsyncFlow:
         """Restores a snapshot. For a dataset that does not exist, begin with `client.flow(name)`.
@@ -303,6 +327,7 @@ class AsyncSteps(ABC):
             snapshot: A snapshot's ID or its start. Default: the newest.
             from_dataset: Use the newest snapshot of this `NAME` or `NAMESPACE/NAME`.
             paths: The files and directories to restore. Default: all.
+            parallelism: The number of streams. Default: 16.
             options: See `StepOptions`.
 
         """
@@ -319,6 +344,7 @@ class AsyncSteps(ABC):
             snapshot=snapshot,
             fromDataset=from_dataset,
             paths=as_list(paths),
+            parallelism=parallelism,
         )
         return flow._then("restore", kinds.RESTORE, spec, options)
 
@@ -488,6 +514,10 @@ class AsyncFlow(AsyncSteps):
 
 def _enabled(**flags: bool) -> dict[str, bool]:
     return {name: True for name, is_set in flags.items() if is_set}
+
+
+def _classes(storage_class: str | None, restore: bool | RestoreTier) -> Json:
+    return compact(storageClass=storage_class, restoreArchived="bulk" if restore is True else restore or None)
 
 
 def _in_storage(storage: str | Named | Sequence[str | Named] | None, path: str | None = None) -> dict[str, Any]:

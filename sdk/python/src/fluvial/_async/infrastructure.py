@@ -13,9 +13,10 @@ from .. import _host
 from .. import _kinds as kinds
 from .._fs.changes import SCAN_SECONDS
 from .._fs.session import expire_views
+from .._program import option_flags
 from .._query import QueryResult, bind
 from .._rules import Stall
-from .._specs import selects
+from .._specs import BackendOptions, Named, Names, name_of, names_of, selects
 from .._util import Json, async_sleep, compact
 from ..errors import FluvialWarning, Forbidden, NotFound, NotReady, Timeout, Unavailable
 from .objects import SOCKET_NAME
@@ -39,13 +40,25 @@ class AsyncCluster(AsyncResource):
         """`Pending`, `Ready`, `Suspect`, `Unreachable` or `Leaving`."""
         return str(self.status.get("state", "Pending"))
 
+    async def approve(self) -> Self:
+        """Admits a cluster that has registered itself. To deny it, delete it."""
+        return await self.patch({"spec": {"approval": "Approved"}})
+
+    async def nodes(self) -> list[Json]:
+        """Its nodes that cache data, as it last reported them. Runs the program."""
+        return list(await self._command("node list", output="json"))
+
+    async def remove_node(self, name: str) -> None:
+        """Removes a node and revokes its certificates. Runs the program."""
+        await self._command("node remove", name)
+
     async def drain(self, drained: bool = True) -> Self:
         """Stops new work here and moves caches elsewhere. `False` undoes it."""
         return await self.patch({"spec": {"drain": drained}})
 
 
 class AsyncStorage(AsyncResource):
-    """A directory or bucket that datasets can be migrated to."""
+    """A directory or bucket for copies of datasets."""
 
     _shown = ("uri", "cluster")
     _left = ""
@@ -67,6 +80,18 @@ class AsyncStorage(AsyncResource):
             raise Unavailable(f"Storage {self.name!r} was not checked: {answer['message']}")
         if not answer["writable"]:
             raise self._not_ready(answer["message"], "NotWritable")
+
+    async def diagnose(self, *, clusters: Names = ()) -> Json:
+        """Has `clusters`, or those that use it, try every call that Fluvial needs. Runs the program.
+
+        Returns `ok`, and `clusters` with the outcome of their `calls` and the permissions that are missing.
+        """
+        return dict(await self._command("storage check", check=False, cluster=names_of(clusters), output="json"))
+
+    async def set(self, *, cluster: str | Named | None = None, options: BackendOptions | None = None) -> Self:
+        """Gives a bucket another cluster, or replaces the given options and keys. Runs the program."""
+        await self._command("storage set", cluster=cluster and name_of(cluster), **option_flags(options))
+        return await self.refresh()
 
     async def drain(self, drained: bool = True, *, wait: bool = True, timeout: float = 86400) -> Self:
         """Moves its copies, with the versions that they keep, to other storages. It then takes no more.
@@ -232,10 +257,10 @@ class AsyncMount(AsyncResource):
     async def __aexit__(self, *_: object) -> None:
         await self.delete()
 
-    async def delete(self, *, wait: bool = True, timeout: float = 60) -> None:
+    async def delete(self, *, wait: bool = True, timeout: float = 60, remove_copies: bool = False) -> None:
         """Unmounts the dataset. Open files stay usable. It waits until what was written can be read."""
         deadline = time.monotonic() + timeout
-        await super().delete(wait=wait, timeout=timeout)
+        await super().delete(wait=wait, timeout=timeout, remove_copies=remove_copies)
         while wait and self._is_mounted_here():
             if time.monotonic() > deadline:
                 raise Timeout(f"{self.path} is still mounted after {timeout:g} s: its agent may be down")

@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
-from .._kinds import SECRET, Kind
+from .._kinds import EVENT, SECRET, Kind
 from .._specs import Backend, Selector, contains, selector_text, with_keys_in_default
 from .._util import Json, async_sleep, backoff
 from ..errors import (
@@ -99,11 +99,26 @@ class AsyncResource:
         """Sets labels. `None` removes one."""
         return await self.patch({"metadata": {"labels": dict(labels)}})
 
-    async def delete(self, *, wait: bool = True, timeout: float = 600) -> None:
-        """Deletes the object, if it still exists. A dataset's sources and its copies in storages stay."""
+    async def events(self) -> list[Json]:
+        """What has happened to it lately, each with `type`, `reason` and `message`."""
+        about = f"involvedObject.name={self.name},involvedObject.uid={self.uid}"
+        return (await self._hub.collect(EVENT.collection(self.namespace or "*"), fieldSelector=about))[0]
+
+    async def plan_delete(self) -> str:
+        """Says what `delete` would do, such as what would stop without an AccessGrant. Runs the program."""
+        return str(await self._command(f"delete {self._kind.plural}", dry_run=True))
+
+    async def delete(self, *, wait: bool = True, timeout: float = 600, remove_copies: bool = False) -> None:
+        """Deletes the object, if it still exists. A dataset's sources stay.
+
+        The copies of a dataset, storage, cluster or namespace stay too, without `remove_copies`. That runs the program.
+        """
         with suppress(NotFound):
-            await self.refresh()
-            await self._hub.request("DELETE", self._path, {"preconditions": {"uid": self.uid}})
+            if remove_copies:
+                await self._command(f"delete {self._kind.plural}", remove_copies=True, timeout=timeout)
+            else:
+                await self.refresh()
+                await self._hub.request("DELETE", self._path, {"preconditions": {"uid": self.uid}})
             if wait:
                 async for _ in self._poll("deleted", timeout):
                     pass
@@ -146,6 +161,11 @@ class AsyncResource:
             raise NotFound(f"{self.kind} {self.name!r} was deleted, and another has its name now", "NotFound", 404)
         self.manifest = manifest
         return self
+
+    async def _command(self, command: str, /, *names: str, **flags: Any) -> Any:
+        """Runs a command of the program on this object, unless another has taken its name."""
+        await self.refresh()
+        return await self._hub.command(command, self.name, *names, namespace=self.namespace or None, **flags)
 
     async def _request_work(self, annotation: str, prefix: str = "") -> str:
         """Sets an annotation that controllers act on. They echo the returned ID in the status."""
@@ -197,7 +217,7 @@ class AsyncResource:
             if not exist_ok:
                 raise
             resource, is_new = await cls._get(hub, kind, namespace, name), False
-            if not contains(with_keys_in_default(resource.spec), with_keys_in_default(manifest["spec"])):
+            if not contains(with_keys_in_default(resource.spec), with_keys_in_default(manifest.get("spec", {}))):
                 message = f"{error} with other settings: delete it, or change it with patch()"
                 raise AlreadyExists(message, error.reason, error.code) from None
         try:

@@ -155,10 +155,7 @@ class AsyncRun(AsyncResource):
         for name in (await self.refresh())._operations():
             rows += await (await self.step(name)).report()
         if self._kind in (kinds.MIGRATE, kinds.BACKUP, kinds.RESTORE):
-            response = await self._hub.send("GET", f"{self._path}/report")
-            rows = [json.loads(line) for line in response.content.splitlines()]
-            if rows and "error" in rows[-1]:
-                raise FluvialError(f"the report of {self.name!r} cannot be read whole: {rows[-1]['error']}")
+            rows = await self._hub.rows(f"{self._path}/report")
         return rows
 
     async def step(self, name: str) -> AsyncRun:
