@@ -116,13 +116,21 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
     },
     AllowedDependencies {
         from: "fluvial-hub-api",
-        to: &["fluvial-hub-core", "fluvial-kinds", "fluvial-base", "fluvial-raft", "fluvial-certs", "fluvial-runtime"],
+        to: &[
+            "fluvial-hub-core",
+            "fluvial-kinds",
+            "fluvial-base",
+            "fluvial-raft",
+            "fluvial-certs",
+            "fluvial-runtime",
+            "fluvial-hub-sql",
+        ],
         why: "the REST API stores objects and decides nothing",
     },
     AllowedDependencies {
         from: "fluvial-hub-sql",
         to: &["fluvial-base", "fluvial-certs", "fluvial-runtime"],
-        why: "it encodes rows for SQL tools, and reaches the catalog only through the hub's checks",
+        why: "it translates statements and encodes rows, and reaches the catalog only through the hub's checks",
     },
     AllowedDependencies {
         from: "fluvial-hub-planner",

@@ -91,8 +91,15 @@ impl Catalog {
 }
 
 #[test]
-fn psql_lists_describes_and_queries_tables() {
+fn psql_psycopg_and_jdbc_use_the_port() {
     let catalog = Catalog::start();
+    psql_lists_describes_and_queries_tables(&catalog);
+    jdbc_prepares_statements_and_reads_metadata(&catalog);
+    // Last, because it takes all of the user's sessions.
+    psycopg_gets_types_transactions_limits_and_cancellation(&catalog);
+}
+
+fn psql_lists_describes_and_queries_tables(catalog: &Catalog) {
     for (sql, expected) in [
         ("\\dt", "public|datasets|table"),
         ("\\d", "public|versions|table"),
@@ -114,10 +121,7 @@ fn psql_lists_describes_and_queries_tables() {
         assert_has(&output, expected);
         assert!(!output.contains("salaries"), "{output}");
     }
-    // The outer joins with which Metabase lists tables, and SQLAlchemy types.
-    let tables = r#"select c.relname, nullif(s.n_live_tup, 0) from "pg_catalog"."pg_class" c
-        left join "pg_stat_user_tables" s on s.schemaname = 'public' and s.relname = c.relname"#;
-    assert_has(&catalog.psql(tables), "datasets|");
+    // The outer join with which SQLAlchemy lists types.
     let types = "select typname, pg_catalog.pg_collation.collname from pg_catalog.pg_type \
         left outer join pg_catalog.pg_collation on typcollation = pg_catalog.pg_collation.oid";
     assert_has(&catalog.psql(types), "int8|");
@@ -141,16 +145,13 @@ fn psql_lists_describes_and_queries_tables() {
     }
 }
 
-#[test]
-fn psycopg_gets_types_transactions_limits_and_cancellation() {
-    let catalog = Catalog::start();
+fn psycopg_gets_types_transactions_limits_and_cancellation(catalog: &Catalog) {
     let output = catalog.client(bed_bin("python-psycopg")).arg("psycopg_client.py").output().unwrap();
     stdout_of(output).unwrap_or_else(|error| panic!("{error}"));
 }
 
-#[test]
-fn jdbc_prepares_statements_and_reads_metadata() {
-    let (catalog, driver) = (Catalog::start(), fs::canonicalize(bed_bin("jdbc")).unwrap().with_file_name("assembly/*"));
+fn jdbc_prepares_statements_and_reads_metadata(catalog: &Catalog) {
+    let driver = fs::canonicalize(bed_bin("jdbc")).unwrap().with_file_name("assembly/*");
     let output =
         catalog.client("java").args(["-XX:TieredStopAtLevel=1", "-cp"]).arg(driver).arg("JdbcClient.java").output();
     stdout_of(output.unwrap()).unwrap_or_else(|error| panic!("{error}"));

@@ -2,7 +2,7 @@
 //!
 //! Reading order: [`guard`] opens a connection restricted to the public tables, with SQLite's limits set; this file
 //! pools connections and limits time, rows and bytes; [`output`] encodes the result. [`files`] computes the tables
-//! that come from manifests.
+//! that come from manifests. The dialect is in `fluvial_hub_sql`.
 //!
 //! Invariants: a statement reads only public columns of rows that its caller may list ([`row_filter`]) and ends by its
 //! deadline; at most [`Limits::connections`] run at once and none queues longer than [`Limits::wait`]; sorts and
@@ -13,31 +13,30 @@
 //! Deliberately absent: writes (done by the store) and freshness (the caller makes a linearizable read first).
 
 mod files;
-mod functions;
 mod guard;
 mod hints;
 mod output;
 mod query;
 pub mod row_filter;
-mod times;
-mod tokens;
 
 use std::collections::HashMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
+use fluvial_base::text::plain;
+use fluvial_hub_sql::dialect::{Context, Rules, Translation, translate};
 use fluvial_kinds::catalog::{Column, TABLES, Table};
+use jiff::Timestamp;
 use rusqlite::Statement;
 use serde_json::{Value, json};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 pub use self::files::{FileIndex, run_indexer};
-use self::guard::{GuardedConnection, MAX_SQL_BYTES};
+use self::guard::GuardedConnection;
 pub use self::query::{CatalogSource, Failure, Format, Limits, QueryError};
 use self::query::{Deadline, lock};
 pub use self::row_filter::RowFilter;
-pub use self::times::column_name;
 
 /// How long a statement waits behind those of its own user: longer than two rounds of the slowest.
 const OWN_WAIT: Duration = Duration::from_secs(11);
@@ -66,6 +65,7 @@ pub struct QueryEngine {
     users: Arc<Mutex<HashMap<String, Weak<Semaphore>>>>,
     /// Those of the user that this handle is for.
     own_permits: Option<Arc<Semaphore>>,
+    user: String,
     idle: Arc<Mutex<Vec<Pooled>>>,
 }
 
@@ -74,7 +74,16 @@ impl QueryEngine {
     #[must_use]
     pub fn open(source: Arc<dyn CatalogSource>, limits: Limits) -> Self {
         let permits = Arc::new(Semaphore::new(limits.connections));
-        Self { source, files: None, limits, permits, users: Arc::default(), own_permits: None, idle: Arc::default() }
+        Self {
+            source,
+            files: None,
+            limits,
+            permits,
+            users: Arc::default(),
+            own_permits: None,
+            user: String::new(),
+            idle: Arc::default(),
+        }
     }
 
     /// The same engine for a user's statements. Together they leave one connection to others, and further ones wait in order.
@@ -85,7 +94,7 @@ impl QueryEngine {
         let known = users.get(name).and_then(Weak::upgrade);
         let permits = known.unwrap_or_else(|| Arc::new(Semaphore::new(self.connections_per_user())));
         users.insert(name.to_owned(), Arc::downgrade(&permits));
-        Self { own_permits: Some(permits), ..self.clone() }
+        Self { own_permits: Some(permits), user: name.into(), ..self.clone() }
     }
 
     fn connections_per_user(&self) -> usize {
@@ -127,7 +136,10 @@ impl QueryEngine {
     /// See [`QueryError`].
     pub async fn query(&self, sql: &str, format: Format, row_filter: &RowFilter) -> Result<Answer, QueryError> {
         let limits = self.limits;
-        self.read(sql, row_filter, Arc::default(), move |statement| collect(statement, format, &limits)).await
+        self.run(self.translator(sql), row_filter, Arc::default(), move |statement, translation| {
+            collect(statement, translation, format, &limits)
+        })
+        .await
     }
 
     /// Compiles one statement and lets `read` bind and run it, until the time limit or until `cancelled` is set. `read`
@@ -142,21 +154,54 @@ impl QueryEngine {
         cancelled: Arc<AtomicBool>,
         read: impl FnOnce(&mut Statement<'_>) -> Result<T, Failure> + Send + 'static,
     ) -> Result<T, QueryError> {
-        // SQLite would notice only after the statement has been rewritten, which no deadline bounds.
-        if sql.len() > MAX_SQL_BYTES as usize {
-            return Err(QueryError::Limit { limit: format!("it has {} bytes, more than {MAX_SQL_BYTES}", sql.len()) });
+        self.run(self.translator(sql), row_filter, cancelled, |statement, _| read(statement)).await
+    }
+
+    /// Like [`Self::read`], for a statement that its session has translated.
+    ///
+    /// # Errors
+    /// See [`QueryError`].
+    pub async fn read_translated<T: Send + 'static>(
+        &self,
+        translation: Translation,
+        row_filter: &RowFilter,
+        cancelled: Arc<AtomicBool>,
+        read: impl FnOnce(&mut Statement<'_>) -> Result<T, Failure> + Send + 'static,
+    ) -> Result<T, QueryError> {
+        self.run(|| Ok(translation), row_filter, cancelled, |statement, _| read(statement)).await
+    }
+
+    /// Clients of every release send statements that rely on SQLite's rules.
+    fn translator(&self, sql: &str) -> impl FnOnce() -> Result<Translation, QueryError> + use<> {
+        let (sql, user) = (sql.to_owned(), self.user.clone());
+        move || {
+            let context = Context::new(TABLES, Rules::Sqlite, &user, Timestamp::now());
+            translate(&sql, &context).map_err(|error| match error.exceeded_limit() {
+                Some(limit) => QueryError::Limit { limit: limit.into() },
+                None => QueryError::Sql { message: plain(&format!("{:.400}", error.message)) },
+            })
         }
+    }
+
+    async fn run<T: Send + 'static>(
+        &self,
+        translate: impl FnOnce() -> Result<Translation, QueryError> + Send + 'static,
+        row_filter: &RowFilter,
+        cancelled: Arc<AtomicBool>,
+        read: impl FnOnce(&mut Statement<'_>, &Translation) -> Result<T, Failure> + Send + 'static,
+    ) -> Result<T, QueryError> {
         let own_permit = match &self.own_permits {
             Some(permits) => Some(acquire(permits, self.connections_per_user(), OWN_WAIT).await?),
             None => None,
         };
         let permit = acquire(&self.permits, self.limits.connections, self.limits.wait).await?;
-        let (source, limits, idle, sql, row_filter) =
-            (Arc::clone(&self.source), self.limits, Arc::clone(&self.idle), sql.to_owned(), row_filter.clone());
+        let (source, limits, idle, row_filter) =
+            (Arc::clone(&self.source), self.limits, Arc::clone(&self.idle), row_filter.clone());
         let files = self.files.clone();
         // If the caller goes away, the task still ends by its deadline, and releases its permit only then.
         let task = fluvial_runtime::spawn_blocking(move || {
             let _permits = (permit, own_permit);
+            let translation = translate()?;
             // A filtered connection serves one statement, because EXPLAIN shows the secret names of its views.
             let is_shared = row_filter == RowFilter::All;
             let generation = source.generation();
@@ -166,10 +211,10 @@ impl QueryEngine {
                 None => GuardedConnection::open(&source.path(), &limits, &row_filter, files)?,
             };
             connection.begin(Deadline { time: Instant::now() + limits.time, cancelled });
-            let result = select(&connection, &sql).and_then(|mut statement| read(&mut statement));
+            let result = select(&connection, &translation).and_then(|mut statement| read(&mut statement, &translation));
             let cause = connection.end();
             let result = result.map_err(|error| match error {
-                Failure::Sql(error) => cause.unwrap_or_else(|| connection.explain(&sql, error, &limits)),
+                Failure::Sql(error) => cause.unwrap_or_else(|| connection.explain(&translation.sql, error, &limits)),
                 Failure::Query(error) => error,
             });
             // A connection whose file may be gone or broken is not used again.
@@ -191,8 +236,8 @@ async fn acquire(permits: &Arc<Semaphore>, running: usize, wait: Duration) -> Re
     permit.ok().and_then(Result::ok).ok_or(QueryError::Busy { running, waited: wait })
 }
 
-fn select<'a>(connection: &'a GuardedConnection, sql: &str) -> Result<Statement<'a>, Failure> {
-    let statement = connection.prepare(sql)?;
+fn select<'a>(connection: &'a GuardedConnection, translation: &Translation) -> Result<Statement<'a>, Failure> {
+    let statement = connection.prepare(translation)?;
     if statement.column_count() == 0 {
         return Err(Failure::Query(QueryError::Refused { what: "it is not a SELECT".into() }));
     }
@@ -202,9 +247,14 @@ fn select<'a>(connection: &'a GuardedConnection, sql: &str) -> Result<Statement<
     Ok(statement)
 }
 
-fn collect(statement: &mut Statement<'_>, format: Format, limits: &Limits) -> Result<Answer, Failure> {
+fn collect(
+    statement: &mut Statement<'_>,
+    translation: &Translation,
+    format: Format,
+    limits: &Limits,
+) -> Result<Answer, Failure> {
     let over = |limit: String| Failure::Query(QueryError::Limit { limit });
-    let columns = output::columns(statement);
+    let columns = output::columns(statement, translation);
     let width = columns.len();
     let mut sink = output::sink(format, columns).map_err(Failure::Query)?;
     let mut count = 0;

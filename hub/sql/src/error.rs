@@ -6,6 +6,7 @@ pub mod state {
     pub const PROTOCOL_VIOLATION: &str = "08P01";
     pub const FEATURE_NOT_SUPPORTED: &str = "0A000";
     pub const DATA_EXCEPTION: &str = "22000";
+    pub const DIVISION_BY_ZERO: &str = "22012";
     pub const INVALID_PARAMETER_VALUE: &str = "22023";
     pub const INVALID_TEXT_REPRESENTATION: &str = "22P02";
     pub const READ_ONLY_SQL_TRANSACTION: &str = "25006";
@@ -36,6 +37,8 @@ pub mod state {
     pub const INTERNAL_ERROR: &str = "XX000";
 }
 
+const EXCEEDS: &str = "the statement exceeds a limit: ";
+
 pub type Result<T, E = SqlError> = std::result::Result<T, E>;
 
 /// Why a statement or a session failed.
@@ -58,7 +61,17 @@ impl SqlError {
     }
 
     pub(crate) fn limit(limit: impl std::fmt::Display) -> Self {
-        Self::new(state::PROGRAM_LIMIT_EXCEEDED, format!("the statement exceeds a limit: {limit}"))
+        Self::new(state::PROGRAM_LIMIT_EXCEEDED, format!("{EXCEEDS}{limit}"))
+    }
+
+    /// The limit that the statement exceeds, if that is the error.
+    #[must_use]
+    pub fn exceeded_limit(&self) -> Option<&str> {
+        self.message.strip_prefix(EXCEEDS)
+    }
+
+    pub(crate) fn data(message: impl Into<String>) -> Self {
+        Self::new(state::DATA_EXCEPTION, message)
     }
 
     pub(crate) fn unsupported(message: impl Into<String>) -> Self {
@@ -73,6 +86,7 @@ impl SqlError {
             ("no such column", state::UNDEFINED_COLUMN),
             ("no such function", state::UNDEFINED_FUNCTION),
             ("wrong number of arguments", state::UNDEFINED_FUNCTION),
+            ("division by zero", state::DIVISION_BY_ZERO),
             ("cannot modify", state::READ_ONLY_SQL_TRANSACTION),
             ("ambiguous column", state::AMBIGUOUS_COLUMN),
             ("syntax error", state::SYNTAX_ERROR),
@@ -81,11 +95,6 @@ impl SqlError {
         ];
         let found = states.iter().find(|(text, _)| message.contains(text));
         Self::new(found.map_or(state::DATA_EXCEPTION, |(_, state)| state), message)
-    }
-
-    pub(crate) fn hint(&self) -> Option<&'static str> {
-        matches!(self.state, state::SYNTAX_ERROR | state::UNDEFINED_FUNCTION)
-            .then_some("Fluvial's SQL dialect is SQLite's, not PostgreSQL's.")
     }
 }
 

@@ -1,12 +1,15 @@
-//! ② The catalog for SQL tools: the PostgreSQL wire protocol ([`postgres`]) and Parquet files ([`mod@parquet`]).
+//! ② The catalog's SQL dialect, the PostgreSQL wire protocol ([`postgres`]) and Parquet files ([`mod@parquet`]).
 //!
 //! [`dialect`] turns what a client sends into a session command or a statement for SQLite. The statement runs on the
-//! catalog, or on PostgreSQL's [`system`] tables, which describe the catalog. [`values`] converts parameters and results.
+//! catalog, or on PostgreSQL's [`system`] tables, which describe the catalog, with the help of [`functions`].
+//! [`values`] converts parameters and results.
 //!
-//! Deliberately absent: rights. The hub checks a translated statement like one that arrives over HTTP.
+//! Deliberately absent: rights. The hub checks each statement after its translation.
 
-mod dialect;
+pub mod dialect;
 pub mod error;
+pub mod functions;
+mod interval;
 pub mod parquet;
 pub mod postgres;
 pub mod query;

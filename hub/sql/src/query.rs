@@ -9,6 +9,7 @@ use std::time::Duration;
 use rusqlite::Statement;
 use rusqlite::types::{Value, ValueRef};
 
+use crate::dialect::Translation;
 use crate::error::{Result, SqlError};
 use crate::types::Type;
 
@@ -22,7 +23,7 @@ pub struct Limits {
 
 /// A statement in SQLite's dialect.
 pub struct Query {
-    pub sql: String,
+    pub translation: Translation,
     /// Set when nobody waits for the result any more.
     pub cancelled: Arc<AtomicBool>,
     /// `None` asks only for the columns.
@@ -32,32 +33,23 @@ pub struct Query {
 
 #[derive(Debug, Default)]
 pub struct ResultSet {
-    /// Names and declared types.
+    /// Names and expected types.
     pub(crate) columns: Vec<(String, Option<Type>)>,
     pub(crate) rows: Vec<Vec<Value>>,
     /// The memory that the rows take.
     pub(crate) bytes: usize,
 }
 
-impl ResultSet {
-    #[must_use]
-    pub fn rename_columns(mut self, rename: impl Fn(&str) -> String) -> Self {
-        for (name, _) in &mut self.columns {
-            *name = rename(name);
-        }
-        self
-    }
-}
-
 impl Query {
-    /// Runs `statement`, which was prepared from [`Self::sql`].
+    /// Runs `statement`, which was prepared from [`Self::translation`].
     ///
     /// # Errors
     /// The outer error is SQLite's, for the connection's owner to explain. The inner one is an exceeded limit.
     pub fn collect(&self, statement: &mut Statement<'_>) -> rusqlite::Result<Result<ResultSet>> {
         let mut result = ResultSet::default();
-        for column in statement.columns() {
-            result.columns.push((column.name().to_owned(), column.decl_type().and_then(Type::named)));
+        for (at, column) in statement.columns().enumerate() {
+            let kind = self.translation.column_type(at, column.name());
+            result.columns.push((column.name().to_owned(), kind.or_else(|| Type::named(column.decl_type()?))));
         }
         let Some(parameters) = &self.parameters else { return Ok(Ok(result)) };
         for (number, value) in (1..=statement.parameter_count()).zip(parameters) {

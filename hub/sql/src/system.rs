@@ -5,13 +5,11 @@
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use regex::RegexBuilder;
-use rusqlite::functions::FunctionFlags;
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 use rusqlite::limits::Limit;
 use rusqlite::{Connection, Error, ErrorCode};
 
-use crate::dialect::translate::Context;
+use crate::dialect::Context;
 use crate::error::{Result, SqlError, state};
 use crate::query::{Query, ResultSet};
 use crate::types::{TYPES, Type};
@@ -30,13 +28,12 @@ const LIMITS: &[(Limit, i32)] = &[
     (Limit::SQLITE_LIMIT_LIKE_PATTERN_LENGTH, 256),
     (Limit::SQLITE_LIMIT_ATTACHED, 0),
 ];
-const MAX_REGEX_BYTES: usize = 64 * 1024;
 
 /// Runs a query. It blocks.
 pub(crate) fn run(query: &Query, context: &Context, settings: &[(&str, String)]) -> Result<ResultSet> {
     let result = open(context, settings).and_then(|mut database| {
         restrict(&mut database, query)?;
-        query.collect(&mut database.prepare(&query.sql)?)
+        query.collect(&mut database.prepare(&query.translation.sql)?)
     });
     result.map_err(|error| match (error.sqlite_error_code(), error) {
         (Some(ErrorCode::OperationInterrupted), _) => SqlError::limit(format!("it ran for {:?}", query.limits.time)),
@@ -70,11 +67,7 @@ fn open(context: &Context, settings: &[(&str, String)]) -> rusqlite::Result<Conn
             database.prepare_cached("INSERT INTO _columns VALUES (?, ?, ?, ?, ?)")?.execute(row)?;
         }
     }
-    database.create_scalar_function("regexp", 2, FunctionFlags::SQLITE_DETERMINISTIC, |call| {
-        let pattern = RegexBuilder::new(&call.get::<String>(0)?).size_limit(MAX_REGEX_BYTES).build();
-        let pattern = pattern.map_err(|error| Error::UserFunctionError(error.into()))?;
-        Ok(call.get::<Option<String>>(1)?.map(|text| pattern.is_match(&text)))
-    })?;
+    crate::functions::register(&database)?;
     Ok(database)
 }
 

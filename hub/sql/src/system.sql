@@ -40,7 +40,7 @@ SELECT _oid AS oid, _name AS relname, 2200 AS relnamespace, 0 AS reltype, 0 AS r
   0 AS reltablespace, 0 AS relpages, -1.0 AS reltuples, 0 AS reltoastrelid, _false AS relhasindex,
   'p' AS relpersistence, 'r' AS relkind, 0 AS relchecks, _false AS relhasrules, _false AS relhastriggers,
   _false AS relhassubclass, _false AS relrowsecurity, _false AS relforcerowsecurity, 'd' AS relreplident,
-  _false AS relispartition, NULL AS relacl, NULL AS reloptions, NULL AS relpartbound
+  _false AS relispartition, NULL AS relacl, NULL AS reloptions, NULL AS relpartbound, 1 AS xmin
 FROM _tables, _session WHERE _name <> 'pg_class';
 
 CREATE VIEW pg_attribute AS

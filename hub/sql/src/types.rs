@@ -1,15 +1,28 @@
-//! The PostgreSQL types of parameters and results.
+//! The PostgreSQL types of expressions, parameters and results.
 
 use fluvial_base::table::ColumnType;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Type {
+    /// Only the values tell.
+    Unknown,
     Boolean,
+    /// `integer`. Its sum divides as an integer, and that of `bigint` does not.
+    Small,
     Integer,
+    /// An integer or a double that divides and rounds as `numeric` does, with its decimal places if they are known.
+    Numeric(Option<u8>),
     Real,
     Text,
     Bytes,
+    /// `timestamptz`.
     Time,
+    /// `timestamp`, which has no zone.
+    Timestamp,
+    Date,
+    Interval,
+    Json,
+    Array(&'static Type),
 }
 
 /// A row of `pg_type`.
@@ -27,41 +40,129 @@ const fn info(oid: u32, array_oid: u32, name: &'static str, sql: &'static str, l
     TypeInfo { oid, array_oid, name, sql_name: sql, length, kind }
 }
 
-/// The types that parameters may have. Those of results come first, in the order of [`Type`].
+/// The types that parameters may have. The first of each kind stands for it.
 pub(crate) const TYPES: &[TypeInfo] = &[
+    info(25, 1009, "text", "text", -1, Type::Text),
     info(16, 1000, "bool", "boolean", 1, Type::Boolean),
     info(20, 1016, "int8", "bigint", 8, Type::Integer),
     info(701, 1022, "float8", "double precision", 8, Type::Real),
-    info(25, 1009, "text", "text", -1, Type::Text),
     info(17, 1001, "bytea", "bytea", -1, Type::Bytes),
     info(1184, 1185, "timestamptz", "timestamp with time zone", 8, Type::Time),
-    info(21, 1005, "int2", "smallint", 2, Type::Integer),
-    info(23, 1007, "int4", "integer", 4, Type::Integer),
+    info(23, 1007, "int4", "integer", 4, Type::Small),
+    info(21, 1005, "int2", "smallint", 2, Type::Small),
     info(26, 1028, "oid", "oid", 4, Type::Integer),
     info(700, 1021, "float4", "real", 4, Type::Real),
-    info(1700, 1231, "numeric", "numeric", -1, Type::Real),
+    info(1700, 1231, "numeric", "numeric", -1, Type::Numeric(None)),
     info(19, 1003, "name", "name", 64, Type::Text),
-    info(114, 199, "json", "json", -1, Type::Text),
+    info(114, 199, "json", "json", -1, Type::Json),
+    info(3802, 3807, "jsonb", "jsonb", -1, Type::Json),
     info(1042, 1014, "bpchar", "character", -1, Type::Text),
     info(1043, 1015, "varchar", "character varying", -1, Type::Text),
-    info(1082, 1182, "date", "date", 4, Type::Text),
-    info(1114, 1115, "timestamp", "timestamp without time zone", 8, Type::Time),
+    info(1082, 1182, "date", "date", 4, Type::Date),
+    info(1114, 1115, "timestamp", "timestamp without time zone", 8, Type::Timestamp),
+    info(1186, 1187, "interval", "interval", 16, Type::Interval),
 ];
 
 impl Type {
+    /// Of an array, that of its elements.
     pub fn info(self) -> &'static TypeInfo {
-        &TYPES[self as usize]
+        match self {
+            Self::Array(element) => element.info(),
+            Self::Numeric(Some(_)) => Self::Numeric(None).info(),
+            _ => TYPES.iter().find(|info| info.kind == self).unwrap_or(&TYPES[0]),
+        }
+    }
+
+    pub fn oid(self) -> u32 {
+        if self.element().is_some() { self.info().array_oid } else { self.info().oid }
+    }
+
+    pub fn of_oid(oid: u32) -> Option<Self> {
+        let info = TYPES.iter().find(|info| info.oid == oid || info.array_oid == oid)?;
+        Some(if info.oid == oid { info.kind } else { Self::Array(&info.kind) })
+    }
+
+    /// The type as an argument of an SQL function.
+    pub fn code(self) -> i64 {
+        match self {
+            Self::Numeric(Some(places)) => -i64::from(places),
+            Self::Unknown => 1,
+            _ => self.oid().into(),
+        }
+    }
+
+    pub fn of_code(code: i64) -> Self {
+        match code {
+            ..=0 => Self::Numeric(code.unsigned_abs().try_into().ok()),
+            _ => code.try_into().ok().and_then(Self::of_oid).unwrap_or(Self::Unknown),
+        }
+    }
+
+    /// The type that a client is told: every number is a `bigint` or a `double precision`.
+    pub fn sent(self) -> Self {
+        match self {
+            Self::Small | Self::Numeric(Some(0)) => Self::Integer,
+            Self::Numeric(_) => Self::Real,
+            Self::Array(element) => element.sent().array(),
+            _ => self,
+        }
+    }
+
+    pub fn array(self) -> Self {
+        Self::Array(if self == Self::Unknown { &Self::Unknown } else { &self.info().kind })
+    }
+
+    pub fn element(self) -> Option<Self> {
+        if let Self::Array(element) = self { Some(*element) } else { None }
+    }
+
+    pub fn is_integer(self) -> bool {
+        matches!(self, Self::Boolean | Self::Small | Self::Integer)
+    }
+
+    /// Booleans count, because the catalog's flags are integers.
+    pub fn is_number(self) -> bool {
+        self.is_integer() || matches!(self, Self::Numeric(_) | Self::Real)
+    }
+
+    pub fn is_time(self) -> bool {
+        matches!(self, Self::Time | Self::Timestamp | Self::Date)
+    }
+
+    pub fn is_temporal(self) -> bool {
+        self.is_time() || self == Self::Interval
+    }
+
+    pub fn places(self) -> Option<u8> {
+        if let Self::Numeric(places) = self { places } else { self.is_integer().then_some(0) }
     }
 
     /// The type that a cast or a column's declaration names.
     pub fn named(name: &str) -> Option<Self> {
         match name.to_ascii_lowercase().as_str() {
-            "int" => Some(Self::Integer),
-            "float" | "decimal" => Some(Self::Real),
-            "char" | "jsonb" => Some(Self::Text),
+            "int" => Some(Self::Small),
+            "float" | "double" => Some(Self::Real),
+            "decimal" => Some(Self::Numeric(None)),
+            "char" => Some(Self::Text),
             "blob" => Some(Self::Bytes),
-            name if name.contains("time") && name != "time" => Some(Self::Time),
+            "timestamp_text" | "datetime" => Some(Self::Time),
             name => TYPES.iter().find(|info| info.name == name || info.sql_name == name).map(|info| info.kind),
+        }
+    }
+
+    /// The type to which PostgreSQL converts both.
+    pub fn common(self, other: Self) -> Self {
+        let first_of = |kinds: &[Self]| kinds.iter().copied().find(|kind| [self, other].contains(kind));
+        match (self, other) {
+            _ if self == other => self,
+            _ if self.is_time() && other.is_time() => first_of(&[Self::Time]).unwrap_or(Self::Timestamp),
+            _ if self.is_integer() && other.is_integer() => first_of(&[Self::Integer]).unwrap_or(Self::Small),
+            _ if self.is_number() && other.is_number() => {
+                let places = self.places().zip(other.places()).map(|(one, other)| one.max(other));
+                first_of(&[Self::Real]).unwrap_or(Self::Numeric(places))
+            }
+            (Self::Array(one), Self::Array(other)) => one.common(*other).array(),
+            _ => Self::Unknown,
         }
     }
 
@@ -72,6 +173,12 @@ impl Type {
             (Self::Integer, Self::Real) | (Self::Real, Self::Integer) => Self::Real,
             _ => Self::Text,
         }
+    }
+}
+
+impl std::fmt::Display for Type {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(out, "{}{}", self.info().sql_name, if self.element().is_some() { "[]" } else { "" })
     }
 }
 

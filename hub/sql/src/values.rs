@@ -1,25 +1,52 @@
 //! Converts between SQLite's values and PostgreSQL's text and binary formats.
 //!
-//! In SQLite a time is RFC 3339 text, a boolean is 0 or 1, and an array is JSON text.
+//! In SQLite a time is RFC 3339 text, a boolean is 0 or 1, and an array is JSON text. Dates, timestamps without a zone
+//! and intervals are text as PostgreSQL prints them.
 
 use std::borrow::Cow;
 
-use bytes::Buf as _;
+use bytes::{Buf as _, BufMut as _};
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ZonedDateTime};
 use rusqlite::types::Value;
-use serde_json::json;
+use serde_json::{Value as Json, json};
 
+use crate::interval::{DAY, Interval, whole};
 use crate::types::{TYPES, Type, TypeInfo};
 
 /// Binary times count from 2000-01-01. In microseconds since 1970.
 const EPOCH: i64 = 946_684_800_000_000;
-const MICROSECONDS_PER_DAY: i64 = 86_400_000_000;
 
 /// Parses a time. One without an offset is in UTC, as in SQLite.
 pub(crate) fn time(text: &str) -> Option<Timestamp> {
     text.parse().ok().or_else(|| TimeZone::UTC.to_timestamp(text.parse::<DateTime>().ok()?).ok())
+}
+
+/// When the clocks of a zone show `local`. Where they are changed, PostgreSQL takes the later reading.
+pub(crate) fn instant(local: DateTime, zone: &TimeZone) -> Option<Timestamp> {
+    zone.to_ambiguous_timestamp(local).later().ok()
+}
+
+/// A reading of the clocks in `zone`, as a value of one of the three types of time.
+pub(crate) fn of_local(local: DateTime, kind: Type, zone: &TimeZone) -> Option<Value> {
+    Some(Value::Text(match kind {
+        Type::Date => local.date().to_string(),
+        Type::Timestamp => local.strftime("%F %T%.f").to_string(),
+        _ => instant(local, zone)?.to_string(),
+    }))
+}
+
+fn written_time(text: &str, kind: Type, zone: &TimeZone) -> Option<Value> {
+    let mut text = text.replace(" UTC", "Z").replace('Z', "+00").replace(" +", "+").replace(" -", "-");
+    // JDBC gives a date an offset.
+    if matches!(text.as_bytes().get(10), Some(b'+' | b'-')) {
+        text.insert_str(10, " 00:00");
+    }
+    match text.parse::<Timestamp>() {
+        Ok(time) if kind == Type::Time => Some(time.to_string().into()),
+        _ => of_local(text.parse().ok()?, kind, zone),
+    }
 }
 
 /// The type of a result column: `expected` if all values fit it, else the narrowest that they do fit.
@@ -31,59 +58,132 @@ pub(crate) fn column_type<'a>(expected: Option<Type>, values: impl Iterator<Item
         Value::Text(_) => Some(Type::Text),
         Value::Blob(_) => Some(Type::Bytes),
     };
-    let fits = |kind: Type, value: &Value| match (kind, value) {
+    let fits = |kind: Type, value: &Value| match (kind.sent(), value) {
         (Type::Real, Value::Integer(_)) | (Type::Boolean, Value::Integer(0 | 1)) => true,
-        (Type::Time, Value::Text(text)) => time(text).is_some(),
-        _ => own(value).is_none_or(|own| own == kind),
+        (Type::Integer, Value::Real(number)) => kind == Type::Numeric(Some(0)) && whole(*number).is_some(),
+        (Type::Interval | Type::Json | Type::Array(_), Value::Text(_)) => true,
+        (kind, Value::Text(text)) if kind.is_time() => time(text).is_some(),
+        (kind, _) => own(value).is_none_or(|own| own == kind),
     };
     let expected = expected.filter(|kind| values.clone().all(|value| fits(*kind, value)));
     expected.or_else(|| values.filter_map(own).reduce(Type::widen)).unwrap_or(Type::Text)
 }
 
+/// A value as PostgreSQL prints it; `None` for NULL, and if it is not of the type.
+pub(crate) fn to_text(value: &Value, kind: Type, zone: &TimeZone) -> Option<String> {
+    let microseconds = |text| Timestamp::from_microsecond(time(text)?.as_microsecond()).ok();
+    Some(match (kind, value) {
+        (_, Value::Null) => return None,
+        (Type::Boolean, Value::Integer(number)) => if *number == 0 { "f" } else { "t" }.into(),
+        (Type::Numeric(Some(places @ 1..)), Value::Integer(number)) => {
+            format!("{number}.{}", "0".repeat(places.into()))
+        }
+        (_, Value::Integer(number)) => number.to_string(),
+        (_, Value::Real(number)) if number.is_infinite() => number.to_string().replace("inf", "Infinity"),
+        (Type::Numeric(Some(places)), Value::Real(number)) => fixed_point(*number, places.into()),
+        (Type::Numeric(None), Value::Real(number)) => (number + 0.0).to_string(),
+        (_, Value::Real(number)) if *number == 0.0 || (1e-4..1e15).contains(&number.abs()) => number.to_string(),
+        (_, Value::Real(number)) => {
+            let text = format!("{number:e}");
+            let (digits, exponent) = text.split_once('e')?;
+            format!("{digits}e{:+03}", exponent.parse::<i32>().ok()?)
+        }
+        (_, Value::Blob(bytes)) => format!("\\x{}", hex::encode(bytes)),
+        (Type::Time, Value::Text(text)) => {
+            let time = ZonedDateTime::new(microseconds(text)?, zone.clone());
+            time.strftime("%F %T%.f%:z").to_string().trim_end_matches(":00").into()
+        }
+        (Type::Timestamp, Value::Text(text)) => microseconds(text)?.strftime("%F %T%.f").to_string(),
+        (Type::Array(element), Value::Text(text)) => {
+            let is_special = |c: char| c.is_ascii_whitespace() || "{},\"\\".contains(c);
+            let item = |value: &Value| match to_text(value, *element, zone) {
+                Some(text) if text.is_empty() || text.eq_ignore_ascii_case("null") || text.contains(is_special) => {
+                    format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
+                }
+                text => text.unwrap_or_else(|| "NULL".into()),
+            };
+            format!("{{{}}}", elements(text)?.iter().map(item).collect::<Vec<_>>().join(","))
+        }
+        (_, Value::Text(text)) => text.clone(),
+    })
+}
+
+/// Pads with zeros, where formatting would show the digits of the binary fraction.
+pub(crate) fn fixed_point(number: f64, places: usize) -> String {
+    let shortest = (number + 0.0).to_string();
+    match shortest.split_once('.') {
+        Some((integer, fraction)) if fraction.len() <= places => format!("{integer}.{fraction:0<places$}"),
+        _ => format!("{:.places$}", number + 0.0),
+    }
+}
+
 /// Encodes a value other than NULL; `None` if it is not of the type.
 pub(crate) fn encode<'a>(value: &'a Value, kind: Type, binary: bool, zone: &TimeZone) -> Option<Cow<'a, [u8]>> {
-    let bytes = match (kind, value) {
-        (Type::Text, Value::Text(text)) => return Some(text.as_bytes().into()),
-        (Type::Bytes, Value::Blob(bytes)) if binary => return Some(bytes.into()),
-        (Type::Bytes | Type::Text, Value::Blob(bytes)) => format!("\\x{}", hex::encode(bytes)).into(),
-        (Type::Boolean, Value::Integer(number)) if binary => vec![u8::from(*number != 0)],
-        (Type::Boolean, Value::Integer(number)) => vec![if *number == 0 { b'f' } else { b't' }],
-        (Type::Integer, Value::Integer(number)) if binary => number.to_be_bytes().into(),
-        (Type::Real, Value::Integer(number)) if binary => (*number as f64).to_be_bytes().into(),
-        (Type::Real, Value::Real(number)) if binary => number.to_be_bytes().into(),
-        (Type::Integer | Type::Real | Type::Text, Value::Integer(number)) => number.to_string().into(),
-        (Type::Real | Type::Text, Value::Real(number)) => {
-            format!("{number:?}").trim_end_matches(".0").replace("inf", "Infinity").into()
+    let since_epoch = |text| Some(time(text)?.as_microsecond() - EPOCH);
+    let bytes = match (kind.sent(), value) {
+        (Type::Text | Type::Json, Value::Text(text)) => return Some(text.as_bytes().into()),
+        (Type::Integer, Value::Real(number)) if number.fract() != 0.0 => return None,
+        (sent, Value::Text(_) | Value::Blob(_)) if sent.is_number() => return None,
+        (sent, _) if !binary || matches!(sent, Type::Text | Type::Unknown) => to_text(value, kind, zone)?.into(),
+        (Type::Bytes, Value::Blob(bytes)) => return Some(bytes.into()),
+        (Type::Boolean, Value::Integer(number)) => vec![u8::from(*number != 0)],
+        (Type::Integer, Value::Integer(number)) => number.to_be_bytes().into(),
+        (Type::Integer, Value::Real(number)) => whole(*number)?.to_be_bytes().into(),
+        (Type::Real, Value::Integer(number)) => (*number as f64).to_be_bytes().into(),
+        (Type::Real, Value::Real(number)) => number.to_be_bytes().into(),
+        (Type::Time | Type::Timestamp, Value::Text(text)) => since_epoch(text)?.to_be_bytes().into(),
+        (Type::Date, Value::Text(text)) => (since_epoch(text)?.div_euclid(DAY) as i32).to_be_bytes().into(),
+        (Type::Interval, Value::Text(text)) => {
+            let Interval { months, days, microseconds } = Interval::parse(text)?;
+            [&microseconds.to_be_bytes()[..], &days.to_be_bytes(), &months.to_be_bytes()].concat()
         }
-        (Type::Time, Value::Text(text)) if binary => (time(text)?.as_microsecond() - EPOCH).to_be_bytes().into(),
-        (Type::Time, Value::Text(text)) => {
-            let time =
-                ZonedDateTime::new(Timestamp::from_microsecond(time(text)?.as_microsecond()).ok()?, zone.clone());
-            time.strftime("%Y-%m-%d %H:%M:%S%.f%:z").to_string().trim_end_matches(":00").into()
+        (Type::Array(element), Value::Text(text)) => {
+            let items = elements(text)?;
+            let header = [1, items.contains(&Value::Null).into(), element.oid(), items.len() as u32, 1];
+            let mut bytes = header.map(u32::to_be_bytes).concat();
+            for item in &items {
+                put(&mut bytes, item, *element, true, zone)?;
+            }
+            bytes
         }
         _ => return None,
     };
     Some(Cow::Owned(bytes))
 }
 
+/// Appends a value after its length; `None` if it is not of the type.
+pub(crate) fn put(out: &mut Vec<u8>, value: &Value, kind: Type, binary: bool, zone: &TimeZone) -> Option<()> {
+    if *value == Value::Null {
+        out.put_i32(-1);
+    } else {
+        let bytes = encode(value, kind, binary, zone)?;
+        out.put_u32(bytes.len() as u32);
+        out.put_slice(&bytes);
+    }
+    Some(())
+}
+
 /// Decodes a parameter of the type `oid`; `None` if the type is unknown or the value is not of it.
-pub(crate) fn decode(bytes: &[u8], oid: u32, binary: bool) -> Option<Value> {
+pub(crate) fn decode(bytes: &[u8], oid: u32, binary: bool, zone: &TimeZone) -> Option<Value> {
     let info = TYPES.iter().find(|info| info.oid == oid || info.array_oid == oid)?;
     match (info.oid == oid, binary) {
         (true, true) => from_binary(bytes, info),
-        (true, false) => from_text(str::from_utf8(bytes).ok()?, info.kind),
         (false, true) => binary_array(bytes, info).map(Value::Text),
-        (false, false) => text_array(str::from_utf8(bytes).ok()?, info.kind).map(Value::Text),
+        (_, false) => from_text(str::from_utf8(bytes).ok()?, Type::of_oid(oid)?, zone),
     }
 }
 
-pub(crate) fn from_text(text: &str, kind: Type) -> Option<Value> {
-    let number = text.trim();
+pub(crate) fn from_text(text: &str, kind: Type, zone: &TimeZone) -> Option<Value> {
+    let trimmed = text.trim();
+    let real = || trimmed.parse().ok().filter(|number: &f64| !number.is_nan()).map(Value::Real);
     match kind {
-        Type::Text => Some(text.to_owned().into()),
-        Type::Integer => number.parse().map(Value::Integer).or_else(|_| number.parse().map(Value::Real)).ok(),
-        Type::Real => number.parse().ok().map(Value::Real),
-        Type::Time => Some(time(text)?.to_string().into()),
+        Type::Text | Type::Unknown => Some(text.to_owned().into()),
+        Type::Small | Type::Integer | Type::Numeric(_) => trimmed.parse().map(Value::Integer).ok().or_else(real),
+        Type::Real => real(),
+        Type::Time | Type::Timestamp | Type::Date => written_time(trimmed, kind, zone),
+        Type::Interval => Some(Interval::parse(text)?.to_string().into()),
+        Type::Json => text.parse::<Json>().ok().map(|json| json_text(&json).into()),
+        Type::Array(element) => text_array(text, *element, zone).map(Value::Text),
         Type::Bytes => hex::decode(text.strip_prefix("\\x")?).ok().map(Value::Blob),
         Type::Boolean => match text.to_ascii_lowercase().as_str() {
             "t" | "true" | "1" | "on" | "yes" => Some(true.into()),
@@ -97,14 +197,18 @@ fn from_binary(mut bytes: &[u8], info: &TypeInfo) -> Option<Value> {
     let since_epoch = |microseconds: i64| Timestamp::from_microsecond(microseconds.checked_add(EPOCH)?).ok();
     Some(match (info.kind, bytes.len()) {
         _ if info.name == "numeric" => numeric(bytes)?.into(),
-        _ if info.name == "date" => {
-            let days = i64::from(bytes.try_get_i32().ok()?);
-            since_epoch(days.checked_mul(MICROSECONDS_PER_DAY)?)?.strftime("%F").to_string().into()
+        _ if info.name == "jsonb" => from_text(str::from_utf8(bytes.get(1..)?).ok()?, Type::Json, &TimeZone::UTC)?,
+        (Type::Date, 4) => since_epoch(i64::from(bytes.get_i32()).checked_mul(DAY)?)?.strftime("%F").to_string().into(),
+        (Type::Timestamp, 8) => since_epoch(bytes.get_i64())?.strftime("%F %T%.f").to_string().into(),
+        (Type::Interval, 16) => {
+            Interval { microseconds: bytes.get_i64(), days: bytes.get_i32(), months: bytes.get_i32() }
+                .to_string()
+                .into()
         }
-        (Type::Text, _) => str::from_utf8(bytes).ok()?.to_owned().into(),
+        (Type::Text | Type::Json, _) => str::from_utf8(bytes).ok()?.to_owned().into(),
         (Type::Bytes, _) => bytes.to_vec().into(),
         (Type::Boolean, 1) => (bytes != [0]).into(),
-        (Type::Integer, length @ (2 | 4 | 8)) => bytes.get_int(length).into(),
+        (Type::Small | Type::Integer, length @ (2 | 4 | 8)) => bytes.get_int(length).into(),
         (Type::Real, 4) => bytes.get_f32().into(),
         (Type::Real, 8) => bytes.get_f64().into(),
         (Type::Time, 8) => since_epoch(bytes.get_i64())?.to_string().into(),
@@ -125,7 +229,32 @@ fn numeric(mut bytes: &[u8]) -> Option<f64> {
     format!("{sign}0{digits}e{}", 4 * (weight + 1 - count)).parse().ok()
 }
 
-fn json_array(items: Vec<Value>) -> Option<String> {
+/// JSON as `jsonb` prints it, so that equal values are equal texts.
+pub(crate) fn json_text(json: &Json) -> String {
+    match json {
+        Json::Array(items) => format!("[{}]", items.iter().map(json_text).collect::<Vec<_>>().join(", ")),
+        Json::Object(members) => {
+            let mut members: Vec<_> = members.iter().collect();
+            members.sort_by_key(|(key, _)| (key.len(), *key));
+            let members = members.into_iter().map(|(key, value)| format!("{}: {}", json!(key), json_text(value)));
+            format!("{{{}}}", members.collect::<Vec<_>>().join(", "))
+        }
+        _ => json.to_string(),
+    }
+}
+
+pub(crate) fn elements(array: &str) -> Option<Vec<Value>> {
+    let Json::Array(items) = array.parse().ok()? else { return None };
+    let value = |item| match item {
+        Json::Null => Value::Null,
+        Json::Number(number) => number.as_i64().map_or_else(|| number.as_f64().into(), Value::Integer),
+        Json::String(text) => text.into(),
+        other => json_text(&other).into(),
+    };
+    Some(items.into_iter().map(value).collect())
+}
+
+pub(crate) fn json_array(items: Vec<Value>) -> Option<String> {
     let item = |value| match value {
         Value::Null => Some(json!(null)),
         Value::Integer(number) => Some(json!(number)),
@@ -133,11 +262,11 @@ fn json_array(items: Vec<Value>) -> Option<String> {
         Value::Text(text) => Some(json!(text)),
         Value::Blob(_) => None,
     };
-    Some(items.into_iter().map(item).collect::<Option<serde_json::Value>>()?.to_string())
+    Some(items.into_iter().map(item).collect::<Option<Json>>()?.to_string())
 }
 
 /// Converts an array of one dimension, such as `{a,"b c",NULL}`, to JSON.
-pub(crate) fn text_array(text: &str, kind: Type) -> Option<String> {
+fn text_array(text: &str, kind: Type, zone: &TimeZone) -> Option<String> {
     let mut rest = text.trim().strip_prefix('{')?.strip_suffix('}')?.trim();
     let mut items = Vec::new();
     while !rest.is_empty() {
@@ -150,12 +279,12 @@ pub(crate) fn text_array(text: &str, kind: Type) -> Option<String> {
                     other => item.push(other),
                 }
             }
-            items.push(from_text(&item, kind)?);
+            items.push(from_text(&item, kind, zone)?);
             rest = characters.as_str().trim_start();
         } else {
             let (item, after) = rest.split_at(rest.find([',', '{']).unwrap_or(rest.len()));
             let item = item.trim_end();
-            items.push(if item.eq_ignore_ascii_case("null") { Value::Null } else { from_text(item, kind)? });
+            items.push(if item.eq_ignore_ascii_case("null") { Value::Null } else { from_text(item, kind, zone)? });
             rest = after;
         }
         if !rest.is_empty() {
@@ -200,10 +329,14 @@ mod tests {
             (Type::Text, Value::Text("ü'".into())),
             (Type::Bytes, Value::Blob(vec![0, 255])),
             (Type::Time, Value::Text("1999-12-31T23:59:00.00025Z".into())),
+            (Type::Timestamp, Value::Text("1999-12-31 23:59:00.5".into())),
+            (Type::Date, Value::Text("1999-12-31".into())),
+            (Type::Interval, Value::Text("1 year -3 days +04:05:06.5".into())),
+            (Type::Text.array(), Value::Text(r#"["a b",null,""]"#.into())),
         ] {
             for binary in [false, true] {
                 let bytes = encode(&value, kind, binary, &zone).unwrap();
-                assert_eq!(decode(&bytes, kind.info().oid, binary).as_ref(), Some(&value));
+                assert_eq!(decode(&bytes, kind.oid(), binary, &zone).as_ref(), Some(&value));
             }
         }
     }
@@ -217,16 +350,19 @@ mod tests {
 
     #[test]
     fn arrays_become_json() {
-        assert_eq!(text_array(r#"{a, "b,\"",NULL,"NULL"}"#, Type::Text).unwrap(), r#"["a","b,\"",null,"NULL"]"#);
-        assert_eq!(text_array("{{1},{2}}", Type::Text), None);
+        assert_eq!(
+            text_array(r#"{a, "b,\"",NULL,"NULL"}"#, Type::Text, &TimeZone::UTC).unwrap(),
+            r#"["a","b,\"",null,"NULL"]"#
+        );
+        assert_eq!(text_array("{{1},{2}}", Type::Text, &TimeZone::UTC), None);
     }
 
     proptest! {
         #[test]
         fn malformed_parameters_do_not_panic(bytes in prop::collection::vec(prop_oneof![0..2u8, any::<u8>()], 0..32)) {
             for oid in TYPES.iter().flat_map(|info| [info.oid, info.array_oid]) {
-                decode(&bytes, oid, true);
-                decode(&bytes, oid, false);
+                decode(&bytes, oid, true, &TimeZone::UTC);
+                decode(&bytes, oid, false, &TimeZone::UTC);
             }
         }
     }

@@ -18,7 +18,7 @@ use super::tokens;
 use crate::access::{Bearer, Caller, Verb, authorize};
 use crate::api::{ApiState, QUERY_RESOURCE};
 use crate::audit::{AuditAction, AuditBuffer, Origin};
-use crate::catalog::{Limits, QueryError, RowFilter, column_name};
+use crate::catalog::{Limits, QueryError, RowFilter};
 use crate::oidc::Providers;
 use crate::rights::AuthorizationCache;
 
@@ -91,11 +91,12 @@ impl User for TokenUser {
         // Once this read is answered, everything acknowledged before has been applied here.
         let fresh = api.objects.store.get("/registry", Consistency::Linearizable).await;
         fresh.map_err(|error| SqlError::new(state::CANNOT_CONNECT_NOW, chain(&error)))?;
-        let (sql, cancelled, filter) =
-            (query.sql.clone(), query.cancelled.clone(), RowFilter::of(rights, &self.caller));
+        let (translation, cancelled, filter) =
+            (query.translation.clone(), query.cancelled.clone(), RowFilter::of(rights, &self.caller));
         let catalog = api.catalog.for_user(self.name());
-        let read = catalog.read(&sql, &filter, cancelled, move |statement| Ok(query.collect(statement)?));
-        Ok(read.await.map_err(sql_error)??.rename_columns(column_name))
+        let read =
+            catalog.read_translated(translation, &filter, cancelled, move |statement| Ok(query.collect(statement)?));
+        read.await.map_err(sql_error)?
     }
 }
 

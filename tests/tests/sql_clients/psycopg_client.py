@@ -38,7 +38,13 @@ def types_and_parameters(db):
         for value in [-(2**63), -3, 0.1, "ü'; --", b"\0\xff", None, True, decimal.Decimal("-12345.5")]:
             assert db.execute(f"select {mark}", [value], binary=binary).fetchone() == (value,), value
         row = db.execute(f"select {mark}::timestamptz, {mark}", [NOW, NOW.date()], binary=binary).fetchone()
-        assert row == (NOW, str(NOW.date())), row
+        assert row == (NOW, NOW.date()), row
+        sql = f"select {mark} - {mark}, {mark} * 2, array_agg(name) from datasets"
+        row = db.execute(sql, [NOW, HOUR, -HOUR], binary=binary).fetchone()
+        assert row == (NOW - HOUR, -2 * HOUR, ["photos"]), row
+    with db.cursor().copy("copy (select name, files, null from datasets) to stdout (format binary)") as copy:
+        copy.set_types(["text", "int8", "text"])
+        assert list(copy.rows()) == [("photos", 2, None)]
     empty = db.execute("select created_at, count(*) from datasets where 0 group by 1")
     assert [column.type_display for column in empty.description] == ["timestamptz", "int8"]
     assert db.execute("select count(*) > %s from datasets", ["0"]).fetchone() == (1,)
@@ -80,8 +86,12 @@ def limits(db):
     for sql in ["select * from fv_objects", "pragma table_list", "attach ':memory:' as pg_other"]:
         with fails("42501"):
             db.execute(sql)
-    with fails("42601", "SQLite"):
-        db.execute("select distinct on (name) name from datasets")
+    with fails("0A000", "write UNION ALL"):
+        db.execute("select name from datasets group by rollup (name)")
+    with fails("22012", "nullif"):
+        db.execute("select files / 0 from datasets")
+    with fails("22000", "several rows"):
+        db.execute("select (select name from files)")
     with contextlib.ExitStack() as stack, fails(None, "too many connections"):
         for _ in range(64):
             stack.enter_context(psycopg.connect())

@@ -38,7 +38,7 @@ enum Consistency {
 
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// One SELECT, in SQLite's dialect. Without it, or with `-`, it is read from standard input.
+    /// One SELECT, as in PostgreSQL or SQLite. Without it, or with `-`, it is read from standard input.
     #[arg(conflicts_with_all = ["schema", "file"])]
     sql: Option<String>,
     /// Read the statement from a file.

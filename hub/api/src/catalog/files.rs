@@ -13,7 +13,6 @@ mod heads;
 mod index;
 mod index_writer;
 mod indexer;
-mod indirect;
 mod patterns;
 mod plan;
 mod reading;

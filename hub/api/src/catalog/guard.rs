@@ -5,6 +5,8 @@
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use fluvial_hub_sql::dialect::{MAX_TRANSLATED_BYTES, Translation};
+use fluvial_hub_sql::functions;
 use fluvial_kinds::catalog::TABLES;
 use fluvial_kinds::names::printable;
 use fluvial_raft::database::DATABASE_VFS;
@@ -14,9 +16,9 @@ use rusqlite::limits::Limit;
 use rusqlite::{Connection, ErrorCode, OpenFlags, Statement};
 
 use super::files::{self, FileAccess, FileIndex};
+use super::hints;
 use super::query::{Deadline, Limits, QueryError};
 use super::row_filter::{FilterViews, RESERVED, RowFilter, TABLE_FUNCTIONS};
-use super::{functions, hints, times};
 
 /// SQLite VM steps between deadline checks: tens of microseconds.
 const STEPS: i32 = 1_000;
@@ -25,12 +27,9 @@ const CACHE_KIB: i32 = 4096;
 /// How long a statement waits for a lock of the writer.
 const BUSY: std::time::Duration = std::time::Duration::from_secs(2);
 
-/// The longest statement.
-pub(super) const MAX_SQL_BYTES: u32 = 64 * 1024;
-
 /// SQLite's limits, each far above what a legitimate query needs.
 const LIMITS: &[(Limit, i32)] = &[
-    (Limit::SQLITE_LIMIT_SQL_LENGTH, MAX_SQL_BYTES.cast_signed()),
+    (Limit::SQLITE_LIMIT_SQL_LENGTH, MAX_TRANSLATED_BYTES.cast_signed()),
     (Limit::SQLITE_LIMIT_COLUMN, 256),
     // SQLite counts every table in the views of a query against it, and a user's `datasets` has some 25.
     (Limit::SQLITE_LIMIT_EXPR_DEPTH, 500),
@@ -202,7 +201,6 @@ impl GuardedConnection {
         // Sorting and intermediate tables go to files: memory stays bounded, and the deadline bounds the files.
         connection.pragma_update(None, "temp_store", "FILE")?;
         functions::register(&connection)?;
-        times::register(&connection)?;
         let deadline = Arc::new(Mutex::new(Deadline::passed()));
         let files = index.map(|index| FileAccess::new(index, row_filter.clone(), Arc::clone(&deadline)));
         if let Some(access) = &files {
@@ -255,14 +253,11 @@ impl GuardedConnection {
     ///
     /// # Errors
     /// SQLite's error; see [`Self::explain`].
-    pub fn prepare(&self, sql: &str) -> rusqlite::Result<Statement<'_>> {
+    pub fn prepare(&self, translation: &Translation) -> rusqlite::Result<Statement<'_>> {
         if let Some(files) = &self.files {
-            files.begin(sql);
+            files.begin(translation.has_indirect_version);
         }
-        // The statement as it was written gives the better error message.
-        self.connection
-            .prepare(&times::comparable(sql))
-            .map_err(|error| self.connection.prepare(sql).err().unwrap_or(error))
+        self.connection.prepare(&translation.sql)
     }
 
     /// Translates an SQLite error into the denial or limit that caused it.
@@ -324,7 +319,8 @@ fn problem(context: &AuthContext<'_>, window: Option<&FilterViews>) -> Option<St
             (!may).then(|| format!("it reads {table_name}.{column_name}"))
         }
         AuthAction::Function { function_name } => {
-            let known = FUNCTIONS.iter().any(|known| known.eq_ignore_ascii_case(function_name));
+            let known = function_name.starts_with(functions::PREFIX)
+                || FUNCTIONS.iter().any(|known| known.eq_ignore_ascii_case(function_name));
             (!known).then(|| format!("it calls {function_name}()"))
         }
         AuthAction::Pragma { pragma_name, .. } => Some(format!("PRAGMA {pragma_name}")),

@@ -5,12 +5,17 @@ use fluvial_kinds::catalog::{TABLES, Table};
 /// How other databases and their shells are asked for their tables.
 const LISTING_COMMANDS: &[&str] = &["show", "desc", ".", "\\"];
 
-/// The tables or columns that the author of `sql` may have been looking for.
+/// The tables, columns or functions that the author of `sql` may have been looking for.
 pub(super) fn hint(sql: &str, message: &str) -> Option<String> {
     let sql = sql.trim_start().to_ascii_lowercase();
     if message.starts_with("no such table") || LISTING_COMMANDS.iter().any(|command| sql.starts_with(command)) {
         let names: Vec<&str> = TABLES.iter().map(|table| table.name).collect();
         return Some(format!("the tables are {}; `fluvial query --schema` describes them", names.join(", ")));
+    }
+    if message.starts_with("no such function") {
+        return Some(
+            "write it with the functions in the manual's SQL reference, or use `fluvial catalog export`".into(),
+        );
     }
     let words = || sql.split(|c: char| !c.is_alphanumeric() && c != '_');
     let columns = |table: &Table| {

@@ -7,13 +7,13 @@ use arrow_array::{ArrayRef, Float64Array, Int64Array, RecordBatch, StringArray};
 use arrow_ipc::writer::StreamWriter;
 use arrow_schema::{DataType, Field, Schema};
 use fluvial_base::text::csv_cell;
+use fluvial_hub_sql::dialect::Translation;
 use fluvial_kinds::catalog::ColumnType;
 use rusqlite::Statement;
 use rusqlite::types::ValueRef;
 use serde_json::{Value, json};
 
 use super::query::{Format, QueryError};
-use super::times::column_name;
 
 /// A result column.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,17 +22,19 @@ pub struct Column {
     pub name: String,
     /// The declared type, if it is a table's column.
     pub declared: Option<DataType>,
+    /// What its text or integers stand for, such as `date`.
+    pub logical: Option<&'static str>,
 }
 
 /// The columns of a statement. A repeated name gets a number.
 #[must_use]
-pub fn columns(statement: &Statement<'_>) -> Vec<Column> {
+pub fn columns(statement: &Statement<'_>, translation: &Translation) -> Vec<Column> {
     let mut taken = BTreeSet::new();
     let mut columns = Vec::new();
     for column in statement.columns() {
-        let written = column_name(column.name());
+        let written = column.name();
         let name = (1..)
-            .map(|n| if n == 1 { written.clone() } else { format!("{written}_{n}") })
+            .map(|n| if n == 1 { written.to_owned() } else { format!("{written}_{n}") })
             .find(|name| !taken.contains(name))
             .unwrap_or_default();
         taken.insert(name.clone());
@@ -41,7 +43,7 @@ pub fn columns(statement: &Statement<'_>) -> Vec<Column> {
             ColumnType::Integer => DataType::Int64,
             ColumnType::Real => DataType::Float64,
         });
-        columns.push(Column { name, declared });
+        columns.push(Column { name, declared, logical: translation.logical_type(columns.len(), written) });
     }
     columns
 }
@@ -141,8 +143,11 @@ impl TableSink {
             Some(DataType::Utf8) => "text",
             _ => "",
         };
-        let columns: Vec<Value> =
-            columns.iter().map(|column| json!({ "name": column.name, "type": kind(column) })).collect();
+        let described = |column: &Column| match column.logical {
+            Some(logical) => json!({ "name": column.name, "type": kind(column), "logicalType": logical }),
+            None => json!({ "name": column.name, "type": kind(column) }),
+        };
+        let columns: Vec<Value> = columns.iter().map(described).collect();
         Self { out: format!("{{\"columns\":{},\"rows\":[", Value::Array(columns)).into_bytes(), first: true }
     }
 }

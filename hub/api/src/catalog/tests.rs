@@ -84,6 +84,12 @@ async fn every_format_shows_the_same_rows() {
         { "name": "platform", "type": "text" }, { "name": "half", "type": "" },
     ]);
     assert_eq!(table, json!({ "columns": columns, "rows": [["c0", 0, null, 1.5], ["c1", 1, null, 1.5]] }));
+    let table: Value =
+        serde_json::from_str(&text(&engine, "SELECT date '2026-03-01' - 1 AS d", Format::Table).await).unwrap();
+    assert_eq!(
+        table,
+        json!({ "columns": [{ "name": "d", "type": "", "logicalType": "date" }], "rows": [["2026-02-28"]] })
+    );
     let arrow = engine.query(sql, Format::Arrow, &RowFilter::All).await.unwrap().bytes;
     let mut reader = arrow_ipc::reader::StreamReader::try_new(arrow.as_slice(), None).unwrap();
     let batch = reader.next().unwrap().unwrap();

@@ -1,55 +1,28 @@
 //! Tells a query from the commands that only change its session.
 
-use super::infer::Scope;
-use super::introspection::is_introspection;
-use super::syntax::{Node, Term, listed};
-use super::translate::{Context, Translator};
+use super::syntax::{Source, listed};
 use crate::error::{Result, SqlError, state};
-use crate::types::Type;
 
 const WRITES: &str = "insert update delete merge replace truncate create alter drop grant revoke comment vacuum analyze \
                       reindex refresh lock";
-
-/// A translated query.
-#[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Select {
-    pub sql: String,
-    /// Whether it runs on the system tables.
-    pub is_introspection: bool,
-    /// The predicted type OID of each parameter.
-    pub parameters: Vec<u32>,
-    columns: Vec<Option<Type>>,
-    names: Vec<(String, Type)>,
-}
-
-impl Select {
-    fn of(terms: &[Term], context: &Context) -> Result<Self> {
-        let is_introspection = is_introspection(terms, context.tables);
-        let sql = Translator { context, is_introspection }.terms(terms)?;
-        let scope = Scope::of(terms, context.tables);
-        let (parameters, columns) = (scope.parameters(terms), scope.columns(terms));
-        Ok(Self { sql, is_introspection, parameters, columns, names: scope.into_names() })
-    }
-
-    /// Gives the columns that have no declared type their predicted one.
-    pub fn predict(&self, columns: &mut [(String, Option<Type>)]) {
-        // With a `*`, the select list is shorter than the result.
-        let by_position = if columns.len() == self.columns.len() { &self.columns[..] } else { &[] };
-        for (at, (name, kind)) in columns.iter_mut().enumerate() {
-            let by_name = || self.names.iter().find(|(known, _)| known == name).map(|(_, kind)| *kind);
-            *kind = kind.or(by_position.get(at).copied().flatten()).or_else(by_name);
-        }
-    }
-}
 
 /// A statement. Where a name is optional, `None` means all.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Command {
     Empty,
-    Select(Select),
+    Select(String),
+    /// A query whose rows are sent in the binary format of `COPY`, as DuckDB asks for them.
+    Copy(String),
     Show(Option<String>),
-    Declare { cursor: String, is_held: bool, select: Select },
-    Fetch { cursor: String, count: usize },
+    Declare {
+        cursor: String,
+        is_held: bool,
+        select: String,
+    },
+    Fetch {
+        cursor: String,
+        count: usize,
+    },
     Session(SessionCommand),
 }
 
@@ -75,31 +48,29 @@ pub(crate) enum SessionCommand {
 }
 
 impl Command {
-    pub fn of(terms: &[Term], context: &Context) -> Result<Self> {
-        let word = |term: &Term| match &term.node {
-            Node::Text(text) | Node::Literal(text) | Node::Symbol(text) => text.clone(),
-            _ => term.name().unwrap_or_default(),
-        };
-        let words: Vec<String> = terms.iter().map(word).collect();
+    pub fn of(source: &Source<'_>) -> Result<Self> {
+        let words = source.words();
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
         if let Some(command) = SessionCommand::of(&words)? {
             return Ok(Self::Session(command));
         }
         Ok(match words[..] {
-            [] => Self::Empty,
             ["show", ref name @ ..] => Self::Show(one(&setting(name))),
             ["declare", cursor, ..] => {
                 let options = words.split(|word| *word == "for").next().unwrap_or_default();
                 if options.contains(&"binary") {
                     return Err(SqlError::unsupported("BINARY cursors are not supported: ask for the format in FETCH"));
                 }
-                let select = Select::of(terms.get(options.len() + 1..).unwrap_or_default(), context)?;
+                let select = source.text(options.len() + 1..words.len()).into();
                 Self::Declare { cursor: cursor.into(), is_held: options.ends_with(&["with", "hold"]), select }
             }
             ["fetch", ref direction @ .., cursor] => Self::Fetch { cursor: cursor.into(), count: count(direction)? },
+            ["copy", "(", ref query @ .., ")", "to", "stdout", "(", "format", "binary", ")"] => {
+                Self::Copy(source.text(2..query.len() + 2).into())
+            }
             ["copy", ..] => {
                 return Err(SqlError::unsupported(
-                    "COPY is not supported: use `psql --csv` or `fluvial catalog export`",
+                    "only COPY (SELECT …) TO STDOUT (FORMAT binary) is supported: use `psql --csv` or `fluvial catalog export`",
                 ));
             }
             [verb, ..] if listed(verb, "prepare execute move listen notify call do") => {
@@ -109,13 +80,13 @@ impl Command {
                 let message = format!("cannot execute {}: the catalog is read-only", verb.to_uppercase());
                 return Err(SqlError::new(state::READ_ONLY_SQL_TRANSACTION, message));
             }
-            _ => Self::Select(Select::of(terms, context)?),
+            _ => Self::Select(source.text(0..words.len()).into()),
         })
     }
 
-    pub fn select(&self) -> Option<&Select> {
+    pub fn select(&self) -> Option<&str> {
         match self {
-            Self::Select(select) | Self::Declare { select, .. } => Some(select),
+            Self::Select(select) | Self::Copy(select) | Self::Declare { select, .. } => Some(select),
             _ => None,
         }
     }
@@ -150,8 +121,9 @@ fn one(name: &str) -> Option<String> {
     (name != "all").then(|| name.to_owned())
 }
 
+/// DuckDB begins with `REPEATABLE READ`. It gets `READ COMMITTED`, as `SHOW` and the manual say.
 fn check_isolation(words: &[&str]) -> Result<()> {
-    if words.iter().any(|word| listed(word, "serializable repeatable snapshot")) {
+    if words.iter().any(|word| listed(word, "serializable snapshot")) {
         return Err(SqlError::unsupported("only READ COMMITTED is supported: each statement sees the newest catalog"));
     }
     Ok(())

@@ -1,8 +1,16 @@
 //! Recognises the queries with which tools inspect a database, and has the SQLite equivalents of their functions.
 
-use fluvial_base::table::Table;
+use sqlparser::ast::{
+    Expr, FunctionArguments, GroupByExpr, JoinOperator, Select, SelectItem, SetExpr, TableFactor, TableWithJoins,
+};
 
-use super::syntax::{Node, Term, clause, contains, identifier, listed, select_list, walk};
+use super::calls::expand;
+use super::expression::column_name;
+use super::from::plain_arguments;
+use super::syntax::{folded, listed, split_name};
+use super::translator::{Translator, Typed, quote_name};
+use crate::error::Result;
+use crate::types::Type;
 
 /// The system tables of things that the catalog has none of.
 const EMPTY_TABLES: &str = "pg_auth_members pg_collation pg_constraint pg_depend pg_enum pg_extension pg_foreign_table \
@@ -17,12 +25,10 @@ const FUNCTIONS: &[(&str, &str)] = &[
     // Defaults, sizes, options and access lists, none of which exist.
     ("pg_get_expr pg_get_constraintdef pg_get_partkeydef shobj_description array_to_string", "NULL"),
     ("pg_database_size pg_relation_size pg_table_size pg_total_relation_size", "NULL"),
-    ("pg_size_pretty", "((#0) || ' bytes')"),
     ("array", "'{}'"),
     ("has_table_privilege has_any_column_privilege", "(json_array(#0, #1, #2) LIKE '%select%')"),
     ("pg_get_userbyid", "'fluvial'"),
     ("pg_encoding_to_char", "'UTF8'"),
-    ("pg_get_keywords", "(SELECT 'limit' AS word UNION SELECT 'glob')"),
     ("current_schemas", "json_array('pg_catalog', 'public')"),
     ("current_setting", "(SELECT setting FROM pg_settings WHERE name = #0)"),
     ("format_type", "(SELECT _sql_name FROM _types WHERE _oid = #0)"),
@@ -35,68 +41,79 @@ const FUNCTIONS: &[(&str, &str)] = &[
     ("col_description", "(SELECT _description FROM _columns WHERE _table = #0 AND _number = #1)"),
     ("quote_ident", "(#0)"),
     ("parse_ident", "('[\"' || replace(replace(#0, '\"', ''), '.', '\",\"') || '\"]')"),
-    ("array_length array_upper", "json_array_length(#0)"),
 ];
 
-pub(super) fn function(name: &str) -> Option<&'static str> {
+fn template(name: &str) -> Option<&'static str> {
     FUNCTIONS.iter().find(|(names, _)| listed(name, names)).map(|(_, template)| *template)
 }
 
-/// Whether a statement is about the system tables, and reads none of the catalog's.
-pub(super) fn is_introspection(statement: &[Term], tables: &[Table]) -> bool {
-    let mut reads_catalog = false;
-    walk(statement, &mut |terms| {
-        let mut names = clause(terms, "from").iter().filter_map(Term::name);
-        reads_catalog |= names.any(|name| tables.iter().any(|table| table.name == name));
-    });
-    let is_system = |part: &String| identifier(part).starts_with("pg_") || identifier(part) == "information_schema";
-    !reads_catalog
-        && contains(statement, |term| match &term.node {
-            Node::Name(parts) => parts.iter().any(is_system),
-            Node::Call(..) => term.name().is_some_and(|name| function(&name).is_some()),
+impl Translator<'_> {
+    /// Only the arguments that a function needs here are translated.
+    pub(super) fn system_function(&mut self, name: &str, arguments: &FunctionArguments) -> Result<Option<Typed>> {
+        let applies = if name.starts_with("array") { self.is_introspection() } else { !self.found.catalog_table };
+        let Some(template) = template(name).filter(|_| applies) else { return Ok(None) };
+        self.found.system_table = true;
+        let arguments =
+            if let FunctionArguments::List(list) = arguments { plain_arguments(&list.args)? } else { Vec::new() };
+        let sql = expand(template, &mut |mark| match mark.parse().ok().and_then(|at: usize| arguments.get(at)) {
+            Some(argument) => Ok(self.expression(argument)?.sql),
+            None => Ok("NULL".into()),
+        })?;
+        let is_test = name.contains("has_") || name.contains("_is_");
+        Ok(Some(Typed::new(sql, if is_test { Type::Boolean } else { Type::Unknown })))
+    }
+
+    /// A cast to a type such as `regclass`: a name becomes an OID, and an OID stays one.
+    pub(super) fn object_id(&mut self, value: Typed, target: &str) -> Typed {
+        self.found.system_table = true;
+        let lookup = template(&format!("to_{target}")).filter(|_| value.is_untyped() || value.kind == Type::Text);
+        Typed::new(lookup.unwrap_or("#0").replace("#0", &value.sql), Type::Unknown)
+    }
+
+    /// Replaces a `SELECT` whose answer is known, however much of PostgreSQL it uses.
+    pub(super) fn known_answer(select: &Select) -> Option<String> {
+        if select.from.iter().any(Self::is_empty) {
+            let column = |item: &SelectItem| {
+                let (expr, name) = match item {
+                    SelectItem::UnnamedExpr(expr) => (expr, column_name(expr)),
+                    SelectItem::ExprWithAlias { expr, alias } => (expr, folded(alias)),
+                    _ => return "NULL".into(),
+                };
+                let counts = matches!(expr, Expr::Function(call) if split_name(&call.name).1 == "count");
+                format!("{} AS {}", if counts { "count(*)" } else { "NULL" }, quote_name(&name))
+            };
+            let columns: Vec<String> = select.projection.iter().map(column).collect();
+            let is_one_group = matches!(&select.group_by, GroupByExpr::Expressions(keys, _) if keys.is_empty());
+            return Some(format!(
+                "SELECT {} WHERE 0{}",
+                columns.join(", "),
+                if is_one_group { "" } else { " GROUP BY NULL" }
+            ));
+        }
+        // Grafana and JDBC each loop over the search path.
+        let series @ TableFactor::Table { name, .. } = &select.from.first()?.relation else { return None };
+        let series = (split_name(name).1 == "generate_series").then(|| series.to_string())?;
+        if series.contains("'search_path'") {
+            return Some("SELECT 'public'".into());
+        }
+        series.contains("current_schemas").then(|| "SELECT 1 AS r, 'public' AS nspname".into())
+    }
+
+    /// Whether there is an inner join with an empty table.
+    fn is_empty(tables: &TableWithJoins) -> bool {
+        let inner = tables.joins.iter().filter(|join| {
+            matches!(join.join_operator, JoinOperator::Join(_) | JoinOperator::Inner(_) | JoinOperator::CrossJoin(_))
+        });
+        inner.map(|join| &join.relation).chain([&tables.relation]).any(|table| match table {
+            TableFactor::Table { name, .. } => {
+                let (schema, name) = split_name(name);
+                (name.starts_with("pg_") || schema == "information_schema") && listed(&name, EMPTY_TABLES)
+            }
+            TableFactor::NestedJoin { table_with_joins, .. } => Self::is_empty(table_with_joins),
+            TableFactor::Derived { subquery, .. } => {
+                matches!(&*subquery.body, SetExpr::Select(select) if select.from.iter().any(Self::is_empty))
+            }
             _ => false,
         })
-}
-
-/// Replaces a `SELECT` whose answer is known, however much of PostgreSQL's syntax it uses.
-pub(super) fn known_answer(select: &[Term]) -> Option<String> {
-    if !select.first()?.is("select") {
-        return None;
     }
-    if is_empty(select) {
-        let column = |(expression, alias): (&[Term], Option<String>)| {
-            let value = if matches!(expression, [only] if only.calls("count")) { "count(*)" } else { "NULL" };
-            let name = alias.or_else(|| expression.first()?.name()).unwrap_or_else(|| "?column?".into());
-            format!("{value} AS \"{}\"", name.replace('"', "\"\""))
-        };
-        let columns: Vec<String> = select_list(select).into_iter().map(column).collect();
-        let grouping = if clause(select, "group").is_empty() { "" } else { " GROUP BY NULL" };
-        return Some(format!("SELECT {} WHERE 0{grouping}", columns.join(", ")));
-    }
-    // Grafana and JDBC each loop over the search path.
-    let series = clause(select, "from").first().filter(|first| first.calls("generate_series"))?;
-    let series = std::slice::from_ref(series);
-    if contains(series, |term| matches!(&term.node, Node::Text(text) if text == "search_path")) {
-        return Some("SELECT 'public'".into());
-    }
-    contains(series, |term| term.calls("current_schemas")).then(|| "SELECT 1 AS r, 'public' AS nspname".into())
-}
-
-/// Whether each branch of a `SELECT` has an inner join with an empty table.
-fn is_empty(select: &[Term]) -> bool {
-    select.split(|term| term.is("union")).all(|branch| {
-        let from = clause(branch, "from");
-        from.iter().enumerate().any(|(at, term)| {
-            let is_inner = match &from[..at] {
-                [] => true,
-                [.., kind, join] if join.is("join") => !kind.is("left outer full"),
-                [.., last] => last.is(","),
-            };
-            is_inner
-                && match &term.node {
-                    Node::Group(inner) => is_empty(inner),
-                    _ => term.name().is_some_and(|name| listed(&name, EMPTY_TABLES)),
-                }
-        })
-    })
 }

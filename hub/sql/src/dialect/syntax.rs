@@ -1,54 +1,212 @@
-//! Splits SQL text into statements, and those into terms that nest as their parentheses do.
+//! Splits text into statements, and parses a query by PostgreSQL's grammar with SQLite's additions.
+
+use std::any::TypeId;
+use std::cell::Cell;
+use std::ops::Range;
+
+use sqlparser::ast::{Ident, ObjectName, Query, Select};
+use sqlparser::dialect::{Dialect, PostgreSqlDialect, Precedence, SQLiteDialect};
+use sqlparser::keywords::Keyword;
+use sqlparser::parser::{Parser, ParserError};
+use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer};
 
 use crate::error::{Result, SqlError, state};
 
-/// As over HTTP.
-pub(super) const MAX_SQL_BYTES: usize = 64 * 1024;
-const MAX_PARAMETERS: usize = 999;
-/// Together they bound the recursion of everything that walks terms.
-const MAX_DEPTH: usize = 48;
-const MAX_SUFFIXES: usize = 3;
+const MAX_SQL_BYTES: usize = 64 * 1024;
+const MAX_NESTING: usize = 100;
+/// The parser tries alternatives, which takes exponential time for some nestings.
+const MAX_PARSER_STEPS: usize = 200_000;
+const POSTGRES: PostgreSqlDialect = PostgreSqlDialect {};
 
-/// Words that are neither an operand nor the name of a function.
-const KEYWORDS: &str = "select distinct from where and or not in on as by join using when then else between like ilike \
-                        is having limit offset union except intersect all values with case escape";
-/// Operators of several characters, each before its prefixes.
-const OPERATORS: &[&str] = &["->>", "!~*", "->", "!~", "~*", "<=", ">=", "<>", "!=", "==", "||", "<<", ">>"];
-
-#[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Node {
-    /// A keyword or a dotted name, each part as written.
-    Name(Vec<String>),
-    Call(Vec<String>, Vec<Term>),
-    /// The value of a string literal.
-    Text(String),
-    /// A number or a blob.
-    Literal(String),
-    /// Counted from 1.
-    Parameter(usize),
-    Symbol(String),
-    Group(Vec<Term>),
-    /// What is between `CASE` and `END`.
-    Case(Vec<Term>),
-    /// `operand::type`.
-    Cast(Box<Term>, String),
-    /// `operand[index]`.
-    Subscript(Box<Term>, Vec<Term>),
+#[derive(Debug, Default)]
+struct Grammar {
+    steps: Cell<usize>,
 }
 
-#[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Term {
-    pub node: Node,
-    /// Whether a space or a comment precedes it. SQLite names a result column after its text.
-    pub spaced: bool,
+macro_rules! enable {
+    ($($feature:ident),+) => { $(fn $feature(&self) -> bool { true })+ };
 }
 
-/// An identifier without its quotes, or else in lower case.
-pub(super) fn identifier(written: &str) -> String {
-    match written.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
-        Some(quoted) => quoted.replace("\"\"", "\""),
-        None => written.to_ascii_lowercase(),
+impl Dialect for Grammar {
+    enable! {
+        allow_extract_custom, allow_extract_single_quotes, supports_array_typedef_with_brackets,
+        supports_bitwise_shift_operators, supports_comma_join_constraint, supports_comma_separated_trim,
+        supports_cte_materialization, supports_filter_during_aggregation, supports_group_by_expr, supports_in_empty_list,
+        supports_in_table_expression, supports_is_operator, supports_limit_comma, supports_nested_comments,
+        supports_non_decimal_integer_literals, supports_notnull_operator, supports_numeric_literal_underscores,
+        supports_parens_around_table_factor, supports_string_escape_constant, supports_tilde_like_match_operator,
+        supports_unicode_string_literal
     }
+
+    fn dialect(&self) -> TypeId {
+        POSTGRES.dialect()
+    }
+
+    fn is_identifier_start(&self, character: char) -> bool {
+        POSTGRES.is_identifier_start(character)
+    }
+
+    fn is_identifier_part(&self, character: char) -> bool {
+        POSTGRES.is_identifier_part(character)
+    }
+
+    fn is_reserved_for_identifier(&self, word: Keyword) -> bool {
+        POSTGRES.is_reserved_for_identifier(word)
+    }
+
+    fn is_interval_qualifier(&self, word: Keyword) -> bool {
+        POSTGRES.is_interval_qualifier(word)
+    }
+
+    fn is_table_alias(&self, word: &Keyword, parser: &mut Parser<'_>) -> bool {
+        POSTGRES.is_table_alias(word, parser)
+    }
+
+    fn is_column_alias(&self, word: &Keyword, parser: &mut Parser<'_>) -> bool {
+        !matches!(word, Keyword::OFFSET | Keyword::FETCH) && SQLiteDialect {}.is_column_alias(word, parser)
+    }
+
+    fn prec_value(&self, precedence: Precedence) -> u8 {
+        POSTGRES.prec_value(precedence)
+    }
+
+    fn get_next_precedence(&self, parser: &Parser<'_>) -> Option<Result<u8, ParserError>> {
+        match parser.peek_token_ref().token {
+            _ if self.steps.replace(self.steps.get() + 1) > MAX_PARSER_STEPS => {
+                Some(Err(ParserError::RecursionLimitExceeded))
+            }
+            // As in SQLite, `labels ->> 'n' + 1` adds to the label.
+            Token::Arrow | Token::LongArrow => Some(Ok(self.prec_value(Precedence::Caret))),
+            _ => POSTGRES.get_next_precedence(parser),
+        }
+    }
+}
+
+/// One statement.
+pub(crate) struct Source<'a> {
+    text: &'a str,
+    /// Without spaces and comments, each with its place in the text.
+    tokens: Vec<(TokenWithSpan, Range<usize>)>,
+}
+
+pub(super) fn syntax_error(problem: impl std::fmt::Display) -> SqlError {
+    SqlError::new(state::SYNTAX_ERROR, format!("syntax error: {problem}"))
+}
+
+/// The statements in `text`, without empty ones.
+pub(crate) fn statements(text: &str) -> Result<Vec<Source<'_>>> {
+    if text.len() > MAX_SQL_BYTES {
+        return Err(SqlError::limit(format!("it has {} bytes, more than {MAX_SQL_BYTES}", text.len())));
+    }
+    let (mut tokens, mut rest, mut here) = (Vec::new(), text.chars(), Location::new(1, 1));
+    for token in Tokenizer::new(&Grammar::default(), text).tokenize_with_location().map_err(syntax_error)? {
+        let start = text.len() - rest.as_str().len();
+        while here < token.span.end
+            && let Some(next) = rest.next()
+        {
+            here =
+                if next == '\n' { Location::new(here.line + 1, 1) } else { Location::new(here.line, here.column + 1) };
+        }
+        if !matches!(token.token, Token::Whitespace(_)) {
+            tokens.push((token, start..text.len() - rest.as_str().len()));
+        }
+    }
+    let all = tokens.split(|(token, _)| token.token == Token::SemiColon).filter(|tokens| !tokens.is_empty());
+    Ok(all.map(|tokens| Source { text, tokens: tokens.to_vec() }).collect())
+}
+
+impl<'a> Source<'a> {
+    pub fn len(&self) -> usize {
+        self.tokens.len()
+    }
+
+    /// A token as written. Empty outside the statement.
+    pub fn token(&self, at: usize) -> &'a str {
+        self.tokens.get(at).map_or("", |(_, place)| &self.text[place.clone()])
+    }
+
+    /// Some tokens as written, with what is between them.
+    pub fn text(&self, tokens: Range<usize>) -> &'a str {
+        let tokens = self.tokens.get(tokens).unwrap_or_default();
+        tokens.first().zip(tokens.last()).map_or("", |((_, first), (_, last))| &self.text[first.start..last.end])
+    }
+
+    /// Each token without its quotes, or else in lower case.
+    pub fn words(&self) -> Vec<String> {
+        let word = |(token, place): &(TokenWithSpan, Range<usize>)| match &token.token {
+            Token::Word(word) if word.quote_style.is_some() => word.value.clone(),
+            Token::SingleQuotedString(text) | Token::EscapedStringLiteral(text) => text.clone(),
+            _ => self.text[place.clone()].to_ascii_lowercase(),
+        };
+        self.tokens.iter().map(word).collect()
+    }
+
+    /// Parses the query that begins at a token.
+    pub fn query(&self, mut at: usize) -> Result<Box<Query>> {
+        let mut tokens = Vec::new();
+        while let Some((token, place)) = self.tokens.get(at) {
+            let (mut token, before) = (token.clone(), self.token(at.wrapping_sub(1)));
+            match &mut token.token {
+                // The parser has `NOT RLIKE`, which neither database has, and lacks `NOT GLOB`.
+                Token::Word(word) if word.keyword == Keyword::GLOB => word.keyword = Keyword::RLIKE,
+                Token::Word(word) if matches!(word.keyword, Keyword::RLIKE | Keyword::TOP) => {
+                    word.keyword = Keyword::NoKeyword
+                }
+                Token::Word(_) if listed(self.token(at), "isnull") && !listed(before, "as") => {
+                    tokens.push(TokenWithSpan::new(Token::make_keyword("IS"), token.span));
+                    token.token = Token::make_keyword("NULL");
+                }
+                Token::Placeholder(mark) if mark == "?" => token.token = Token::Question,
+                // SQLite's `[name]`, unless it is a subscript.
+                Token::LBracket
+                    if self.text[..place.start].ends_with([' ', '\t', '\n', '(', ',', '.'])
+                        && self.token(at + 1).starts_with(char::is_alphabetic)
+                        && !listed(before, "array") =>
+                {
+                    let end = (at..self.len()).find(|end| self.token(*end) == "]");
+                    let end = end.ok_or_else(|| syntax_error("\"]\" is missing"))?;
+                    (token.token, at) = (Token::make_word(self.text(at + 1..end), Some('`')), end);
+                }
+                _ => {}
+            }
+            tokens.push(token);
+            at += 1;
+        }
+        let grammar = Grammar::default();
+        let mut parser = Parser::new(&grammar).with_recursion_limit(MAX_NESTING).with_tokens_with_locations(tokens);
+        let query = parser.parse_query().and_then(|query| parser.expect_token(&Token::EOF).map(|_| query));
+        query.map_err(|error| match error {
+            ParserError::RecursionLimitExceeded => too_deep(),
+            ParserError::TokenizerError(problem) | ParserError::ParserError(problem) => syntax_error(problem),
+        })
+    }
+
+    /// The items of a select list as written, which are their names in SQLite.
+    pub fn items(&self, select: &Select) -> Vec<&'a str> {
+        let mut start = self.tokens.partition_point(|(token, _)| token.span.start <= select.select_token.0.span.start);
+        start += usize::from(listed(self.token(start), "distinct all"));
+        let (mut items, mut depth, rest) = (Vec::new(), 0, start..=self.len());
+        for at in rest {
+            let token = self.token(at);
+            let ends = || {
+                listed(token, ", ) from where group having order limit union except intersect")
+                    && !listed(self.token(at - 1), "distinct within as")
+            };
+            if at == self.len() || (depth == 0 && ends()) {
+                items.push(self.text(start..at));
+                start = at + 1;
+                if token != "," {
+                    break;
+                }
+            }
+            depth += i32::from(matches!(token, "(" | "[")) - i32::from(matches!(token, ")" | "]"));
+        }
+        items
+    }
+}
+
+pub(super) fn too_deep() -> SqlError {
+    SqlError::limit("an expression is too large, or nests too deeply")
 }
 
 /// Whether `word` is in a list that is separated by spaces.
@@ -56,267 +214,14 @@ pub(super) fn listed(word: &str, list: &str) -> bool {
     list.split(' ').any(|known| known.eq_ignore_ascii_case(word))
 }
 
-impl Term {
-    /// Whether it is one of these words or symbols, which are separated by spaces.
-    pub(super) fn is(&self, list: &str) -> bool {
-        match &self.node {
-            Node::Name(parts) => matches!(&parts[..], [word] if listed(word, list)),
-            Node::Symbol(symbol) => listed(symbol, list),
-            _ => false,
-        }
-    }
-
-    /// The last part of a name, also of a function's.
-    pub(super) fn name(&self) -> Option<String> {
-        match &self.node {
-            Node::Name(parts) | Node::Call(parts, _) => parts.last().map(|part| identifier(part)),
-            Node::Cast(operand, _) => operand.name(),
-            _ => None,
-        }
-    }
-
-    /// Whether it calls one of these functions.
-    pub(super) fn calls(&self, list: &str) -> bool {
-        matches!(&self.node, Node::Call(parts, _) if parts.last().is_some_and(|name| listed(name, list)))
-    }
-
-    pub(super) fn is_operand(&self) -> bool {
-        !matches!(self.node, Node::Symbol(_)) && !self.is(KEYWORDS)
-    }
+/// An identifier without its quotes, or else in lower case.
+pub(super) fn folded(name: &Ident) -> String {
+    if name.quote_style.is_some() { name.value.clone() } else { name.value.to_ascii_lowercase() }
 }
 
-/// Visits every list of terms, the inner ones first.
-pub(super) fn walk(terms: &[Term], visit: &mut dyn FnMut(&[Term])) {
-    for term in terms {
-        if let Node::Cast(operand, _) | Node::Subscript(operand, _) = &term.node {
-            walk(std::slice::from_ref(operand), visit);
-        }
-        if let Node::Call(_, inner) | Node::Group(inner) | Node::Case(inner) | Node::Subscript(_, inner) = &term.node {
-            walk(inner, visit);
-        }
-    }
-    visit(terms);
-}
-
-/// Whether a term at any depth satisfies `test`.
-pub(super) fn contains(terms: &[Term], test: impl Fn(&Term) -> bool) -> bool {
-    let mut found = false;
-    walk(terms, &mut |terms| found |= terms.iter().any(&test));
-    found
-}
-
-/// The terms after the first `keyword`, up to the next clause.
-pub(super) fn clause<'a>(terms: &'a [Term], keyword: &str) -> &'a [Term] {
-    let rest = terms.splitn(2, |term| term.is(keyword)).nth(1).unwrap_or_default();
-    rest.split(|term| term.is("from where group having order limit union except intersect")).next().unwrap_or_default()
-}
-
-/// The expression and alias of each column of a `SELECT`.
-pub(super) fn select_list(terms: &[Term]) -> Vec<(&[Term], Option<String>)> {
-    let list = match clause(terms, "select") {
-        [] => return Vec::new(),
-        [first, rest @ ..] if first.is("distinct all") => rest,
-        list => list,
-    };
-    let items = list.split(|term| term.is(",")).map(|item| match item {
-        [expression @ .., word, alias] if word.is("as") => (expression, alias.name()),
-        [.., last, alias @ Term { node: Node::Name(_), .. }] if last.is_operand() => {
-            (&item[..item.len() - 1], alias.name())
-        }
-        _ => (item, None),
-    });
-    items.collect()
-}
-
-/// The statements in `sql`, without empty ones.
-pub(crate) fn statements(sql: &str) -> Result<Vec<Vec<Term>>> {
-    if sql.len() > MAX_SQL_BYTES {
-        return Err(SqlError::limit(format!("it has {} bytes, more than {MAX_SQL_BYTES}", sql.len())));
-    }
-    let terms = Parser { rest: sql }.terms(None, 0)?;
-    Ok(terms.split(|term| term.is(";")).filter(|terms| !terms.is_empty()).map(<[_]>::to_vec).collect())
-}
-
-fn missing(what: impl std::fmt::Display) -> SqlError {
-    SqlError::new(state::SYNTAX_ERROR, format!("syntax error: {what} is missing"))
-}
-
-fn is_word(character: char) -> bool {
-    character.is_ascii_alphanumeric() || character == '_' || !character.is_ascii()
-}
-
-struct Parser<'a> {
-    rest: &'a str,
-}
-
-impl<'a> Parser<'a> {
-    fn take(&mut self, length: usize) -> &'a str {
-        let (taken, rest) = self.rest.split_at(length);
-        self.rest = rest;
-        taken
-    }
-
-    fn take_while(&mut self, mut test: impl FnMut(char) -> bool) -> &'a str {
-        self.take(self.rest.find(|character| !test(character)).unwrap_or(self.rest.len()))
-    }
-
-    /// Skips spaces and comments, and returns whether there were any.
-    fn skip_space(&mut self) -> bool {
-        let before = self.rest.len();
-        loop {
-            self.rest = self.rest.trim_ascii_start();
-            let end = match self.rest.get(..2) {
-                Some("--") => "\n",
-                Some("/*") => "*/",
-                _ => return self.rest.len() < before,
-            };
-            self.rest = self.rest[2..].split_once(end).map_or("", |(_, rest)| rest);
-        }
-    }
-
-    /// Consumes a symbol or whole words, if they are next.
-    fn eat(&mut self, text: &str) -> bool {
-        let Some((next, rest)) = self.rest.trim_ascii_start().split_at_checked(text.len()) else { return false };
-        let found = next.eq_ignore_ascii_case(text) && !(text.ends_with(is_word) && rest.starts_with(is_word));
-        if found {
-            self.rest = rest;
-        }
-        found
-    }
-
-    fn terms(&mut self, close: Option<&str>, depth: usize) -> Result<Vec<Term>> {
-        if depth > MAX_DEPTH {
-            return Err(SqlError::limit(format!("it nests deeper than {MAX_DEPTH} levels")));
-        }
-        let mut terms = Vec::new();
-        loop {
-            let spaced = self.skip_space();
-            match close {
-                Some(close) if self.eat(close) => return Ok(terms),
-                Some(close) if self.rest.is_empty() => return Err(missing(format!("\"{close}\""))),
-                None if self.rest.is_empty() => return Ok(terms),
-                _ => {}
-            }
-            let mut term = Term { node: self.node(depth + 1)?, spaced };
-            for _ in 0..MAX_SUFFIXES {
-                let node = if self.eat("::") {
-                    Node::Cast(Box::new(term), self.type_name(depth + 1)?)
-                } else if self.rest.starts_with('[') && term.is_operand() && self.eat("[") {
-                    Node::Subscript(Box::new(term), self.terms(Some("]"), depth + 1)?)
-                } else {
-                    break;
-                };
-                term = Term { node, spaced };
-            }
-            terms.push(term);
-        }
-    }
-
-    fn node(&mut self, depth: usize) -> Result<Node> {
-        if self.eat("(") {
-            return self.terms(Some(")"), depth).map(Node::Group);
-        }
-        if self.eat("case") {
-            return self.terms(Some("END"), depth).map(Node::Case);
-        }
-        Ok(match self.rest.as_bytes() {
-            [b'\'', ..] => {
-                let quoted = self.quoted('\'')?;
-                Node::Text(quoted[1..quoted.len() - 1].replace("''", "'"))
-            }
-            [b'e' | b'E', b'\'', ..] => Node::Text(self.escaped()?),
-            [b'x' | b'X', b'\'', ..] => Node::Literal([self.take(1), self.quoted('\'')?].concat()),
-            [b'0'..=b'9', ..] | [b'.', b'0'..=b'9', ..] => {
-                let mut last = ' ';
-                let number = self.take_while(|next| {
-                    let follows_exponent = matches!(std::mem::replace(&mut last, next), 'e' | 'E');
-                    is_word(next) || next == '.' || (follows_exponent && matches!(next, '+' | '-'))
-                });
-                Node::Literal(number.into())
-            }
-            // SQLite would take each of these for a parameter, and an unbound one for NULL.
-            [b'$' | b'?' | b':' | b'@', ..] => {
-                let (sign, name) = (self.take(1), self.take_while(is_word));
-                let number = name.parse().ok().filter(|number| sign == "$" && (1..=MAX_PARAMETERS).contains(number));
-                let message = || format!("syntax error at \"{sign}{name}\": parameters are $1 to ${MAX_PARAMETERS}");
-                Node::Parameter(number.ok_or_else(|| SqlError::new(state::SYNTAX_ERROR, message()))?)
-            }
-            _ if self.rest.starts_with(|first| is_word(first) || "\"`[".contains(first)) => {
-                let parts = self.name()?;
-                if !listed(&parts[0], KEYWORDS) && self.eat("(") {
-                    Node::Call(parts, self.terms(Some(")"), depth)?)
-                } else {
-                    Node::Name(parts)
-                }
-            }
-            _ => {
-                let operator = OPERATORS.iter().find(|operator| self.rest.starts_with(**operator));
-                Node::Symbol(self.take(operator.map_or(1, |operator| operator.len())).into())
-            }
-        })
-    }
-
-    /// A dotted name. After a final dot, as in `d.*`, the last part is empty.
-    fn name(&mut self) -> Result<Vec<String>> {
-        let mut parts = Vec::new();
-        loop {
-            let part = match self.rest.chars().next() {
-                Some(quote @ ('"' | '`')) => self.quoted(quote)?,
-                Some('[') => self.quoted(']')?,
-                _ => self.take_while(is_word),
-            };
-            parts.push(part.to_owned());
-            let Some(rest) = self.rest.strip_prefix('.') else { return Ok(parts) };
-            self.rest = rest;
-        }
-    }
-
-    /// A type without its schema and precision.
-    fn type_name(&mut self, depth: usize) -> Result<String> {
-        self.skip_space();
-        let mut name = identifier(&self.name()?.pop().unwrap_or_default());
-        for words in ["precision", "varying", "with time zone", "without time zone"] {
-            if self.eat(words) {
-                name = format!("{name} {words}");
-            }
-            if self.eat("(") {
-                self.terms(Some(")"), depth)?;
-            }
-        }
-        Ok(if self.eat("[]") { name + "[]" } else { name })
-    }
-
-    /// Quoted text, with its quotes. A doubled quote does not end it.
-    fn quoted(&mut self, close: char) -> Result<&'a str> {
-        let mut end = 0;
-        loop {
-            end += 2 + self.rest[end + 1..].find(close).ok_or_else(|| missing(format!("a closing {close}")))?;
-            if close == ']' || !self.rest[end..].starts_with(close) {
-                return Ok(self.take(end));
-            }
-        }
-    }
-
-    /// The value of `E'…'`, as which libpq quotes text that has a backslash.
-    fn escaped(&mut self) -> Result<String> {
-        let (mut text, mut characters) = (String::new(), self.rest[2..].chars());
-        loop {
-            match characters.next().ok_or_else(|| missing("a closing '"))? {
-                '\'' if characters.as_str().starts_with('\'') => text.extend(characters.next()),
-                '\'' => break,
-                '\\' => match characters.next() {
-                    Some('n') => text.push('\n'),
-                    Some('r') => text.push('\r'),
-                    Some('t') => text.push('\t'),
-                    Some(code @ ('0'..='7' | 'b' | 'f' | 'x' | 'u' | 'U')) => {
-                        return Err(SqlError::unsupported(format!("the escape \\{code} is not supported: use char()")));
-                    }
-                    other => text.extend(other),
-                },
-                other => text.push(other),
-            }
-        }
-        self.rest = characters.as_str();
-        Ok(text)
-    }
+/// The schema, which may be empty, and the last part of a name, in lower case.
+pub(super) fn split_name(name: &ObjectName) -> (String, String) {
+    let mut parts = name.0.iter().rev().filter_map(|part| Some(part.as_ident()?.value.to_ascii_lowercase()));
+    let last = parts.next().unwrap_or_default();
+    (parts.next().unwrap_or_default(), last)
 }

@@ -1,86 +1,255 @@
-//! Translation and type prediction. The real clients are in `tests/tests/sql_clients.rs`.
+//! What cannot be compared with PostgreSQL: SQLite's spellings, refusals, indexes, limits and the statements of tools.
+
+use std::time::Duration;
 
 use fluvial_kinds::catalog::TABLES;
+use jiff::tz::TimeZone;
 use proptest::prelude::*;
+use rusqlite::Connection;
 
-use super::command::{Command, Select};
+use super::command::Command;
 use super::syntax::statements;
-use super::translate::Context;
-use crate::error::{Result, state};
-use crate::types::Type;
+use super::translate::Translation;
+use super::translator::{Context, Rules};
+use crate::error::{Result, SqlError, state};
+use crate::query::{Limits, Query, ResultSet};
+use crate::{functions, system, values};
 
-fn commands(sql: &str) -> Result<Vec<Command>> {
-    let context = Context { user: "o'neil".into(), database: "fluvial".into(), process: 1, tables: TABLES };
-    statements(sql)?.iter().map(|terms| Command::of(terms, &context)).collect()
+pub(super) fn context(rules: Rules) -> Context {
+    Context::new(TABLES, rules, "o'neil", "2026-03-01T23:30:00Z".parse().unwrap())
 }
 
-fn select(sql: &str) -> Select {
-    commands(sql).unwrap()[0].select().unwrap().clone()
+/// The catalog's tables and indexes, after the statements in `rows`.
+pub(super) fn catalog(rows: &str) -> Connection {
+    let database = Connection::open_in_memory().unwrap();
+    functions::register(&database).unwrap();
+    for table in TABLES {
+        let columns: Vec<_> =
+            table.columns.iter().map(|it| format!("\"{}\" {}", it.name, it.kind.declared())).collect();
+        database.execute_batch(&format!("CREATE TABLE {} ({})", table.name, columns.join(", "))).unwrap();
+        for (at, index) in table.indexes.iter().enumerate() {
+            database
+                .execute_batch(&format!("CREATE INDEX {0}_{at} ON {0} ({1})", table.name, index.join(", ")))
+                .unwrap();
+        }
+    }
+    database.execute_batch(rows).unwrap();
+    database
+}
+
+fn run(database: &Connection, translation: Translation, context: &Context) -> Result<ResultSet> {
+    let limits = Limits { time: Duration::from_secs(60), rows: 10_000, bytes: 1 << 24 };
+    let query = Query { translation, cancelled: Default::default(), parameters: Some(Vec::new()), limits };
+    if query.translation.is_introspection {
+        return system::run(&query, context, &[]);
+    }
+    let result = database.prepare(&query.translation.sql).and_then(|mut statement| query.collect(&mut statement));
+    result.map_err(|error| SqlError::of_sqlite(error.to_string()))?
+}
+
+/// The names and the rows as the port sends them, one line each.
+pub(super) fn answer(database: &Connection, sql: &str, context: &Context) -> Result<String> {
+    let ResultSet { columns, rows, .. } = run(database, Translation::of(sql, context, &[])?, context)?;
+    let mut lines = vec![Vec::new(); rows.len() + 1];
+    for (at, (name, kind)) in columns.into_iter().enumerate() {
+        let kind = values::column_type(kind, rows.iter().map(|row| &row[at]));
+        lines[0].push(name);
+        for (line, row) in lines[1..].iter_mut().zip(&rows) {
+            let bytes = values::encode(&row[at], kind, false, &context.zone);
+            line.push(bytes.map_or("NULL".into(), |bytes| String::from_utf8_lossy(&bytes).into_owned()));
+        }
+    }
+    Ok(lines.iter().map(|line| line.join("|")).collect::<Vec<_>>().join("\n"))
+}
+
+fn datasets() -> Connection {
+    catalog(
+        r#"INSERT INTO datasets (namespace, name, files, labels, created_at) VALUES
+           ('n', 'a_b', 7, '{"n":"2"}', '2020-01-01T12:00:00Z'), ('n', 'AxB', 0, '{}', '2020-01-01T12:00:00.55Z'),
+           ('m', 'École', NULL, '{}', '2020-01-01T12:00:00.5Z')"#,
+    )
 }
 
 #[test]
-fn sqlites_dialect_is_left_alone() {
+fn sqlites_statements_get_sqlites_names_and_values() {
+    let (database, context) = (datasets(), context(Rules::Sqlite));
     for sql in [
-        "SELECT d.*, labels->>'$.a', 'it''s; $1::x', x'00', 1e-3, ~1, [a b], \"a\"\"b\" FROM datasets d",
-        "WITH n(i) AS (VALUES (1)) SELECT count(*) FILTER(WHERE i>0), CASE WHEN i THEN 'ü' END FROM n",
-        "SELECT version, user, CAST(size AS REAL) AS pg_size FROM files, audit",
+        "SELECT d.*, labels->>'$.n' + 1, 'it''s; $1', x'00', 0x10, 1e-3, ~1, [name], `files`, NAME FROM datasets d",
+        "WITH n(i) AS (VALUES (1) UNION SELECT i+1 FROM n LIMIT 3) SELECT count( * ) FILTER(WHERE i>1), 'ü' 'a' FROM n",
+        "SELECT name, 7 / files, files%-2, CAST(files / 2.0 AS INTEGER), upper(name), substr(name, -2) FROM datasets ORDER BY files",
+        "SELECT sum(files) / 2, round(2.5), 1.0 || '', sum(files > 0) AS Some, max(files) at FROM datasets HAVING Some",
+        "SELECT name FROM datasets WHERE name LIKE 'a_b' AND name NOT GLOB 'A*' OR name REGEXP 'le$' LIMIT 1, 5",
+        "SELECT files IS NOT 7, files ISNULL, files NOT NULL, files IS DISTINCT FROM 0, files==-0, 1 IN () FROM datasets",
+        "SELECT name, date(created_at, \"+1 day\"), strftime('%Y', created_at) - 1 FROM datasets WHERE namespace = \"n\"",
+        "SELECT * FROM (SELECT files, name FROM datasets) JOIN (SELECT name, 1, 1 FROM datasets) USING (name)",
+        "SELECT key, value, (SELECT name FROM datasets), coalesce(checked_at, 'never') FROM datasets, json_each(labels)",
+        "SELECT 1 UNION SELECT 2 INTERSECT SELECT 2",
+        "SELECT user, time, count, groups FROM audit",
     ] {
-        let select = select(sql);
-        assert_eq!((select.sql.as_str(), select.is_introspection), (sql, false));
+        let mut unchanged = Translation::default();
+        unchanged.sql = sql.into();
+        let translated = Translation::of(sql, &context, &[]).unwrap_or_else(|error| panic!("{sql}: {error}"));
+        let [found, expected] = [translated, unchanged].map(|it| {
+            let ResultSet { columns, rows, .. } = run(&database, it, &context).unwrap();
+            (columns.into_iter().map(|(name, _)| name).collect::<Vec<_>>(), rows)
+        });
+        assert_eq!(found, expected, "{sql}");
     }
 }
 
 #[test]
-fn the_syntax_of_drivers_is_translated() {
-    for (sql, expected) in [
-        ("SELECT name::text FROM fluvial.\"public\".datasets", "SELECT CAST(name AS TEXT) AS \"name\" FROM datasets"),
-        ("SELECT current_user u, E'a\\\\b\\''", "SELECT 'o''neil' u, 'a\\b'''"),
-        ("SELECT a > timestamp '2020-01-01'", "SELECT a > '2020-01-01T00:00:00Z'"),
-        ("SELECT a=ANY($2)", "SELECT a IN (SELECT value FROM json_each(?2))"),
-        ("SELECT a > b - interval '2 weeks'", "SELECT a > datetime(b, '-14 days')"),
-        ("SELECT CAST('2020-01-01 01:00+01' AS timestamp with time zone)", "SELECT '2020-01-01T00:00:00Z'"),
+fn the_spelling_chooses_the_rules_before_the_endpoint_does() {
+    let (database, postgres, sqlite) = (datasets(), "count\n1", "count(*)\n2");
+    for (condition, expected) in [
+        ("true", [postgres, sqlite]),
+        ("created_at < current_date - 7", [postgres; 2]),
+        ("name ILIKE '%'", [postgres; 2]),
+        ("name GLOB '*'", [sqlite; 2]),
+        ("datetime(created_at) < now()", [sqlite; 2]),
     ] {
-        assert_eq!(select(sql).sql, expected);
+        let sql = format!("SELECT count(*) FROM datasets WHERE name LIKE 'a%' AND {condition}");
+        assert_eq!(
+            [Rules::Postgres, Rules::Sqlite].map(|it| answer(&database, &sql, &context(it)).unwrap()),
+            expected,
+            "{sql}"
+        );
     }
 }
 
 #[test]
-fn types_are_predicted_through_aliases_and_from_comparisons() {
-    let select = select(
-        "WITH t AS (SELECT max(created_at) newest, sum(total_bytes) AS n FROM datasets) \
-         SELECT newest, n / 1e9, coalesce(n, 0), n ->> 1 FROM t \
-         WHERE newest NOT BETWEEN $1 AND $2 AND n IN ($3, 1) AND n = ANY($4) AND lower($5) LIMIT $6",
-    );
-    let mut columns = [(); 4].map(|()| (String::new(), None));
-    select.predict(&mut columns);
-    assert_eq!(columns.map(|(_, kind)| kind), [Some(Type::Time), Some(Type::Real), Some(Type::Integer), None]);
-    assert_eq!(select.parameters, [1184, 1184, 20, 1016, 25, 20]);
+fn today_is_that_of_the_sessions_zone() {
+    let context = Context { zone: TimeZone::get("Asia/Tokyo").unwrap(), ..context(Rules::Postgres) };
+    let found = answer(&datasets(), "SELECT current_date - 7 d, now(), current_user u", &context).unwrap();
+    assert_eq!(found, "d|now|u\n2026-02-23|2026-03-02 08:30:00+09|o'neil");
+}
+
+#[test]
+fn times_compare_by_their_instant_however_they_are_written() {
+    let database = datasets();
+    for condition in [
+        "created_at < datetime('2020-01-01 13:00')",
+        "D.CREATED_AT /* ü */ <= DateTime ('2020-01-01 11:00', '+1 hour')",
+        "datetime(trim('2020-01-01 13:00')) > created_at",
+        "created_at BETWEEN datetime('2020-01-01 11:00') AND datetime('2020-01-01 13:00')",
+        "datetime('2020-01-01 12:00') BETWEEN created_at AND d.created_at",
+        "created_at < current_timestamp AND created_at > '2020-01-01T11:00:00Z'",
+        "created_at < '2020-01-01 23:00:00' AND d.\"created_at\" = '2020-01-01 12:00'",
+        "created_at = '2020-01-01T14:00:00+02:00' AND created_at < '2020-01-01T12:00:00.5Z'",
+        "created_at > '2020-01-01' AND created_at < '2020-01-02' AND created_at > '2020'",
+        "max(created_at) < datetime('2020-01-01 13:00')",
+        "max(created_at) OVER (ORDER BY 1, 2) < datetime('2020-01-01 13:00')",
+        "coalesce(NULL, created_at)NOT BETWEEN '2020-01-01 13:00' AND '2020-01-02'",
+        "(SELECT a < b FROM (SELECT created_at AS a, datetime('2020-01-01 13:00') AS b))",
+        "(SELECT created_at FROM (SELECT 1), (SELECT 2)) < (SELECT '2020-01-01 13:00')",
+        "(SELECT previous < '2020-01-01 13:00' FROM (SELECT created_at AS previous))",
+        "CASE WHEN 1 THEN created_at END < date(created_at) || ' 13:00'",
+        "created_at IN ('2020-01-01 12:00', 'x') AND created_at IS datetime(created_at)",
+        "max(created_at, '2020-01-01 13:00') LIKE '%13:00'",
+        "json_object('t', created_at) ->> 't' < '2020-01-01 13:00'",
+        "(1, created_at) = (1, created_at) AND lower('A') = upper('a') COLLATE NOCASE",
+        "length('it''s created_at < datetime(') = 27",
+        "(SELECT max(created_at) FROM datasets) LIKE '%.55Z'",
+        "(SELECT name FROM datasets t ORDER BY 'a', t.created_at DESC) = 'AxB'",
+    ] {
+        let sql = format!("SELECT {condition} AS it FROM datasets d WHERE name = 'a_b'");
+        assert_eq!(answer(&database, &sql, &context(Rules::Sqlite)).as_deref(), Ok("it\nt"), "{condition}");
+    }
+}
+
+#[test]
+fn lookups_joins_and_pages_use_indexes() {
+    let database = datasets();
+    for rest in [
+        "JOIN homes h ON h.namespace = d.namespace AND h.dataset = d.name WHERE d.name = 'a' AND created_at > '2020-01-01'",
+        "WHERE (namespace, name) > ('a', 'b') ORDER BY namespace, name LIMIT 5",
+        "WHERE name IN ($1, $2::text)",
+    ] {
+        for rules in [Rules::Postgres, Rules::Sqlite] {
+            let plan =
+                answer(&database, &format!("EXPLAIN QUERY PLAN SELECT * FROM datasets d {rest}"), &context(rules))
+                    .unwrap();
+            assert!(
+                plan.lines().skip(1).all(|step| step.contains("SEARCH") && step.contains("USING INDEX")),
+                "{rest}: {plan}"
+            );
+        }
+    }
+}
+
+#[test]
+fn parameters_take_the_type_of_their_place() {
+    let sql = "WITH t AS (SELECT max(created_at) newest, count(*) AS n FROM datasets) SELECT * FROM t \
+               WHERE newest NOT BETWEEN $1 AND now() + $2 AND n IN ($3, 1) AND n = ANY($4) AND lower($5) = '' LIMIT $6";
+    let parameters = Translation::of(sql, &context(Rules::Postgres), &[]).unwrap().parameters;
+    assert_eq!(parameters.iter().map(|kind| kind.oid()).collect::<Vec<_>>(), [1184, 1186, 20, 1016, 25, 20]);
 }
 
 #[test]
 fn what_would_be_misread_is_refused() {
-    for (sql, expected) in [
-        ("SELECT :name", state::SYNTAX_ERROR),
-        ("SELECT $0", state::SYNTAX_ERROR),
-        ("SELECT 'x'::int", state::INVALID_TEXT_REPRESENTATION),
-        ("SELECT '1 day'::interval", state::UNDEFINED_OBJECT),
-        ("SELECT now() - interval '1 day 2 hours'", state::FEATURE_NOT_SUPPORTED),
-        ("BEGIN ISOLATION LEVEL SERIALIZABLE", state::FEATURE_NOT_SUPPORTED),
-        ("FETCH BACKWARD 1 FROM c", state::FEATURE_NOT_SUPPORTED),
-        (&"(".repeat(10_000), state::PROGRAM_LIMIT_EXCEEDED),
+    let database = datasets();
+    for (expression, expected) in [
+        ("\"nmae\"", "no such column: nmae"),
+        (":name", "parameters are $1"),
+        ("$0", "parameters are $1"),
+        ("'x'::int", "not a valid integer"),
+        ("created_at - 7", "interval '7 days'"),
+        ("created_at > unixepoch() - 60", "extract(epoch"),
+        ("avg(created_at)", "extract(epoch"),
+        ("CAST(created_at AS integer)", "extract(epoch"),
+        ("substr(created_at, 1, 10) - 1", "unixepoch(x)"),
+        ("now() AT TIME ZONE 'CET'", "Europe/Berlin"),
+        ("repeat('x', 2000000000)", "too large"),
+        ("generate_series(1, 2000000000)", "too large"),
     ] {
-        assert_eq!(commands(sql).unwrap_err().state, expected, "{sql}");
+        for rules in [Rules::Postgres, Rules::Sqlite] {
+            let found = answer(&database, &format!("SELECT {expression} FROM datasets"), &context(rules));
+            assert!(found.as_ref().is_err_and(|error| error.message.contains(expected)), "{expression}: {found:?}");
+        }
+    }
+    for sql in ["BEGIN ISOLATION LEVEL SERIALIZABLE", "FETCH BACKWARD 1 FROM c", "COPY datasets FROM STDIN"] {
+        assert_eq!(Command::of(&statements(sql).unwrap()[0]).unwrap_err().state, state::FEATURE_NOT_SUPPORTED, "{sql}");
     }
 }
 
 #[test]
-fn the_deepest_statement_fits_the_stack() {
-    select(&format!("SELECT {}1{}", "abs(".repeat(48), ")::int::int::int".repeat(48)));
+fn deep_and_growing_statements_end_at_a_limit() {
+    let nested = |before: &str, after: &str, times| {
+        Translation::of(
+            &format!("SELECT {}1{}", before.repeat(times), after.repeat(times)),
+            &context(Rules::Postgres),
+            &[],
+        )
+    };
+    for (before, after, times) in [("(", ")", 23), ("- ", "", 46), ("(SELECT ", ")", 15), ("", "+1", 400)] {
+        nested(before, after, times).unwrap();
+    }
+    for (before, after, times) in
+        [("(", ")", 200), ("", "+1", 32_000), ("", " UNION SELECT 1", 600), ("least(1,", ")", 30)]
+    {
+        assert_eq!(nested(before, after, times).unwrap_err().state, state::PROGRAM_LIMIT_EXCEEDED, "{before}{after}");
+    }
+}
+
+#[test]
+fn the_opening_statements_of_metabase_and_duckdb_are_answered() {
+    let database = datasets();
+    for case in include_str!("tools.sql").split("\n\n") {
+        let (sql, expected) = case.split_once("-- has: ").unwrap_or((case, ""));
+        let mut found = String::new();
+        for source in statements(sql).unwrap() {
+            if let Some(select) = Command::of(&source).unwrap().select() {
+                found = answer(&database, select, &context(Rules::Postgres))
+                    .unwrap_or_else(|error| panic!("{select}: {error}"));
+            }
+        }
+        assert!(found.contains(expected.trim()), "{sql}: {found:.2000}");
+    }
 }
 
 proptest! {
     #[test]
-    fn no_text_causes_a_panic(sql in "(select |from |case |end |as |set |declare |cast|pg_index|::|[ e1ü.,;$'\"()\\[\\]\\\\/*-]){0,16}") {
-        let _ = commands(&sql);
+    fn no_text_causes_a_panic(sql in "(select )?(select |from |case |end |as |set |declare |cast|pg_index|::|[ e1ü.,;$'\"()\\[\\]\\\\/*-]){0,16}") {
+        let _ = Translation::of(&sql, &context(Rules::Sqlite), &[]);
+        statements(&sql).iter().flatten().for_each(|source| drop(Command::of(source)));
     }
 }

@@ -1,7 +1,7 @@
 //! The rows of a result that are still to be sent.
 
-use bytes::{BufMut as _, BytesMut};
 use jiff::tz::TimeZone;
+use pgwire::messages::copy::{CopyData, CopyDone, CopyOutResponse};
 use pgwire::messages::data::{DataRow, FieldDescription, RowDescription};
 use rusqlite::types::Value;
 use tokio::sync::OwnedSemaphorePermit;
@@ -34,8 +34,9 @@ impl Formats {
 
     pub fn describe(&self, fields: &Fields) -> RowDescription {
         let fields = fields.iter().enumerate().map(|(index, (name, kind))| {
-            let (info, format) = (kind.info(), self.is_binary(index).into());
-            FieldDescription::new(name.clone(), 0, 0, info.oid, info.length, -1, format)
+            let (kind, format) = (kind.sent(), self.is_binary(index).into());
+            let length = if kind.element().is_some() { -1 } else { kind.info().length };
+            FieldDescription::new(name.clone(), 0, 0, kind.oid(), length, -1, format)
         });
         RowDescription::new(fields.collect())
     }
@@ -67,22 +68,7 @@ impl Cursor {
         formats.check(self.fields.len())?;
         let count = limit.min(self.rows.len());
         for row in self.rows.by_ref().take(count) {
-            let mut data = BytesMut::new();
-            for (index, (value, (name, kind))) in row.iter().zip(&self.fields).enumerate() {
-                if *value == Value::Null {
-                    data.put_i32(-1);
-                    continue;
-                }
-                let bytes = values::encode(value, *kind, formats.is_binary(index), zone).ok_or_else(|| {
-                    let (described, found) = (kind.info().sql_name, value.data_type());
-                    let message =
-                        format!("column \"{name}\" was described as {described} but has a value of type {found}");
-                    SqlError::new(state::DATATYPE_MISMATCH, message + ": give it one type with CAST")
-                })?;
-                data.put_u32(bytes.len() as u32);
-                data.put_slice(&bytes);
-            }
-            wire.put(DataRow::new(data, row.len() as i16))?;
+            wire.put(DataRow::new(encode(&row, &self.fields, formats, zone)?[..].into(), row.len() as i16))?;
             wire.flush_if_full().await?;
         }
         if self.is_exhausted() {
@@ -90,4 +76,32 @@ impl Cursor {
         }
         Ok(count)
     }
+
+    /// Sends all rows in the binary format of `COPY`, and returns their number.
+    pub async fn copy(&mut self, wire: &mut Wire, zone: &TimeZone) -> Result<usize> {
+        let (count, width, formats) = (self.rows.len(), self.fields.len() as i16, Formats(vec![1]));
+        wire.put(CopyOutResponse::new(1, width, vec![1; self.fields.len()]))?;
+        // Clients expect the header in the message of the first row.
+        let mut header = &b"PGCOPY\n\xff\r\n\0\0\0\0\0\0\0\0\0"[..];
+        for row in std::mem::take(&mut self.rows) {
+            let values = encode(&row, &self.fields, &formats, zone)?;
+            wire.put(CopyData::new([std::mem::take(&mut header), &width.to_be_bytes(), &values].concat().into()))?;
+            wire.flush_if_full().await?;
+        }
+        self.memory = None;
+        wire.put(CopyData::new([header, &(-1_i16).to_be_bytes()].concat().into()))?;
+        wire.put(CopyDone::new()).map(|()| count)
+    }
+}
+
+fn encode(row: &[Value], fields: &Fields, formats: &Formats, zone: &TimeZone) -> Result<Vec<u8>> {
+    let mut data = Vec::new();
+    for (index, (value, (name, kind))) in row.iter().zip(fields).enumerate() {
+        values::put(&mut data, value, *kind, formats.is_binary(index), zone).ok_or_else(|| {
+            let (described, found) = (kind.sent(), value.data_type());
+            let message = format!("column \"{name}\" was described as {described} but has a value of type {found}");
+            SqlError::new(state::DATATYPE_MISMATCH, message + ": give it one type with CAST")
+        })?;
+    }
+    Ok(data)
 }

@@ -150,12 +150,9 @@ impl Protocol<'_> {
     }
 
     async fn simple(&mut self, sql: &str) -> Result<()> {
-        let mut all = statements(sql)?;
-        if all.is_empty() {
-            all.push(Vec::new());
-        }
-        for terms in all {
-            let statement = Statement::new(Command::of(&terms, &self.session.context)?, &[], 0);
+        let all = statements(sql)?;
+        for at in 0..all.len().max(1) {
+            let statement = Statement::new(all.get(at).map_or(Ok(Command::Empty), Command::of)?);
             self.bind(String::new(), statement, Vec::new(), Formats::default()).await?;
             self.describe_portal("")?;
             self.execute("", usize::MAX).await?;
@@ -168,7 +165,8 @@ impl Protocol<'_> {
             Frontend::Parse(parse) => self.parse(parse),
             Frontend::Bind(bind) => {
                 let statement = self.statement(bind.statement_name.as_deref().unwrap_or_default())?;
-                let (parameters, formats) = (statement.decode(&bind)?, Formats(bind.result_column_format_codes));
+                let (parameters, formats) =
+                    (statement.decode(&bind, &self.session.settings.zone())?, Formats(bind.result_column_format_codes));
                 self.bind(bind.portal_name.unwrap_or_default(), statement, parameters, formats).await?;
                 self.wire.put(BindComplete::new())
             }
@@ -211,11 +209,12 @@ impl Protocol<'_> {
         }
         let command = match &statements(&parse.query)?[..] {
             [] => Command::Empty,
-            [terms] => Command::of(terms, &self.session.context)?,
+            [source] => Command::of(source)?,
             _ => return Err(SqlError::new(state::SYNTAX_ERROR, "a prepared statement cannot hold several statements")),
         };
         self.admit(&command)?;
-        let statement = Statement::new(command, &parse.type_oids, name.len() + parse.query.len());
+        let statement =
+            Statement::prepare(command, &parse.type_oids, name.len() + parse.query.len(), &self.session.context())?;
         let bytes = statement.bytes + self.statements.values().map(|statement| statement.bytes).sum::<usize>();
         if !name.is_empty() && bytes > MAX_PREPARED_BYTES {
             let limit = format!("prepared statements take more than {MAX_PREPARED_BYTES} bytes; DEALLOCATE some");
@@ -234,7 +233,9 @@ impl Protocol<'_> {
     ) -> Result<()> {
         self.admit(&statement.command)?;
         let cursor = match &statement.command {
-            Command::Select(select) | Command::Declare { select, .. } => Some(self.session.open(select, values).await?),
+            Command::Select(select) | Command::Copy(select) | Command::Declare { select, .. } => {
+                Some(self.session.open(select, &statement.types, values).await?)
+            }
             Command::Show(name) => Some(self.session.show(name.as_deref())?),
             _ => None,
         };
@@ -257,7 +258,7 @@ impl Protocol<'_> {
         let statement = self.statement(name)?;
         self.admit(&statement.command)?;
         let fields = match &statement.command {
-            Command::Select(select) => Some(self.session.describe(select).await?),
+            Command::Select(select) => Some(self.session.describe(select, &statement.types).await?),
             Command::Show(name) => Some(self.session.show(name.as_deref())?.fields),
             Command::Fetch { cursor, .. } => Some(cursor_of(&mut self.portals, cursor)?.fields.clone()),
             _ => None,
@@ -312,13 +313,14 @@ impl Protocol<'_> {
                 }
                 if matches!(command, Command::Show(_)) { "SHOW".into() } else { format!("SELECT {count}") }
             }
+            Command::Copy(_) => format!("COPY {}", cursor_of(&mut self.portals, name)?.copy(self.wire, &zone).await?),
             Command::Fetch { cursor, count } => {
                 let cursor = cursor_of(&mut self.portals, cursor)?;
                 format!("FETCH {}", cursor.send(self.wire, *count, &formats, &zone).await?)
             }
             Command::Declare { cursor, is_held, select } => {
                 let portal = self.portals.remove(name).ok_or_else(|| no_portal(name))?;
-                let statement = Statement::new(Command::Select(select.clone()), &[], 0);
+                let statement = Statement::new(Command::Select(select.clone()));
                 self.add_portal(cursor.clone(), Portal { statement, is_held: *is_held, ..portal })?;
                 "DECLARE CURSOR".into()
             }

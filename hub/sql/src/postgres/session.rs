@@ -5,16 +5,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use jiff::Timestamp;
 use rusqlite::types::Value;
 
 use super::cursor::{Cursor, Fields};
 use super::server::{Registration, User};
 use super::settings::Settings;
-use crate::dialect::command::Select;
-use crate::dialect::translate::Context;
+use crate::dialect::{Context, Rules, Translation};
 use crate::error::{Result, SqlError, state};
 use crate::query::{Query, ResultSet};
 use crate::system;
+use crate::types::Type;
 
 /// PostgreSQL's limit on names.
 const MAX_NAME_CHARACTERS: usize = 63;
@@ -22,7 +23,7 @@ const MAX_NAME_CHARACTERS: usize = 63;
 pub(super) struct Session {
     registration: Registration,
     pub user: Box<dyn User>,
-    pub context: Context,
+    context: Context,
     pub settings: Settings,
 }
 
@@ -41,15 +42,20 @@ impl Session {
     pub fn new(registration: Registration, user: Box<dyn User>, startup: &BTreeMap<String, String>) -> Result<Self> {
         let database = startup.get("database").map_or("fluvial", String::as_str);
         let context = Context {
-            user: user.name().to_owned(),
             database: database.chars().take(MAX_NAME_CHARACTERS).collect(),
             process: registration.key.0,
-            tables: registration.server.tables,
+            ..Context::new(registration.server.tables, Rules::Postgres, user.name(), Timestamp::now())
         };
         Ok(Self { registration, user, context, settings: Settings::new(startup)? })
     }
 
-    pub async fn open(&self, select: &Select, parameters: Vec<Value>) -> Result<Cursor> {
+    pub fn context(&self) -> Context {
+        Context { now: Timestamp::now(), zone: self.settings.zone(), ..self.context.clone() }
+    }
+
+    /// Each run is translated anew, for its time and the session's zone.
+    pub async fn open(&self, select: &str, types: &[Type], parameters: Vec<Value>) -> Result<Cursor> {
+        let select = &Translation::of(select, &self.context(), types)?;
         if parameters.len() < select.parameters.len() {
             let message = format!("there is no value for parameter ${}", select.parameters.len());
             return Err(SqlError::new(state::UNDEFINED_PARAMETER, message));
@@ -60,7 +66,8 @@ impl Session {
     }
 
     /// The columns of a query whose parameters are not known yet. A trial run finds the types that cannot be predicted.
-    pub async fn describe(&self, select: &Select) -> Result<Fields> {
+    pub async fn describe(&self, select: &str, types: &[Type]) -> Result<Fields> {
+        let select = &Translation::of(select, &self.context(), types)?;
         let mut result = self.run(select, None).await?;
         if result.columns.iter().any(|(_, kind)| kind.is_none()) {
             match self.run(select, Some(Vec::new())).await {
@@ -85,18 +92,16 @@ impl Session {
         Ok(Cursor::new(ResultSet { columns, rows, bytes: 0 }, None))
     }
 
-    async fn run(&self, select: &Select, parameters: Option<Vec<Value>>) -> Result<ResultSet> {
+    async fn run(&self, select: &Translation, parameters: Option<Vec<Value>>) -> Result<ResultSet> {
         let (cancelled, limits) = (CancelOnDrop::default(), self.registration.server.limits);
-        let query = Query { sql: select.sql.clone(), cancelled: cancelled.0.clone(), parameters, limits };
+        let query = Query { translation: select.clone(), cancelled: cancelled.0.clone(), parameters, limits };
         let work = if select.is_introspection { Box::pin(self.introspect(query)) } else { self.user.query(query) };
         let stopped = |cause| Err(SqlError::new(state::QUERY_CANCELED, format!("canceling statement due to {cause}")));
-        let mut result = tokio::select! {
+        tokio::select! {
             result = work => result,
             () = self.registration.cancel.notified() => stopped("user request"),
             () = tokio::time::sleep(self.settings.statement_timeout().unwrap_or(Duration::MAX)) => stopped("statement timeout"),
-        }?;
-        select.predict(&mut result.columns);
-        Ok(result)
+        }
     }
 
     async fn introspect(&self, query: Query) -> Result<ResultSet> {

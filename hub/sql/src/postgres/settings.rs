@@ -6,7 +6,7 @@ use std::time::Duration;
 use jiff::SignedDuration;
 use jiff::tz::TimeZone;
 
-use crate::dialect::translate::SERVER_VERSION;
+use crate::dialect::SERVER_VERSION;
 use crate::error::{Result, SqlError, state};
 
 const MAX_VALUE_BYTES: usize = 256;
@@ -133,7 +133,7 @@ impl Settings {
         self.transaction.clear();
     }
 
-    /// The zone in which times are shown.
+    /// The zone in which times are read and shown, and days begin.
     pub fn zone(&self) -> TimeZone {
         self.get("TimeZone").ok().and_then(|(_, name)| TimeZone::get(&name).ok()).unwrap_or(TimeZone::UTC)
     }

@@ -2,11 +2,13 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use jiff::tz::TimeZone;
 use pgwire::messages::extendedquery::Bind;
 use rusqlite::types::Value;
 
 use super::cursor::{Fields, Formats};
 use crate::dialect::command::Command;
+use crate::dialect::{Context, Translation};
 use crate::error::{Result, SqlError, state};
 use crate::types::Type;
 use crate::values;
@@ -20,6 +22,7 @@ pub(super) struct Statement {
     pub command: Command,
     /// Each parameter's type OID, and whether the client gave it.
     pub parameters: Vec<(u32, bool)>,
+    pub types: Vec<Type>,
     pub bytes: usize,
     described: Mutex<Described>,
 }
@@ -34,23 +37,34 @@ pub(super) enum Described {
 }
 
 impl Statement {
-    pub fn new(command: Command, given: &[u32], text_bytes: usize) -> Arc<Self> {
-        let predicted = command.select().map_or(&[][..], |select| &select.parameters);
-        let parameter = |index: usize| match given.get(index).filter(|oid| !UNSPECIFIED.contains(oid)) {
+    /// Checks a statement that is being prepared, and finds the types of the parameters that were not `given`.
+    pub fn prepare(command: Command, given: &[u32], text_bytes: usize, context: &Context) -> Result<Arc<Self>> {
+        let mut types: Vec<Type> = given.iter().map(|oid| Type::of_oid(*oid).unwrap_or(Type::Unknown)).collect();
+        if let Some(select) = command.select() {
+            types = Translation::of(select, context, &types)?.parameters;
+            types.resize(types.len().max(given.len()), Type::Unknown);
+        }
+        let parameter = |(index, kind): (usize, &Type)| match given.get(index).filter(|oid| !UNSPECIFIED.contains(oid))
+        {
             Some(oid) => (*oid, true),
-            None => (predicted.get(index).copied().unwrap_or(Type::Text.info().oid), false),
+            None => (kind.sent().oid(), false),
         };
-        let parameters: Vec<(u32, bool)> = (0..given.len().max(predicted.len())).map(parameter).collect();
-        let translated_bytes = command.select().map_or(0, |select| select.sql.len());
-        let bytes = STATEMENT_OVERHEAD + text_bytes + translated_bytes + size_of_val(&parameters[..]);
-        Arc::new(Self { command, parameters, bytes, described: Mutex::new(Described::Never) })
+        let parameters: Vec<(u32, bool)> = types.iter().enumerate().map(parameter).collect();
+        let bytes = STATEMENT_OVERHEAD + text_bytes + size_of_val(&parameters[..]) + size_of_val(&types[..]);
+        Ok(Arc::new(Self { command, parameters, types, bytes, described: Mutex::new(Described::Never) }))
+    }
+
+    /// A statement without parameters.
+    pub fn new(command: Command) -> Arc<Self> {
+        let (parameters, types, bytes) = Default::default();
+        Arc::new(Self { command, parameters, types, bytes, described: Mutex::new(Described::Never) })
     }
 
     pub fn described(&self) -> MutexGuard<'_, Described> {
         self.described.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub fn decode(&self, bind: &Bind) -> Result<Vec<Value>> {
+    pub fn decode(&self, bind: &Bind, zone: &TimeZone) -> Result<Vec<Value>> {
         let (given, expected) = (bind.parameters.len(), self.parameters.len());
         if given != expected {
             let message = format!("{given} parameters were given, but the statement has {expected}");
@@ -63,10 +77,10 @@ impl Statement {
                 let Some(bytes) = bytes else { return Ok(Value::Null) };
                 let binary = formats.is_binary(index);
                 // Text that is not of the predicted type stays text, such as a tag in the place of a version's number.
-                let as_text = || values::decode(bytes, Type::Text.info().oid, false).filter(|_| !is_given && !binary);
-                values::decode(bytes, oid, binary).or_else(as_text).ok_or_else(|| {
+                let as_text = || values::decode(bytes, Type::Text.oid(), false, zone).filter(|_| !is_given && !binary && !self.types[index].is_temporal());
+                values::decode(bytes, oid, binary, zone).or_else(as_text).ok_or_else(|| {
                 let message = format!(
-                    "cannot read parameter ${} (type OID {oid}): use a number, text, boolean, time, bytes or an array",
+                    "cannot read parameter ${} (type OID {oid}): use a number, text, boolean, time, interval, bytes or an array",
                     index + 1
                 );
                 SqlError::new(state::INVALID_TEXT_REPRESENTATION, message)

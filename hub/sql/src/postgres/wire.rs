@@ -86,9 +86,8 @@ impl Wire {
     pub async fn send_error(&mut self, error: &SqlError) -> Result<()> {
         let severity = if error.is_fatal { "FATAL" } else { "ERROR" };
         let message = error.message.chars().filter(|character| *character != '\0').take(MAX_ERROR_CHARACTERS).collect();
-        let mut fields =
+        let fields =
             vec![(b'S', severity.into()), (b'V', severity.into()), (b'C', error.state.into()), (b'M', message)];
-        fields.extend(error.hint().map(|hint| (b'H', hint.into())));
         self.put(ErrorResponse::new(fields))?;
         self.flush().await
     }

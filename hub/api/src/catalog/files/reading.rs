@@ -15,7 +15,6 @@ use rusqlite::ffi;
 
 use super::heads::{self, DatasetName};
 use super::index::{Candidates, FileIndex, IndexReader, Key, is_damage};
-use super::indirect;
 use crate::catalog::query::{Deadline, Failure, QueryError, lock};
 use crate::catalog::row_filter::RowFilter;
 
@@ -46,8 +45,8 @@ impl FileAccess {
     }
 
     /// Takes note of the statement that is about to run.
-    pub fn begin(&self, sql: &str) {
-        self.has_indirect_condition.store(indirect::has_version_condition(sql), Ordering::Relaxed);
+    pub fn begin(&self, has_indirect_condition: bool) {
+        self.has_indirect_condition.store(has_indirect_condition, Ordering::Relaxed);
     }
 
     /// Releases what the statement has read, and returns the error that ended it here, if any.

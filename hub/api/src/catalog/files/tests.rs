@@ -194,6 +194,7 @@ async fn searches_equal_a_full_scan_in_every_state_of_the_index() {
         "name IN ('7', 'late') OR path = 'a/7'",
         "name LIKE 'IMG_1.%'",
         "name LIKE '_'",
+        "name ILIKE 'IMGÉ%'",
         "name GLOB 'i?g[_é]*'",
         "path = 'a/img_1.jpg'",
         "path LIKE '%/img_1.jpg'",
@@ -249,9 +250,13 @@ async fn work_follows_the_change_and_the_index_stays_bounded() {
         assert_eq!(fleet.index_rows(), rows);
     }
     let by_digest = format!("digest = '{}'", digest(1234));
-    for condition in
-        [by_digest.as_str(), "name = 'img_01234.jpg'", "path = '0/img_01234.jpg'", "path LIKE '%/img_01234.jpg'"]
-    {
+    for condition in [
+        by_digest.as_str(),
+        "name = 'img_01234.jpg'",
+        "path = '0/img_01234.jpg'",
+        "path LIKE '%/img_01234.jpg'",
+        "name ILIKE 'IMG\\_01234.%'",
+    ] {
         for (version, most) in [("1", 4), ("version = 1", 8)] {
             fleet.expect(&[(&format!("SELECT size FROM files WHERE {condition} AND {version}"), "1234")]).await;
             assert!(fleet.reads() <= most, "{condition} AND {version}");

@@ -8,6 +8,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use fluvial_hub_sql::functions::TIME_COLLATION;
 use fluvial_kinds::catalog::{Cell, Column, ColumnType, ComputedRow, Table};
 use rusqlite::Connection;
 use rusqlite::types::Null;
@@ -18,7 +19,6 @@ use rusqlite::vtab::{
 use super::plan::{self, Conditions};
 use super::reading::{FileAccess, Reading};
 use crate::catalog::query::{Failure, QueryError, lock};
-use crate::catalog::times;
 
 /// Produces a table's rows: at least those that meet the conditions.
 pub(super) trait Scan: Sized + 'static {
@@ -60,7 +60,7 @@ unsafe impl<S: Scan> VTab<'_> for VirtualTable<S> {
             // With the default collation, SQLite would conclude `v.version = 'tag'` from `f.version = 'tag'` in a join.
             let collation = match kind {
                 _ if plan::is_version(name) => "RTRIM",
-                ColumnType::Time => times::COLLATION,
+                ColumnType::Time => TIME_COLLATION,
                 _ => "BINARY",
             };
             format!("\"{name}\" {} COLLATE {collation}", kind.declared())

@@ -1,12 +1,11 @@
-//! ② The SQL functions that the bundled SQLite lacks: its optional mathematics, and `regexp`.
+//! The SQL functions that the bundled SQLite lacks: its optional mathematics, and `regexp`.
 
 use regex::bytes::{Regex, RegexBuilder};
 use rusqlite::Connection;
-use rusqlite::functions::{Context, FunctionFlags};
+use rusqlite::functions::Context;
 use rusqlite::types::{Value, ValueRef};
 
-/// Bounds the memory of a compiled pattern, and with it the time of a match, which cannot be interrupted.
-const MAX_REGEX_BYTES: usize = 1024 * 1024;
+use super::call::{MAX_REGEX_BYTES, pure};
 
 type Unary = fn(f64) -> f64;
 type Binary = fn(f64, f64) -> f64;
@@ -45,7 +44,6 @@ const BINARY: &[(&str, Binary)] = &[
 ];
 
 pub(super) fn register(connection: &Connection) -> rusqlite::Result<()> {
-    let pure = || FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_DETERMINISTIC | FunctionFlags::SQLITE_INNOCUOUS;
     for &(name, function) in UNARY {
         connection.create_scalar_function(name, 1, pure(), move |call| Ok(finite(number(call, 0).map(function))))?;
     }

@@ -1,0 +1,455 @@
+//! Translates calls of functions, aggregates and window functions.
+
+use sqlparser::ast::{
+    DuplicateTreatment, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArguments, Ident,
+    WindowFrameBound, WindowFrameUnits, WindowSpec, WindowType,
+};
+
+use super::from::{is_set_function, plain_arguments};
+use super::select::clause;
+use super::signatures::{ADVICE, NATIVE, SIGNATURES, SQLITE_ONLY};
+use super::syntax::{folded, listed, split_name};
+use super::translator::{
+    Columns, Origin, SERVER_VERSION, Translator, Typed, joined, mismatch, quote, quote_name, refuse,
+};
+use crate::error::Result;
+use crate::types::Type;
+
+/// SQLite would apply these to a time's year.
+const OF_NUMBERS: &str = "sum avg total abs sign round trunc floor ceil ceiling mod pow power sqrt exp ln log log10";
+
+/// What a call has beside its arguments.
+#[derive(Default)]
+struct Modifiers {
+    distinct: &'static str,
+    order: String,
+    /// `FILTER` and `OVER`.
+    suffix: String,
+}
+
+impl Modifiers {
+    fn apply(&self, name: &str, arguments: &str) -> String {
+        format!("{name}({}{arguments}{}){}", self.distinct, self.order, self.suffix)
+    }
+}
+
+/// Fills in `#0`, `#z` and so on.
+pub(super) fn expand(template: &str, value: &mut dyn FnMut(&str) -> Result<String>) -> Result<String> {
+    let mut pieces = template.split('#');
+    let mut sql = pieces.next().unwrap_or_default().to_owned();
+    for (mark, rest) in pieces.map(|piece| piece.split_at(1)) {
+        sql.extend([&value(mark)?, rest]);
+    }
+    Ok(sql)
+}
+
+fn native_type(name: &str) -> Option<Type> {
+    NATIVE.iter().find(|(_, names)| listed(name, names)).map(|(kind, _)| *kind)
+}
+
+impl Translator<'_> {
+    pub(super) fn function(&mut self, call: &Function) -> Result<Typed> {
+        let name = split_name(&call.name).1;
+        if let Some(value) = self.system_function(&name, &call.args)? {
+            return Ok(value);
+        }
+        let list = match &call.args {
+            _ if is_set_function(call) => return refuse(&format!("{name} in this place"), "it in FROM"),
+            FunctionArguments::List(list) if name == "make_interval" => return self.make_interval(&list.args),
+            FunctionArguments::List(list) if call.null_treatment.is_none() => list,
+            // The audit log has a column `user`.
+            FunctionArguments::None if name == "user" => {
+                return self.find(None, &Ident::new("user")).map_or_else(|| self.call("current_user", Vec::new()), Ok);
+            }
+            FunctionArguments::None => return self.call(&name, Vec::new()),
+            FunctionArguments::Subquery(query) if name == "array" => {
+                self.found.postgres_spelling = true;
+                let (sql, columns) = self.query(query, None)?;
+                let kind = columns.known.first().map_or(Type::Unknown, |(_, value)| value.kind).array();
+                return Ok(Typed::new(
+                    format!("(WITH _rows(_value) AS ({sql}) SELECT json_group_array(_value) FROM _rows)"),
+                    kind,
+                ));
+            }
+            _ => return refuse(call, "only its arguments"),
+        };
+        let mut arguments = match &list.args[..] {
+            [FunctionArg::Unnamed(FunctionArgExpr::Wildcard)] => Vec::new(),
+            all => self.arguments(&name, &plain_arguments(all)?)?,
+        };
+        let is_ordered_set = listed(&name, "percentile_cont percentile_disc mode");
+        let order = match (&list.clauses[..], &call.within_group[..], is_ordered_set) {
+            ([], [], false) => &[][..],
+            ([FunctionArgumentClause::OrderBy(order)], [], false) => order,
+            ([], order @ [term], true) => {
+                arguments.insert(0, self.expression(&term.expr)?);
+                order
+            }
+            (.., true) => return refuse(call, "it with WITHIN GROUP (ORDER BY x)"),
+            _ => return refuse(call, "only its arguments and ORDER BY"),
+        };
+        let mut modifiers = Modifiers { order: self.order(order, &Columns::default())?, ..Modifiers::default() };
+        if list.duplicate_treatment == Some(DuplicateTreatment::Distinct) {
+            modifiers.distinct = "DISTINCT ";
+        }
+        if let Some(condition) = &call.filter {
+            modifiers.suffix = format!(" FILTER (WHERE {})", self.truth(condition)?);
+        }
+        match &call.over {
+            Some(WindowType::NamedWindow(name)) => modifiers.suffix += &format!(" OVER {}", quote_name(&name.value)),
+            Some(WindowType::WindowSpec(window)) => modifiers.suffix += &format!(" OVER {}", self.window(window)?),
+            None => {}
+        }
+        match self.aggregate(&name, &arguments, &modifiers)? {
+            Some(value) => Ok(value),
+            None if modifiers.apply("", "") == "()" => self.call(&name, arguments),
+            None => self.native(&name, arguments, &modifiers),
+        }
+    }
+
+    pub(super) fn arguments(&mut self, name: &str, all: &[&Expr]) -> Result<Vec<Typed>> {
+        let begins_with_text = listed(name, SQLITE_ONLY) || name == "date";
+        let argument = |(at, expr): (usize, &&Expr)| {
+            if at > 0 || begins_with_text { self.operand(expr) } else { self.expression(expr) }
+        };
+        all.iter().enumerate().map(argument).collect()
+    }
+
+    pub(super) fn window(&mut self, window: &WindowSpec) -> Result<String> {
+        let base = window.window_name.as_ref().map(|name| quote_name(&name.value)).unwrap_or_default();
+        let keys: Vec<String> = self.expressions(&window.partition_by)?.iter().map(Typed::collated).collect();
+        let (mut order, mut frame) = (self.order(&window.order_by, &Columns::default())?, String::new());
+        if let Some(written) = &window.window_frame {
+            let mut bounds = Vec::new();
+            for bound in [&written.start_bound, written.end_bound.as_ref().unwrap_or(&WindowFrameBound::CurrentRow)] {
+                let (WindowFrameBound::Preceding(Some(offset)) | WindowFrameBound::Following(Some(offset))) = bound
+                else {
+                    bounds.push(bound.to_string());
+                    continue;
+                };
+                let offset = self.expression(offset)?;
+                if written.units == WindowFrameUnits::Range {
+                    let key = window.order_by.first().map(|term| self.expression(&term.expr)).transpose()?;
+                    if key.is_some_and(|key| key.kind.is_temporal()) {
+                        return refuse(
+                            &"RANGE over times",
+                            "ROWS, or RANGE in seconds with ORDER BY extract(epoch from x)",
+                        );
+                    }
+                }
+                let side = if matches!(bound, WindowFrameBound::Preceding(_)) { "PRECEDING" } else { "FOLLOWING" };
+                bounds.push(format!("{} {side}", offset.sql));
+            }
+            frame = format!(" {} BETWEEN {}", written.units, bounds.join(" AND "));
+        }
+        order += &frame;
+        Ok(format!("({base}{}{order})", clause("PARTITION BY", &keys)))
+    }
+
+    /// The aggregates that SQLite lacks.
+    fn aggregate(&mut self, name: &str, arguments: &[Typed], how: &Modifiers) -> Result<Option<Typed>> {
+        let Some((first @ Typed { sql: x, kind, .. }, rest)) = arguments.split_first() else { return Ok(None) };
+        let (sql, kind) = match (name, rest) {
+            ("sum" | "avg", []) if *kind == Type::Interval && how.distinct.is_empty() => {
+                let parts = ["months", "days", "microseconds"].map(|part| how.apply("sum", &format!("fv_{part}({x})")));
+                let sum = format!("fv_interval({})", parts.join(", "));
+                (
+                    if name == "sum" { sum } else { format!("fv_interval_divide({sum}, {})", how.apply("count", x)) },
+                    *kind,
+                )
+            }
+            ("bool_and" | "every", []) => (how.apply("min", x), Type::Boolean),
+            ("bool_or", []) => (how.apply("max", x), Type::Boolean),
+            ("array_agg", []) | ("string_agg", [_]) if name == "array_agg" || !how.distinct.is_empty() => {
+                // PostgreSQL sorts to find the distinct values.
+                let sorts = !how.distinct.is_empty() && how.order.is_empty();
+                let order = if sorts { format!(" ORDER BY {} NULLS LAST", first.collated()) } else { String::new() };
+                let array = format!("nullif({}, '[]')", how.apply("json_group_array", &format!("{x}{order}")));
+                match rest {
+                    [separator] => (
+                        format!(
+                            "fv_join(nullif({array}, '[null]'), {}, {}, {})",
+                            separator.sql,
+                            kind.code(),
+                            self.zone()
+                        ),
+                        Type::Text,
+                    ),
+                    _ => (array, kind.array()),
+                }
+            }
+            ("mode", []) => (how.apply("fv_mode", &format!("{x}, 0")), *kind),
+            ("percentile_cont" | "percentile_disc", [fraction]) => {
+                if fraction.kind.element().is_some() {
+                    return refuse(&"an array of percentiles", "a call for each");
+                }
+                let result = match kind {
+                    _ if name == "percentile_disc" || *kind == Type::Interval => *kind,
+                    _ if kind.is_number() => Type::Real,
+                    _ => return Err(mismatch(name, &arguments[..1])),
+                };
+                let fraction = self.convert(fraction.clone(), Type::Real)?.sql;
+                (how.apply(&format!("fv_{name}"), &format!("{x}, {fraction}")), result)
+            }
+            ("stddev" | "stddev_samp" | "stddev_pop" | "variance" | "var_samp" | "var_pop", []) => {
+                let x = self.convert(first.clone(), Type::Numeric(None))?.sql;
+                let variance = how.apply("fv_variance", &format!("{x}, {}", u8::from(!name.ends_with("pop"))));
+                (
+                    if name.starts_with("var") { variance } else { format!("sqrt({variance})") },
+                    kind.common(Type::Numeric(None)),
+                )
+            }
+            _ => return Ok(None),
+        };
+        self.found.postgres_spelling = true;
+        Ok(Some(Typed::new(sql, kind)))
+    }
+
+    pub(super) fn call(&mut self, name: &str, mut arguments: Vec<Typed>) -> Result<Typed> {
+        let is_native = native_type(name).is_some() || listed(name, OF_NUMBERS);
+        let is_pattern =
+            name == "substr" && matches!(&arguments[..], [_, it] if !self.accepts(Type::Real, it) && it.is_untyped());
+        let has_places = name == "trunc" && arguments.len() == 2;
+        if is_native && !self.is_postgres() && !is_pattern && !has_places {
+            return self.native(name, arguments, &Modifiers::default());
+        }
+        let text = |text: &str| Ok(Typed::new(quote(text), Type::Text));
+        let value = match (name, &arguments[..]) {
+            ("current_user" | "session_user" | "current_role", []) => text(&self.context.user),
+            ("current_catalog" | "current_database", []) => text(&self.context.database),
+            ("current_schema", []) => text("public"),
+            ("version", []) => text(&format!("PostgreSQL {SERVER_VERSION}")),
+            ("pg_backend_pid", []) => self.constant(&self.context.process.to_string(), Type::Small),
+            ("now" | "current_timestamp" | "statement_timestamp" | "transaction_timestamp" | "clock_timestamp", []) => {
+                self.constant("now", Type::Time)
+            }
+            ("localtimestamp", []) => self.constant("now", Type::Timestamp),
+            ("current_date", []) => self.constant("now", Type::Date),
+            ("date", [time]) => self.convert(time.clone(), Type::Date),
+            ("age", [_]) => {
+                arguments.insert(0, self.constant("now", Type::Date)?);
+                self.overloaded(name, arguments)
+            }
+            ("extract", [field, time]) => {
+                let places = match field.sql.to_ascii_lowercase().trim_matches('\'').trim_end_matches('s') {
+                    "epoch" | "second" | "sec" | "" if time.kind != Type::Date => 6,
+                    "millisecond" | "m" => 3,
+                    _ => 0,
+                };
+                self.overloaded("date_part", arguments)
+                    .map(|value| Typed { kind: Type::Numeric(Some(places)), ..value })
+            }
+            ("timezone", [zone, time]) => self.at_zone(zone, time.clone()),
+            ("greatest" | "least", [_, ..]) => self.extreme(if name == "least" { "min" } else { "max" }, arguments),
+            ("mod", [x, y]) => self.operation(x.clone(), "%", y.clone()),
+            ("round" | "trunc" | "floor" | "ceil" | "ceiling", [x] | [x, _]) if !x.kind.is_temporal() => {
+                self.rounded(name, x, arguments.get(1))
+            }
+            ("format", [Typed { origin: Origin::Literal(format), .. }, rest @ ..]) => self.format(format, rest),
+            _ if is_native && self.signature(name, &arguments).is_none() => {
+                return self.native(name, arguments, &Modifiers::default());
+            }
+            _ if SIGNATURES.iter().any(|(names, ..)| listed(name, names)) => self.overloaded(name, arguments),
+            _ => return self.native(name, arguments, &Modifiers::default()),
+        };
+        self.found.postgres_spelling = true;
+        value
+    }
+
+    /// A function of SQLite, which also reports those that do not exist.
+    fn native(&mut self, name: &str, mut arguments: Vec<Typed>, how: &Modifiers) -> Result<Typed> {
+        if let Some((_, instead)) = ADVICE.iter().find(|(names, _)| listed(name, names)) {
+            return refuse(&format!("{name}()"), instead);
+        }
+        if listed(name, OF_NUMBERS) && arguments.iter().any(|argument| argument.kind.is_temporal()) {
+            return Err(mismatch(name, &arguments));
+        }
+        self.found.sqlite_spelling |=
+            listed(name, "total char") || (listed(name, "min max date") && arguments.len() > 1);
+        let first = arguments.first().map_or(Type::Unknown, |first| first.kind);
+        let kind = match (name, &mut arguments[..]) {
+            ("coalesce" | "ifnull", [only]) => return Ok(only.clone()),
+            ("coalesce" | "ifnull", all) | ("iif" | "if", [_, all @ ..]) => self.unify(all)?,
+            ("min" | "max", [only]) => {
+                only.sql = only.collated();
+                first
+            }
+            ("min" | "max" | "nullif", all) => {
+                let kind = self.unify(all)?;
+                self.align(all)?;
+                if name == "nullif" && first.is_integer() == kind.is_integer() && !kind.is_time() {
+                    first
+                } else {
+                    kind
+                }
+            }
+            ("lag" | "lead", [value, _, default]) => {
+                let mut both = [value.clone(), default.clone()];
+                let kind = self.unify(&mut both)?;
+                [*value, *default] = both;
+                kind
+            }
+            ("lag" | "lead" | "first_value" | "last_value" | "nth_value", _) => first,
+            ("sum", _) if first == Type::Integer && self.is_postgres() => Type::Numeric(Some(0)),
+            ("sum", _) => first.common(Type::Integer),
+            ("avg", _) if first.is_number() && self.is_postgres() => first.common(Type::Numeric(None)),
+            ("sign", _) if self.is_postgres() => {
+                if matches!(first, Type::Numeric(_)) {
+                    Type::Numeric(Some(0))
+                } else {
+                    Type::Real
+                }
+            }
+            ("abs" | "floor" | "ceil" | "ceiling" | "trunc", _) => first.common(Type::Small),
+            ("concat" | "concat_ws" | "string_agg", all) => {
+                for argument in all {
+                    *argument = self.printed(argument.clone())?;
+                }
+                Type::Text
+            }
+            _ => native_type(name).unwrap_or(Type::Unknown),
+        };
+        Ok(Typed::new(how.apply(&quote_name(name), &joined(&arguments)), kind))
+    }
+
+    /// Like a cast to text, except that a boolean is `t` or `f`.
+    fn printed(&mut self, value: Typed) -> Result<Typed> {
+        match value.kind {
+            Type::Boolean if self.is_postgres() => {
+                Ok(Typed::new(format!("substr('ft', {} + 1, 1)", value.sql), Type::Text))
+            }
+            _ => self.as_text(value),
+        }
+    }
+
+    fn accepts(&self, parameter: Type, argument: &Typed) -> bool {
+        match (&argument.origin, argument.kind, parameter) {
+            (Origin::Literal(_), _, Type::Array(_)) => false,
+            (Origin::Literal(text), ..) => self.constant(text, parameter).is_ok(),
+            (Origin::Computed, Type::Unknown, Type::Date | Type::Interval) => false,
+            (_, Type::Unknown, _)
+            | (_, _, Type::Unknown)
+            | (_, Type::Array(_), Type::Array(_))
+            | (_, Type::Text, Type::Time | Type::Json) => true,
+            (_, kind, Type::Integer) => kind.places() == Some(0),
+            (_, kind, Type::Real) => kind.is_number(),
+            (_, kind, Type::Time) => kind.is_time(),
+            (_, kind, _) => kind == parameter,
+        }
+    }
+
+    fn signature(&self, name: &str, arguments: &[Typed]) -> Option<(&'static [Type], Type, &'static str)> {
+        SIGNATURES.iter().find_map(|&(names, parameters, result, template)| {
+            let mut pairs = parameters.iter().zip(arguments);
+            let fits = parameters.len() == arguments.len()
+                && listed(name, names)
+                && pairs.all(|(kind, value)| self.accepts(*kind, value));
+            fits.then_some((parameters, result, template))
+        })
+    }
+
+    /// A function or operator of [`SIGNATURES`].
+    pub(super) fn overloaded(&mut self, name: &str, mut arguments: Vec<Typed>) -> Result<Typed> {
+        self.found.postgres_spelling = true;
+        if !SIGNATURES.iter().any(|(names, ..)| listed(name, names)) {
+            return refuse(&format!("the operator {name}"), "one of those in the manual's SQL reference");
+        }
+        let (parameters, result, template) =
+            self.signature(name, &arguments).ok_or_else(|| mismatch(name, &arguments))?;
+        let has = |kind| arguments.iter().any(|argument| argument.kind == kind);
+        let is_local = !has(Type::Time) && (has(Type::Timestamp) || (has(Type::Date) && listed(name, "+ - date_part")));
+        let is_local = is_local && (name, arguments.len()) != ("date_trunc", 3);
+        for (argument, &parameter) in arguments.iter_mut().zip(parameters) {
+            if argument.is_untyped() || parameter == Type::Time {
+                let kind = if parameter == Type::Time && is_local { Type::Timestamp } else { parameter };
+                *argument = self.convert(argument.clone(), kind)?;
+            }
+        }
+        let sql = expand(template, &mut |mark| {
+            Ok(match mark.parse::<usize>() {
+                Ok(at) => arguments[at].sql.clone(),
+                Err(_) if mark == "t" => arguments[0].kind.code().to_string(),
+                Err(_) if is_local => quote("UTC"),
+                Err(_) => self.zone(),
+            })
+        })?;
+        if !is_local || result != Type::Time {
+            return Ok(Typed::new(sql, result));
+        }
+        let [from, to] =
+            [result, Type::Timestamp].map(|kind| if name == "generate_series" { kind.array() } else { kind }.code());
+        Ok(Typed::new(format!("fv_cast({sql}, {from}, {to}, 'UTC')"), Type::Timestamp))
+    }
+
+    fn at_zone(&mut self, zone: &Typed, time: Typed) -> Result<Typed> {
+        // For PostgreSQL, CET has no summer time, and +02 is west of Greenwich.
+        if matches!(&zone.origin, Origin::Literal(name) if !name.contains('/') && !listed(name, "utc gmt")) {
+            return refuse(&format!("the time zone {}", zone.sql), "one like 'Europe/Berlin' or 'UTC'");
+        }
+        let (from, to) =
+            if time.kind == Type::Timestamp { (time.kind, Type::Time) } else { (Type::Time, Type::Timestamp) };
+        Ok(Typed::new(
+            format!("fv_cast({}, {}, {}, {})", self.convert(time, from)?.sql, from.code(), to.code(), zone.sql),
+            to,
+        ))
+    }
+
+    /// `greatest` and `least` skip NULL, and SQLite's `max` and `min` do not.
+    fn extreme(&mut self, function: &str, mut arguments: Vec<Typed>) -> Result<Typed> {
+        let (kind, all) = (self.unify(&mut arguments)?, joined(&arguments));
+        self.align(&mut arguments)?;
+        self.count(all.len() * arguments.len())?;
+        let each: Vec<String> =
+            arguments.iter().map(|it| Typed::new(format!("coalesce({}, {all})", it.sql), kind).collated()).collect();
+        Ok(Typed::new(if each.len() == 1 { all } else { format!("{function}({})", each.join(", ")) }, kind))
+    }
+
+    fn rounded(&mut self, name: &str, number: &Typed, places: Option<&Typed>) -> Result<Typed> {
+        let (name, x) = (name.trim_end_matches("ing"), &number.sql);
+        Ok(match (places, number.kind) {
+            (Some(places), _) => {
+                let places = self.convert(places.clone(), Type::Small)?.sql;
+                let known = places.trim_matches(['(', ')']).parse::<i8>().ok().map(|it| it.max(0).unsigned_abs());
+                Typed::new(format!("fv_{name}({x}, {places})"), Type::Numeric(known))
+            }
+            (None, Type::Numeric(_) | Type::Unknown) => {
+                Typed::new(format!("fv_{name}({x}, 0)"), Type::Numeric(Some(0)))
+            }
+            (None, _) => {
+                Typed::new(format!("{}({x})", if name == "round" { "fv_round_even" } else { name }), Type::Real)
+            }
+        })
+    }
+
+    fn format(&mut self, format: &str, arguments: &[Typed]) -> Result<Typed> {
+        // The names in the system tables need no quotes.
+        let format = if self.is_introspection() { format.replace("%I", "%s") } else { format.into() };
+        let mut all = vec![Typed::literal(&format)];
+        for rest in format.replace("%%", "").split('%').skip(1) {
+            match rest.trim_start_matches(|c: char| c.is_ascii_digit() || c == '-').chars().next() {
+                Some('s') => {}
+                Some('I' | 'L' | '$') => return refuse(&format!("the format '{format}'"), "%s for each argument"),
+                _ => self.found.sqlite_spelling = true,
+            }
+        }
+        for argument in arguments {
+            all.push(self.printed(argument.clone())?);
+        }
+        Ok(Typed::new(format!("format({})", joined(&all)), Type::Text))
+    }
+
+    fn make_interval(&mut self, arguments: &[FunctionArg]) -> Result<Typed> {
+        let mut sum = self.constant("0", Type::Interval)?;
+        for (argument, unit) in arguments.iter().zip(["years", "months", "weeks", "days", "hours", "mins", "secs"]) {
+            let (unit, count) = match argument {
+                FunctionArg::Unnamed(FunctionArgExpr::Expr(count)) => (unit.into(), count),
+                FunctionArg::Named { name, arg: FunctionArgExpr::Expr(count), .. } => (folded(name), count),
+                _ => return refuse(argument, "days => 7"),
+            };
+            let factors = vec![self.constant(&format!("1 {unit}"), Type::Interval)?, self.expression(count)?];
+            let part = self.overloaded("*", factors)?;
+            sum = self.overloaded("+", vec![sum, part])?;
+        }
+        Ok(sum)
+    }
+}

@@ -1,0 +1,128 @@
+//! Sends the same queries to the dialect and to a real PostgreSQL with the same rows.
+//!
+//! `FLUVIAL_SQL_SEED` chooses other rows and queries.
+
+use std::fs::{self, File, Permissions};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+
+use fluvial_kinds::catalog::TABLES;
+use jiff::tz::TimeZone;
+use rand::SeedableRng as _;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
+
+use super::tests::{answer, catalog, context};
+use super::translator::{Context, Rules, quote};
+use crate::types::Type;
+
+const GENERATED: usize = 1200;
+const ZONES: [&str; 3] = ["UTC", "Europe/Berlin", "America/St_Johns"];
+const FAILED: &str = "ERROR ";
+/// PostgreSQL refuses to run as root.
+const NOBODY: u32 = 65_534;
+
+struct Generator {
+    rules: Vec<(&'static str, Vec<&'static str>)>,
+    random: StdRng,
+}
+
+impl Generator {
+    fn new(seed: u64) -> Self {
+        let rules = include_str!("comparison/grammar.txt").split("\n\n").skip(1).map(|rule| {
+            let (name, choices) = rule.split_once(":\n").unwrap();
+            (name, choices.lines().flat_map(|line| line.split(" ; ")).collect())
+        });
+        Self { rules: rules.collect(), random: StdRng::seed_from_u64(seed) }
+    }
+
+    fn expand(&mut self, name: &str, depth: u8) -> String {
+        let rule = |name: &str| self.rules.iter().find(|(known, _)| *known == name);
+        let (_, choices) = rule(&name.to_lowercase()).filter(|_| depth == 0).or(rule(name)).expect(name);
+        let pieces = choices.choose(&mut self.random).unwrap().split('$').enumerate();
+        pieces
+            .map(|(at, piece)| if at % 2 == 0 { piece.into() } else { self.expand(piece, depth.saturating_sub(1)) })
+            .collect()
+    }
+}
+
+/// The answer to each query in its zone. In single-user mode the server needs no port, and ends with its input.
+fn ask_postgres(rows: &str, queries: &[(String, &str)]) -> Vec<String> {
+    let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().map(|it| it.unwrap().path().join("bin"));
+    let bin = versions.filter(|bin| bin.join("initdb").exists()).max().expect("run `tests/bed/install tests`");
+    let folder = tempfile::tempdir_in("/tmp").unwrap();
+    let folder = folder.path();
+    fs::set_permissions(folder, Permissions::from_mode(0o777)).unwrap();
+    let mut script = Vec::new();
+    for table in TABLES.iter().filter(|table| rows.contains(&format!("into {} ", table.name))) {
+        let columns: Vec<_> =
+            table.columns.iter().map(|it| format!("\"{}\" {}", it.name, Type::from(it.kind))).collect();
+        script.push(format!("create table {} ({})", table.name, columns.join(", ")));
+    }
+    script.push(format!(
+        "{rows} create procedure ask(query text, file text) language plpgsql as $$ begin \
+         execute format('copy (%s) to %L (format csv, header, delimiter %L, null %L, quote %L)', query, file, '|', 'NULL', chr(1)); \
+         exception when others then execute format('copy (select %L) to %L', '{FAILED}' || sqlstate || ' ' || sqlerrm, file); end $$"
+    ));
+    for (at, (sql, zone)) in queries.iter().enumerate() {
+        script.push(format!("set timezone = '{zone}'; call ask({}, '{}/{at}')", quote(sql), folder.display()));
+    }
+    fs::write(folder.join("script"), script.join("\n") + "\n").unwrap();
+    for (program, arguments) in [
+        ("initdb", "-D data --no-sync --auth trust --encoding UTF8 --locale C --lc-ctype C.UTF-8"),
+        ("postgres", "--single -D data -F -c jit=off postgres"),
+    ] {
+        let mut command = Command::new(bin.join(program));
+        if fs::metadata(folder).unwrap().uid() == 0 {
+            command.uid(NOBODY).gid(NOBODY);
+        }
+        command.args(arguments.split(' ')).current_dir(folder).stdin(File::open(folder.join("script")).unwrap());
+        let output = command.output().unwrap();
+        let log = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success() && !log.contains("ERROR"), "{program}: {log}");
+    }
+    let read = |at: usize| fs::read_to_string(folder.join(at.to_string())).unwrap().replace('\u{1}', "");
+    (0..queries.len()).map(|at| read(at).strip_suffix('\n').unwrap().to_owned()).collect()
+}
+
+/// The one difference that is allowed here: fractions are doubles, so their last digits and trailing zeros differ.
+fn is_equal(found: &str, expected: &str) -> bool {
+    let [found, expected] = [found, expected].map(|text| text.split(['|', '\n']).collect::<Vec<_>>());
+    let is_close = |one: &str, other: &str| match (one.parse::<f64>(), other.parse::<f64>()) {
+        (Ok(x), Ok(y)) => {
+            x == y || ((other.contains('.') || y.abs() > 1e15) && (x - y).abs() <= 1e-11 * y.abs().max(1.0))
+        }
+        _ => false,
+    };
+    found.len() == expected.len()
+        && found.iter().zip(expected).all(|(one, other)| *one == other || is_close(one, other))
+}
+
+#[test]
+fn each_answer_is_postgresqls_or_an_error_that_says_what_to_write() {
+    let seed = std::env::var("FLUVIAL_SQL_SEED").map_or(1, |seed| seed.parse().unwrap());
+    let mut generator = Generator::new(seed);
+    let rows: String = (0..16).map(|at| generator.expand("row", 9).replace('#', &format!("{at:02}"))).collect();
+    let questions: Vec<String> = include_str!("comparison/questions.sql").lines().skip(1).map(Into::into).collect();
+    let generated = (0..GENERATED).map(|at| generator.expand("query", 2 + (at % 2) as u8));
+    let queries: Vec<_> = questions.iter().cloned().chain(generated).zip(ZONES.into_iter().cycle()).collect();
+    let (database, mut faults, mut equal) = (catalog(&rows), Vec::new(), 0);
+    for (at, ((sql, zone), expected)) in queries.iter().zip(ask_postgres(&rows, &queries)).enumerate() {
+        let context = Context { zone: TimeZone::get(zone).unwrap(), ..context(Rules::Postgres) };
+        match answer(&database, sql, &context) {
+            Ok(found) if is_equal(&found, &expected) => equal += 1,
+            Err(error) if at >= questions.len() && error.message.contains(": write ") => {}
+            // The manual says that integers do not overflow.
+            Ok(_) if expected.starts_with(&format!("{FAILED}22003")) => {}
+            found => {
+                let found = found.unwrap_or_else(|error| error.message);
+                let first = found.lines().zip(expected.lines()).find(|(one, other)| !is_equal(one, other));
+                let (found, expected) = first.unwrap_or((&found, &expected));
+                faults.push(format!("{sql} in {zone}\n  Fluvial:    {found}\n  PostgreSQL: {expected}"));
+            }
+        }
+    }
+    assert!(faults.is_empty(), "seed {seed}:\n{}", faults.join("\n"));
+    assert!(equal * 100 >= queries.len() * 95, "only {equal} of {} were answered", queries.len());
+}

@@ -1,0 +1,391 @@
+//! Translates expressions: names, literals, casts and the forms that have keywords.
+
+use sqlparser::ast::{
+    AccessExpr, CaseWhen, CastKind, CeilFloorKind, DataType, DateTimeField, Expr, Ident, Interval, Query, SelectItem,
+    SetExpr, Subscript, TrimWhereField, Value,
+};
+
+use super::syntax::{folded, listed, split_name, syntax_error};
+use super::translator::{Origin, Scope, Translator, Typed, joined, quote_name, refuse};
+use crate::error::{Result, SqlError, state};
+use crate::types::Type;
+
+const MAX_PARAMETERS: usize = 999;
+
+/// The name of the column that an expression is.
+pub(super) fn last_name(expr: &Expr) -> Option<&Ident> {
+    match expr {
+        Expr::Identifier(name) => Some(name),
+        Expr::CompoundIdentifier(parts) => parts.last(),
+        Expr::Nested(inner) => last_name(inner),
+        _ => None,
+    }
+}
+
+pub(super) fn is_version(name: &Ident) -> bool {
+    name.value.to_ascii_lowercase().ends_with("version")
+}
+
+/// A type's name without its schema, and the numbers in its parentheses.
+fn type_name(written: &DataType) -> (String, Vec<u16>) {
+    let text = written.to_string().to_ascii_lowercase().replace('"', "").replace("pg_catalog.", "");
+    let mut parts = text.split(['(', ')']);
+    let [before, numbers, after] = [(); 3].map(|()| parts.next().unwrap_or_default());
+    ([before, after].concat(), numbers.split(',').filter_map(|number| number.trim().parse().ok()).collect())
+}
+
+fn trim_function(side: Option<&TrimWhereField>) -> &'static str {
+    match side {
+        Some(TrimWhereField::Leading) => "ltrim",
+        Some(TrimWhereField::Trailing) => "rtrim",
+        _ => "btrim",
+    }
+}
+
+/// The name that PostgreSQL gives a result column.
+pub(super) fn column_name(expr: &Expr) -> String {
+    let of_type = |written| {
+        let name = type_name(written).0.replace("[]", "");
+        Type::named(&name).filter(|_| !listed(&name, "jsonb varchar")).map_or(name, |kind| kind.info().name.into())
+    };
+    own_name(expr).unwrap_or_else(|| match expr {
+        Expr::Nested(inner) => column_name(inner),
+        Expr::Cast { data_type, .. } => of_type(data_type),
+        Expr::TypedString(typed) => of_type(&typed.data_type),
+        Expr::Interval(_) => "interval".into(),
+        Expr::Case { .. } => "case".into(),
+        _ => "?column?".into(),
+    })
+}
+
+/// The name that an expression keeps through a cast.
+fn own_name(expr: &Expr) -> Option<String> {
+    Some(match expr {
+        Expr::Nested(expr)
+        | Expr::Cast { expr, .. }
+        | Expr::Collate { expr, .. }
+        | Expr::Case { else_result: Some(expr), .. } => own_name(expr)?,
+        Expr::CompoundFieldAccess { root, access_chain } => match access_chain.first()? {
+            AccessExpr::Dot(field) => own_name(field)?,
+            AccessExpr::Subscript(_) => own_name(root)?,
+        },
+        Expr::Function(call) => split_name(&call.name).1,
+        Expr::Extract { .. } => "extract".into(),
+        Expr::Ceil { .. } => "ceil".into(),
+        Expr::Floor { .. } => "floor".into(),
+        Expr::Position { .. } => "position".into(),
+        Expr::Substring { shorthand, .. } => if *shorthand { "substr" } else { "substring" }.into(),
+        Expr::Trim { trim_where, .. } => trim_function(trim_where.as_ref()).into(),
+        Expr::AtTimeZone { .. } => "timezone".into(),
+        Expr::Exists { negated: false, .. } => "exists".into(),
+        Expr::Array(_) => "array".into(),
+        Expr::Subquery(query) => match query.body.as_select()?.projection.first()? {
+            SelectItem::UnnamedExpr(expr) => column_name(expr),
+            SelectItem::ExprWithAlias { alias, .. } => folded(alias),
+            _ => return None,
+        },
+        _ => folded(last_name(expr)?),
+    })
+}
+
+/// A column of one scope. What is ambiguous or unknown is left to SQLite.
+fn resolve(scope: &Scope, table: Option<&str>, name: &str, written: &Typed) -> Option<Typed> {
+    let tables = |wanted: &str| scope.tables.iter().find(|(known, _)| known.eq_ignore_ascii_case(wanted));
+    let columns = match table {
+        Some(table) => &tables(table)?.1,
+        None => &scope.all,
+    };
+    let mut same = columns.known.iter().filter(|(known, _)| known.eq_ignore_ascii_case(name));
+    match (same.next(), same.next()) {
+        (Some((_, value)), None) => Some(value.clone()),
+        (Some(_), _) if table.is_none() && scope.tables.len() > 1 => Some(written.clone()),
+        (Some(_), _) => columns.get(name).cloned(),
+        _ if columns.is_open => Some(written.clone()),
+        _ if table.is_some() => None,
+        // A function's alias also names its only column.
+        _ => match tables(name).map(|(_, columns)| &columns.known[..]) {
+            Some([(_, only)]) if only.sql.ends_with(".`value`") => Some(only.clone()),
+            // `json_each` has more columns than a function that it stands for, and they would hide an alias.
+            _ if listed(name, "key value type atom id parent fullkey path json root") => {
+                scope.aliases.get(name).cloned()
+            }
+            _ => scope.aliases.get(name).map(|value| value.known_as(written.sql.clone())),
+        },
+    }
+}
+
+impl Translator<'_> {
+    pub(super) fn expression(&mut self, expr: &Expr) -> Result<Typed> {
+        self.enter()?;
+        let value = match expr {
+            Expr::Nested(inner) => self.expression(inner),
+            Expr::Identifier(name) => self.column(std::slice::from_ref(name)),
+            Expr::CompoundIdentifier(parts) => self.column(parts),
+            Expr::Value(value) => self.value(&value.value),
+            Expr::Function(call) => self.function(call),
+            Expr::BinaryOp { left, op, right } => self.binary(left, op, right),
+            Expr::UnaryOp { op, expr } => self.unary(op, expr),
+            Expr::Case { operand, conditions, else_result, .. } => {
+                self.case(operand.as_deref(), conditions, else_result.as_deref())
+            }
+            Expr::Subquery(query) => self.scalar(query),
+            Expr::Interval(interval) => self.interval(interval),
+            Expr::CompoundFieldAccess { root, access_chain } => self.subscript(root, access_chain),
+            _ => self.special_form(expr),
+        }?;
+        self.leave(&value.sql)?;
+        Ok(value)
+    }
+
+    pub(super) fn expressions(&mut self, all: &[Expr]) -> Result<Vec<Typed>> {
+        all.iter().map(|expr| self.expression(expr)).collect()
+    }
+
+    /// An expression in a place where SQLite's users write text in double quotes, as in `phase = "Failed"`.
+    pub(super) fn operand(&mut self, expr: &Expr) -> Result<Typed> {
+        match expr {
+            Expr::Identifier(name) if name.quote_style == Some('"') && !self.is_postgres() => {
+                Ok(match self.find(None, name) {
+                    None => Typed::literal(&name.value),
+                    Some(value) if value.kind == Type::Unknown => Typed::new(name.to_string(), Type::Unknown),
+                    Some(_) => self.expression(expr)?,
+                })
+            }
+            _ => self.expression(expr),
+        }
+    }
+
+    pub(super) fn truth(&mut self, expr: &Expr) -> Result<String> {
+        let value = self.expression(expr)?;
+        Ok(if value.is_untyped() && self.is_postgres() { self.convert(value, Type::Boolean)? } else { value }.sql)
+    }
+
+    pub(super) fn find(&self, table: Option<&Ident>, name: &Ident) -> Option<Typed> {
+        let (written, name) = (unresolved(table, name), folded(name));
+        let mut scopes = std::iter::once(&self.scope).chain(self.outer.iter().rev());
+        scopes.find_map(|scope| resolve(scope, table.map(|table| table.value.as_str()), &name, &written))
+    }
+
+    fn column(&mut self, parts: &[Ident]) -> Result<Typed> {
+        let Some((name, before)) = parts.split_last() else { return Err(syntax_error("a name is missing")) };
+        self.scope.versions += usize::from(is_version(name));
+        if before.is_empty() && name.quote_style.is_none() && listed(&name.value, "current_schema current_role") {
+            return self.call(&folded(name), Vec::new());
+        }
+        let found = self.find(before.last(), name);
+        // It may be the name that PostgreSQL gives a column, as in `ORDER BY count`.
+        self.found.postgres_spelling |= found.is_none() && listed(&name.value, "count sum avg min max round date");
+        Ok(found.unwrap_or_else(|| unresolved(before.last(), name)))
+    }
+
+    fn value(&mut self, value: &Value) -> Result<Typed> {
+        Ok(match value {
+            Value::Null => Typed { sql: "NULL".into(), kind: Type::Unknown, origin: Origin::Null },
+            Value::Boolean(truth) => Typed::new(truth.to_string(), Type::Boolean),
+            Value::Number(digits, _) => {
+                let digits = digits.replace('_', "").to_ascii_lowercase();
+                let (mantissa, exponent) = digits.split_once('e').unwrap_or((&digits, "0"));
+                let places = mantissa.split_once('.').map_or(0, |(_, fraction)| fraction.len() as i64);
+                let places =
+                    exponent.parse::<i16>().ok().and_then(|it| (places - i64::from(it)).max(0).try_into().ok());
+                let kind = match digits.parse::<i64>() {
+                    Ok(..=0x7fff_ffff) => Type::Small,
+                    Ok(_) => Type::Integer,
+                    Err(_) if digits.starts_with("0x") => Type::Integer,
+                    Err(_) if self.is_postgres() => Type::Numeric(places),
+                    Err(_) => Type::Real,
+                };
+                Typed::new(digits, kind)
+            }
+            Value::SingleQuotedString(text) | Value::EscapedStringLiteral(text) | Value::UnicodeStringLiteral(text) => {
+                Typed::literal(text)
+            }
+            Value::DollarQuotedString(text) => Typed::literal(&text.value),
+            Value::HexStringLiteral(digits) => self.constant(&format!("\\x{digits}"), Type::Bytes)?,
+            Value::Placeholder(mark) => {
+                let number = mark
+                    .strip_prefix('$')
+                    .and_then(|it| it.parse().ok())
+                    .filter(|it| (1..=MAX_PARAMETERS).contains(it));
+                let number = number
+                    .ok_or_else(|| syntax_error(format!("parameters are $1 to ${MAX_PARAMETERS}, not {mark}")))?;
+                self.parameters.resize(self.parameters.len().max(number), Type::Unknown);
+                let kind = self.parameters[number - 1];
+                let origin = if kind == Type::Unknown { Origin::Parameter(number - 1) } else { Origin::Computed };
+                Typed { sql: format!("?{number}"), kind, origin }
+            }
+            _ => return refuse(value, "text in single quotes"),
+        })
+    }
+
+    fn special_form(&mut self, expr: &Expr) -> Result<Typed> {
+        const PLAIN: CeilFloorKind = CeilFloorKind::DateTimeField(DateTimeField::NoDateTime);
+        let (name, arguments): (&str, Vec<&Expr>) = match expr {
+            Expr::Cast { kind: kind @ (CastKind::Cast | CastKind::DoubleColon), expr, data_type, format: None } => {
+                self.found.postgres_spelling |= *kind == CastKind::DoubleColon;
+                return self.expression(expr).and_then(|value| self.cast(value, data_type));
+            }
+            Expr::TypedString(typed) => {
+                self.found.postgres_spelling = true;
+                return self.value(&typed.value.value).and_then(|value| self.cast(value, &typed.data_type));
+            }
+            Expr::Extract { field, expr, .. } => {
+                let arguments =
+                    vec![Typed::literal(field.to_string().trim_matches(['\'', '"'])), self.expression(expr)?];
+                return self.call("extract", arguments);
+            }
+            Expr::Collate { expr, collation } => {
+                let (value, name) = (self.expression(expr)?, split_name(collation).1);
+                if listed(&name, "c posix default ucs_basic") {
+                    return Ok(value);
+                }
+                self.found.sqlite_spelling = true;
+                return Ok(Typed {
+                    sql: format!("({} COLLATE {})", value.sql, quote_name(&name)),
+                    origin: Origin::Collated,
+                    ..value
+                });
+            }
+            Expr::Array(array) => {
+                self.found.postgres_spelling = true;
+                let mut items = self.expressions(&array.elem)?;
+                let kind = self.unify(&mut items)?;
+                if kind.element().is_some() {
+                    return refuse(&"an array of arrays", "VALUES");
+                }
+                return Ok(Typed::new(format!("json_array({})", joined(&items)), kind.array()));
+            }
+            Expr::Tuple(items) => {
+                return Ok(Typed::new(format!("({})", joined(&self.expressions(items)?)), Type::Unknown));
+            }
+            Expr::Rollup(_) | Expr::Cube(_) | Expr::GroupingSets(_) => {
+                return refuse(expr, "UNION ALL of each grouping");
+            }
+            Expr::AtTimeZone { timestamp, time_zone } => ("timezone", vec![time_zone, timestamp]),
+            Expr::Ceil { expr, field } if *field == PLAIN => ("ceil", vec![expr]),
+            Expr::Floor { expr, field } if *field == PLAIN => ("floor", vec![expr]),
+            Expr::Position { expr, r#in } => ("strpos", vec![r#in, expr]),
+            Expr::Substring { expr, substring_from: None, substring_for: Some(count), .. } => {
+                ("left", vec![expr, count])
+            }
+            Expr::Substring { expr, substring_from, substring_for, special, .. } => {
+                self.found.postgres_spelling |= !special;
+                (
+                    "substr",
+                    [Some(&**expr), substring_from.as_deref(), substring_for.as_deref()]
+                        .into_iter()
+                        .flatten()
+                        .collect(),
+                )
+            }
+            Expr::Trim { expr, trim_where, trim_what, trim_characters } => {
+                let arguments =
+                    [&**expr].into_iter().chain(trim_what.as_deref()).chain(trim_characters.iter().flatten());
+                (trim_function(trim_where.as_ref()).trim_start_matches('b'), arguments.collect())
+            }
+            _ => return Ok(Typed::new(format!("({})", self.predicate(expr)?), Type::Boolean)),
+        };
+        let arguments = self.arguments(name, &arguments)?;
+        self.call(name, arguments)
+    }
+
+    fn cast(&mut self, value: Typed, target: &DataType) -> Result<Typed> {
+        let (name, numbers) = type_name(target);
+        if name.starts_with("reg") {
+            return Ok(self.object_id(value, &name));
+        }
+        let kind = Type::named(name.trim_end_matches("[]")).ok_or_else(|| {
+            let message = format!(
+                "the type {name:.40} is not supported: write text, bigint, numeric, float8, boolean, date, timestamptz, \
+                 interval or jsonb, or to_char(x, 'HH24:MI') for a time of day"
+            );
+            SqlError::new(state::UNDEFINED_OBJECT, message)
+        })?;
+        let is_shared = !name.ends_with("[]") && !kind.is_temporal() && !matches!(kind, Type::Boolean | Type::Json);
+        self.found.postgres_spelling |= !is_shared;
+        if is_shared && !self.is_postgres() && !(value.kind.is_temporal() && kind.is_number()) {
+            let (affinity, kind) = match kind {
+                Type::Bytes => ("blob", kind),
+                Type::Numeric(_) => ("numeric", Type::Unknown),
+                _ => (kind.info().name, kind),
+            };
+            return Ok(Typed::new(format!("CAST({} AS {affinity})", value.sql), kind));
+        }
+        match (kind, &numbers[..]) {
+            _ if name.ends_with("[]") => self.convert(value, kind.array()),
+            (Type::Numeric(_), []) => {
+                let places = value.kind.places();
+                self.convert(value, Type::Numeric(places))
+            }
+            (Type::Numeric(_), [_, rest @ ..]) => {
+                self.convert(value, Type::Numeric(rest.first().map_or(0, |it| *it).try_into().ok()))
+            }
+            (Type::Text, [length]) => {
+                Ok(Typed::new(format!("substr({}, 1, {length})", self.convert(value, kind)?.sql), kind))
+            }
+            (_, [..6]) if kind.is_temporal() => refuse(target, "date_trunc('second', x)"),
+            _ => self.convert(value, kind),
+        }
+    }
+
+    fn interval(&mut self, interval: &Interval) -> Result<Typed> {
+        self.found.postgres_spelling = true;
+        match (self.expression(&interval.value)?.origin, &interval.leading_field, &interval.last_field) {
+            (Origin::Literal(text), None, _) => self.constant(&text, Type::Interval),
+            (Origin::Literal(text), Some(unit), None) if text.parse::<i64>().is_ok() => {
+                self.constant(&format!("{text} {unit}"), Type::Interval)
+            }
+            _ => refuse(interval, "interval '7 days', or n * interval '1 day'"),
+        }
+    }
+
+    fn case(&mut self, operand: Option<&Expr>, branches: &[CaseWhen], otherwise: Option<&Expr>) -> Result<Typed> {
+        let results = branches.iter().map(|branch| &branch.result).chain(otherwise);
+        let mut results = results.map(|result| self.operand(result)).collect::<Result<Vec<_>>>()?;
+        let kind = self.unify(&mut results)?;
+        let conditions = branches.iter().map(|branch| &branch.condition);
+        let (operand, conditions) = match operand {
+            Some(operand) => self.compared(operand, &conditions.collect::<Vec<_>>())?,
+            None => (String::new(), conditions.map(|condition| self.truth(condition)).collect::<Result<_>>()?),
+        };
+        let mut sql = format!("CASE {operand}");
+        for (at, result) in results.iter().enumerate() {
+            sql += &conditions.get(at).map_or_else(|| " ELSE ".into(), |condition| format!(" WHEN {condition} THEN "));
+            sql += &result.sql;
+        }
+        Ok(Typed::new(sql + " END", kind))
+    }
+
+    fn scalar(&mut self, query: &Query) -> Result<Typed> {
+        let (sql, columns) = self.query(query, None)?;
+        let [(_, only)] = &columns.known[..] else { return Ok(Typed::new(format!("({sql})"), Type::Unknown)) };
+        // SQLite would take the first of several rows.
+        let is_one_row =
+            sql.ends_with(" LIMIT 1") || matches!(&*query.body, SetExpr::Select(select) if select.from.is_empty());
+        Ok(Typed::new(
+            match self.is_postgres() && !is_one_row {
+                true => format!("(WITH _rows(_value) AS ({sql}) SELECT fv_only(_value, 0) FROM _rows)"),
+                false => format!("({sql})"),
+            },
+            only.kind,
+        ))
+    }
+
+    fn subscript(&mut self, root: &Expr, chain: &[AccessExpr]) -> Result<Typed> {
+        let (array, index) = match (root, chain) {
+            (_, [AccessExpr::Subscript(Subscript::Index { index })]) => (self.expression(root)?, index),
+            (
+                Expr::Identifier(table),
+                [AccessExpr::Dot(Expr::Identifier(name)), AccessExpr::Subscript(Subscript::Index { index })],
+            ) => (self.column(&[table.clone(), name.clone()])?, index),
+            _ => return refuse(&format!("a slice or field of {root}"), "one subscript, as in x[1]"),
+        };
+        let (element, operands) = (array.kind.element(), vec![array, self.expression(index)?]);
+        self.overloaded("[]", operands).map(|value| Typed { kind: element.unwrap_or(value.kind), ..value })
+    }
+}
+
+fn unresolved(table: Option<&Ident>, name: &Ident) -> Typed {
+    let parts: Vec<String> = table.into_iter().chain([name]).map(|part| quote_name(&part.value)).collect();
+    Typed::new(parts.join("."), Type::Unknown)
+}

@@ -1,0 +1,286 @@
+//! Translates `FROM`, and finds the columns that it provides.
+
+use sqlparser::ast::{
+    Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Join, JoinConstraint, JoinOperator, ObjectName,
+    TableAlias, TableFactor, TableWithJoins,
+};
+
+use super::syntax::{folded, listed, split_name};
+use super::translator::{Columns, Origin, Translator, Typed, joined, mismatch, quote_name, refuse};
+use crate::error::{Result, SqlError};
+use crate::types::Type;
+
+/// SQLite joins no more.
+const MAX_TABLES: usize = 64;
+/// The functions that return rows of one column.
+const SET_FUNCTIONS: &str =
+    "generate_series unnest json_array_elements_text jsonb_array_elements_text json_object_keys jsonb_object_keys";
+
+pub(super) fn is_set_function(call: &Function) -> bool {
+    listed(&split_name(&call.name).1, SET_FUNCTIONS)
+}
+
+pub(super) fn plain_arguments(arguments: &[FunctionArg]) -> Result<Vec<&Expr>> {
+    let plain = arguments.iter().map(|argument| match argument {
+        FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Ok(expr),
+        _ => refuse(&format!("the argument {argument}"), "an expression, without a name"),
+    });
+    plain.collect()
+}
+
+/// The columns under the names that an alias gives them, and the list of those names if it gives any.
+pub(super) fn renamed(mut columns: Columns, alias: &TableAlias) -> (String, Columns) {
+    if alias.columns.is_empty() {
+        return (String::new(), columns);
+    }
+    let mut known = if columns.is_open { Vec::new() } else { std::mem::take(&mut columns.known) };
+    known.resize(known.len().max(alias.columns.len()), (String::new(), Typed::new("", Type::Unknown)));
+    known.iter_mut().zip(&alias.columns).for_each(|((name, _), given)| *name = given.name.value.clone());
+    let names: Vec<String> = known.iter().map(|(name, _)| quote_name(name)).collect();
+    (format!("({})", names.join(", ")), Columns { known, is_open: false })
+}
+
+impl Translator<'_> {
+    pub(super) fn tables(&mut self, from: &[TableWithJoins]) -> Result<Vec<String>> {
+        let tables = from.iter().enumerate().map(|(at, tables)| {
+            // In SQLite, a comma binds as tightly as JOIN.
+            let keeps_right = |join: &Join| {
+                matches!(
+                    join.join_operator,
+                    JoinOperator::Right(_) | JoinOperator::RightOuter(_) | JoinOperator::FullOuter(_)
+                )
+            };
+            if at > 0 && self.is_postgres() && tables.joins.iter().any(keeps_right) {
+                return refuse(&"a RIGHT or FULL JOIN after a comma", "that join first");
+            }
+            self.joins(tables)
+        });
+        let tables = tables.collect();
+        if self.scope.tables.len() > 1 {
+            self.scope.keys.clear();
+        }
+        tables
+    }
+
+    fn joins(&mut self, tables: &TableWithJoins) -> Result<String> {
+        let start = self.scope.all.known.len();
+        let mut sql = self.factor(&tables.relation)?;
+        for join in &tables.joins {
+            let (side, constraint) = match &join.join_operator {
+                JoinOperator::Join(on) | JoinOperator::Inner(on) => ("INNER", on),
+                JoinOperator::Left(on) | JoinOperator::LeftOuter(on) => ("LEFT", on),
+                JoinOperator::Right(on) | JoinOperator::RightOuter(on) => ("RIGHT", on),
+                JoinOperator::FullOuter(on) => ("FULL", on),
+                JoinOperator::CrossJoin(on) => ("CROSS", on),
+                _ => return refuse(join, "JOIN, LEFT JOIN or EXISTS"),
+            };
+            let middle = self.scope.all.known.len();
+            let table = self.factor(&join.relation)?;
+            let (text, shared) = match constraint {
+                JoinConstraint::None => (format!(" {side} JOIN {table}"), Vec::new()),
+                JoinConstraint::On(on) => (format!(" {side} JOIN {table} ON {}", self.condition(on)?), Vec::new()),
+                JoinConstraint::Using(names) => {
+                    let names: Vec<String> = names.iter().map(|name| split_name(name).1).collect();
+                    let quoted: Vec<String> = names.iter().map(|name| quote_name(name)).collect();
+                    (format!(" {side} JOIN {table} USING ({})", quoted.join(", ")), names)
+                }
+                JoinConstraint::Natural => {
+                    let names = self.scope.all.known[..middle].iter().map(|(name, _)| name.clone());
+                    (format!(" NATURAL {side} JOIN {table}"), names.collect())
+                }
+                JoinConstraint::UsingAlias(..) => return refuse(join, "USING without AS"),
+            };
+            sql += &text;
+            self.merge(&shared, side, start, middle);
+        }
+        Ok(sql)
+    }
+
+    /// Makes one column of each pair that `USING` names. The join's sides begin at `start` and `middle`.
+    fn merge(&mut self, names: &[String], side: &str, start: usize, middle: usize) {
+        let comes_first = self.is_postgres();
+        let all = &mut self.scope.all.known;
+        for name in names.iter().rev() {
+            let find =
+                |columns: &[(String, Typed)]| columns.iter().position(|(known, _)| known.eq_ignore_ascii_case(name));
+            let Some((left, right)) = find(&all[..middle]).zip(find(&all[middle..])) else { continue };
+            let (right, merged) = (all.remove(middle + right).1, &mut all[left].1);
+            match side {
+                "RIGHT" => *merged = right,
+                "FULL" => merged.sql = quote_name(name),
+                _ => {}
+            }
+            if comes_first && left >= start {
+                all[start..=left].rotate_right(1);
+            }
+        }
+    }
+
+    fn factor(&mut self, factor: &TableFactor) -> Result<String> {
+        if self.scope.tables.len() >= MAX_TABLES {
+            return Err(SqlError::limit(format!("too many tables in a join: more than {MAX_TABLES}")));
+        }
+        match factor {
+            TableFactor::Table { name, alias, args: None, sample: None, .. } => {
+                let (sql, columns) = self.table(name);
+                let (name, first) = (split_name(name).1, self.scope.all.known.len());
+                let sql = self.provide(sql, columns, alias.as_ref(), &name)?;
+                let table = self.context.tables.iter().find(|table| table.name == name && table.stored);
+                let table = table.filter(|_| !self.commons.iter().any(|common| common.name == name));
+                let index = table.and_then(|table| table.indexes.first().copied()).unwrap_or_default();
+                let keys = self.scope.all.known[first..].iter().filter(|(_, value)| {
+                    matches!(value.origin, Origin::Column(name @ ("namespace" | "name" | "sequence")) if index.contains(&name) || name == "sequence")
+                });
+                self.scope.keys = keys.map(|(_, value)| value.sql.clone()).collect();
+                Ok(sql)
+            }
+            TableFactor::Table { name, alias, args: Some(list), with_ordinality, .. } => {
+                self.rows_of(&split_name(name).1, &plain_arguments(&list.args)?, alias.as_ref(), *with_ordinality)
+            }
+            TableFactor::Function { name, args, alias, with_ordinality, .. } => {
+                self.rows_of(&split_name(name).1, &plain_arguments(args)?, alias.as_ref(), *with_ordinality)
+            }
+            TableFactor::UNNEST { alias, array_exprs, with_offset: false, with_ordinality, .. } => {
+                self.rows_of("unnest", &array_exprs.iter().collect::<Vec<_>>(), alias.as_ref(), *with_ordinality)
+            }
+            TableFactor::Derived { lateral: true, .. } => {
+                refuse(&"a LATERAL subquery", "one in the select list, or DISTINCT ON")
+            }
+            TableFactor::Derived { subquery, alias, sample: None, .. } => {
+                // It cannot see the tables beside it.
+                let beside = std::mem::take(&mut self.scope);
+                let (sql, columns) = self.query(subquery, None)?;
+                self.scope = beside;
+                self.provide(format!("({sql})"), columns, alias.as_ref(), &format!("_{}", self.scope.tables.len()))
+            }
+            TableFactor::NestedJoin { table_with_joins, alias: None } => {
+                Ok(format!("({})", self.joins(table_with_joins)?))
+            }
+            _ => refuse(factor, "a table or a subquery"),
+        }
+    }
+
+    pub(super) fn table(&mut self, name: &ObjectName) -> (String, Columns) {
+        let (schema, name) = split_name(name);
+        if let Some(common) = self.commons.iter().rfind(|common| schema.is_empty() && common.name == name) {
+            return (common.sql_name.clone(), common.columns.clone());
+        }
+        let table = self.context.tables.iter().find(|table| table.name == name);
+        self.found.catalog_table |= table.is_some();
+        self.found.system_table |= name.starts_with("pg_") || schema == "information_schema";
+        self.found.postgres_spelling |= schema == "public";
+        let known = table.iter().flat_map(|table| table.columns).map(|column| {
+            (
+                column.name.into(),
+                Typed { sql: String::new(), kind: column.kind.into(), origin: Origin::Column(column.name) },
+            )
+        });
+        let sql = match schema.as_str() {
+            "" | "public" | "pg_catalog" | "information_schema" => quote_name(&name),
+            _ => format!("{}.{}", quote_name(&schema), quote_name(&name)),
+        };
+        (sql, Columns { known: known.collect(), is_open: table.is_none() })
+    }
+
+    /// Brings a table or a subquery into scope.
+    fn provide(
+        &mut self,
+        mut sql: String,
+        mut columns: Columns,
+        alias: Option<&TableAlias>,
+        name: &str,
+    ) -> Result<String> {
+        if let Some(alias) = alias.filter(|alias| !alias.columns.is_empty()) {
+            let names;
+            (names, columns) = renamed(columns, alias);
+            sql = format!("(WITH _renamed{names} AS (SELECT * FROM {sql}) SELECT * FROM _renamed)");
+            self.found.postgres_spelling = true;
+        }
+        let mut seen = std::collections::HashMap::<String, usize>::new();
+        for (name, value) in &mut columns.known {
+            // SQLite numbers a repeated name.
+            let repeats = *seen.entry(name.to_ascii_lowercase()).and_modify(|count| *count += 1).or_default();
+            let unique = if repeats == 0 { name.clone() } else { format!("{name}:{repeats}") };
+            *value = value.known_as(quote_name(&unique));
+            if !self.is_postgres() {
+                *name = unique;
+            }
+        }
+        self.declare(&sql, columns, alias.map_or(name, |alias| &alias.name.value))
+    }
+
+    fn declare(&mut self, sql: &str, mut columns: Columns, name: &str) -> Result<String> {
+        let quoted = quote_name(name);
+        for (_, value) in &mut columns.known {
+            value.sql = if value.sql.ends_with('`') {
+                format!("{quoted}.{}", value.sql)
+            } else {
+                format!("({quoted}.{})", value.sql)
+            };
+            self.count(value.sql.len() + size_of::<Typed>())?;
+        }
+        self.scope.all.append(columns.clone());
+        self.scope.tables.push((name.to_ascii_lowercase(), columns));
+        Ok(format!("{sql} AS {quoted}"))
+    }
+
+    /// A function that returns rows. SQLite reads them from a JSON array or object.
+    fn rows_of(
+        &mut self,
+        name: &str,
+        arguments: &[&Expr],
+        alias: Option<&TableAlias>,
+        is_numbered: bool,
+    ) -> Result<String> {
+        let arguments = arguments.iter().map(|argument| self.expression(argument)).collect::<Result<Vec<_>>>()?;
+        let table = alias.map_or_else(|| name.to_owned(), |alias| folded(&alias.name));
+        let column = |name: &str, sql: &str, kind| (name.to_owned(), Typed::new(sql, kind));
+        let texts = format!("fv_json_texts({})", joined(&arguments));
+        let (json, mut known) = match (name.replace("jsonb_", "json_").as_str(), &arguments[..]) {
+            ("generate_series", _) => {
+                let series = self.overloaded(name, arguments)?;
+                (series.sql, vec![column(&table, "`value`", series.kind)])
+            }
+            ("unnest", [array]) if array.kind != Type::Text => {
+                (array.sql.clone(), vec![column(&table, "`value`", array.kind.element().unwrap_or(Type::Unknown))])
+            }
+            ("unnest", _) => return Err(mismatch(name, &arguments)),
+            ("json_array_elements_text", _) => (texts, vec![column("value", "`value`", Type::Text)]),
+            ("json_object_keys", _) => (texts, vec![column(&table, "`key`", Type::Text)]),
+            ("json_each_text", _) => {
+                (texts, vec![column("key", "`key`", Type::Text), column("value", "`value`", Type::Text)])
+            }
+            ("json_array_elements", _) | ("json_each", [Typed { kind: Type::Json, .. }]) => {
+                return refuse(&name, &format!("{name}_text"));
+            }
+            ("pg_get_keywords", []) => ("'[\"glob\", \"limit\"]'".into(), vec![column("word", "`value`", Type::Text)]),
+            _ => {
+                self.found.sqlite_spelling |= name == "json_each";
+                let call = format!("{}({})", quote_name(name), joined(&arguments));
+                return self.declare(&call, Columns { known: Vec::new(), is_open: true }, &table);
+            }
+        };
+        self.found.postgres_spelling = true;
+        if is_numbered {
+            if known[0].1.sql == "`key`" {
+                return refuse(&format!("{name} WITH ORDINALITY"), "row_number() OVER ()");
+            }
+            known.push(column("ordinality", "`key` + 1", Type::Integer));
+        }
+        let given = alias.iter().flat_map(|alias| &alias.columns);
+        known.iter_mut().zip(given).for_each(|((name, _), given)| *name = folded(&given.name));
+        self.declare(&format!("json_each({json})"), Columns { known, is_open: false }, &table)
+    }
+
+    /// Moves a function that returns rows from the select list to `from`.
+    pub(super) fn joined_function(&mut self, call: &Function, from: &mut Vec<String>) -> Result<Typed> {
+        let is_first = !self.scope.tables.iter().any(|(name, _)| listed(name, SET_FUNCTIONS));
+        if let (FunctionArguments::List(list), true) = (&call.args, is_first) {
+            from.push(self.rows_of(&split_name(&call.name).1, &plain_arguments(&list.args)?, None, false)?);
+            if let Some((_, value)) = self.scope.all.known.pop() {
+                return Ok(value);
+            }
+        }
+        refuse(call, "it in FROM")
+    }
+}

@@ -1,0 +1,341 @@
+//! Translates comparisons, patterns and arithmetic.
+
+use sqlparser::ast::{BinaryOperator, Expr, InTarget, Query, UnaryOperator};
+
+use super::syntax::listed;
+use super::translator::{Origin, Translator, Typed, joined, mismatch, refuse};
+use crate::error::Result;
+use crate::functions::collations::begins_with_date;
+use crate::types::Type;
+
+const COMPARISONS: &str = "= <> < <= > >=";
+
+fn not(is_negated: bool) -> &'static str {
+    if is_negated { "NOT " } else { "" }
+}
+
+fn boolean(sql: &str) -> Typed {
+    Typed::new(format!("({sql})"), Type::Boolean)
+}
+
+/// Whether a value may be a time although its type does not say so, as the result of `strftime` may.
+fn may_be_time(value: &Typed) -> bool {
+    match &value.origin {
+        Origin::Literal(text) => begins_with_date(text),
+        Origin::Computed | Origin::Parameter(_) | Origin::Column("day") => {
+            matches!(value.kind, Type::Text | Type::Unknown)
+        }
+        _ => false,
+    }
+}
+
+/// `usage.day` is declared as text.
+fn dated(value: Typed) -> Typed {
+    if value.origin == Origin::Column("day") { Typed { kind: Type::Date, ..value } } else { value }
+}
+
+impl Translator<'_> {
+    pub(super) fn predicate(&mut self, expr: &Expr) -> Result<String> {
+        let (operand, test) = match expr {
+            Expr::IsNull(operand) | Expr::IsUnknown(operand) => (operand, "NULL"),
+            Expr::IsNotNull(operand) | Expr::IsNotUnknown(operand) => (operand, "NOT NULL"),
+            Expr::IsTrue(operand) => (operand, "TRUE"),
+            Expr::IsNotTrue(operand) => (operand, "NOT TRUE"),
+            Expr::IsFalse(operand) => (operand, "FALSE"),
+            Expr::IsNotFalse(operand) => (operand, "NOT FALSE"),
+            Expr::IsDistinctFrom(left, right) => return self.comparison(left, "IS NOT", right),
+            Expr::IsNotDistinctFrom(left, right) => return self.comparison(left, "IS", right),
+            Expr::Exists { subquery, negated } => {
+                return Ok(format!("{}EXISTS ({})", not(*negated), self.query(subquery, None)?.0));
+            }
+            Expr::Between { expr, negated, low, high } => {
+                let (value, bounds) = self.compared(expr, &[low, high])?;
+                return Ok(format!("{value} {}BETWEEN {}", not(*negated), bounds.join(" AND ")));
+            }
+            Expr::In { expr, target, negated, .. } => {
+                let (value, set) = match target {
+                    InTarget::List(items) => self
+                        .compared(expr, &items.iter().collect::<Vec<_>>())
+                        .map(|(value, items)| (value, items.join(", ")))?,
+                    InTarget::Subquery(query) => self.compared_with_rows(expr, query)?,
+                    InTarget::Table { name, args: None } => {
+                        (self.expression(expr)?.collated(), format!("SELECT * FROM {}", self.table(name).0))
+                    }
+                    _ => return refuse(&"IN with a function", "IN (SELECT …)"),
+                };
+                return Ok(format!("{value} {}IN ({set})", not(*negated)));
+            }
+            Expr::AnyOp { left, compare_op, right, .. } => {
+                return self.quantified(left, &compare_op.to_string(), right, false);
+            }
+            Expr::AllOp { left, compare_op, right } => {
+                return self.quantified(left, &compare_op.to_string(), right, true);
+            }
+            Expr::Like { negated, any, expr: text, pattern, escape_char }
+            | Expr::ILike { negated, any, expr: text, pattern, escape_char } => {
+                let ignores_case = matches!(expr, Expr::ILike { .. });
+                if *any {
+                    let operator =
+                        format!("{}~~{}", if *negated { "!" } else { "" }, if ignores_case { "*" } else { "" });
+                    return self.quantified(text, &operator, pattern, false);
+                }
+                return Ok(format!(
+                    "{}({})",
+                    not(*negated),
+                    self.like(text, pattern, escape_char.as_deref(), ignores_case)?
+                ));
+            }
+            Expr::RLike { negated, expr, pattern, regexp } => {
+                self.found.sqlite_spelling = true;
+                let operator = if *regexp { "REGEXP" } else { "GLOB" };
+                return Ok(format!(
+                    "{} {}{operator} {}",
+                    self.expression(expr)?.sql,
+                    not(*negated),
+                    self.operand(pattern)?.sql
+                ));
+            }
+            Expr::SimilarTo { .. } => return refuse(&"SIMILAR TO", "LIKE, or ~ with a regular expression"),
+            _ => return refuse(expr, "it with the functions and operators in the manual's SQL reference"),
+        };
+        Ok(format!("{} IS {test}", self.expression(operand)?.sql))
+    }
+
+    fn comparison(&mut self, left: &Expr, operator: &str, right: &Expr) -> Result<String> {
+        let (left, right) = self.compared(left, &[right])?;
+        Ok(format!("{left} {operator} {}", right.concat()))
+    }
+
+    /// The texts of a value or a row, and of those that it is compared with.
+    pub(super) fn compared(&mut self, left: &Expr, others: &[&Expr]) -> Result<(String, Vec<String>)> {
+        let mut rows = vec![self.row(left)?];
+        for other in others {
+            rows.push(if matches!(other, Expr::Tuple(_)) { self.row(other)? } else { vec![self.operand(other)?] });
+        }
+        let mut texts = self.align_rows(rows)?.into_iter().map(|row| format!("({})", joined(&row)));
+        Ok((texts.next().unwrap_or_default(), texts.collect()))
+    }
+
+    fn row(&mut self, expr: &Expr) -> Result<Vec<Typed>> {
+        self.expressions(if let Expr::Tuple(items) = expr { items } else { std::slice::from_ref(expr) })
+    }
+
+    fn compared_with_rows(&mut self, left: &Expr, query: &Query) -> Result<(String, String)> {
+        let (left, (sql, columns)) = (self.row(left)?, self.query(query, None)?);
+        let right: Vec<Typed> =
+            columns.known.iter().enumerate().map(|(at, (_, value))| value.known_as(format!("_{at}"))).collect();
+        let (names, rows) = (joined(&right), self.align_rows(vec![left, right])?);
+        let converted = joined(&rows[1]);
+        let sql = if converted == names {
+            sql
+        } else {
+            format!("WITH _rows({names}) AS ({sql}) SELECT {converted} FROM _rows")
+        };
+        Ok((format!("({})", joined(&rows[0])), sql))
+    }
+
+    fn align_rows(&mut self, mut rows: Vec<Vec<Typed>>) -> Result<Vec<Vec<Typed>>> {
+        if rows.iter().all(|row| row.len() == rows[0].len()) {
+            for at in 0..rows[0].len() {
+                let mut column: Vec<Typed> = rows.iter().map(|row| row[at].clone()).collect();
+                self.align(&mut column)?;
+                rows.iter_mut().zip(column).for_each(|(row, value)| row[at] = value);
+            }
+        }
+        Ok(rows)
+    }
+
+    /// Makes values comparable. The first gets the collation.
+    pub(super) fn align(&mut self, values: &mut [Typed]) -> Result<()> {
+        let kinds: Vec<Type> = values.iter().filter(|value| !value.is_untyped()).map(|value| value.kind).collect();
+        let temporal = kinds.iter().copied().filter(|kind| kind.is_temporal()).reduce(Type::common);
+        let has_number = kinds.iter().any(|kind| kind.is_number());
+        // A tag or a root can stand for a version, and a column converts what it is compared with.
+        let is_version =
+            values.iter().any(|value| matches!(value.origin, Origin::Column(name) if name.ends_with("version")));
+        let has_column = values.iter().any(|value| matches!(value.origin, Origin::Column(_)));
+        let is_mixed = kinds.contains(&Type::Text) && self.is_postgres() && !has_column && !self.is_introspection();
+        if temporal == Some(Type::Unknown) || (has_number && (temporal.is_some() || is_mixed)) {
+            return Err(mismatch("a comparison", values));
+        }
+        let kind = temporal.or_else(|| kinds.iter().copied().reduce(Type::common)).unwrap_or(Type::Unknown);
+        let is_time = kind.is_time() || (!self.is_postgres() && values.iter().all(may_be_time));
+        let is_collated = values.iter().any(|value| value.origin == Origin::Collated);
+        for value in &mut *values {
+            let target = match &value.origin {
+                Origin::Literal(_) if is_version => continue,
+                Origin::Literal(text)
+                    if kind.is_number()
+                        && text.parse::<f64>().is_err()
+                        && self.constant(text, Type::Boolean).is_ok() =>
+                {
+                    Type::Boolean
+                }
+                // The collation reads a time, and `> '2020'` compares as text.
+                Origin::Literal(text)
+                    if !self.is_postgres()
+                        && kind != Type::Interval
+                        && !listed(text, "now today yesterday tomorrow") =>
+                {
+                    continue;
+                }
+                Origin::Literal(text)
+                    if kind.is_time() && text.len() <= "2020-01".len() && text.starts_with(['1', '2']) =>
+                {
+                    continue;
+                }
+                Origin::Literal(_) if kind.is_number() => Type::Numeric(None),
+                Origin::Literal(_) | Origin::Parameter(_) => kind,
+                _ if kind == Type::Time && self.is_postgres() && dated(value.clone()).kind.is_time() => kind,
+                _ => continue,
+            };
+            *value = self.convert(value.clone(), target)?;
+        }
+        if let Some(first) = values.first_mut().filter(|_| !is_collated) {
+            first.sql = Typed::new(&first.sql, if is_time { Type::Time } else { kind }).collated();
+        }
+        Ok(())
+    }
+
+    /// `ANY` or `ALL`, of an array or a subquery.
+    fn quantified(&mut self, left: &Expr, operator: &str, right: &Expr, is_all: bool) -> Result<String> {
+        self.found.postgres_spelling = true;
+        let (value, rows) = if let Expr::Subquery(query) = right {
+            self.compared_with_rows(left, query)?
+        } else {
+            let (left, mut array) = (self.expression(left)?, self.expression(right)?);
+            if array.is_untyped() {
+                array = self.convert(array, left.kind.array())?;
+            }
+            let mut pair = [left, Typed::new("value", array.kind.element().unwrap_or(Type::Unknown))];
+            self.align(&mut pair)?;
+            (pair[0].sql.clone(), format!("SELECT {} FROM json_each(coalesce({}, '[null]'))", pair[1].sql, array.sql))
+        };
+        let test = match (operator, is_all) {
+            ("=", false) | ("<>", true) => return Ok(format!("{value} {}IN ({rows})", not(is_all))),
+            _ if listed(operator, COMPARISONS) => format!("{value} {operator} _value"),
+            _ => self.overloaded(operator, vec![Typed::new(value, Type::Text), Typed::new("_value", Type::Text)])?.sql,
+        };
+        let tests = format!("(WITH _items(_value) AS ({rows}) SELECT {test} FROM _items)");
+        Ok(if is_all { format!("0 NOT IN {tests}") } else { format!("1 IN {tests}") })
+    }
+
+    fn like(&mut self, text: &Expr, pattern: &Expr, escape: Option<&Expr>, ignores_case: bool) -> Result<String> {
+        let (text, pattern) = (self.expression(text)?, self.operand(pattern)?);
+        let has_escapes = escape.is_none()
+            && matches!(&pattern.origin, Origin::Literal(it) if it.contains("\\_") || it.contains("\\%"));
+        self.found.postgres_spelling |= ignores_case || has_escapes;
+        let is_indexed = matches!(text.origin, Origin::Column("name" | "path"));
+        let mark = escape.map_or(Ok(Typed::literal("\\")), |escape| self.operand(escape))?.sql;
+        let (text, pattern) = (text.sql, pattern.sql);
+        let exact = if self.is_postgres() || ignores_case {
+            format!("fv_like({text}, {pattern}, {mark}, {ignores_case})")
+        } else if escape.is_some() || has_escapes {
+            format!("{text} LIKE {pattern} ESCAPE {mark}")
+        } else {
+            return Ok(format!("{text} LIKE {pattern}"));
+        };
+        Ok(if is_indexed { format!("{text} LIKE fv_loose_pattern({pattern}, {mark}) AND {exact}") } else { exact })
+    }
+
+    pub(super) fn unary(&mut self, operator: &UnaryOperator, operand: &Expr) -> Result<Typed> {
+        if *operator == UnaryOperator::Not {
+            return Ok(boolean(&format!("NOT {}", self.truth(operand)?)));
+        }
+        if matches!(operand, Expr::BinaryOp { op: BinaryOperator::PGExp, .. }) {
+            return refuse(&format!("{operator}{operand}"), "it with parentheses");
+        }
+        let (operator, value) = (operator.to_string(), self.expression(operand)?);
+        match operator.as_str() {
+            "+" => Ok(Typed::new(format!("(+{})", value.sql), value.kind)),
+            "-" | "~" if !value.kind.is_temporal() => {
+                Ok(Typed::new(format!("({operator}{})", value.sql), value.kind.common(Type::Small)))
+            }
+            _ => self.overloaded(&operator, vec![value]),
+        }
+    }
+
+    pub(super) fn binary(&mut self, left: &Expr, operator: &BinaryOperator, right: &Expr) -> Result<Typed> {
+        let operator = match operator {
+            BinaryOperator::PGCustomBinaryOperator(parts) => parts.last().cloned().unwrap_or_default(),
+            _ => operator.to_string(),
+        };
+        match operator.as_str() {
+            "AND" | "OR" => Ok(boolean(&format!("{} {operator} {}", self.truth(left)?, self.truth(right)?))),
+            _ if operator.starts_with("IS") || listed(&operator, COMPARISONS) => {
+                Ok(boolean(&self.comparison(left, &operator, right)?))
+            }
+            _ => {
+                let left = self.expression(left)?;
+                let right = if listed(&operator, "|| -> ->>") { self.operand(right) } else { self.expression(right) }?;
+                self.operation(left, &operator, right)
+            }
+        }
+    }
+
+    pub(super) fn operation(&mut self, left: Typed, operator: &str, right: Typed) -> Result<Typed> {
+        let infix =
+            |left: Typed, right: Typed, kind| Ok(Typed::new(format!("({} {operator} {})", left.sql, right.sql), kind));
+        match operator {
+            "||" if [&left, &right].iter().any(|it| matches!(it.kind, Type::Array(_) | Type::Json)) => {
+                Err(mismatch(operator, &[left, right]))
+            }
+            "||" => infix(self.as_text(left)?, self.as_text(right)?, Type::Text),
+            "->" | "->>" if left.kind != Type::Json || right.sql.starts_with("'$") => infix(left, right, Type::Unknown),
+            "&" | "|" | "<<" | ">>" => infix(left, right, Type::Integer),
+            "+" | "-" | "*" | "/" | "%" => self.arithmetic(dated(left), operator, dated(right)),
+            "^" => {
+                self.found.postgres_spelling = true;
+                self.call("power", vec![left, right])
+            }
+            _ => self.overloaded(operator, vec![left, right]),
+        }
+    }
+
+    pub(super) fn as_text(&mut self, value: Typed) -> Result<Typed> {
+        if self.is_postgres() { self.convert(value, Type::Text) } else { Ok(value) }
+    }
+
+    /// An operand of arithmetic, whose other operand is of the type `beside`.
+    pub(super) fn as_number(&mut self, value: Typed, beside: Type) -> Result<Typed> {
+        match &value.origin {
+            _ if value.kind.is_number() => Ok(value),
+            Origin::Literal(text) if self.is_postgres() && text.parse::<i64>().is_err() => {
+                self.convert(value, Type::Numeric(None))
+            }
+            _ if value.is_untyped() && beside.is_number() && self.is_postgres() => {
+                self.convert(value, if matches!(beside, Type::Numeric(_)) { Type::Numeric(None) } else { beside })
+            }
+            _ => Ok(Typed::new(format!("fv_number({})", value.sql), Type::Unknown)),
+        }
+    }
+
+    fn arithmetic(&mut self, left: Typed, operator: &str, right: Typed) -> Result<Typed> {
+        if [left.kind, right.kind].iter().any(|kind| !kind.is_number() && !matches!(kind, Type::Text | Type::Unknown)) {
+            return self.overloaded(operator, vec![left, right]);
+        }
+        let left = self.as_number(left, right.kind)?;
+        let right = self.as_number(right, left.kind)?;
+        let kind = match (left.kind.common(right.kind).common(Type::Small), operator) {
+            (Type::Numeric(_), "/") => Type::Numeric(None),
+            (Type::Numeric(_), "*") => {
+                Type::Numeric(left.kind.places().zip(right.kind.places()).and_then(|(x, y)| x.checked_add(y)))
+            }
+            (kind, _) => kind,
+        };
+        let (x, y) = (left.sql, right.sql);
+        let sql = match operator {
+            "/" if self.is_postgres() && matches!(kind, Type::Numeric(_) | Type::Real) => {
+                format!("fv_divide({x} + 0.0, {y})")
+            }
+            "/" if self.is_postgres() => format!("fv_divide({x}, {y})"),
+            "%" if self.is_postgres() => format!("fv_remainder({x}, {y})"),
+            _ => format!("({x} {operator} {y})"),
+        };
+        // So that 0.1 + 0.2 is 0.3.
+        Ok(Typed::new(
+            if let Type::Numeric(Some(places @ 1..)) = kind { format!("fv_round({sql}, {places})") } else { sql },
+            kind,
+        ))
+    }
+}

@@ -1,0 +1,374 @@
+//! Translates queries: `WITH`, set operations, the select list, grouping, order and limits.
+
+use sqlparser::ast::{
+    BinaryOperator, Distinct, Expr, GroupByExpr, LimitClause, NamedWindowDefinition, NamedWindowExpr, OrderByExpr,
+    OrderByKind, OrderBySort, Query, Select, SelectItem, SelectItemQualifiedWildcardKind, SetExpr, SetQuantifier,
+    TableAlias, Values, With,
+};
+
+use super::expression::{column_name, is_version, last_name};
+use super::from::{is_set_function, renamed};
+use super::syntax::{folded, split_name};
+use super::translator::{Columns, Common, Origin, Translator, Typed, joined, mismatch, quote_name, refuse};
+use crate::error::{Result, SqlError};
+use crate::types::Type;
+
+/// As many as the catalog's connections allow.
+const MAX_COLUMNS: usize = 256;
+
+pub(super) fn clause(keyword: &str, items: &[String]) -> String {
+    if items.is_empty() { String::new() } else { format!(" {keyword} {}", items.join(", ")) }
+}
+
+/// The result column that a term of `ORDER BY` names, or gives the number of.
+fn output_position(term: &Expr, columns: &Columns) -> Option<usize> {
+    match term {
+        Expr::Identifier(name) => columns.position(&folded(name)),
+        Expr::Value(value) if !columns.is_open => {
+            value.to_string().parse::<usize>().ok()?.checked_sub(1).filter(|at| *at < columns.known.len())
+        }
+        _ => None,
+    }
+}
+
+/// How often a condition compares a version column itself.
+fn direct_versions(condition: &Expr) -> usize {
+    use BinaryOperator::{And, Eq, Gt, GtEq, Is, IsNot, Lt, LtEq, NotEq, Or};
+    match condition {
+        Expr::BinaryOp { left, op: And | Or | Eq | NotEq | Lt | LtEq | Gt | GtEq | Is | IsNot, right }
+        | Expr::IsNotDistinctFrom(left, right) => direct_versions(left) + direct_versions(right),
+        Expr::Between { expr, negated: false, low, high } => {
+            [expr, low, high].map(|it| direct_versions(it)).iter().sum()
+        }
+        Expr::Nested(expr)
+        | Expr::IsNull(expr)
+        | Expr::IsNotNull(expr)
+        | Expr::In { expr, negated: false, .. }
+        | Expr::AnyOp { left: expr, compare_op: Eq, .. } => direct_versions(expr),
+        Expr::Tuple(items) => items.iter().map(direct_versions).sum(),
+        _ => last_name(condition).is_some_and(is_version).into(),
+    }
+}
+
+impl Translator<'_> {
+    /// `own` is the name by which the query may refer to itself.
+    pub(super) fn query(&mut self, query: &Query, own: Option<&TableAlias>) -> Result<(String, Columns)> {
+        if !query.locks.is_empty() || query.for_clause.is_some() {
+            return refuse(&"FOR", "the query without it");
+        }
+        let outer_commons = self.commons.len();
+        let with = query.with.as_ref().map(|with| self.with(with)).transpose()?.unwrap_or_default();
+        let order = match query.order_by.as_ref().map(|order| &order.kind) {
+            None => &[][..],
+            Some(OrderByKind::Expressions(terms)) => terms,
+            Some(OrderByKind::All(_)) => return refuse(&"ORDER BY ALL", "the columns"),
+        };
+        let (mut body, columns) = self.body(&query.body, order, own)?;
+        let limit = self.limit(query)?;
+        if !limit.is_empty() && matches!(*query.body, SetExpr::Values(_)) {
+            body = format!("SELECT * FROM ({body})");
+        }
+        self.commons.truncate(outer_commons);
+        Ok((with + &body + &limit, columns))
+    }
+
+    fn with(&mut self, with: &With) -> Result<String> {
+        let mut parts = Vec::new();
+        for common in &with.cte_tables {
+            let name = common.alias.name.value.to_ascii_lowercase();
+            // For SQLite, `WITH files AS (SELECT * FROM files)` is recursive.
+            let hides = !with.recursive && self.context.tables.iter().any(|table| table.name == name);
+            let sql_name = quote_name(&if hides { format!("{name} {}", self.commons.len()) } else { name.clone() });
+            let (sql, columns) = self.query(&common.query, Some(&common.alias).filter(|_| !hides))?;
+            let (names, columns) = renamed(columns, &common.alias);
+            let how = common.materialized.as_ref().map(ToString::to_string).unwrap_or_default();
+            parts.push(format!("{sql_name}{names} AS {how}({sql})"));
+            self.commons.push(Common { name, sql_name, columns });
+        }
+        Ok(format!("WITH {} ", parts.join(", ")))
+    }
+
+    fn limit(&mut self, query: &Query) -> Result<String> {
+        let (mut limit, offset) = match &query.limit_clause {
+            None => (None, None),
+            Some(LimitClause::OffsetCommaLimit { offset, limit }) => (Some(limit), Some(offset)),
+            Some(LimitClause::LimitOffset { limit, offset, .. }) => {
+                (limit.as_ref(), offset.as_ref().map(|it| &it.value))
+            }
+        };
+        match &query.fetch {
+            Some(fetch) if fetch.with_ties || fetch.percent => return refuse(fetch, "a condition on rank() OVER (…)"),
+            Some(fetch) => (limit, self.found.postgres_spelling) = (fetch.quantity.as_ref(), true),
+            None if limit.is_none() && offset.is_none() => return Ok(String::new()),
+            None => {}
+        }
+        let mut number = |expr: Option<&Expr>, default: &str| match expr
+            .map(|expr| self.expression(expr))
+            .transpose()?
+        {
+            Some(value) if value.origin != Origin::Null => Ok::<_, SqlError>(self.convert(value, Type::Integer)?.sql),
+            _ => Ok(default.to_owned()),
+        };
+        let limit = number(limit, if query.fetch.is_some() { "1" } else { "-1" })?;
+        Ok(if offset.is_some() {
+            format!(" LIMIT {limit} OFFSET {}", number(offset, "0")?)
+        } else {
+            format!(" LIMIT {limit}")
+        })
+    }
+
+    fn body(&mut self, body: &SetExpr, order: &[OrderByExpr], own: Option<&TableAlias>) -> Result<(String, Columns)> {
+        self.enter()?;
+        self.outer.push(std::mem::take(&mut self.scope));
+        let (mut sql, columns) = match body {
+            SetExpr::Select(select) => self.select(select, order)?,
+            SetExpr::Query(query) => {
+                self.found.postgres_spelling = true;
+                self.query(query, None).map(|(sql, columns)| (format!("SELECT * FROM ({sql})"), columns))?
+            }
+            SetExpr::Values(values) if order.is_empty() => self.values(values)?,
+            SetExpr::Values(values) => {
+                self.values(values).map(|(sql, columns)| (format!("SELECT * FROM ({sql})"), columns))?
+            }
+            SetExpr::SetOperation { left, op, set_quantifier, right } => {
+                let operator = match (op.to_string(), set_quantifier) {
+                    (operator, SetQuantifier::None | SetQuantifier::Distinct) => operator,
+                    (operator, SetQuantifier::All) if operator == "UNION" => "UNION ALL".into(),
+                    _ => return refuse(&format!("{op} {set_quantifier}"), &op.to_string()),
+                };
+                self.compound(left, &operator, right, own)?
+            }
+            _ => return refuse(body, "SELECT … FROM …"),
+        };
+        if !matches!(body, SetExpr::Select(_)) {
+            self.scope.all.is_open = true;
+            sql += &self.order(order, &columns)?;
+        }
+        self.scope = self.outer.pop().unwrap_or_default();
+        self.leave(&sql)?;
+        Ok((sql, columns))
+    }
+
+    fn compound(
+        &mut self,
+        left: &SetExpr,
+        operator: &str,
+        right: &SetExpr,
+        own: Option<&TableAlias>,
+    ) -> Result<(String, Columns)> {
+        let (first, mut columns) = self.body(left, &[], own)?;
+        if let Some(alias) = own {
+            let name = alias.name.value.to_ascii_lowercase();
+            self.commons.push(Common { sql_name: quote_name(&name), name, columns: renamed(columns.clone(), alias).1 });
+        }
+        let (mut second, others) = self.body(right, &[], None)?;
+        // In SQLite, INTERSECT binds no tighter than UNION.
+        if self.is_postgres() && matches!(right, SetExpr::SetOperation { .. }) {
+            second = format!("SELECT * FROM ({second})");
+        }
+        for ((_, one), (_, other)) in columns.known.iter_mut().zip(others.known) {
+            if self.is_postgres() && one.kind != other.kind && one.kind.is_time() && other.kind.is_time() {
+                return Err(mismatch(operator, &[one.clone(), other]));
+            }
+            if one.origin == Origin::Null {
+                *one = other;
+            } else if other.origin != Origin::Null && (one.kind, &one.origin) != (other.kind, &other.origin) {
+                *one = Typed::new("", one.kind.common(other.kind));
+            }
+        }
+        Ok((format!("{first} {operator} {second}"), columns))
+    }
+
+    fn values(&mut self, values: &Values) -> Result<(String, Columns)> {
+        let mut rows = values.rows.iter().map(|row| self.expressions(&row.content)).collect::<Result<Vec<_>>>()?;
+        let mut columns = Columns::default();
+        for at in 0..rows.iter().map(Vec::len).min().unwrap_or(0) {
+            let mut column: Vec<Typed> = rows.iter().map(|row| row[at].clone()).collect();
+            columns.known.push((format!("column{}", at + 1), Typed::new("", self.unify(&mut column)?)));
+            rows.iter_mut().zip(column).for_each(|(row, value)| row[at] = value);
+        }
+        Ok((clause("VALUES", &rows.iter().map(|row| format!("({})", joined(row))).collect::<Vec<_>>()), columns))
+    }
+
+    fn select(&mut self, select: &Select, order: &[OrderByExpr]) -> Result<(String, Columns)> {
+        if let Some(sql) = Self::known_answer(select) {
+            self.found.system_table = true;
+            return Ok((sql, Columns { known: Vec::new(), is_open: true }));
+        }
+        let foreign = [
+            select.lateral_views.len(),
+            select.connect_by.len(),
+            select.cluster_by.len(),
+            select.distribute_by.len(),
+            select.sort_by.len(),
+        ];
+        if select.into.is_some() || select.qualify.is_some() || foreign != [0; 5] {
+            return refuse(&"a clause such as INTO or QUALIFY", "a plain SELECT, or a subquery with WHERE");
+        }
+        let GroupByExpr::Expressions(groups, _) = &select.group_by else {
+            return refuse(&select.group_by, "the columns");
+        };
+        let mut from = self.tables(&select.from)?;
+        let (list, columns) = self.list(select, groups, &mut from)?;
+        self.scope.aliases = columns.clone();
+        let mut rest = clause("FROM", &from);
+        if let Some(condition) = &select.selection {
+            rest += &format!(" WHERE {}", self.condition(condition)?);
+        }
+        let groups = groups
+            .iter()
+            .flat_map(|term| if let Expr::Tuple(terms) = term { terms } else { std::slice::from_ref(term) });
+        let groups = groups.map(|term| Ok(self.expression(term)?.sql));
+        rest += &clause("GROUP BY", &groups.collect::<Result<Vec<_>>>()?);
+        if let Some(condition) = &select.having {
+            self.scope.versions = 0;
+            rest += &format!(" HAVING {}", self.truth(condition)?);
+            self.found.indirect_version |= self.scope.versions > 0;
+        }
+        let windows = select.named_window.iter().map(|NamedWindowDefinition(name, window)| match window {
+            NamedWindowExpr::WindowSpec(window) => {
+                Ok(format!("{} AS {}", quote_name(&name.value), self.window(window)?))
+            }
+            NamedWindowExpr::NamedWindow(other) => refuse(other, "the window in parentheses"),
+        });
+        rest += &clause("WINDOW", &windows.collect::<Result<Vec<_>>>()?);
+        let sql = match &select.distinct {
+            Some(Distinct::On(keys)) => self.distinct_on(keys, order, &columns, &rest)?,
+            Some(Distinct::Distinct) => format!("SELECT DISTINCT {list}{rest}{}", self.order(order, &columns)?),
+            _ => format!("SELECT {list}{rest}{}", self.order(order, &columns)?),
+        };
+        Ok((sql, columns))
+    }
+
+    /// A condition of `WHERE` or `ON`.
+    pub(super) fn condition(&mut self, condition: &Expr) -> Result<String> {
+        self.scope.versions = 0;
+        let sql = self.truth(condition)?;
+        self.found.indirect_version |= self.scope.versions > direct_versions(condition);
+        Ok(sql)
+    }
+
+    fn list(&mut self, select: &Select, groups: &[Expr], from: &mut Vec<String>) -> Result<(String, Columns)> {
+        let (mut list, mut columns, written) = (Vec::new(), Columns::default(), self.source.items(select));
+        for (at, item) in select.projection.iter().enumerate() {
+            let (star, more) = match item {
+                SelectItem::Wildcard(_) => ("*".into(), self.scope.all.clone()),
+                SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(name), _) => {
+                    let name = split_name(name).1;
+                    let table = self.scope.tables.iter().find(|(known, _)| *known == name);
+                    (format!("{}.*", quote_name(&name)), table.map(|(_, columns)| columns.clone()).unwrap_or_default())
+                }
+                SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => {
+                    let name = match item {
+                        SelectItem::ExprWithAlias { alias, .. } if self.is_postgres() => folded(alias),
+                        SelectItem::ExprWithAlias { alias, .. } => alias.value.clone(),
+                        _ => self.name_of(expr, written.get(at).copied().unwrap_or_default()),
+                    };
+                    let value = match expr {
+                        Expr::Function(call) if is_set_function(call) && is_like_join(select, groups, at, &name) => {
+                            self.joined_function(call, from)?
+                        }
+                        _ => self.expression(expr)?,
+                    };
+                    (String::new(), Columns { known: vec![(name, value)], is_open: false })
+                }
+                _ => return refuse(item, "each column"),
+            };
+            if more.is_open || more.known.is_empty() {
+                list.push(star);
+            } else {
+                list.extend(more.known.iter().map(|(name, value)| format!("{} AS {}", value.sql, quote_name(name))));
+            }
+            self.count(more.known.iter().map(|(name, value)| name.len() + value.sql.len()).sum())?;
+            columns.append(more);
+            if columns.known.len() > MAX_COLUMNS {
+                return Err(SqlError::limit(format!("too many columns: more than {MAX_COLUMNS}")));
+            }
+        }
+        Ok((list.join(", "), columns))
+    }
+
+    fn name_of(&self, expr: &Expr, written: &str) -> String {
+        match last_name(expr) {
+            Some(name) => self
+                .scope
+                .all
+                .position(&folded(name))
+                .map_or_else(|| folded(name), |at| self.scope.all.known[at].0.clone()),
+            None if self.is_postgres() || written.contains("::") => column_name(expr),
+            None => written.into(),
+        }
+    }
+
+    /// The first row for each value of the keys.
+    fn distinct_on(&mut self, keys: &[Expr], order: &[OrderByExpr], columns: &Columns, rest: &str) -> Result<String> {
+        self.found.postgres_spelling = true;
+        if columns.is_open {
+            return refuse(&"DISTINCT ON with this *", "each column");
+        }
+        let mut values: Vec<Typed> = columns.known.iter().map(|(_, value)| value.clone()).collect();
+        let mut terms = Vec::new();
+        for term in keys.iter().chain(order.iter().map(|term| &term.expr)) {
+            let at = output_position(term, columns).unwrap_or(values.len());
+            if at == values.len() {
+                values.push(self.expression(term)?);
+            }
+            terms.push(values[at].known_as(format!("_{at}")).collated());
+        }
+        let (keys, sorted) = terms.split_at(keys.len());
+        let sorted: Vec<_> = sorted.iter().zip(order).map(|(sql, term)| self.directed(sql, term, false)).collect();
+        let (keys, order) = (keys.join(", "), clause("ORDER BY", &sorted));
+        let inner: Vec<_> = values.iter().enumerate().map(|(at, value)| format!("{} AS _{at}", value.sql)).collect();
+        let outer: Vec<_> =
+            columns.known.iter().enumerate().map(|(at, (name, _))| format!("_{at} AS {}", quote_name(name))).collect();
+        let (inner, outer) = (inner.join(", "), outer.join(", "));
+        Ok(format!(
+            "SELECT {outer} FROM (SELECT *, row_number() OVER (PARTITION BY {keys}{order}) AS _rank \
+             FROM (SELECT {inner}{rest})) WHERE _rank = 1{order}"
+        ))
+    }
+
+    /// `ORDER BY`, whose terms can name the result's `columns`.
+    pub(super) fn order(&mut self, order: &[OrderByExpr], columns: &Columns) -> Result<String> {
+        let mut terms = Vec::new();
+        for term in order {
+            let (value, reference) = match output_position(&term.expr, columns).map(|at| (at, &columns.known[at])) {
+                Some((_, (name, value))) if columns.is_open => (value.clone(), quote_name(name)),
+                Some((at, (_, value))) => (value.clone(), (at + 1).to_string()),
+                None => self.expression(&term.expr).map(|value| (value.clone(), value.sql))?,
+            };
+            if matches!(value.kind, Type::Array(_) | Type::Json) {
+                return refuse(&format!("ORDER BY a value of type {}", value.kind), "one of its elements");
+            }
+            terms.push(self.directed(
+                &value.known_as(reference).collated(),
+                term,
+                self.scope.keys.contains(&value.sql),
+            ));
+        }
+        Ok(clause("ORDER BY", &terms))
+    }
+
+    /// A key is left in the order of its index, which has NULL first.
+    fn directed(&self, sql: &str, term: &OrderByExpr, is_key: bool) -> String {
+        let descends = matches!(term.options.sort, Some(OrderBySort::Desc));
+        let nulls = match term.options.nulls_first.or((self.is_postgres() && !is_key).then_some(descends)) {
+            Some(true) => " NULLS FIRST",
+            Some(false) => " NULLS LAST",
+            None => "",
+        };
+        format!("{sql}{}{nulls}", if descends { " DESC" } else { "" })
+    }
+}
+
+/// Whether a function that returns rows gives the same in `FROM` as at this place of the select list.
+fn is_like_join(select: &Select, groups: &[Expr], at: usize, name: &str) -> bool {
+    let is_column = |item: &&SelectItem| match item {
+        SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => last_name(expr).is_some(),
+        _ => false,
+    };
+    match groups {
+        [] => select.projection.iter().filter(is_column).count() + 1 == select.projection.len(),
+        _ => groups.iter().map(ToString::to_string).any(|term| term == name || term.parse() == Ok(at + 1)),
+    }
+}

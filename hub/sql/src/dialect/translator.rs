@@ -1,0 +1,291 @@
+//! The state of a translation, and the conversions between types that all its parts need.
+
+use fluvial_base::table::Table;
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+use rusqlite::types::Value;
+
+use super::syntax::{Source, too_deep};
+use crate::error::{Result, SqlError, state};
+use crate::functions::cast::cast;
+use crate::functions::collations::{INTERVAL_COLLATION, TIME_COLLATION};
+use crate::types::Type;
+
+/// The version whose system tables are imitated. Newer clients adapt their queries to it.
+pub(crate) const SERVER_VERSION: &str = concat!("14.0 (Fluvial ", env!("CARGO_PKG_VERSION"), ")");
+/// The longest statement that SQLite must take.
+pub const MAX_TRANSLATED_BYTES: u32 = 512 * 1024;
+/// Of all parts together. An operand can be repeated, and so can a part that repeats one.
+const MAX_WRITTEN_BYTES: usize = 32 * 1024 * 1024;
+const MAX_DEPTH: usize = 500;
+
+/// Whose answer is given where both databases accept a statement: for the order of NULL, the case in `LIKE`, division,
+/// casts and the names of columns.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Rules {
+    Postgres,
+    Sqlite,
+}
+
+/// What a statement can learn about its session.
+#[derive(Debug, Clone)]
+pub struct Context {
+    pub(crate) tables: &'static [Table],
+    /// For a statement whose spelling does not decide.
+    pub(crate) rules: Rules,
+    pub(crate) user: String,
+    pub(crate) now: Timestamp,
+    pub(crate) zone: TimeZone,
+    pub(crate) database: String,
+    pub(crate) process: i32,
+}
+
+impl Context {
+    /// A session in UTC.
+    #[must_use]
+    pub fn new(tables: &'static [Table], rules: Rules, user: &str, now: Timestamp) -> Self {
+        Self { tables, rules, user: user.into(), now, zone: TimeZone::UTC, database: "fluvial".into(), process: 0 }
+    }
+}
+
+/// A translated expression. Its text needs no further parentheses as an operand.
+#[derive(Debug, Clone)]
+pub(super) struct Typed {
+    pub sql: String,
+    pub kind: Type,
+    pub origin: Origin,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub(super) enum Origin {
+    Computed,
+    Collated,
+    /// A column of the catalog, by its name there.
+    Column(&'static str),
+    /// This and the next two take the type that their place asks for.
+    Literal(String),
+    Null,
+    Parameter(usize),
+}
+
+impl Typed {
+    pub fn new(sql: impl Into<String>, kind: Type) -> Self {
+        Self { sql: sql.into(), kind, origin: Origin::Computed }
+    }
+
+    pub fn literal(text: &str) -> Self {
+        Self { sql: quote(text), kind: Type::Text, origin: Origin::Literal(text.into()) }
+    }
+
+    pub fn is_untyped(&self) -> bool {
+        matches!(self.origin, Origin::Literal(_) | Origin::Null | Origin::Parameter(_))
+    }
+
+    /// Its text for comparing, sorting and grouping.
+    pub fn collated(&self) -> String {
+        match self.kind {
+            _ if self.origin == Origin::Collated => self.sql.clone(),
+            Type::Time => format!("{} COLLATE {TIME_COLLATION}", self.sql),
+            Type::Interval => format!("{} COLLATE {INTERVAL_COLLATION}", self.sql),
+            _ => self.sql.clone(),
+        }
+    }
+
+    /// The same value under a name.
+    pub fn known_as(&self, sql: String) -> Self {
+        Self { sql, kind: self.kind, origin: if self.is_untyped() { Origin::Computed } else { self.origin.clone() } }
+    }
+}
+
+/// The columns of a table or a query.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Columns {
+    pub known: Vec<(String, Typed)>,
+    /// Whether there are others, which only SQLite knows.
+    pub is_open: bool,
+}
+
+impl Columns {
+    pub fn position(&self, name: &str) -> Option<usize> {
+        let exact = self.known.iter().position(|(known, _)| known == name);
+        exact.or_else(|| self.known.iter().position(|(known, _)| known.eq_ignore_ascii_case(name)))
+    }
+
+    pub fn get(&self, name: &str) -> Option<&Typed> {
+        self.position(name).map(|at| &self.known[at].1)
+    }
+
+    pub fn append(&mut self, other: Self) {
+        self.known.extend(other.known);
+        self.is_open |= other.is_open;
+    }
+}
+
+/// What the expressions of one `SELECT` can name.
+#[derive(Default)]
+pub(super) struct Scope {
+    pub tables: Vec<(String, Columns)>,
+    /// What `*` stands for.
+    pub all: Columns,
+    pub aliases: Columns,
+    /// The indexed columns that cannot be NULL.
+    pub keys: Vec<String>,
+    /// How often a version column has been named.
+    pub versions: usize,
+}
+
+/// A query of `WITH`.
+pub(super) struct Common {
+    pub name: String,
+    pub sql_name: String,
+    pub columns: Columns,
+}
+
+/// What a statement has turned out to contain.
+#[derive(Default)]
+pub(super) struct Found {
+    pub postgres_spelling: bool,
+    pub sqlite_spelling: bool,
+    pub catalog_table: bool,
+    pub system_table: bool,
+    pub indirect_version: bool,
+}
+
+pub(super) struct Translator<'a> {
+    pub source: &'a Source<'a>,
+    pub context: &'a Context,
+    pub rules: Rules,
+    pub parameters: Vec<Type>,
+    pub scope: Scope,
+    /// The innermost last.
+    pub outer: Vec<Scope>,
+    pub commons: Vec<Common>,
+    pub found: Found,
+    depth: usize,
+    written: usize,
+}
+
+pub(super) fn quote(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
+}
+
+/// SQLite would take an unknown name in double quotes for text.
+pub(super) fn quote_name(name: &str) -> String {
+    format!("`{}`", name.replace('`', "``"))
+}
+
+pub(super) fn joined(items: &[Typed]) -> String {
+    items.iter().map(|item| item.sql.as_str()).collect::<Vec<_>>().join(", ")
+}
+
+pub(super) fn refuse<T>(what: &dyn std::fmt::Display, instead: &str) -> Result<T> {
+    Err(SqlError::unsupported(format!("{:.80} is not supported: write {instead}", what.to_string())))
+}
+
+pub(super) fn mismatch(what: &str, operands: &[Typed]) -> SqlError {
+    let kinds: Vec<String> = operands.iter().map(|operand| operand.kind.to_string()).collect();
+    let instead = match operands.iter().any(|operand| operand.kind.is_temporal()) {
+        true => "a cast, an interval such as interval '7 days', or extract(epoch from x) for seconds",
+        false => "the arguments that it takes in PostgreSQL, with casts such as x::bigint or x::text",
+    };
+    SqlError::new(state::UNDEFINED_FUNCTION, format!("{what} does not take ({}): write {instead}", kinds.join(", ")))
+}
+
+impl<'a> Translator<'a> {
+    pub fn new(source: &'a Source<'a>, context: &'a Context, rules: Rules, parameters: Vec<Type>) -> Self {
+        let (scope, outer, commons, found) = Default::default();
+        Self { source, context, rules, parameters, scope, outer, commons, found, depth: 0, written: 0 }
+    }
+
+    pub fn is_postgres(&self) -> bool {
+        self.rules == Rules::Postgres
+    }
+
+    pub fn is_introspection(&self) -> bool {
+        self.found.system_table && !self.found.catalog_table
+    }
+
+    /// Begins a part of the statement.
+    pub fn enter(&mut self) -> Result<()> {
+        self.depth += 1;
+        if self.depth > MAX_DEPTH { Err(too_deep()) } else { Ok(()) }
+    }
+
+    /// Ends it.
+    pub fn leave(&mut self, sql: &str) -> Result<()> {
+        self.depth -= 1;
+        self.count(sql.len())
+    }
+
+    pub fn count(&mut self, bytes: usize) -> Result<()> {
+        self.written += bytes;
+        if bytes > MAX_TRANSLATED_BYTES as usize || self.written > MAX_WRITTEN_BYTES { Err(too_deep()) } else { Ok(()) }
+    }
+
+    pub fn zone(&self) -> String {
+        quote(self.context.zone.iana_name().unwrap_or("UTC"))
+    }
+
+    /// The value of a literal as a type.
+    pub fn constant(&self, text: &str, kind: Type) -> Result<Typed> {
+        let Context { now, zone, .. } = self.context;
+        let today = || zone.to_datetime(*now).date();
+        let (text, from) = match text {
+            "now" if kind == Type::Time => (format!("{now:.6}"), Type::Text),
+            "now" if kind.is_time() => (format!("{now:.6}"), Type::Time),
+            "today" if kind.is_time() => (today().to_string(), Type::Date),
+            "yesterday" if kind.is_time() => (today().yesterday().unwrap_or_default().to_string(), Type::Date),
+            "tomorrow" if kind.is_time() => (today().tomorrow().unwrap_or_default().to_string(), Type::Date),
+            _ => (text.to_owned(), Type::Text),
+        };
+        let sql = match cast(text.into(), from, kind, zone)? {
+            Value::Null => "NULL".into(),
+            Value::Integer(number) => format!("({number})"),
+            Value::Real(number) => format!("({number:?})").replace("inf", "9e999"),
+            Value::Text(text) => quote(&text),
+            Value::Blob(bytes) => format!("x'{}'", hex::encode(bytes)),
+        };
+        Ok(Typed::new(sql, kind))
+    }
+
+    pub fn convert(&mut self, value: Typed, to: Type) -> Result<Typed> {
+        let from = value.kind;
+        match &value.origin {
+            _ if to == Type::Unknown => return Ok(value),
+            Origin::Literal(text) => return self.constant(text, to),
+            Origin::Parameter(index) => self.parameters[*index] = to,
+            _ if from == to => return Ok(value),
+            _ if (from.is_temporal() && to.is_number()) || (from.is_number() && to.is_temporal()) => {
+                let instead = "extract(epoch from x), to_timestamp(seconds) or n * interval '1 second'";
+                return refuse(&format!("a cast from {from} to {to}"), instead);
+            }
+            _ => {}
+        }
+        let is_unchanged = value.is_untyped()
+            || (from.is_integer() && matches!(to, Type::Small | Type::Integer | Type::Numeric(_)))
+            || (from.is_number() && to == Type::Numeric(None));
+        let call = || format!("fv_cast({}, {}, {}, {})", value.sql, from.code(), to.code(), self.zone());
+        Ok(Typed::new(if is_unchanged { value.sql.clone() } else { call() }, to))
+    }
+
+    /// Gives values that stand for one another, such as the results of a `CASE`, one type.
+    pub fn unify(&mut self, values: &mut [Typed]) -> Result<Type> {
+        let kinds = values.iter().filter(|value| !value.is_untyped()).map(|value| value.kind);
+        let Some(mut kind) = kinds.reduce(Type::common) else {
+            return Ok(if values.iter().any(|value| value.kind == Type::Text) { Type::Text } else { Type::Unknown });
+        };
+        for value in values {
+            match &value.origin {
+                // SQLite mixes types, as in `coalesce(finished_at, 'never')`.
+                Origin::Literal(text) if self.constant(text, kind).is_err() => kind = Type::Unknown,
+                Origin::Literal(_) if !self.is_postgres() && kind.is_number() => kind = Type::Unknown,
+                Origin::Parameter(_) => *value = self.convert(value.clone(), kind)?,
+                _ if !self.is_postgres() => {}
+                Origin::Literal(_) => *value = self.convert(value.clone(), kind)?,
+                _ if kind.is_time() => *value = self.convert(value.clone(), kind)?,
+                _ => {}
+            }
+        }
+        Ok(kind)
+    }
+}

@@ -1,0 +1,43 @@
+//! The functions and collations that translated statements need in SQLite.
+//!
+//! Invariant: each depends on its arguments alone and bounds its memory, since users can also call it directly.
+
+mod aggregates;
+mod call;
+pub(crate) mod cast;
+pub(crate) mod collations;
+mod format;
+mod json;
+mod numbers;
+mod sqlite;
+mod text;
+mod times;
+
+use rusqlite::Connection;
+use rusqlite::types::{Value, ValueRef};
+
+use self::call::{Call, pure};
+pub use self::collations::TIME_COLLATION;
+
+/// What the names of the functions begin with, except those that SQLite defines.
+pub const PREFIX: &str = "fv_";
+
+/// Adds them all to a connection.
+///
+/// # Errors
+/// If SQLite does not take one.
+pub fn register(connection: &Connection) -> rusqlite::Result<()> {
+    let all =
+        [cast::FUNCTIONS, format::FUNCTIONS, json::FUNCTIONS, numbers::FUNCTIONS, text::FUNCTIONS, times::FUNCTIONS];
+    for &(name, arguments, function) in all.into_iter().flatten() {
+        connection.create_scalar_function(name, arguments, pure(), move |context| {
+            if (0..context.len()).any(|at| context.get_raw(at) == ValueRef::Null) {
+                return Ok(Value::Null);
+            }
+            function(&Call(context)).map_err(|error| rusqlite::Error::UserFunctionError(error.into()))
+        })?;
+    }
+    aggregates::register(connection)?;
+    collations::register(connection)?;
+    sqlite::register(connection)
+}

@@ -1,0 +1,167 @@
+//! `to_char`, its reverse for times, and sizes with units.
+
+use jiff::ZonedDateTime;
+use jiff::fmt::strtime;
+use rusqlite::types::Value;
+
+use super::call::{Call, Function, in_range};
+use super::numbers::round;
+use crate::error::{Result, SqlError};
+use crate::interval::{HOUR, Interval, MINUTE, SECOND, whole};
+use crate::types::Type;
+use crate::values::{fixed_point, of_local};
+
+pub(super) const FUNCTIONS: &[Function] = &[
+    ("fv_time_to_char", 3, time_to_char),
+    ("fv_interval_to_char", 2, interval_to_char),
+    ("fv_number_to_char", 2, number_to_char),
+    ("fv_parse_time", 3, parse_time),
+    ("fv_size_pretty", 1, |call| {
+        let (mut halves, mut unit) = ((call.real(0)? * 2.0).abs(), 0);
+        if halves < 20_480.0 {
+            return Ok(format!("{} bytes", call.text(0)).into());
+        }
+        while halves >= 20_479.0 && unit + 1 < SIZE_UNITS.len() {
+            (halves, unit) = ((halves / 1024.0).trunc(), unit + 1);
+        }
+        Ok(format!("{} {}", (halves / 2.0).round().copysign(call.real(0)?), SIZE_UNITS[unit]).into())
+    }),
+    ("fv_size_bytes", 1, |call| {
+        let text = call.text(0);
+        let (number, unit) = text.find(char::is_alphabetic).map_or((&*text, "bytes"), |at| text.split_at(at));
+        let power = SIZE_UNITS.iter().position(|known| known.eq_ignore_ascii_case(unit.trim()));
+        let size = number.trim().parse::<f64>().ok().zip(power);
+        let (number, power) =
+            size.ok_or_else(|| SqlError::data(format!("'{text:.40}' is no size: write it like '10 MB'")))?;
+        Ok(in_range(whole((number * 1024_f64.powi(power as i32)).round()))?.into())
+    }),
+];
+
+const SIZE_UNITS: [&str; 6] = ["bytes", "kB", "MB", "GB", "TB", "PB"];
+
+/// PostgreSQL's patterns, each before its prefixes, with those of `strftime`. The ones without are known to be patterns.
+#[rustfmt::skip]
+const PATTERNS: &[(&str, &str)] = &[
+    ("YYYY", "%Y"), ("YYY", ""), ("YY", "%y"), ("Y", ""), ("MONTH", "%B"), ("MON", "%b"), ("MM", "%m"), ("MI", "%M"),
+    ("MS", "%3f"), ("DAY", "%A"), ("DY", "%a"), ("DDD", "%j"), ("DD", "%d"), ("D", ""), ("HH24", "%H"), ("HH12", "%I"),
+    ("HH", "%I"), ("SSSS", ""), ("SS", "%S"), ("US", "%6f"), ("AM", "%p"), ("PM", "%p"), ("IYYY", "%G"), ("IW", "%V"),
+    ("IDDD", ""), ("ID", "%u"), ("I", ""), ("Q", "%q"), ("WW", ""), ("W", ""), ("TZH", ""), ("TZM", ""), ("TZ", "%Z"),
+    ("OF", "%:z"), ("TH", ""), ("TM", ""), ("FF", ""), ("FX", ""), ("CC", ""), ("J", ""), ("RM", ""), ("SP", ""),
+    ("AD", ""), ("BC", ""), ("A.D.", ""), ("B.C.", ""), ("A.M.", ""), ("P.M.", ""), ("\\", ""),
+];
+
+fn unsupported(pattern: &str, example: &str) -> SqlError {
+    SqlError::data(format!("the pattern '{pattern:.40}' is not supported here: write one like '{example}'"))
+}
+
+/// Replaces each pattern of a format by what `field` makes of its two spellings.
+fn fill(mut rest: &str, field: &dyn Fn(&str, &str) -> Option<String>) -> Result<String> {
+    let mut out = String::new();
+    while !rest.is_empty() {
+        let unpadded = rest.strip_prefix("FM").or(rest.strip_prefix("fm"));
+        rest = unpadded.unwrap_or(rest);
+        let found = PATTERNS.iter().find_map(|(name, code)| {
+            let written = rest.get(..name.len()).filter(|written| written.eq_ignore_ascii_case(name))?;
+            let is_word = matches!(*name, "MONTH" | "MON" | "DAY" | "DY");
+            let tail = &written[usize::from(is_word)..];
+            (written == *name || !tail.contains(char::is_uppercase)).then_some((*name, *code, written))
+        });
+        if let Some((name, code, written)) = found {
+            let text = field(name, code).ok_or_else(|| unsupported(written, "YYYY-MM-DD \"at\" HH24:MI:SS"))?;
+            out += &match (unpadded, text.parse::<i64>()) {
+                _ if text.starts_with('%') => text,
+                (Some(_), Ok(number)) if !matches!(name, "MS" | "US" | "OF" | "TZ") => number.to_string(),
+                _ => {
+                    let width = if unpadded.is_none() && matches!(name, "MONTH" | "DAY") { 9 } else { 0 };
+                    match format!("{text:width$}") {
+                        text if written == name => text.to_uppercase(),
+                        text if written.starts_with(char::is_lowercase) => text.to_lowercase(),
+                        text => text,
+                    }
+                }
+            };
+            rest = &rest[name.len()..];
+        } else {
+            let (text, after) = match rest.strip_prefix('"') {
+                Some(quoted) => quoted.split_once('"').unwrap_or((quoted, "")),
+                None => rest.split_at(rest.chars().next().map_or(0, char::len_utf8)),
+            };
+            out += text;
+            rest = after;
+        }
+    }
+    Ok(out)
+}
+
+fn time_to_char(call: &Call<'_>) -> Result<Value> {
+    let time = ZonedDateTime::new(call.time(0)?, call.zone(2)?);
+    let field = |name: &str, code: &str| match name {
+        "D" => Some(time.weekday().to_sunday_one_offset().to_string()),
+        "W" => Some(((time.day() + 6) / 7).to_string()),
+        "WW" => Some(format!("{:02}", (time.day_of_year() + 6) / 7)),
+        _ if code.is_empty() => None,
+        _ => Some(strtime::format(code, &time).ok()?.trim_end_matches(":00").into()),
+    };
+    fill(&call.text(1), &field).map(Value::Text)
+}
+
+fn interval_to_char(call: &Call<'_>) -> Result<Value> {
+    let Interval { days, microseconds: time, .. } = call.interval(0)?;
+    let signed = |number: i64| Some(format!("{}{:02}", if number < 0 { "-" } else { "" }, number.abs()));
+    let field = |name: &str, _: &str| match name {
+        "DD" => Some(format!("{days:02}")),
+        "HH24" => signed(time / HOUR),
+        "MI" => signed(time / MINUTE % 60),
+        "SS" => signed(time / SECOND % 60),
+        "MS" => Some(format!("{:03}", time % SECOND / 1000)),
+        _ => None,
+    };
+    fill(&call.text(1), &field).map(Value::Text)
+}
+
+fn parse_time(call: &Call<'_>) -> Result<Value> {
+    let (text, format) = (call.text(0), call.text(1));
+    let is_read = |name: &str| matches!(name, "YYYY" | "MM" | "MON" | "MONTH" | "DD" | "HH24" | "MI" | "SS");
+    let codes = fill(&format.replace('%', "%%"), &|name, code| is_read(name).then(|| code.into()))?;
+    // A missing month or day is the first.
+    let local = strtime::parse(format!("%m %d {codes}"), format!("01 01 {text}")).and_then(|it| it.to_datetime());
+    let local = local.map_err(|_| SqlError::data(format!("cannot read '{text:.40}': write it as '{format:.40}'")))?;
+    in_range(of_local(local, Type::Time, &call.zone(2)?))
+}
+
+fn number_to_char(call: &Call<'_>) -> Result<Value> {
+    let written = call.text(1);
+    let format = written.to_ascii_uppercase().replace('G', ",").replace('D', ".");
+    let (is_padded, format) = format.strip_prefix("FM").map_or((true, &*format), |rest| (false, rest));
+    let (format, suffix) = format.split_at(format.trim_end_matches(['%', ' ']).len());
+    let (before, after) = format.split_once('.').unwrap_or((format, ""));
+    let is_valid = before.starts_with(['9', '0']) && format.ends_with(['9', '0']) && format.len() < 100;
+    if !is_valid || before.contains(|c| !"90,".contains(c)) || after.contains(|c| !"90".contains(c)) {
+        return Err(unsupported(&written, "FM999,990.00"));
+    }
+    let number = round(call.real(0)?, after.len() as i32, f64::round);
+    let text = match call.value(0) {
+        Value::Integer(number) => format!("{}.{}", number.unsigned_abs(), "0".repeat(after.len())),
+        _ => fixed_point(number.abs(), after.len()),
+    };
+    let (integer, mut fraction) = text.split_once('.').unwrap_or((&text, ""));
+    if !is_padded {
+        fraction = &fraction
+            [..fraction.trim_end_matches('0').len().max(after.trim_end_matches('9').len()).min(fraction.len())];
+    }
+    let integer = if integer == "0" && !fraction.is_empty() { "" } else { integer };
+    let least = before.trim_start_matches(['9', ',']).replace(',', "").len();
+    let (mut digits, mut out) = (format!("{integer:0>least$}"), String::new());
+    for place in before.chars().rev() {
+        if !digits.is_empty() {
+            out.insert(0, if place == ',' { ',' } else { digits.pop().unwrap_or('0') });
+        }
+    }
+    if !digits.is_empty() {
+        out = format.replace(['9', '0'], "#");
+    } else if !after.is_empty() {
+        out.extend([".", fraction]);
+    }
+    let width = if is_padded { format.len() + 1 } else { 0 };
+    Ok(format!("{:>width$}{suffix}", if number < 0.0 { format!("-{out}") } else { out }).into())
+}

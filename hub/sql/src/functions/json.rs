@@ -1,0 +1,83 @@
+//! The operators of `jsonb` and of arrays.
+
+use std::collections::HashSet;
+
+use rusqlite::types::Value;
+use serde_json::Value as Json;
+
+use super::call::{Call, Function, check_size};
+use crate::error::{Result, SqlError};
+use crate::types::Type;
+use crate::values::{json_text, to_text};
+
+/// Bounds the time of `@>`, which compares each element of one side with each of the other.
+const MAX_COMPARED_BYTES: usize = 64 * 1024 * 1024;
+
+pub(super) const FUNCTIONS: &[Function] = &[
+    ("fv_json_member", 2, |call| Ok(member(call)?.as_ref().map(json_text).into())),
+    ("fv_json_text", 2, |call| Ok(member(call)?.as_ref().and_then(unquoted).into())),
+    // The same array or object, with each value as text.
+    ("fv_json_texts", 1, |call| {
+        let texts: Json = match json(call, 0)? {
+            Json::Array(items) => items.iter().map(unquoted).collect(),
+            Json::Object(members) => members.iter().map(|(key, value)| (key, unquoted(value))).collect(),
+            other => return Err(SqlError::data(format!("{other} has no elements: write an array or an object"))),
+        };
+        Ok(texts.to_string().into())
+    }),
+    ("fv_json_has", 2, |call| {
+        let (json, key) = (json(call, 0)?, call.text(1));
+        Ok((json.get(&*key).is_some() || contains(&json, &key.into(), true)).into())
+    }),
+    ("fv_json_contains", 2, |call| {
+        if call.text(0).len() * call.text(1).len() > MAX_COMPARED_BYTES {
+            return Err(SqlError::data("the operands of @> are too large: write a join of their elements"));
+        }
+        Ok(contains(&json(call, 0)?, &json(call, 1)?, true).into())
+    }),
+    ("fv_overlap", 2, |call| {
+        let (one, other) = (json(call, 0)?, json(call, 1)?);
+        let known: HashSet<&Json> = one.as_array().into_iter().flatten().filter(|item| !item.is_null()).collect();
+        Ok(other.as_array().into_iter().flatten().any(|item| known.contains(item)).into())
+    }),
+    ("fv_element", 2, |call| {
+        let index = usize::try_from(call.integer(1)?.saturating_sub(1)).unwrap_or(usize::MAX);
+        Ok(call.array(0)?.into_iter().nth(index).unwrap_or(Value::Null))
+    }),
+    ("fv_join", 4, |call| {
+        let (separator, kind, zone) = (call.text(1), Type::of_code(call.integer(2)?), call.zone(3)?);
+        let texts: Vec<String> = call.array(0)?.iter().filter_map(|it| to_text(it, kind.info().kind, &zone)).collect();
+        check_size(texts.len() * separator.len())?;
+        Ok(texts.join(&separator).into())
+    }),
+];
+
+fn json(call: &Call<'_>, at: usize) -> Result<Json> {
+    call.parsed(at, Type::Json, |text| text.parse().ok())
+}
+
+fn unquoted(json: &Json) -> Option<String> {
+    (!json.is_null()).then(|| json.as_str().map_or_else(|| json_text(json), str::to_owned))
+}
+
+fn member(call: &Call<'_>) -> Result<Option<Json>> {
+    Ok(match (json(call, 0)?, call.value(1)) {
+        (Json::Object(mut members), Value::Text(key)) => members.remove(&key),
+        (Json::Array(items), Value::Integer(index @ 0..)) => items.into_iter().nth(index as usize),
+        (Json::Array(items), Value::Integer(index)) => items.into_iter().nth_back(index.unsigned_abs() as usize - 1),
+        _ => None,
+    })
+}
+
+fn contains(whole: &Json, part: &Json, is_top: bool) -> bool {
+    match (whole, part) {
+        (Json::Object(whole), Json::Object(part)) => {
+            part.iter().all(|(key, part)| whole.get(key).is_some_and(|whole| contains(whole, part, false)))
+        }
+        (Json::Array(whole), Json::Array(part)) => {
+            part.iter().all(|part| whole.iter().any(|whole| contains(whole, part, false)))
+        }
+        (Json::Array(whole), _) => is_top && !part.is_object() && whole.contains(part),
+        _ => whole == part,
+    }
+}

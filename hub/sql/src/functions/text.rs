@@ -1,0 +1,201 @@
+//! PostgreSQL's functions of text, `LIKE` and regular expressions.
+
+use std::sync::Arc;
+
+use regex::{Captures, Regex, RegexBuilder};
+use rusqlite::types::Value;
+
+use super::call::{Call, Function, MAX_REGEX_BYTES, check_size, in_range};
+use crate::error::{Result, SqlError};
+use crate::values::json_array;
+
+/// As for SQLite's own `LIKE`. It bounds the time of a match.
+const MAX_PATTERN_BYTES: usize = 256;
+/// Each search for a further match may read the whole rest of the text.
+const MAX_SEARCHED_BYTES: usize = 64 * 1024 * 1024;
+
+pub(super) const FUNCTIONS: &[Function] = &[
+    ("fv_lower", 1, |call| Ok(call.text(0).chars().map(lower).collect::<String>().into())),
+    ("fv_upper", 1, |call| Ok(call.text(0).chars().map(upper).collect::<String>().into())),
+    ("fv_initcap", 1, |call| {
+        let mut in_word = false;
+        let cased = |c: char| if std::mem::replace(&mut in_word, c.is_alphanumeric()) { lower(c) } else { upper(c) };
+        Ok(call.text(0).chars().map(cased).collect::<String>().into())
+    }),
+    ("fv_reverse", 1, |call| Ok(call.text(0).chars().rev().collect::<String>().into())),
+    ("fv_substr", 3, |call| {
+        let (start, count) = (call.integer(1)?.saturating_sub(1), call.integer(2)?);
+        in_range((count >= 0).then(|| slice(call, start, start.saturating_add(count))))
+    }),
+    ("fv_left", 2, |call| {
+        call.integer(1).map(|count| slice(call, 0, if count < 0 { length(call) + count } else { count }))
+    }),
+    ("fv_right", 2, |call| {
+        let count = call.integer(1)?;
+        Ok(slice(call, if count < 0 { count.saturating_neg() } else { length(call) - count }, i64::MAX))
+    }),
+    ("fv_padding", 3, |call| {
+        let count = call.integer(1)?.saturating_sub(length(call)).max(0) as usize;
+        check_size(count)?;
+        Ok(call.text(2).chars().cycle().take(count).collect::<String>().into())
+    }),
+    ("fv_repeat", 2, |call| {
+        let (text, count) = (call.text(0), call.integer(1)?.max(0) as usize);
+        check_size(text.len().saturating_mul(count))?;
+        Ok(text.repeat(count).into())
+    }),
+    ("fv_split_part", 3, |call| {
+        let (text, number) = (call.text(0), call.integer(2)?);
+        let (mut parts, skipped) =
+            (split(&text, &call.text(1)).into_iter(), in_range(number.unsigned_abs().checked_sub(1))?);
+        let part = if number < 0 { parts.nth_back(skipped as usize) } else { parts.nth(skipped as usize) };
+        Ok(part.unwrap_or_default().to_owned().into())
+    }),
+    ("fv_split", 2, |call| array(split(&call.text(0), &call.text(1)).into_iter().map(Some))),
+    ("fv_like", 4, |call| {
+        let ignores_case = call.integer(3)? != 0;
+        let is_same = |one, other| one == other || (ignores_case && lower(one) == lower(other));
+        Ok(like(&call.text(0), &pattern(call, 1)?, is_same).into())
+    }),
+    // A pattern for SQLite's `LIKE`, and so for the file index, that matches at least as much.
+    ("fv_loose_pattern", 2, |call| {
+        let loose = |piece| match piece {
+            Piece::Any => '%',
+            Piece::Character(c) if c.is_ascii() || (c.to_lowercase().eq([c]) && c.to_uppercase().eq([c])) => c,
+            _ => '_',
+        };
+        Ok(pattern(call, 0)?.into_iter().map(loose).collect::<String>().into())
+    }),
+    ("fv_regexp_like", 3, |call| Ok(regex(call)?.is_match(&call.text(0)).into())),
+    ("fv_regexp_match", 3, |call| match regex(call)?.captures(&call.text(0)) {
+        Some(groups) => array(groups.iter().skip((groups.len() > 1).into()).map(|group| Some(group?.as_str()))),
+        None => Ok(Value::Null),
+    }),
+    ("fv_regexp_replace", 4, replace),
+];
+
+/// Only ASCII has a counterpart in ASCII, as the file index assumes.
+fn recased(original: char, mut mapped: impl Iterator<Item = char>) -> char {
+    mapped.next().filter(|first| mapped.next().is_none() && first.is_ascii() == original.is_ascii()).unwrap_or(original)
+}
+
+fn lower(character: char) -> char {
+    recased(character, character.to_lowercase())
+}
+
+fn upper(character: char) -> char {
+    recased(character, character.to_uppercase())
+}
+
+fn length(call: &Call<'_>) -> i64 {
+    call.text(0).chars().count() as i64
+}
+
+fn slice(call: &Call<'_>, start: i64, end: i64) -> Value {
+    call.text(0).chars().take(end.max(0) as usize).skip(start.max(0) as usize).collect::<String>().into()
+}
+
+fn split<'a>(text: &'a str, separator: &str) -> Vec<&'a str> {
+    match (text, separator) {
+        ("", _) => Vec::new(),
+        (_, "") => vec![text],
+        _ => text.split(separator).collect(),
+    }
+}
+
+fn array<'a>(items: impl Iterator<Item = Option<&'a str>> + Clone) -> Result<Value> {
+    check_size(items.clone().map(|item| item.map_or(0, str::len) + "\"\",".len()).sum())?;
+    Ok(json_array(items.map(|item| item.map(str::to_owned).into()).collect()).into())
+}
+
+#[derive(Clone, Copy)]
+enum Piece {
+    Any,
+    One,
+    Character(char),
+}
+
+/// The `LIKE` pattern in an argument. The next is its escape character.
+fn pattern(call: &Call<'_>, at: usize) -> Result<Vec<Piece>> {
+    let (text, escape) = (call.text(at), call.text(at + 1).chars().next());
+    if text.len() > MAX_PATTERN_BYTES {
+        return Err(SqlError::data(format!("a LIKE pattern is too large: it has more than {MAX_PATTERN_BYTES} bytes")));
+    }
+    let (mut pieces, mut characters) = (Vec::new(), text.chars());
+    let unfinished =
+        || SqlError::data(format!("the pattern '{text}' ends with its escape character: write that twice"));
+    while let Some(next) = characters.next() {
+        pieces.push(match next {
+            _ if Some(next) == escape => Piece::Character(characters.next().ok_or_else(unfinished)?),
+            '%' => Piece::Any,
+            '_' => Piece::One,
+            _ => Piece::Character(next),
+        });
+    }
+    Ok(pieces)
+}
+
+fn like(text: &str, pattern: &[Piece], is_same: impl Fn(char, char) -> bool) -> bool {
+    // After a mismatch, the latest `%` takes one more character.
+    let (mut rest, mut at, mut latest) = (text.chars(), 0, None);
+    loop {
+        let piece = pattern.get(at);
+        at += 1;
+        if let Some(Piece::Any) = piece {
+            latest = Some((rest.clone(), at));
+            continue;
+        }
+        match (piece, rest.next(), &mut latest) {
+            (piece, None, _) => return piece.is_none(),
+            (Some(Piece::One), ..) => {}
+            (Some(Piece::Character(wanted)), Some(found), _) if is_same(*wanted, found) => {}
+            (.., Some((start, after))) => {
+                start.next();
+                (rest, at) = (start.clone(), *after);
+            }
+            (.., None) => return false,
+        }
+    }
+}
+
+/// The regular expression in the second argument, with the flags in the third.
+fn regex(call: &Call<'_>) -> Result<Arc<Regex>> {
+    let flags = call.text(2);
+    if flags.contains(|flag| !"gi".contains(flag)) {
+        return Err(SqlError::data(format!("the flags '{flags:.20}' are not supported: write g, i or both")));
+    }
+    let source = format!("(?s{}){}", if flags.contains('i') { "i" } else { "" }, call.text(1));
+    if let Some(known) = call.0.get_aux::<Regex>(1).ok().flatten().filter(|known| known.as_str() == source) {
+        return Ok(known);
+    }
+    let regex = RegexBuilder::new(&source).size_limit(MAX_REGEX_BYTES).build();
+    let regex = regex.map_err(|error| SqlError::data(error.to_string()))?;
+    call.0.set_aux(1, regex).map_err(|error| SqlError::data(error.to_string()))
+}
+
+fn replace(call: &Call<'_>) -> Result<Value> {
+    let (text, replacement, regex) = (call.text(0), call.text(3), regex(call)?);
+    let (mut out, mut copied) = (String::new(), 0);
+    let most = if call.text(2).contains('g') { usize::MAX } else { 1 };
+    for (count, groups) in regex.captures_iter(&text).take(most).enumerate() {
+        if count * (text.len() + replacement.len()) > MAX_SEARCHED_BYTES {
+            return Err(SqlError::data(format!("too many matches in a text of {} bytes: write replace()", text.len())));
+        }
+        out += &text[copied..groups.get_match().start()];
+        copied = groups.get_match().end();
+        expand(&replacement, &groups, &mut out)?;
+    }
+    Ok((out + &text[copied..]).into())
+}
+
+fn expand(replacement: &str, groups: &Captures<'_>, out: &mut String) -> Result<()> {
+    let mut characters = replacement.chars().peekable();
+    while let Some(next) = characters.next() {
+        match characters.next_if(|after| next == '\\' && matches!(after, '1'..='9' | '&' | '\\')) {
+            None | Some('\\') => out.push(next),
+            Some(group) => out.extend(groups.get(group.to_digit(10).unwrap_or(0) as usize).map(|it| it.as_str())),
+        }
+        check_size(out.len())?;
+    }
+    Ok(())
+}
