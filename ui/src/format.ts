@@ -67,6 +67,27 @@ export function command(...words: string[]): string {
   return ['fluvial', ...words.map(quote)].join(' ');
 }
 
+/** `{ maxCost: 2, follow: true }` as `--max-cost 2 --follow`. Values that are not set are left out. */
+export const flags = (values: Record<string, string | number | boolean | undefined>) =>
+  Object.entries(values).flatMap(([name, value]) => {
+    const flag = `--${name.replace(/[A-Z]/g, '-$&').toLowerCase()}`;
+    return value === true ? [flag] : value || value === 0 ? [flag, String(value)] : [];
+  });
+
+/** The number in a field, if it has one. */
+export const numberIn = (text: string) => (/^\d+(\.\d+)?$/.test(text) ? Number(text) : undefined);
+
+/** A failed scan has `CLUSTER: Reason: text` for each cluster that tried. This says each error once. */
+export function withoutRepeats(message: string): string {
+  const clusters = new Map<string, string[]>();
+  for (const part of message.split('; ')) {
+    const [, cluster, error = part] = /^([a-z\d.-]+): ([A-Z]\w+: .*)$/s.exec(part) ?? [];
+    clusters.set(error, [...(clusters.get(error) ?? []), ...(cluster ? [cluster] : [])]);
+  }
+  const named = (all: string[]) => (all.length > 3 ? plural(all.length, 'cluster') : all.join(', '));
+  return [...clusters].map(([error, all]) => (all.length > 0 ? `${named(all)}: ${error}` : error)).join('; ');
+}
+
 export const messageOf = (error: unknown) => (error instanceof Error ? error.message : String(error));
 
 /** A quoted field of CSV, with an apostrophe before what a spreadsheet would take for a formula. */

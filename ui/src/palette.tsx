@@ -1,4 +1,4 @@
-// Goes to any section, dataset, cluster or operation by a part of its name.
+// Goes to any section, dataset, Storage, cluster or operation by a part of its name.
 import { useState } from 'preact/hooks';
 import { kindName } from './hub/kinds.ts';
 import { ONCE } from './hub/live.ts';
@@ -6,11 +6,12 @@ import { contains, text, useSql } from './hub/sql.ts';
 import { Problem } from './parts/basics.tsx';
 import { type Closable, Modal, useSettled } from './parts/controls.tsx';
 import { Icon, type IconName } from './parts/icon.tsx';
-import { clusterHref, datasetHref, go, href, operationHref } from './route.ts';
-import { SECTIONS } from './sections.ts';
+import { clusterHref, datasetHref, go, href, operationHref, storageHref } from './route.ts';
+import { useSections } from './sections.ts';
 
 interface Found {
   kind: string;
+  mode: string | null;
   namespace: string;
   name: string;
 }
@@ -21,29 +22,36 @@ function search(words: string): string {
   const first = (columns: string, table: string) =>
     `select * from (select ${columns}, name from ${table} where ${contains(['name'], words)} limit 6)`;
   const all = [
-    `select * from (select 'Dataset' as kind, namespace, name from datasets where name = ${text(words)} limit 6)`,
-    first(`'Dataset', namespace`, 'datasets'),
-    first(`'Cluster', ''`, 'clusters'),
-    first('kind, namespace', 'operations'),
+    `select * from (select 'Dataset' as kind, null as mode, namespace, name from datasets where name = ${text(words)} limit 6)`,
+    first(`'Dataset', null, namespace`, 'datasets'),
+    first(`'Storage', null, ''`, 'storages'),
+    first(`'Cluster', null, ''`, 'clusters'),
+    first('kind, mode, namespace', 'operations'),
   ];
   return `select distinct * from (${all.join(' union all ')}) order by name != ${text(words)}, kind != 'Dataset', name`;
 }
 
-function choice({ kind, namespace, name }: Found): Choice {
+function choice({ kind, mode, namespace, name }: Found): Choice {
+  if (kind === 'Storage') return ['storages', name, kind, storageHref(name)];
   if (kind === 'Cluster') return ['clusters', name, kind, clusterHref(name)];
   if (kind === 'Dataset') return ['datasets', name, `Dataset in ${namespace}`, datasetHref(namespace, name)];
-  return ['operations', name, `${kindName(kind)} in ${namespace}`, operationHref(kind, namespace, name)];
+  return ['operations', name, `${kindName(kind, mode)} in ${namespace}`, operationHref(kind, namespace, name)];
 }
 
 export function Palette({ close }: Closable) {
   const [typed, setTyped] = useState('');
   const [position, setPosition] = useState(0);
+  const sections = useSections();
   const words = typed.trim();
   const settled = useSettled(words);
   const found = useSql<Found>(settled ? search(settled) : null, ONCE);
-  const matches = (name: string) => name.toLowerCase().includes(words.toLowerCase());
+  const matches = (name: string) =>
+    words
+      .toLowerCase()
+      .split(/[\s*]+/)
+      .every((word) => name.toLowerCase().includes(word));
   const choices: Choice[] = [
-    ...SECTIONS.filter(([, title]) => matches(title)).map(([id, title]): Choice => [id, title, '', href([id])]),
+    ...sections.filter(([, title]) => matches(title)).map(([id, title]): Choice => [id, title, '', href([id])]),
     ...(found.data ?? []).filter(({ name }) => words && matches(name)).map(choice),
     ...(words
       ? [['search', `Search datasets and files for “${words}”`, '', href(['datasets'], { q: words })] as Choice]
@@ -69,7 +77,7 @@ export function Palette({ close }: Closable) {
         aria-expanded="true"
         aria-controls="choices"
         aria-activedescendant={`choice-${current}`}
-        placeholder="Go to a dataset, cluster or operation"
+        placeholder="Go to a dataset, Storage, cluster or operation"
         value={typed}
         onKeyDown={press}
         onInput={(event) => {

@@ -2,6 +2,7 @@
 import { gunzipSync } from 'fflate';
 import { decompress } from 'fzstd';
 import { type AsyncBuffer, type Compressors, parquetMetadataAsync, parquetReadObjects, parquetSchema } from 'hyparquet';
+import { hex, takeFormat, timestamp } from './parquet-values.ts';
 
 /** A column is read a whole row group at a time, so columns beyond this size are left out. */
 const MAX_BYTES = 64 << 20;
@@ -12,17 +13,36 @@ const compressors: Compressors = {
   ZSTD: (input) => decompress(input),
 };
 
-function cell(value: unknown): string | number | null {
-  if (value == null || typeof value === 'number' || typeof value === 'string') return value ?? null;
-  if (typeof value === 'bigint') return Number.isSafeInteger(Number(value)) ? Number(value) : String(value);
-  if (value instanceof Date) return value.toJSON();
-  if (value instanceof Uint8Array) return `${value.length} bytes`;
-  return JSON.stringify(value, (_, inner: unknown) => (typeof inner === 'bigint' ? String(inner) : inner));
+/** Of a binary value. */
+const MAX_SHOWN_BYTES = 500;
+
+/** Older writers do not mark their strings, so bytes that are text are shown as text. */
+function binary(bytes: Uint8Array): string {
+  const start = bytes.subarray(0, MAX_SHOWN_BYTES);
+  const isCut = start.length < bytes.length;
+  const text = new TextDecoder().decode(start, { stream: isCut });
+  return (/[^\P{Cc}\s]|\ufffd/u.test(text) ? `\\x${hex(start)}` : text) + (isCut ? `… (${bytes.length} bytes)` : '');
+}
+
+function nested(value: unknown): string {
+  if (typeof value === 'bigint' || typeof value === 'number') return String(value);
+  if (value instanceof Uint8Array) return JSON.stringify(binary(value));
+  if (Array.isArray(value)) return `[${value.map(nested).join(', ')}]`;
+  if (!value || typeof value !== 'object' || value instanceof Date) return JSON.stringify(value ?? null);
+  return `{${Object.entries(value)
+    .map((pair) => pair.map(nested).join(': '))
+    .join(', ')}}`;
+}
+
+function cell(value: unknown): string | null {
+  if (value == null || typeof value === 'string') return value ?? null;
+  return value instanceof Uint8Array ? binary(value) : nested(value);
 }
 
 export async function firstRows(file: AsyncBuffer, limit: number) {
   const metadata = await parquetMetadataAsync(file);
-  const all = parquetSchema(metadata).children.map(({ element }) => element.name);
+  const formats = new Map(parquetSchema(metadata).children.map((node) => [node.element.name, takeFormat(node)]));
+  const all = [...formats.keys()];
   const [group] = metadata.row_groups;
   let room = MAX_BYTES;
   const columns = all.slice(0, MAX_COLUMNS).filter((name) => {
@@ -32,11 +52,13 @@ export async function firstRows(file: AsyncBuffer, limit: number) {
     return false;
   });
   const rowEnd = columns.length > 0 ? Math.min(limit, Number(group?.num_rows ?? 0)) : 0;
+  // For INT96, which has no annotation to take out.
+  const parsers = { timestampFromNanoseconds: (ticks: bigint) => timestamp(ticks, 9) };
   const rows =
-    rowEnd > 0 ? await parquetReadObjects({ file, metadata, columns, rowEnd, compressors, utf8: false }) : [];
+    rowEnd > 0 ? await parquetReadObjects({ file, metadata, columns, rowEnd, compressors, parsers, utf8: false }) : [];
   return {
     columns,
-    rows: rows.map((row) => columns.map((name) => cell(row[name]))),
+    rows: rows.map((row) => columns.map((name) => cell(formats.get(name)?.(row[name])))),
     totalRows: Number(metadata.num_rows),
     leftOut: all.filter((name) => !columns.includes(name)),
   };

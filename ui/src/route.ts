@@ -45,6 +45,7 @@ export const datasetHref = (namespace: string, name: string, tab?: string, query
 export const operationHref = (kind: string, namespace: string, name: string) =>
   href([kind === 'DataFlow' ? 'flows' : 'operations', namespace, name, kind]);
 export const clusterHref = (name: string) => href(['clusters', name]);
+export const storageHref = (name: string) => href(['storages', name]);
 export const fileHref = (namespace: string, dataset: string, path: string, version?: number | null) =>
   datasetHref(namespace, dataset, 'files', {
     path: path.replace(/\/?[^/]*$/, ''),

@@ -1,12 +1,21 @@
-// The sections of the navigation: the first segment of their addresses, and their titles.
+// The sections of the navigation.
+import { useRights } from './hub/rights.ts';
 
-export const SECTIONS = [
+/** The first segment of the address, the title, and the fleet-wide resource that one must be allowed to list. */
+const SECTIONS = [
   ['overview', 'Overview'],
   ['datasets', 'Datasets'],
   ['copies', 'Copies'],
-  ['clusters', 'Clusters'],
+  ['storages', 'Storages', 'storages'],
+  ['clusters', 'Clusters', 'clusters'],
   ['operations', 'Operations'],
   ['flows', 'Flows'],
   ['sql', 'SQL'],
   ['audit', 'Audit'],
 ] as const;
+
+/** Those that the user may see. */
+export function useSections() {
+  const may = useRights();
+  return SECTIONS.filter(([, , resource]) => !resource || may({ verb: 'list', resource }) !== false);
+}

@@ -2,7 +2,8 @@
 import { useEffect, useErrorBoundary, useRef, useState } from 'preact/hooks';
 import { messageOf } from './format.ts';
 import { json, request } from './hub/api.ts';
-import { ONCE, useLive } from './hub/live.ts';
+import { hasKinds, loadKinds } from './hub/discovery.ts';
+import { FAST, ONCE, useLive } from './hub/live.ts';
 import { session, signOut } from './hub/session.ts';
 import { Palette } from './palette.tsx';
 import { Header, Notice, Problem } from './parts/basics.tsx';
@@ -18,7 +19,8 @@ import { Datasets } from './screens/datasets.tsx';
 import { OperationScreen } from './screens/operation.tsx';
 import { Operations } from './screens/operations.tsx';
 import { Overview } from './screens/overview.tsx';
-import { SECTIONS } from './sections.ts';
+import { Storages, StorageScreen } from './screens/storages.tsx';
+import { useSections } from './sections.ts';
 
 const THEME = 'fluvial.theme';
 document.documentElement.dataset.theme = localStorage.getItem(THEME) ?? '';
@@ -40,6 +42,8 @@ function Screen({ segments: [section = 'overview', first, second, third] }: { se
       return first && second ? <DatasetScreen namespace={first} name={second} tab={third} /> : <Datasets />;
     case 'copies':
       return <FleetCopies />;
+    case 'storages':
+      return first ? <StorageScreen name={first} /> : <Storages />;
     case 'clusters':
       return first ? <ClusterScreen name={first} /> : <Clusters />;
     case 'operations':
@@ -61,11 +65,37 @@ async function whoAmI(signal: AbortSignal) {
   return (await json<Review>(path, { method: 'POST', body: {}, signal })).status.userInfo.username;
 }
 
+/** With the pause between two questions, a hub that hangs is noticed within 10 s. */
+const PATIENCE = 6000;
+
+function Connection() {
+  const [isLate, setLate] = useState(false);
+  const ask = async (signal: AbortSignal) => {
+    const timer = setTimeout(() => setLate(true), PATIENCE);
+    try {
+      await (await request('/readyz', { signal })).text();
+    } finally {
+      clearTimeout(timer);
+      if (!signal.aborted) setLate(false);
+    }
+  };
+  const { error } = useLive('ready', ask, 2 * FAST);
+  if (!error && !isLate) return null;
+  return (
+    <div class="connection">
+      <Notice tone="warn" title="What you see may be out of date">
+        {error ? messageOf(error) : 'the hub is not answering'}
+      </Notice>
+    </div>
+  );
+}
+
 export function Shell() {
   const { segments } = useRoute();
   const [isSearching, setSearching] = useState(false);
   const user = useLive('user', whoAmI, ONCE);
-  const hub = useLive('ready', async (signal) => (await request('/readyz', { signal })).text());
+  const kinds = useLive(hasKinds() ? null : 'kinds', loadKinds, FAST);
+  const sections = useSections();
   const main = useRef<HTMLElement>(null);
   const address = segments.join('/');
   const screen = segments[0] === 'datasets' ? segments.slice(0, 3).join('/') : address;
@@ -103,7 +133,7 @@ export function Shell() {
           Search<kbd aria-hidden="true">/</kbd>
         </button>
         <nav aria-label="Sections">
-          {SECTIONS.map(([id, title]) => (
+          {sections.map(([id, title]) => (
             <a key={id} href={`#/${id}`} aria-current={id === (segments[0] ?? 'overview') ? 'page' : undefined}>
               <Icon name={id} />
               {title}
@@ -123,12 +153,8 @@ export function Shell() {
         </div>
       </header>
       <main ref={main} tabIndex={-1}>
-        {hub.error !== undefined && (
-          <Notice tone="warn" title="What you see may be out of date">
-            {messageOf(hub.error)}
-          </Notice>
-        )}
-        <Screen key={screen} segments={segments} />
+        <Connection />
+        {hasKinds() ? <Screen key={screen} segments={segments} /> : <Problem error={kinds.error} />}
       </main>
       {isSearching && <Palette close={() => setSearching(false)} />}
     </div>

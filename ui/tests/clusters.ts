@@ -1,9 +1,10 @@
 // Clusters join from the page. The controls that approve and deny them are in src/screens/join-requests.tsx.
 import assert from 'node:assert/strict';
-import { assertAccessible, button, fleet, link, pageTest, panel, shows, table } from './context.ts';
+import { assertAccessible, button, link, panel, shows, table } from './browser.ts';
+import { fleet, pageTest } from './context.ts';
 import { fluvial } from './fleet.ts';
 
-pageTest('the command that the page shows lets a cluster join', async (page) => {
+pageTest('the command that the page shows lets a cluster join', '', async (page) => {
   const dialog = page.getByRole('dialog');
   await link(page, 'Clusters').click();
   await button(page, 'Add a cluster').click();
@@ -17,7 +18,7 @@ pageTest('the command that the page shows lets a cluster join', async (page) => 
   await shows(table(page, 'Clusters').getByRole('row'), /new.*Pending/);
 });
 
-pageTest('clusters that ask to join are approved or denied', async (page) => {
+pageTest('clusters that ask to join are approved or denied', '', async (page) => {
   const words = (await fluvial('token', 'create', '--reusable')).trim().split(' ').slice(1, -1);
   const join = (name: string) => fluvial(...words, `${fleet.folder}/${name}`, '--cluster', name, '--timeout', '1s');
   await link(page, 'Clusters').click();

@@ -1,4 +1,4 @@
-// Starts what the tests and the pictures need: the sample fleet, `fluvial ui`, and Chromium.
+// Starts what the tests and the pictures need: a fleet, `fluvial ui`, and Chromium.
 import { execFile, spawn } from 'node:child_process';
 import { existsSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -25,8 +25,8 @@ export async function until(sql: string) {
   }
 }
 
-/** Runs `fluvial demo --keep`, and points all later commands at that fleet. */
-export async function startFleet() {
+/** Runs `fluvial demo --keep` or `fluvial up`, and points all later commands at that fleet. */
+export async function startFleet(contents: 'sample' | 'empty' = 'sample') {
   const home = mkdtempSync(join(tmpdir(), 'fluvial-'));
   const folder = join(home, 'demo');
   Object.assign(process.env, { HOME: home, FLUVIAL_KUBECONFIG: join(folder, 'fleet/kubeconfig') });
@@ -36,7 +36,18 @@ export async function startFleet() {
   };
   // The fleet is detached, and would outlive an interrupted run.
   for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => void stop().finally(() => process.exit(1)));
-  await fluvial('demo', '--keep', '--data-dir', folder).catch(async (error: unknown) => {
+  const sample = ['demo', '--keep', '--data-dir', folder];
+  const empty = [
+    'up',
+    '--detach',
+    '--data-dir',
+    join(folder, 'fleet'),
+    '--listen',
+    '127.0.0.1:0',
+    '--members',
+    'local',
+  ];
+  await fluvial(...{ sample, empty }[contents]).catch(async (error: unknown) => {
     await stop();
     throw error;
   });
@@ -66,10 +77,12 @@ export async function startUi(words: string[], environment: Record<string, strin
   };
 }
 
+/** The headless shell is Chromium without its own user interface, which would take more processor time than the page. */
 export function startBrowser() {
-  const onPath = process.env.PATH?.split(delimiter).map((folder) => join(folder, 'chromium'));
+  const onPath = process.env.PATH?.split(delimiter).map((folder) => join(folder, 'chromium-headless-shell'));
   const executablePath = process.env.CHROMIUM ?? onPath?.find((path) => existsSync(path));
-  if (!executablePath) throw new Error('chromium is not on PATH: run tests/bed/install ui-node, or set CHROMIUM');
+  if (!executablePath)
+    throw new Error('chromium-headless-shell is not on PATH: run tests/bed/install ui-node, or set CHROMIUM');
   return chromium.launch({ executablePath, args: ['--disable-gpu', '--disable-quic', '--font-render-hinting=none'] });
 }
 

@@ -1,4 +1,4 @@
-// The browser tests. They share one fleet and run in this order: those that only look come first.
+// The browser tests on the sample fleet. They run in this order: those that only look come first.
 import './questions.ts';
 import './screens.ts';
 import './actions.ts';

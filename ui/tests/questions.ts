@@ -1,9 +1,10 @@
 // The questions of a new user, each answered by a few clicks from the first screen.
 import assert from 'node:assert/strict';
-import { assertAccessible, button, link, pageTest, panel, shows, stateIs, table } from './context.ts';
+import { assertAccessible, button, link, panel, shows, stateIs, table } from './browser.ts';
+import { pageTest } from './context.ts';
 import { fluvial, query, settled, until } from './fleet.ts';
 
-pageTest('which dataset takes the most room', async (page) => {
+pageTest('which dataset takes the most room', 'overview', async (page) => {
   await shows(table(page, 'Largest datasets').locator('tbody tr').first(), /web-crawl.*24\.0 GiB/);
   await shows(panel(page, 'Where the data is').getByRole('link'), /us-east-1.*24\.0 GiB/);
   await link(page, 'Datasets').click();
@@ -11,6 +12,8 @@ pageTest('which dataset takes the most room', async (page) => {
   await shows(first, 'web-crawl');
   await button(page, 'Name').click();
   await shows(first, 'catalog');
+  await page.getByRole('searchbox').fill('rivers team=vision');
+  await shows(first, 'tiles');
 });
 
 // It is noon in this zone at some time in the next hour or so, so the fleet's history lies within one day.
@@ -19,6 +22,7 @@ const timezoneId = `Etc/GMT${offset < 0 ? '' : '+'}${offset}`;
 
 pageTest(
   'why an operation failed yesterday',
+  '',
   async (page) => {
     await link(page, 'Operations').click();
     await page.getByLabel('Time').selectOption('Yesterday');
@@ -26,7 +30,9 @@ pageTest(
 
     await page.clock.setFixedTime(Date.now() + 86_400_000);
     await page.getByLabel('State').selectOption('Failed');
-    await shows(table(page, 'Operations').getByRole('row'), /crawl-to-gcp.*yesterday/);
+    await shows(table(page, 'Operations').getByRole('row'), /crawl-to-gcpSync of web-crawl.*yesterday/);
+    // It was refused, so it has no cost.
+    await shows(page.getByRole('row', { name: 'crawl-to-gcp' }).getByRole('cell').nth(3), '–');
     assert.equal(await link(page, 'trips-update').count(), 0);
     await link(page, 'tiles-check').click();
     await stateIs(page, 'Failed');
@@ -39,7 +45,7 @@ pageTest(
   { timezoneId },
 );
 
-pageTest('which cluster is unwell', async (page) => {
+pageTest('which cluster is unwell', 'overview', async (page) => {
   await until(`select 1 from clusters where state = 'Unreachable'`);
   await link(panel(page, 'Needs attention'), 'factory').click();
   await shows(page.getByRole('alert'), 'Its agent does not answer');
@@ -47,7 +53,7 @@ pageTest('which cluster is unwell', async (page) => {
   await shows(table(page, 'Clusters').locator('tbody tr').first(), /factory.*Unreachable/);
 });
 
-pageTest('what changed between two versions', async (page) => {
+pageTest('what changed between two versions', '', async (page) => {
   await link(page, 'Datasets').click();
   await link(page, 'trips').click();
   await link(page, 'Versions').click();
@@ -63,7 +69,7 @@ pageTest('what changed between two versions', async (page) => {
   await shows(panel(page, 'draft.csv'), 'day,from,to,km,fare');
 });
 
-pageTest('what a sync to another cloud would cost', async (page) => {
+pageTest('what a sync to another cloud would cost', 'datasets', async (page) => {
   const { cost } = JSON.parse(await fluvial('sync', 'speech', '--to', 'sweden', '--dry-run', '-o', 'json')) as {
     cost: number;
   };
@@ -74,6 +80,9 @@ pageTest('what a sync to another cloud would cost', async (page) => {
   await page.getByRole('radio', { name: 'sweden' }).check();
   await shows(panel(page, 'Plan'), /Transfer cost0\.63.*To copy6\.5 GiB.*0\.09 per GB \(out-of-aws\)/);
   await shows(page.getByRole('dialog'), 'fluvial sync speech --to sweden');
+  await page.getByLabel('Keep following').check();
+  await shows(panel(page, 'Plan'), /A month of following.*listed [\d,]+ times/);
+  await settled(page);
   await assertAccessible(page);
   await page.keyboard.press('Escape');
   await until(`select 1 where not exists (select 1 from operations where dataset = 'speech')`);

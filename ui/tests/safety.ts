@@ -4,14 +4,14 @@ import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { createServer, request } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { test } from 'node:test';
-import { csvField } from '../src/format.ts';
-import { fleet, link, pageTest, panel, shows, table, ui } from './context.ts';
+import { link, panel, shows, table } from './browser.ts';
+import { fleet, pageTest, ui } from './context.ts';
 import { DEADLINE, fluvial, startUi, visit } from './fleet.ts';
 
 const MARKUP = '<img src=x onerror=alert(1)>';
 const PNG = 'iVBORw0KGgoAAAANSUhEUgAAAAEAAAABCAYAAAAfFcSJAAAADUlEQVR42mNkYPhfDwAChwGA60e6kgAAAABJRU5ErkJggg==';
 
-pageTest('names, descriptions, logs and previews stay text', async (page) => {
+pageTest('names, descriptions, logs and previews stay text', '', async (page) => {
   const source = `${fleet.folder}/lab-disks/sources/odd`;
   const directory = `50% #1?&'`;
   mkdirSync(`${source}/${directory}`, { recursive: true });
@@ -20,7 +20,7 @@ pageTest('names, descriptions, logs and previews stay text', async (page) => {
     'picture.svg':
       '<svg xmlns="http://www.w3.org/2000/svg" width="9" height="9" onload="alert(1)"><script>alert(1)</script></svg>',
     'picture.png': Buffer.from(PNG, 'base64'),
-    'table.csv': `name,note\r\n"a, ""b""",${MARKUP}`,
+    'table.csv': `name,note\r\n"a, ""b""",${MARKUP},beyond the header`,
     'broken.parquet': 'not a Parquet file',
     [`${directory}/inner.txt`]: 'inside',
   };
@@ -43,7 +43,7 @@ pageTest('names, descriptions, logs and previews stay text', async (page) => {
     assert.match((await picture.getAttribute('src')) ?? '', /^data:image\//);
   }
   await link(page, 'table.csv').click();
-  await shows(table(page, 'Rows of the file'), `a, "b"${MARKUP}`);
+  await shows(table(page, 'Rows of the file'), `a, "b"${MARKUP}beyond the header`);
   await link(page, 'broken.parquet').click();
   await shows(page.getByRole('alert'), /parquet/i);
   await link(page, directory).click();
@@ -88,7 +88,7 @@ test('`fluvial ui` answers only its own page, and a link works once', async () =
   assert.equal(await status('/ui/icon.svg', { 'if-none-match': etag }), 304);
 });
 
-pageTest('another site in the same browser can neither act nor frame the page', async (page) => {
+pageTest('another site in the same browser can neither act nor frame the page', '', async (page) => {
   const site = createServer((_, response) =>
     response.writeHead(200, { 'content-type': 'text/html' }).end(`<iframe src="${ui.origin}/ui/"></iframe>`),
   );
@@ -102,6 +102,7 @@ pageTest('another site in the same browser can neither act nor frame the page', 
     }, `${ui.origin}/apis/fluvial.io/v1alpha1/tokens`);
     assert.doesNotMatch(await fluvial('token', 'list', '-o', 'json'), /"other"/);
     assert.deepEqual(await page.context().cookies(), []);
+    await other.close();
   } finally {
     site.close().closeAllConnections();
   }
@@ -120,8 +121,4 @@ test('`fluvial ui` opens its link in the browser', { timeout: DEADLINE }, async 
   } finally {
     own.stop();
   }
-});
-
-test('saved CSV has no formulas', () => {
-  assert.deepEqual(['=SUM("a")', ' @x', '-1.5', 'a=b'].map(csvField), [`"'=SUM(""a"")"`, `"' @x"`, '"-1.5"', '"a=b"']);
 });

@@ -1,6 +1,7 @@
 // Every screen shows its data and passes axe; the keyboard reaches it; nothing comes from outside.
 import assert from 'node:assert/strict';
-import { assertAccessible, browserTest, button, link, pageTest, panel, shows, table, ui } from './context.ts';
+import { assertAccessible, browserTest, button, link, panel, shows, table } from './browser.ts';
+import { pageTest, ui } from './context.ts';
 import { settled, visit } from './fleet.ts';
 import { SCREENS } from './tour.ts';
 
@@ -9,19 +10,21 @@ const LOOKS = [
   { colorScheme: 'dark', viewport: { width: 375, height: 720 } },
 ] as const;
 
-for (const look of LOOKS) {
-  pageTest(
-    `every screen is accessible: ${look.colorScheme}, ${look.viewport.width} pixels wide`,
-    async (page) => {
-      for (const [address, text] of SCREENS) {
-        await visit(page, address);
-        await shows(page.getByRole('main'), text);
+pageTest(
+  'every screen is accessible: light on a laptop, and dark on a phone',
+  '',
+  async (page) => {
+    for (const [address, text] of SCREENS) {
+      await visit(page, address);
+      await shows(page.getByRole('main'), text);
+      for (const { colorScheme, viewport } of LOOKS) {
+        await Promise.all([page.emulateMedia({ colorScheme }), page.setViewportSize(viewport)]);
         await assertAccessible(page);
       }
-    },
-    look,
-  );
-}
+    }
+  },
+  {},
+);
 
 browserTest('the first screen loads at most 250 KiB, all from the hub', async (page) => {
   await page.goto(await ui.nextLink());
@@ -39,7 +42,7 @@ browserTest('the first screen loads at most 250 KiB, all from the hub', async (p
   assert.ok(size > 50_000 && size <= 250 * 1024, `${size} bytes`);
 });
 
-pageTest('the keyboard alone finds a dataset and runs a query', async (page) => {
+pageTest('the keyboard alone finds a dataset and runs a query', '', async (page) => {
   await page.keyboard.press('/');
   await page.keyboard.type('micro');
   await shows(page.getByRole('option', { selected: true }), 'microscopy');
@@ -53,23 +56,22 @@ pageTest('the keyboard alone finds a dataset and runs a query', async (page) => 
   await settled(page);
   await page.keyboard.press('Tab');
   await page.keyboard.press('Control+a');
-  await page.keyboard.type('select cloud, count(*) / 1 as n from storages group by 1');
+  await page.keyboard.type('select 0, cloud, count(*) / 1 as n from storages group by 2');
   await page.keyboard.press('Control+Enter');
-  await page.getByRole('img', { name: 'n: 4 values up to 2' }).waitFor();
+  await shows(page.getByRole('img', { name: 'n: 4 values up to 2' }), 'azure');
   await page.getByLabel('Statement').fill('delete from datasets');
   await page.keyboard.press('Control+Enter');
   await shows(page.getByRole('alert'), /cannot modify datasets/);
 });
 
-pageTest('a step of a flow leads to its log', async (page) => {
+pageTest('a step of a flow leads to its log', '', async (page) => {
   await link(page, 'Flows').click();
   await link(page, 'train-fares').click();
   await link(table(page, 'Steps'), 'train').click();
   await shows(panel(page, 'Log'), /4000 trips: .* per km/);
 });
 
-pageTest('a long list is read a page at a time', async (page) => {
-  await visit(page, 'audit');
+pageTest('a long list is read a page at a time', 'audit', async (page) => {
   const numbers = async () => (await table(page, 'Audit log').locator('td:first-child').allInnerTexts()).map(Number);
   const first = await numbers();
   assert.equal(first.length, 50);
@@ -79,11 +81,12 @@ pageTest('a long list is read a page at a time', async (page) => {
   assert.ok(Math.min(...(await numbers())) < Math.min(...first));
 });
 
-pageTest('the theme is remembered', async (page) => {
+pageTest('the theme is remembered', '', async (page) => {
   const background = () => page.evaluate(() => getComputedStyle(document.documentElement).backgroundColor);
   const light = await background();
   await button(page, 'Switch between light and dark').click();
   await page.reload();
   await settled(page);
   assert.notEqual(await background(), light);
+  await button(page, 'Switch between light and dark').click();
 });

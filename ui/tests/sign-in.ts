@@ -1,7 +1,8 @@
 // Signing in at the hub's own address. The browser does not know the fleet's CA, so it is told to ignore that.
 import assert from 'node:assert/strict';
 import { readFileSync, writeFileSync } from 'node:fs';
-import { assertAccessible, browserTest, button, fleet, shows } from './context.ts';
+import { assertAccessible, browserTest, button, shows } from './browser.ts';
+import { fleet } from './context.ts';
 import { fluvial } from './fleet.ts';
 import { CLIENT, startProvider } from './provider.ts';
 
@@ -52,7 +53,7 @@ browserTest(
 );
 
 browserTest(
-  'a user signs in with a token, and out again',
+  'a user signs in with a token, and out again, in all tabs',
   async (page) => {
     const token = /token"?: *"?([^\s"]+)/.exec(await fluvial('user', 'create', 'bob', '--token'))?.[1] ?? '';
     await page.goto(address.slice(0, -1));
@@ -62,7 +63,11 @@ browserTest(
       await button(page, 'Sign in').click();
       await (offered === token ? shows(page.locator('.user'), 'bob') : shows(page.getByRole('alert'), 'token'));
     }
-    await button(page, 'Sign out').click();
+    const other = await page.context().newPage();
+    await other.goto(`${address}#/flows`);
+    await shows(other.locator('.user'), 'bob');
+    await button(other, 'Sign out').click();
+    await shows(page.getByRole('heading'), 'Sign in to Fluvial');
     await page.reload();
     await shows(page.getByRole('heading'), 'Sign in to Fluvial');
   },

@@ -1,7 +1,8 @@
 // Pauses, resumes and cancels an operation.
 import { command, inNamespace } from '../format.ts';
 import { write } from '../hub/api.ts';
-import { type Operation, pathOf, resourceOf } from '../hub/kinds.ts';
+import { pathOf, resourceOf } from '../hub/discovery.ts';
+import type { Operation } from '../hub/kinds.ts';
 import { Action, ActionDialog } from '../parts/controls.tsx';
 
 const CONTROLS = {
@@ -9,7 +10,7 @@ const CONTROLS = {
   Resume: { spec: { pause: false }, effect: 'It goes on from where it was paused.' },
   Cancel: {
     spec: { cancel: true },
-    effect: 'It cannot be resumed. An unfinished migration’s copy is removed; a mirror and cached files stay.',
+    effect: 'It cannot be resumed. A migration’s unfinished copy is removed; a sync’s copy and cached files stay.',
   },
 };
 

@@ -1,12 +1,12 @@
 // Creates the DataMigrates that sync and verify a dataset.
 import { json, write } from '../hub/api.ts';
-import { type DatasetName, type Operation, pathOf } from '../hub/kinds.ts';
+import { pathOf, typeOf } from '../hub/discovery.ts';
+import type { DatasetName, Operation } from '../hub/kinds.ts';
 import { go, operationHref } from '../route.ts';
 
 function creation({ namespace, name }: DatasetName, spec: object) {
   const body = {
-    apiVersion: 'data.fluid.io/v1alpha1',
-    kind: 'DataMigrate',
+    ...typeOf('DataMigrate'),
     metadata: { generateName: `${name}-` },
     spec: { from: { dataset: { name } }, ...spec },
   };

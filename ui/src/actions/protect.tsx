@@ -1,13 +1,15 @@
-// Applies the CopyRule of one dataset, and deletes rules. A rule is applied only after its plan and price are shown.
+// Applies the CopyRule of one dataset, only after its plan and price are shown.
 import { useState } from 'preact/hooks';
 import { amount, bytes, command, inNamespace } from '../format.ts';
 import { hasCode, json, write } from '../hub/api.ts';
-import { type CopyRule, type DatasetName, pathOf, type RulePlan } from '../hub/kinds.ts';
+import { pathOf, typeOf } from '../hub/discovery.ts';
+import type { CopyRule, DatasetName, RulePlan } from '../hub/kinds.ts';
 import { ONCE, useLive } from '../hub/live.ts';
 import { Facts, Notice, Problem } from '../parts/basics.tsx';
-import { Action, ActionDialog, type Closable, Field, useSettled } from '../parts/controls.tsx';
+import { ActionDialog, type Closable, Field, useSettled } from '../parts/controls.tsx';
 import { Table } from '../parts/table.tsx';
 import { datasetHref, go } from '../route.ts';
+import { NewStorage } from './storage.tsx';
 
 const price = (value?: number | null) => (value == null ? 'unknown' : amount(value));
 
@@ -67,11 +69,11 @@ function Form({ namespace, name, old, close }: DatasetName & Closable & { old: C
   const [spreadBy, setSpreadBy] = useState(old?.spec.spreadBy ?? '');
   const [replaceAfter, setReplaceAfter] = useState(old?.spec.replaceAfter ?? '');
   const [storages, setStorages] = useState(old?.spec.storages?.names?.join(', ') ?? '');
+  const [newStorage, setNewStorage] = useState('');
 
   const names = storages.split(/[\s,]+/).filter(Boolean);
   const rule = {
-    apiVersion: 'fluvial.io/v1alpha1',
-    kind: 'CopyRule',
+    ...typeOf('CopyRule'),
     metadata: { namespace, name },
     spec: {
       ...old?.spec,
@@ -85,7 +87,7 @@ function Form({ namespace, name, old, close }: DatasetName & Closable & { old: C
   const path = pathOf('CopyRule', namespace, name);
   const settled = useSettled(JSON.stringify(rule));
   const planned = useLive(
-    settled,
+    settled + newStorage,
     (signal) => json<RulePlan>(`${path}/plan`, { method: 'POST', body: JSON.parse(settled), signal }),
     ONCE,
   );
@@ -121,6 +123,10 @@ function Form({ namespace, name, old, close }: DatasetName & Closable & { old: C
         />
         <Field label="Storages to choose from" placeholder="All" value={storages} change={setStorages} />
         <Field label="Replace a lost copy after" placeholder="1h" value={replaceAfter} change={setReplaceAfter} />
+      </div>
+      <div class="line">
+        <span class="dim">Each copy needs a Storage of its own.</span>
+        <NewStorage created={setNewStorage} />
       </div>
       <Problem error={planned.error} />
       {!plan && !planned.error && (
@@ -159,20 +165,3 @@ export function ProtectDialog({ close, ...dataset }: DatasetName & Closable) {
     </ActionDialog>
   );
 }
-
-export const DeleteRule = ({ namespace, name }: { namespace: string; name: string }) => (
-  <Action label="Delete" style="small" right={{ verb: 'delete', resource: 'copyrules', namespace, name }}>
-    {(close) => (
-      <ActionDialog
-        title={`Delete the rule ${name}`}
-        verb="Delete it"
-        danger
-        command={command('delete', 'copyrule', name, ...inNamespace(namespace))}
-        close={close}
-        run={() => write('DELETE', pathOf('CopyRule', namespace, name))}
-      >
-        <p>Its copies stay, but are no longer updated, checked or replaced.</p>
-      </ActionDialog>
-    )}
-  </Action>
-);

@@ -1,41 +1,58 @@
 // Syncs a dataset to a Storage. The button works only after a dry run has shown the plan and its price.
 import { useState } from 'preact/hooks';
-import { amount, bytes, command, duration, inNamespace, place } from '../format.ts';
+import { amount, bytes, command, duration, flags, inNamespace, numberIn, place, plural } from '../format.ts';
 import { json, lines, pause, request } from '../hub/api.ts';
-import { type Dataset, type DatasetName, hasEnded, type Operation } from '../hub/kinds.ts';
+import { type DatasetName, hasEnded, type Operation } from '../hub/kinds.ts';
 import { ONCE, useLive } from '../hub/live.ts';
-import { contains, useSql, where } from '../hub/sql.ts';
+import { useRight } from '../hub/rights.ts';
+import { contains, ofDataset, text, useSql, where } from '../hub/sql.ts';
 import { Facts, Notice, Problem } from '../parts/basics.tsx';
-import { ActionDialog, Check, type Closable, Field, useSettled } from '../parts/controls.tsx';
+import { ActionDialog, AMOUNT, Check, type Closable, Field, useForm, useSettled } from '../parts/controls.tsx';
 import { MAX_REPORTED, type ReportedFile, ReportedFiles } from '../parts/details.tsx';
 import { changesText, PlanDetails } from '../parts/transfer.tsx';
 import { start, startDryRun } from './migrate.ts';
+import { NewStorage } from './storage.tsx';
 
 interface Storage {
   name: string;
   cloud: string | null;
   region: string | null;
   cluster: string | null;
-  price: number | null;
 }
 
 const PLAN_TIMEOUT = 3600_000;
 const MAX_STORAGES = 12;
+/** In the message of a dry run, this comes before the hub's reason to refuse the sync. */
+const WOULD_STOP = '; the real run would stop: ';
+/** The fields of a spec that have a flag of the same name. */
+const FLAGS =
+  'maxCost maxDelete allowEmpty allowStale keepForeign deleteBefore verify parallelism priority storageClass'.split(
+    ' ',
+  );
 
-async function dryRun(dataset: DatasetName, spec: object, signal: AbortSignal, report: (message?: string) => void) {
+type Spec = Operation['spec'];
+
+async function dryRun(dataset: DatasetName, spec: Spec, signal: AbortSignal, report: (message?: string) => void) {
   const path = await startDryRun(dataset, spec);
   try {
     const deadline = Date.now() + PLAN_TIMEOUT;
     for (let wait = 150; Date.now() < deadline; wait = Math.min(2000, wait * 1.5)) {
       await pause(wait);
       const operation = await json<Operation>(path, { signal });
-      const { phase, message, plan, changes } = operation.status ?? {};
+      const { phase, message = '', plan, changes = {} } = operation.status ?? {};
       report(message);
       if (!hasEnded(operation)) continue;
       if (phase !== 'Complete' || !plan) throw new Error(message);
       // Naming the files needs a right of its own.
       const files = await lines<ReportedFile>(`${path}/report`, signal, MAX_REPORTED).catch(() => []);
-      return { plan, changes, message, files };
+      return {
+        plan,
+        changes,
+        files,
+        storage: spec.to?.storage?.name ?? '',
+        message,
+        refusal: message.split(WOULD_STOP)[1],
+      };
     }
     throw new Error('there is no plan after an hour');
   } finally {
@@ -43,63 +60,46 @@ async function dryRun(dataset: DatasetName, spec: object, signal: AbortSignal, r
   }
 }
 
-export function SyncDialog({ dataset: { metadata, status }, close }: Closable & { dataset: Dataset }) {
-  const { namespace, name } = metadata;
+function Targets({ target, choose }: { target: string; choose: (name: string) => void }) {
   const [search, setSearch] = useState<string>();
-  const [target, setTarget] = useState<Storage>();
-  const [path, setPath] = useState('');
-  const [limit, setLimit] = useState('');
-  const [follows, setFollows] = useState(false);
-  const [activity, setActivity] = useState<string>();
-
-  const words = useSettled(search ?? '');
-  const storages = useSql<Storage>(
-    `select name, cloud, region, cluster, price_per_gb_month as price from storages${where(words && contains(['name', 'cloud', 'region'], words))} order by cloud, name limit ${MAX_STORAGES}`,
-    ONCE,
+  const words = useSettled(search?.trim() ?? '');
+  const mayList = useRight({ verb: 'list', resource: 'storages' });
+  const { data, error } = useSql<Storage>(
+    `select name, cloud, region, cluster from storages${where(words && contains(['name', 'cloud', 'region'], words))} order by cloud, name limit ${MAX_STORAGES}`,
   );
   // The hub shows Storages only to those who may list them. Others can still name one.
-  const choices =
-    storages.data?.length === 0 && words
-      ? [{ name: words, cloud: null, region: null, cluster: null, price: null }]
-      : (storages.data ?? []);
-  const settledPath = useSettled(path);
-  const spec = { mode: 'sync', to: { storage: { name: target?.name, path: settledPath || undefined } } };
-  const planned = useLive(
-    target ? JSON.stringify(spec) : null,
-    (signal) => dryRun(metadata, spec, signal, setActivity),
-    ONCE,
+  const named = [...new Set([target, mayList === false ? words : ''])].filter(
+    (name) => name && !data?.some((it) => it.name === name),
   );
-  const result = planned.outdated || path !== settledPath ? undefined : planned.data;
-
-  const options = [
-    ...(path ? ['--path', path] : []),
-    ...(limit ? ['--max-cost', limit] : []),
-    ...(follows ? ['--follow'] : []),
-  ];
+  const choices = [...(data ?? []), ...named.map((name) => ({ name, cloud: null }))];
+  const isFirst = mayList && !words && data?.length === 0;
   return (
-    <ActionDialog
-      title={`Sync ${name}`}
-      verb="Start the sync"
-      command={command('sync', name, '--to', target?.name ?? 'STORAGE', ...options, ...inNamespace(namespace))}
-      blocked={!result}
-      close={close}
-      run={() =>
-        start(metadata, { ...spec, maxCost: limit ? Number(limit) : undefined, follow: follows ? {} : undefined })
-      }
-    >
-      <p class="dim">Choose a Storage to see the plan and its price. Nothing is copied until you start.</p>
-      {(search !== undefined || storages.data?.length === 0 || storages.data?.length === MAX_STORAGES) && (
-        <Field label="Storage" value={search ?? ''} change={setSearch} />
+    <>
+      <div class="line">
+        <p class="dim">
+          {isFirst
+            ? 'There is no Storage yet. Create one: a folder or bucket that holds the copy.'
+            : 'Choose a Storage to see the plan and its price. Nothing is copied until you start.'}
+        </p>
+        <NewStorage style={isFirst ? 'primary' : undefined} created={choose} />
+      </div>
+      {(search !== undefined || mayList === false || data?.length === MAX_STORAGES) && (
+        <Field
+          label="Storage"
+          hint={mayList ? undefined : 'You may not list Storages, so type the name of one.'}
+          value={search ?? ''}
+          change={setSearch}
+        />
       )}
-      <Problem error={storages.error} />
+      <Problem error={error} />
       <fieldset class="choices" aria-label="Target">
         {choices.map((storage) => (
           <label key={storage.name}>
             <input
               type="radio"
               name="storage"
-              checked={storage.name === target?.name}
-              onChange={() => setTarget(storage)}
+              checked={storage.name === target}
+              onChange={() => choose(storage.name)}
             />
             <span>
               <strong>{storage.name}</strong>
@@ -108,43 +108,149 @@ export function SyncDialog({ dataset: { metadata, status }, close }: Closable & 
           </label>
         ))}
       </fieldset>
+    </>
+  );
+}
+
+/** What the copy loses comes first. `size` is a query for the bytes of the version. */
+function Plan({
+  result,
+  size,
+  isCurrent,
+}: {
+  result: Awaited<ReturnType<typeof dryRun>>;
+  size: string;
+  isCurrent: boolean;
+}) {
+  const { plan, changes, files, message, refusal, storage } = result;
+  const monthly = useSql<{ cost: number | null }>(
+    `select (${size}) / 1e9 * price_per_gb_month as cost from storages where name = ${text(storage)}`,
+    ONCE,
+  ).data?.[0]?.cost;
+  const loss = (tone: string, files = 0) => files > 0 && <span class={`loss ${tone}`}>{plural(files, 'file')}</span>;
+  const rank = ({ reason }: ReportedFile) => ['Changed', 'Removed'].indexOf(reason);
+  // After the words that every dry run has: other people's files, and a source that could not be listed.
+  const remarks = refusal ? '' : message.split('; ').slice(1).join('; ');
+  return (
+    <section class="panel plan" aria-label="Plan" aria-live="polite" aria-busy={!isCurrent}>
+      <Facts
+        of={{
+          'To remove': loss('bad', changes.removed),
+          'To replace': loss(changes.replacedForeign ? 'bad' : 'warn', changes.changed),
+          'Transfer cost': plan.cost == null ? 'unknown' : amount(plan.cost),
+          'Storage a month': amount(monthly),
+          'To copy': bytes(plan.bytes ?? 0),
+          'At least': !!plan.seconds && duration(plan.seconds),
+        }}
+      />
+      {refusal && (
+        <Notice tone="bad" title="The sync would stop">
+          {refusal.replace('use --max-delete', 'set “Most files to remove” to')}
+        </Notice>
+      )}
+      {remarks && <Notice tone="warn">{remarks}</Notice>}
+      {plan.cost == null && <Notice tone="warn">{plan.unpriced?.join('; ')}</Notice>}
+      <PlanDetails plan={plan} />
+      <details class="padded">
+        <summary>Files: {changesText(changes) || 'none'}</summary>
+        <ReportedFiles rows={files.toSorted((a, b) => rank(b) - rank(a))} />
+      </details>
+    </section>
+  );
+}
+
+function commandOf({ namespace, name }: DatasetName, { version, to, follow, restoreArchived, ...spec }: Spec) {
+  const words = flags({
+    to: to?.storage?.name || 'STORAGE',
+    path: to?.storage?.path,
+    ...Object.fromEntries(Object.entries(spec).filter(([field]) => FLAGS.includes(field))),
+    follow: !!follow,
+    interval: follow?.intervalSeconds && `${follow.intervalSeconds}s`,
+  });
+  if (restoreArchived) words.push(`--restore-archived=${restoreArchived}`);
+  return command('sync', version ? `${name}@${version}` : name, ...words, ...inNamespace(namespace));
+}
+
+/** `given` has the version on the screen, or the settings of a sync that is tried again. */
+export function SyncDialog({ close, given: initial, ...dataset }: DatasetName & Closable & { given: Spec }) {
+  const [given] = useState(initial);
+  const [form, field] = useForm({
+    target: given.to?.storage?.name ?? '',
+    path: given.to?.storage?.path ?? '',
+    maxCost: String(given.maxCost ?? ''),
+    maxDelete: String(given.maxDelete ?? ''),
+  });
+  const [follows, setFollows] = useState(!!given.follow);
+  const [allowEmpty, setAllowEmpty] = useState(!!given.allowEmpty);
+  const [restores, setRestores] = useState(!!given.restoreArchived);
+  const [activity, setActivity] = useState<string>();
+
+  const spec: Spec = {
+    ...given,
+    mode: 'sync',
+    to: { storage: { name: form.target, path: form.path || undefined } },
+    maxCost: numberIn(form.maxCost),
+    maxDelete: numberIn(form.maxDelete),
+    allowEmpty,
+    restoreArchived: restores ? (given.restoreArchived ?? 'bulk') : undefined,
+    follow: follows ? (given.follow ?? {}) : undefined,
+  };
+  const wanted = form.target && JSON.stringify(spec);
+  const settled = useSettled(wanted);
+  const planned = useLive(
+    settled || null,
+    (signal) => dryRun(dataset, JSON.parse(settled) as Spec, signal, setActivity),
+    ONCE,
+  );
+  // The last plan stays while a field is edited, so that the form does not move.
+  const result = planned.data?.storage === form.target ? planned.data : undefined;
+  const isCurrent = !planned.outdated && settled === wanted;
+  const { namespace, name } = dataset;
+  const version = given.version ? `version = ${numberIn(given.version) ?? 0}` : 'current = 1';
+  return (
+    <ActionDialog
+      title={given.version ? `Sync version ${given.version} of ${name}` : `Sync ${name}`}
+      verb="Start the sync"
+      command={commandOf(dataset, spec)}
+      blocked={!result || !isCurrent || !!result.refusal}
+      danger={!!result?.changes.removed || !!result?.changes.replacedForeign}
+      close={close}
+      run={() => start(dataset, spec)}
+    >
+      <Targets target={form.target} choose={field('target').change} />
       <Problem error={planned.error} />
-      {target && !result && !planned.error && (
+      {form.target && !result && !planned.error && (
         <Notice tone="busy" title="Planning">
           <span aria-busy="true">{activity}</span>
         </Notice>
       )}
       {result && (
-        <section class="panel plan" aria-label="Plan" aria-live="polite">
-          <Facts
-            of={{
-              'Transfer cost': result.plan.cost == null ? 'unknown' : amount(result.plan.cost),
-              'Storage a month': target?.price != null && amount(((status?.totalBytes ?? 0) / 1e9) * target.price),
-              'To copy': bytes(result.plan.bytes ?? 0),
-              'At least': duration(result.plan.seconds),
-            }}
-          />
-          {result.plan.cost == null && <Notice tone="warn">{result.plan.unpriced?.join('; ')}</Notice>}
-          <PlanDetails plan={result.plan} />
-          <details class="padded">
-            <summary>Files: {changesText(result.changes) || 'none'}</summary>
-            <p class="dim">{result.message}</p>
-            <ReportedFiles rows={result.files} />
-          </details>
-        </section>
-      )}
-      <div class="pair">
-        <Field
-          label="Directory in the Storage"
-          placeholder="That of the last sync, or the name"
-          value={path}
-          change={setPath}
+        <Plan
+          result={result}
+          isCurrent={isCurrent}
+          size={`select bytes from versions where ${ofDataset(namespace, name)} and ${version}`}
         />
-        <Field label="Cost limit" placeholder="None" pattern="\d+(\.\d+)?" value={limit} change={setLimit} />
+      )}
+      <div class="pair three">
+        <Field label="Most files to remove" placeholder="Half of them" pattern="\d+" {...field('maxDelete')} />
+        <Field label="Cost limit" placeholder="None" pattern={AMOUNT} {...field('maxCost')} />
+        <Field label="Directory in the Storage" placeholder="The last sync’s, or the name" {...field('path')} />
       </div>
-      <Check checked={follows} change={setFollows}>
-        Keep following the source
-      </Check>
+      {(allowEmpty || result?.refusal?.includes('--allow-empty')) && (
+        <Check checked={allowEmpty} change={setAllowEmpty}>
+          Let the empty source empty the copy
+        </Check>
+      )}
+      {(restores || result?.plan.archived) && (
+        <Check checked={restores} change={setRestores}>
+          Restore the archived objects first, which takes hours
+        </Check>
+      )}
+      {!given.version && (
+        <Check checked={follows} change={setFollows}>
+          Keep following the source
+        </Check>
+      )}
     </ActionDialog>
   );
 }

@@ -1,10 +1,11 @@
-// Tags a version, and says so if no copy keeps its bytes.
+// Tags a version, with a warning if no copy keeps its bytes, and removes tags.
 import { useState } from 'preact/hooks';
 import { command, inNamespace } from '../format.ts';
 import { write } from '../hub/api.ts';
-import { type DatasetName, pathOf, type Version } from '../hub/kinds.ts';
+import { pathOf } from '../hub/discovery.ts';
+import type { DatasetName, Version } from '../hub/kinds.ts';
 import { Notice } from '../parts/basics.tsx';
-import { ActionDialog, type Closable, Field } from '../parts/controls.tsx';
+import { ActionDialog, type Closable, Field, Select } from '../parts/controls.tsx';
 import { queryString } from '../route.ts';
 
 export function TagDialog({ namespace, name, close, ...props }: DatasetName & Closable & { version: number }) {
@@ -36,11 +37,28 @@ export function TagDialog({ namespace, name, close, ...props }: DatasetName & Cl
         <Field
           label="Tag"
           required
-          hint="Mirrors and homes that have this version then keep its bytes."
+          hint="Copies that have this version then keep its bytes."
           value={tag}
           change={setTag}
         />
       )}
+    </ActionDialog>
+  );
+}
+
+export function UntagDialog({ namespace, name, tags, close }: DatasetName & Closable & { tags: string[] }) {
+  const [tag, setTag] = useState(tags[0] ?? '');
+  return (
+    <ActionDialog
+      title={`Remove the tag ${tag} of ${name}`}
+      verb="Remove it"
+      danger
+      command={command('dataset', 'untag', name, tag, ...inNamespace(namespace))}
+      close={close}
+      run={() => write('DELETE', `${pathOf('Dataset', namespace, name)}/tags${queryString({ tag })}`)}
+    >
+      {tags.length > 1 && <Select label="Tag" value={tag} options={tags.map((it) => [it, it])} change={setTag} />}
+      <p>Files that only this tag has kept are deleted from the copies.</p>
     </ActionDialog>
   );
 }

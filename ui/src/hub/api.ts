@@ -33,12 +33,13 @@ export const pause = (milliseconds: number) => new Promise((done) => setTimeout(
 async function attempt(path: string, { method, body, headers, signal }: Options, token = ''): Promise<Response> {
   const late = new AbortController();
   const timer = setTimeout(() => late.abort(), TIMEOUT);
-  const type = method === 'PATCH' ? 'application/merge-patch+json' : 'application/json';
+  const isBytes = body instanceof Blob;
+  const type = `application/${isBytes ? 'octet-stream' : method === 'PATCH' ? 'merge-patch+json' : 'json'}`;
   try {
     return await fetch(`..${path}`, {
       method,
       headers: { authorization: `Bearer ${token}`, ...(body ? { 'content-type': type } : {}), ...headers },
-      body: body ? JSON.stringify(body) : undefined,
+      body: isBytes ? body : JSON.stringify(body),
       cache: 'no-store',
       signal: signal ? AbortSignal.any([signal, late.signal]) : late.signal,
     });
@@ -71,6 +72,19 @@ export async function request(path: string, options: Options = {}): Promise<Resp
 }
 
 export const json = async <T>(path: string, options?: Options) => (await (await request(path, options)).json()) as T;
+
+/** Null if there is no such object. */
+export const optional = <T>(path: string, options?: Options) =>
+  json<T>(path, options).catch((error: unknown) => {
+    if (!hasCode(error, 404)) throw error;
+    return null;
+  });
+
+/** The texts of the `Warning` headers, whose bytes are UTF-8. */
+export function warningsOf({ headers }: Response): string[] {
+  const all = new TextDecoder().decode(Uint8Array.from(headers.get('warning') ?? '', (byte) => byte.charCodeAt(0)));
+  return [...all.matchAll(/"((?:[^"\\]|\\.)*)"/g)].map(([, text = '']) => text.replace(/\\(.)/g, '$1'));
+}
 
 export async function write<T>(method: string, path: string, body?: unknown): Promise<T> {
   try {

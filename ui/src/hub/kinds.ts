@@ -1,26 +1,20 @@
-// The paths of the API's objects, and the fields of them that the page reads. The hub omits empty fields.
+// The fields of the API's objects that the page reads. The hub omits empty fields.
 
-export const FLEET = '/apis/fluvial.io/v1alpha1';
-export const DATA = '/apis/data.fluid.io/v1alpha1';
+/** The group and the path of the routes that are no kinds: queries, hubs and tokens. */
+export const FLEET_GROUP = 'fluvial.io';
+export const FLEET = `/apis/${FLEET_GROUP}/v1alpha1`;
 
-const FLUVIAL_RESOURCES = ['clusters', 'copyrules', 'dataflows', 'datarestores', 'hubs', 'tokens'];
-export const groupOf = (resource: string) => (FLUVIAL_RESOURCES.includes(resource) ? 'fluvial.io' : 'data.fluid.io');
-export const resourceOf = (kind: string) => kind.toLowerCase() + (kind.endsWith('s') ? 'es' : 's');
-
-export function pathOf(kind: string, namespace: string, name?: string): string {
-  const resource = resourceOf(kind);
-  const parts = [groupOf(resource), 'v1alpha1', ...(namespace ? ['namespaces', namespace] : []), resource, name];
-  return `/apis/${parts.flatMap((part) => (part ? [encodeURIComponent(part)] : [])).join('/')}`;
-}
+export const RESCAN_REQUESTED = 'fluvial.io/rescan-requested';
 
 export interface Metadata {
   name: string;
   namespace: string;
   uid: string;
+  generateName?: string;
   creationTimestamp?: string;
   labels?: Record<string, string>;
   annotations?: Partial<Record<string, string>>;
-  ownerReferences?: { kind: string; name: string }[];
+  ownerReferences?: { kind: string; name: string; uid: string }[];
 }
 
 export interface Condition {
@@ -41,9 +35,21 @@ export interface ReportSummary {
   reasons?: Record<string, number>;
 }
 
+/** How a source or a Storage is reached. */
+export interface Location {
+  options?: Record<string, string>;
+  encryptOptions?: { name: string; valueFrom: { secretKeyRef: { name: string; namespace?: string } } }[];
+}
+
+export interface Storage {
+  metadata: Metadata;
+  spec: Location;
+  status?: { conditions?: Condition[] };
+}
+
 export interface Dataset {
   metadata: Metadata;
-  spec: { mounts?: { mountPoint: string }[] };
+  spec: { mounts?: (Location & { mountPoint: string; name?: string; path?: string })[]; accessModes?: string[] };
   status?: {
     phase?: string;
     root?: string;
@@ -52,7 +58,11 @@ export interface Dataset {
     files?: number;
     scannedTime?: string;
     report?: ReportSummary;
-    homes?: unknown[];
+    rescanHandled?: string;
+    homes?: { uri: string }[];
+    cutover?: { storage: string };
+    rollback?: object;
+    removal?: { refusal?: string };
     protection?: { rules?: { rule: string }[] };
     conditions?: Condition[];
   };
@@ -118,6 +128,13 @@ export interface Site {
   region?: string;
 }
 
+interface Requests {
+  uri: string;
+  reads?: number;
+  writes?: number;
+  cost?: number;
+}
+
 export interface Plan {
   route: string;
   executor?: string;
@@ -130,11 +147,17 @@ export interface Plan {
   cost?: number;
   unpriced?: string[];
   legs?: { kind: string; from: Site; to: Site; bytes: number; link?: string; pricePerGB?: number; cost?: number }[];
-  requests?: { uri: string; reads?: number; writes?: number; cost?: number }[];
+  requests?: Requests[];
+  /** What a follower asks of the stores in 30 days without a change. */
+  idleMonth?: { listings?: number; requests?: Requests[]; queueRequests?: number };
   reasons?: string[];
+  archived?: { files?: number; bytes?: number; cost?: number };
+  staysBehind?: string[];
 }
 
-export type Changes = Partial<Record<'added' | 'changed' | 'renamed' | 'removed' | 'compared' | 'unchanged', number>>;
+export type Changes = Partial<
+  Record<'added' | 'changed' | 'renamed' | 'removed' | 'compared' | 'unchanged' | 'replacedForeign', number>
+>;
 
 export interface Progress {
   filesDone?: number;
@@ -164,11 +187,22 @@ export interface Operation {
     mode?: string;
     pause?: boolean;
     cancel?: boolean;
+    policy?: string;
     schedule?: string;
+    version?: string;
+    attempt?: number;
+    dryRun?: boolean;
+    repair?: boolean;
+    oldSource?: boolean;
+    maxCost?: number;
+    maxDelete?: number;
+    allowEmpty?: boolean;
+    restoreArchived?: string;
+    follow?: { intervalSeconds?: number };
     dataset?: string | { name: string };
     from?: { dataset?: { name: string } };
-    to?: { storage?: { name: string }; storages?: { name: string }[] };
-    steps?: { name: string; kind: string; dependsOn?: string[] }[];
+    to?: { storage?: { name: string; path?: string }; storages?: { name: string }[] };
+    steps?: { name: string; kind: string; spec?: { mode?: string }; dependsOn?: string[] }[];
   };
   status?: {
     phase?: string;
@@ -186,6 +220,7 @@ export interface Operation {
     follow?: { lagSeconds?: number; passes?: number; failures?: number };
     copies?: { report?: ReportSummary }[];
     targets?: { storage: string; operation?: string; phase?: string; message?: string }[];
+    tables?: { path: string; metadata?: string; problem?: string }[];
     steps?: StepStatus[];
     runs?: { nextScheduleTime?: string };
   };
@@ -209,13 +244,22 @@ const KIND_NAMES: Partial<Record<string, string>> = {
   DataFlow: 'Flow',
 };
 export const OPERATION_KINDS = Object.keys(KIND_NAMES);
-export const kindName = (kind: string) => KIND_NAMES[kind] ?? kind;
+
+/** The modes of a DataMigrate, as the table `operations` has them. */
+export const MODE_NAMES: Record<string, string> = {
+  sync: 'Sync',
+  verify: 'Verification',
+  copy: 'Migration',
+  move: 'Move',
+  cutover: 'Cutover',
+  'undo-cutover': 'Undone cutover',
+  'verify-old-source': 'Old-source check',
+};
 
 /** What an operation does, in the word of its command. */
-export function verbOf({ kind, spec: { mode = 'copy' } }: Operation): string {
-  if (kind !== 'DataMigrate') return kindName(kind);
-  return mode === 'copy' ? 'Migration' : mode.charAt(0).toUpperCase() + mode.slice(1);
-}
+export const kindName = (kind: string, mode?: string | null) => MODE_NAMES[mode ?? ''] ?? KIND_NAMES[kind] ?? kind;
+export const verbOf = ({ kind, spec }: { kind: string; spec?: { mode?: string } }) =>
+  kindName(kind, kind === 'DataMigrate' ? (spec?.mode ?? 'copy') : null);
 
 export interface DatasetName {
   namespace: string;

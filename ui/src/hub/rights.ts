@@ -1,6 +1,6 @@
 // What the user may do, so that controls can follow it. The hub checks every request itself.
 import { json } from './api.ts';
-import { groupOf } from './kinds.ts';
+import { groupOf, hasKinds } from './discovery.ts';
 import { SLOW, useLive } from './live.ts';
 
 interface Rule {
@@ -14,35 +14,42 @@ interface Rule {
 export interface Right {
   verb: string;
   resource: string;
+  /** Only for a route that is no kind. */
+  group?: string;
   namespace?: string;
   name?: string;
 }
 
-export async function rulesIn(namespace: string, signal: AbortSignal): Promise<Rule[]> {
+/** The reviews under way, which all controls of a screen share. */
+const asked = new Map<string, Promise<Rule[]>>();
+
+export function rulesIn(namespace: string): Promise<Rule[]> {
   const path = '/apis/authorization.k8s.io/v1/selfsubjectrulesreviews';
-  const review = await json<{ status: { resourceRules: Rule[] } }>(path, {
-    method: 'POST',
-    body: { spec: { namespace } },
-    signal,
-  });
-  return review.status.resourceRules;
+  const rules =
+    asked.get(namespace) ??
+    json<{ status: { resourceRules: Rule[] } }>(path, { method: 'POST', body: { spec: { namespace } } })
+      .then((review) => review.status.resourceRules)
+      .finally(() => asked.delete(namespace));
+  asked.set(namespace, rules);
+  return rules;
 }
 
-export function allows(rules: Rule[], { verb, resource, name = '' }: Right): boolean {
+export function allows(rules: Rule[], { verb, resource, group = groupOf(resource), name = '' }: Right): boolean {
   const has = (list: string[] | undefined, ...wanted: string[]) =>
     list?.some((it) => it === '*' || wanted.includes(it));
   return rules.some(
     (rule) =>
       has(rule.verbs, verb) &&
-      has(rule.apiGroups, groupOf(resource)) &&
+      has(rule.apiGroups, group) &&
       has(rule.resources, resource, resource.replace(/.*\//, '*/')) &&
       (!rule.resourceNames?.length || rule.resourceNames.includes(name)),
   );
 }
 
-/** Undefined until it is known. */
-export function useRight(right: Right): boolean | undefined {
-  const namespace = right.namespace ?? '';
-  const { data, outdated } = useLive(`rules ${namespace}`, (signal) => rulesIn(namespace, signal), SLOW);
-  return data && !outdated ? allows(data, right) : undefined;
+/** Tells what is allowed in a namespace, or fleet-wide. The answer is undefined until it is known. */
+export function useRights(namespace = ''): (right: Right) => boolean | undefined {
+  const { data, outdated } = useLive(`rules ${namespace}`, () => rulesIn(namespace), SLOW);
+  return (right) => (data && !outdated && hasKinds() ? allows(data, right) : undefined);
 }
+
+export const useRight = (right: Right) => useRights(right.namespace)(right);

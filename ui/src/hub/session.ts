@@ -20,20 +20,40 @@ interface Session {
 const KEY = 'fluvial.session';
 export const session = new Store<Session>({ config: { providers: [] } });
 
-/** The token of `fluvial ui` ends with that process, and all tabs share it. Others end with their tab. */
+/** The token of `fluvial ui` ends with that process. Others end with the last tab that has them. */
 const storage = () => (session.value.config.local ? localStorage : sessionStorage);
 
-export function signIn(tokens: oidc.Tokens) {
-  storage().setItem(KEY, JSON.stringify(tokens));
-  session.set({ config: session.value.config, tokens });
+function keep(tokens?: oidc.Tokens, problem?: string) {
+  if (tokens) storage().setItem(KEY, JSON.stringify(tokens));
+  else storage().removeItem(KEY);
+  session.set({ config: session.value.config, tokens, problem });
 }
 
-export function signOut(problem?: string) {
-  storage().removeItem(KEY);
-  session.set({ config: session.value.config, problem });
+/** A new tab asks for the sign-in. A change applies in the tabs that have the token which it `replaces`, or like it none. */
+type Message = 'ask' | { replaces?: string; tokens?: oidc.Tokens; problem?: string };
+
+/** Only pages of this origin can listen. */
+const tabs = new BroadcastChannel(KEY);
+const tell = (message: Message) => tabs.postMessage(message);
+
+function hear({ data }: MessageEvent<Message>) {
+  const { tokens } = session.value;
+  if (data === 'ask') {
+    if (tokens) tell({ tokens });
+  } else if (data.replaces === tokens?.token) {
+    keep(data.tokens, data.problem);
+  }
 }
 
-/** Finds the sign-in: in the link of `fluvial ui`, in a provider's answer, or from earlier. */
+function change(tokens?: oidc.Tokens, problem?: string) {
+  tell({ replaces: session.value.tokens?.token, tokens, problem });
+  keep(tokens, problem);
+}
+
+export const signIn = (tokens: oidc.Tokens) => change(tokens);
+export const signOut = (problem?: string) => change(undefined, problem);
+
+/** Finds the sign-in: in the link of `fluvial ui`, in a provider's answer, from earlier, or in another tab. */
 export async function restore() {
   const code = /^#code=(\w+)$/.exec(location.hash)?.[1];
   if (code) replace('#/');
@@ -42,7 +62,8 @@ export async function restore() {
     if (!response.ok) throw new Error(`the hub answered ${response.status}: reload the page`);
     session.set({ config: (await response.json()) as Config });
     const tokens = JSON.parse(storage().getItem(KEY) ?? 'null') as oidc.Tokens | null;
-    if (tokens) signIn(tokens);
+    if (tokens) keep(tokens);
+    tabs.onmessage = hear;
 
     const answer = new URLSearchParams(location.search);
     if (code) {
@@ -52,24 +73,29 @@ export async function restore() {
       signIn({ token });
     } else if (answer.has('state')) {
       signIn(await oidc.finish(answer, replace));
+    } else if (!tokens) {
+      tell('ask');
     }
   } catch (error) {
     session.set({ ...session.value, problem: messageOf(error) });
   }
 }
 
-let renewing: Promise<void> | undefined;
+/** Time for the other tabs to hear of a new token. */
+const HANDOVER = 250;
 
-/** Replaces a token that the hub has refused, once for all requests, or signs out. */
-export async function recover(refused: oidc.Tokens | undefined, problem: string) {
-  if (session.value.tokens !== refused) return;
-  if (!refused?.renewal) {
-    signOut(problem);
+/** Replaces a token that the hub has refused, or signs out. A refresh token may work only once, so one request of one tab does it. */
+export async function recover(refused: oidc.Tokens, problem: string) {
+  const isCurrent = () => session.value.tokens === refused;
+  const { renewal } = refused;
+  if (!renewal) {
+    if (isCurrent()) signOut(problem);
     return;
   }
-  renewing ??= oidc
-    .renew(refused.renewal)
-    .then(signIn, () => signOut(problem))
-    .finally(() => (renewing = undefined));
-  await renewing;
+  await navigator.locks.request(KEY, async () => {
+    if (!isCurrent()) return;
+    const tokens = await oidc.renew(renewal).catch(() => undefined);
+    if (isCurrent()) change(tokens, tokens ? undefined : problem);
+    await new Promise((done) => setTimeout(done, HANDOVER));
+  });
 }

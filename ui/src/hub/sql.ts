@@ -7,9 +7,30 @@ export type Cell = string | number | null;
 
 /** A string literal. */
 export const text = (value: string) => `'${value.replaceAll('\0', '').replaceAll("'", "''")}'`;
-/** The condition that one of the columns contains the words. */
+
+/** The GLOB pattern for a character in either case. */
+function anyCase(letter: string): string {
+  const cases = [letter.toLowerCase(), letter.toUpperCase()].filter((it) => it.length === letter.length);
+  return `[${letter}${cases.join('')}]`;
+}
+
+/** LIKE can use the index of files, but takes `_` and `%` for wildcards and knows the cases of ASCII only. GLOB is exact. */
+function hasWord(column: string, word: string): string {
+  const pattern = word.includes('*') ? word : `*${word}*`;
+  const loose = pattern.replace(/[\\%]|(?![a-zA-Z])\p{Cased}/gu, '_').replaceAll('*', '%');
+  const exact = loose.includes('_') ? ` and ${column} glob ${text(pattern.replace(/[\p{Cased}?[]/gu, anyCase))}` : '';
+  return `${column} like ${text(loose)}${exact}`;
+}
+
+/** The condition that each word is in one of the columns, in any case. A word with `*` is a pattern for the whole text. */
 export const contains = (columns: string[], words: string) =>
-  `(${columns.map((column) => `${column} like ${text(`%${words.replace(/[\\%_]/g, '\\$&')}%`)} escape '\\'`).join(' or ')})`;
+  words
+    .trim()
+    .split(/\s+/)
+    .map((word) => `(${columns.map((column) => hasWord(column, word)).join(' or ')})`)
+    .join(' and ');
+/** The column `labels` as it is shown, with KEY=VALUE. */
+export const LABELS = `replace(labels, '":"', '=')`;
 export const where = (...conditions: (string | false | undefined)[]) =>
   conditions.some(Boolean) ? ` where ${conditions.filter(Boolean).join(' and ')}` : '';
 export const ofDataset = (namespace: string, name: string) =>

@@ -64,12 +64,28 @@ export function Filter({ name, label, options }: { name: string; label: string; 
   return <Select label={label} value={value} options={all} change={(value) => setFilter({ [name]: value })} />;
 }
 
+/** The properties that connect a `Field` to one text of a form. */
+export type FieldOf<Form> = (name: keyof Form) => { value: string; change: (value: string) => void };
+
+export function useForm<Name extends string>(initial: Record<Name, string>) {
+  const [form, setForm] = useState(initial);
+  const field: FieldOf<typeof initial> = (name) => ({
+    value: form[name],
+    change: (value) => setForm((old) => ({ ...old, [name]: value })),
+  });
+  return [form, field, setForm] as const;
+}
+
+/** The pattern of a field for money. */
+export const AMOUNT = String.raw`\d+(\.\d+)?`;
+
 export function Field({
   label,
   hint,
   value,
   change,
   lines,
+  suggestions,
   ...input
 }: {
   label: string;
@@ -77,6 +93,7 @@ export function Field({
   value: string;
   change: (value: string) => void;
   lines?: number;
+  suggestions?: string[];
   required?: boolean;
   placeholder?: string;
   pattern?: string;
@@ -96,7 +113,14 @@ export function Field({
       {lines ? (
         <textarea {...shared} rows={lines} onInput={(event) => change(event.currentTarget.value)} />
       ) : (
-        <input {...shared} onInput={(event) => change(event.currentTarget.value)} />
+        <input {...shared} list={suggestions && `${id}-list`} onInput={(event) => change(event.currentTarget.value)} />
+      )}
+      {suggestions && (
+        <datalist id={`${id}-list`}>
+          {suggestions.map((it) => (
+            <option value={it} />
+          ))}
+        </datalist>
       )}
       {hint && <small id={`${id}-hint`}>{hint}</small>}
     </div>
@@ -156,8 +180,15 @@ export function ActionDialog({
     danger?: boolean;
   }) {
   const [state, setState] = useState<{ busy?: boolean; error?: unknown }>({});
+  const end = useRef<HTMLDivElement>(null);
+  // On a phone the error would be below the window.
+  useEffect(() => {
+    if (state.error) end.current?.previousElementSibling?.scrollIntoView({ block: 'nearest' });
+  }, [state.error]);
   const submit = (event: Event) => {
     event.preventDefault();
+    // A dialog may be opened from another.
+    event.stopPropagation();
     if (state.busy || blocked || !verb) return;
     setState({ busy: true });
     run().then(
@@ -172,7 +203,7 @@ export function ActionDialog({
         {children}
         {command && <Command text={command} />}
         <Problem error={state.error} />
-        <div class="actions">
+        <div class="actions" ref={end}>
           <button type="button" onClick={close}>
             Close
           </button>
@@ -205,6 +236,7 @@ export function Action({
   return (
     <>
       <button
+        type="button"
         class={style}
         disabled={!isAllowed}
         title={isAllowed === false ? refusal : undefined}

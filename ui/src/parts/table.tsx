@@ -27,6 +27,7 @@ export function Table<Row>({
   empty,
   order,
   isSelected,
+  keyOf,
 }: {
   label: string;
   rows: Row[];
@@ -34,6 +35,8 @@ export function Table<Row>({
   empty?: ComponentChildren;
   order?: Order;
   isSelected?: (row: Row) => boolean;
+  /** Keeps a row's open dialog with that row when others are added. */
+  keyOf?: (row: Row) => string | number;
 }) {
   if (rows.length === 0) return <Empty>{empty ?? 'None.'}</Empty>;
   const heading = ({ title, sort, class: style }: Column<Row>) => {
@@ -54,7 +57,7 @@ export function Table<Row>({
         </thead>
         <tbody>
           {rows.map((row) => (
-            <tr class={isSelected?.(row) ? 'selected' : undefined}>
+            <tr key={keyOf?.(row)} class={isSelected?.(row) ? 'selected' : undefined}>
               {columns.map((column) => (
                 <td class={column.class}>{column.cell(row, rows)}</td>
               ))}
@@ -83,12 +86,12 @@ export function Pager({
     <div class="pager">
       <span>{children}</span>
       {isPaged && (
-        <button disabled={page === 0} onClick={() => turn(page - 1)}>
+        <button type="button" disabled={page === 0} onClick={() => turn(page - 1)}>
           Previous
         </button>
       )}
       {isPaged && (
-        <button disabled={!hasMore} onClick={() => turn(page + 1)}>
+        <button type="button" disabled={!hasMore} onClick={() => turn(page + 1)}>
           Next
         </button>
       )}
@@ -153,6 +156,7 @@ export function SqlTable<Row>({
 
 const GRID_PAGE = 100;
 const MAX_CELL = 2000;
+const shorten = (text: string) => (text.length > MAX_CELL ? `${text.slice(0, MAX_CELL)}…` : text);
 
 /** Cells as they are: the result of a query, or the rows of a file. */
 export function Grid({ label, columns, rows }: { label: string; columns: string[]; rows: Cell[][] }) {
@@ -161,7 +165,7 @@ export function Grid({ label, columns, rows }: { label: string; columns: string[
   const column = (title: string, at: number): Column<Cell[]> => ({
     title: title || `(${at + 1})`,
     class: shown.every((row) => row[at] == null || /^-?\d+(\.\d+)?$/.test(String(row[at]))) ? 'number' : 'cell',
-    cell: (row) => (row[at] == null ? <span class="dim">null</span> : String(row[at]).slice(0, MAX_CELL)),
+    cell: (row) => (row[at] == null ? <span class="dim">null</span> : shorten(String(row[at]))),
   });
   return (
     <div class="grid">

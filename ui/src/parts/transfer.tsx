@@ -1,7 +1,7 @@
 // The progress of an operation, and the plan of a copy with its price.
 import { amount, bytes, count, duration, place, plural, rate } from '../format.ts';
 import { type Changes, condition, hasEnded, movesFiles, type Operation, type Plan } from '../hub/kinds.ts';
-import { Meter, toneOf } from './basics.tsx';
+import { Meter, Notice, toneOf } from './basics.tsx';
 import { Table } from './table.tsx';
 
 /** The phase, made more exact for an operation that is stuck or waits for changes. */
@@ -25,7 +25,7 @@ export function ProgressBar({ operation }: { operation: Operation }) {
     isRunning && nodes && `on ${nodes} nodes`,
     follow && `lag ${duration(follow.lagSeconds ?? 0)}`,
     follow && plural(follow.passes ?? 0, 'pass', 'passes'),
-    plan?.cost && `cost ${amount(plan.cost)}`,
+    plan?.cost && (phase === 'Complete' || !hasEnded(operation)) && `cost ${amount(plan.cost)}`,
   ].filter(Boolean);
   return (
     <div class="progress">
@@ -41,6 +41,7 @@ export function changesText(changes: Changes = {}): string {
 }
 
 export function PlanDetails({ plan }: { plan: Plan }) {
+  const { archived, staysBehind, idleMonth } = plan;
   const legs = (plan.legs ?? []).map((leg) => ({
     what: leg.kind,
     where: place(leg.from) === place(leg.to) ? `within ${place(leg.to)}` : `${place(leg.from)} → ${place(leg.to)}`,
@@ -62,6 +63,30 @@ export function PlanDetails({ plan }: { plan: Plan }) {
   }));
   return (
     <>
+      {archived && (
+        <Notice tone="warn" title={`${plural(archived.files ?? 0, 'archived object')}, ${bytes(archived.bytes ?? 0)}`}>
+          Archived objects can be copied only after a restore,{' '}
+          {archived.cost == null ? 'whose price is unknown' : `which costs ${amount(archived.cost)}`}.
+        </Notice>
+      )}
+      {!!staysBehind?.length && (
+        <Notice tone="warn" title="What stays behind">
+          {staysBehind.map((sentence) => (
+            <p>{sentence}</p>
+          ))}
+        </Notice>
+      )}
+      {idleMonth && (
+        <Notice tone="idle" title="A month of following, while nothing changes">
+          <p>Each end is listed {plural(idleMonth.listings ?? 0, 'time')}.</p>
+          {idleMonth.requests?.map(({ uri, reads = 0, writes = 0, cost }) => (
+            <p>
+              {plural(reads + writes, 'request')} to {uri}: {cost == null ? 'no price' : amount(cost)}
+            </p>
+          ))}
+          {!!idleMonth.queueRequests && <p>{plural(idleMonth.queueRequests, 'request')} to SQS</p>}
+        </Notice>
+      )}
       <Table
         label="Traffic"
         rows={[...legs, ...requests]}

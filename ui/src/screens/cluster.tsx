@@ -1,16 +1,17 @@
 // One cluster: its state, nodes, Storages, caches and operations.
 import { amount, bytes, command, count, place } from '../format.ts';
-import { type Cluster, condition, pathOf } from '../hub/kinds.ts';
+import { pathOf } from '../hub/discovery.ts';
+import { type Cluster, condition } from '../hub/kinds.ts';
 import { useObject } from '../hub/live.ts';
 import { text } from '../hub/sql.ts';
 import { Badge, Facts, Header, labelTexts, Loaded, Name, Notice, Panel, Tags, Time } from '../parts/basics.tsx';
 import { Events, Raw } from '../parts/details.tsx';
 import { SqlTable, Table } from '../parts/table.tsx';
-import { datasetHref } from '../route.ts';
+import { datasetHref, storageHref } from '../route.ts';
 import { CacheUse } from './clusters.tsx';
-import { type Storage, storageState } from './copies.tsx';
 import { Approval, awaitsApproval, requester } from './join-requests.tsx';
 import { OperationTable } from './operations.tsx';
+import { type StorageRow, STORAGES, storageState } from './storages.tsx';
 
 const MAX_NODES = 200;
 
@@ -81,15 +82,23 @@ function Details({ cluster }: { cluster: Cluster }) {
           />
         </Panel>
         <Panel title="Storages">
-          <SqlTable<Storage & { uri: string }>
+          <SqlTable<StorageRow>
             label="Storages"
-            select={`select *, used_bytes / 1e9 * price_per_gb_month as monthly from storages where ${here}`}
+            select={`${STORAGES} where ${here}`}
             order="name"
             size={10}
             columns={[
-              { title: 'Storage', class: 'fill', cell: (row) => <span title={row.uri}>{row.name}</span> },
+              {
+                title: 'Storage',
+                class: 'fill',
+                cell: (row) => (
+                  <a class="name" href={storageHref(row.name)}>
+                    {row.name}
+                  </a>
+                ),
+              },
               { title: 'State', cell: (row) => <Badge state={storageState(row)} /> },
-              { title: 'Copies', class: 'number wide', cell: (row) => count(row.homes) },
+              { title: 'Copies', class: 'number wide', cell: (row) => count(row.copies) },
               { title: 'Size', class: 'number', cell: (row) => bytes(row.used_bytes) },
               { title: 'Cost a month', class: 'number wide', cell: (row) => amount(row.monthly) },
             ]}

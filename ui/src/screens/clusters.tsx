@@ -1,8 +1,9 @@
 // The clusters, with those that are unwell first.
 import { JoinDialog } from '../actions/join.tsx';
 import { bytes, count, NONE, place } from '../format.ts';
+import { FLEET_GROUP } from '../hub/kinds.ts';
 import { SLOW } from '../hub/live.ts';
-import { contains, text, useSql, where } from '../hub/sql.ts';
+import { contains, LABELS, text, useSql, where } from '../hub/sql.ts';
 import { Badge, Header, Meter, Time } from '../parts/basics.tsx';
 import { Action, Filter, type Option, Search, useSettled } from '../parts/controls.tsx';
 import { SqlTable } from '../parts/table.tsx';
@@ -51,11 +52,11 @@ export function Clusters() {
   const { query } = useRoute();
   const words = useSettled(query.q ?? '');
   const filter = where(
-    words && contains(['name', 'labels'], words),
+    words && contains(['name', LABELS], words),
     ...['state', 'cloud', 'region'].map((name) => query[name] && `${name} = ${text(query[name])}`),
   );
   const join = (
-    <Action label="Add a cluster" style="primary" right={{ verb: 'create', resource: 'tokens' }}>
+    <Action label="Add a cluster" style="primary" right={{ verb: 'create', group: FLEET_GROUP, resource: 'tokens' }}>
       {(close) => <JoinDialog close={close} />}
     </Action>
   );

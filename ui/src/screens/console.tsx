@@ -47,9 +47,15 @@ function ResultChart({ columns, rows }: Result) {
   const isNumeric = (at: number) =>
     first.some((row) => row[at] != null) && first.every((row) => typeof row[at] !== 'string');
   const numeric = columns.filter((_, at) => at > 0 && isNumeric(at));
+  // The first column names the points, unless it repeats: then `name` does, or the text that tells them apart best.
+  const variety = columns.map((_, at) => (at > 0 && isNumeric(at) ? 0 : new Set(first.map((row) => row[at])).size));
+  const label =
+    variety[0] !== first.length && columns.includes('name')
+      ? columns.indexOf('name')
+      : variety.indexOf(Math.max(...variety));
   const value = numeric.find((name) => name === y) ?? numeric[0];
   if (value === undefined || rows.length < 2) return null;
-  const points = first.map((row): Point => [String(row[0]), Number(row[columns.lastIndexOf(value)])]);
+  const points = first.map((row): Point => [String(row[label]), Number(row[columns.lastIndexOf(value)])]);
   const format = /bytes|size/.test(value)
     ? bytes
     : (number: number) => number.toLocaleString('en-US', { maximumSignificantDigits: 4 });
@@ -85,8 +91,18 @@ function Answer({ sql }: { sql: string }) {
     sql,
     async (signal): Promise<Result> => {
       const started = performance.now();
-      const { columns, rows } = await ask<{ columns: { name: string }[]; rows: Cell[][] }>(sql, signal, 'table');
-      return { columns: columns.map(({ name }) => name), rows, milliseconds: Math.round(performance.now() - started) };
+      const { columns, rows } = await ask<{ columns: { name: string; logicalType?: string }[]; rows: Cell[][] }>(
+        sql,
+        signal,
+        'table',
+      );
+      const shown = (cell: Cell, at: number) =>
+        typeof cell === 'number' && columns[at]?.logicalType === 'boolean' ? String(cell !== 0) : cell;
+      return {
+        columns: columns.map(({ name }) => name),
+        rows: rows.map((row) => row.map(shown)),
+        milliseconds: Math.round(performance.now() - started),
+      };
     },
     ONCE,
   );
@@ -163,7 +179,7 @@ export function Console() {
   };
   return (
     <>
-      <Header title="SQL" />
+      <Header title="SQL">PostgreSQL’s SELECT, on the catalog.</Header>
       <div class="console">
         <div class="stacked">
           <form class="panel editor" onSubmit={run}>

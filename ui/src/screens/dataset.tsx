@@ -1,18 +1,24 @@
 // One dataset: its totals and actions, above a tab for each aspect.
+import { Delete } from '../actions/delete.tsx';
 import { ProtectDialog } from '../actions/protect.tsx';
+import { ReleaseDialog } from '../actions/rollback.tsx';
+import { ShareDialog } from '../actions/share.tsx';
+import { RescanDialog, SourceDialog } from '../actions/source.tsx';
 import { SyncDialog } from '../actions/sync.tsx';
 import { TagDialog } from '../actions/tag.tsx';
 import { VerifyDialog } from '../actions/verify.tsx';
-import { bytes, command, count, inNamespace, plural } from '../format.ts';
-import { condition, type Dataset, pathOf } from '../hub/kinds.ts';
+import { bytes, command, count, inNamespace, plural, withoutRepeats } from '../format.ts';
+import { pathOf } from '../hub/discovery.ts';
+import { condition, type Dataset, RESCAN_REQUESTED } from '../hub/kinds.ts';
 import { FAST, useObject } from '../hub/live.ts';
 import { ofDataset, text, useSql } from '../hub/sql.ts';
 import { Empty, Facts, Header, labelTexts, Loaded, Notice, Tabs, Tags, Time } from '../parts/basics.tsx';
 import { Action } from '../parts/controls.tsx';
 import { Events, Raw, Report } from '../parts/details.tsx';
-import { datasetHref, href } from '../route.ts';
+import { datasetHref, href, useRoute } from '../route.ts';
 import { Copies } from './dataset/copies.tsx';
 import { Files } from './dataset/files.tsx';
+import { versionIn } from './dataset/history.tsx';
 import { Lineage } from './dataset/lineage.tsx';
 import { Usage } from './dataset/usage.tsx';
 import { Versions } from './dataset/versions.tsx';
@@ -62,7 +68,8 @@ function Tab({ tab, dataset }: { tab: string; dataset: Dataset }) {
   if (!dataset.status?.root) return <Empty>Its sources have not been listed yet.</Empty>;
   if (tab === 'versions') return <Versions namespace={namespace} name={name} />;
   if (tab === 'lineage') return <Lineage namespace={namespace} name={name} />;
-  return <Files namespace={namespace} name={name} current={dataset.status.version} />;
+  const isWritable = !!dataset.spec.accessModes?.some((mode) => mode.startsWith('ReadWrite'));
+  return <Files namespace={namespace} name={name} isWritable={isWritable} current={dataset.status.version} />;
 }
 
 function Details({ dataset, safety, tab }: { dataset: Dataset; safety?: Safety; tab: string }) {
@@ -71,15 +78,28 @@ function Details({ dataset, safety, tab }: { dataset: Dataset; safety?: Safety; 
   const isUnusable = status.phase !== 'Bound';
   const problem =
     condition(status, 'Stalled') ??
+    condition(status, 'Scanned', 'False') ??
     (isUnusable
       ? status.conditions?.find((it) => it.status !== 'True' && it.type !== 'Stalled' && it.message)
       : undefined);
+  const requested = metadata.annotations?.[RESCAN_REQUESTED];
   const skipped = (status.report?.failed ?? 0) + (status.report?.leftOut ?? 0);
   return (
     <>
       {problem && (
         <Notice tone={status.phase === 'Failed' ? 'bad' : 'warn'} title={problem.reason}>
-          {problem.message}
+          {withoutRepeats(problem.message ?? '')}
+        </Notice>
+      )}
+      {!problem && requested && requested !== status.rescanHandled && (
+        <Notice tone="busy">Its sources are being listed again.</Notice>
+      )}
+      {status.rollback && (
+        <Notice tone="warn" title={`It is rolled back to version ${count(status.version)}`}>
+          Changes of its sources do not become current.{' '}
+          <Action label="Release" style="small" right={{ verb: 'update', resource: 'datasets', namespace, name }}>
+            {(close) => <ReleaseDialog {...{ namespace, name, close }} />}
+          </Action>
         </Notice>
       )}
       {safety?.risk && (
@@ -114,6 +134,62 @@ function Details({ dataset, safety, tab }: { dataset: Dataset; safety?: Safety; 
   );
 }
 
+function Actions({ dataset }: { dataset: Dataset }) {
+  const { metadata, spec, status } = dataset;
+  const { namespace, name } = metadata;
+  const { query } = useRoute();
+  // Tags and syncs are of the version on the screen.
+  const version = versionIn(query.version ?? query.to) ?? status?.version;
+  const earlier = version === status?.version ? undefined : String(version);
+  const which = earlier ? ` version ${earlier}` : '';
+  const hasCopies = !!status?.homes?.length;
+  const change = (verb: string) => ({ verb, resource: 'datasets', namespace, name });
+  const create = (resource: string) => ({ verb: 'create', resource, namespace });
+  return (
+    <>
+      <Delete kind="Dataset" noun="dataset" then="#/datasets" {...{ namespace, name, hasCopies }}>
+        Its versions, tags and caches are deleted. The files of its sources stay.{' '}
+        {!!status?.protection?.rules?.length && 'To remove its copies too, first delete its rule, in the tab Copies.'}
+      </Delete>
+      {!!spec.mounts?.length && (
+        <>
+          <Action
+            label="Edit source"
+            style={status?.phase === 'Failed' ? 'primary' : undefined}
+            right={change('patch')}
+          >
+            {(close) => <SourceDialog dataset={dataset} close={close} />}
+          </Action>
+          <Action label="Rescan" right={change('patch')}>
+            {(close) => <RescanDialog {...{ namespace, name, close }} />}
+          </Action>
+        </>
+      )}
+      {!!version && (
+        <>
+          <Action label="Share" right={create('rolebindings')}>
+            {(close) => <ShareDialog dataset={metadata} close={close} />}
+          </Action>
+          <Action label={`Tag${which}`} right={change('update')}>
+            {(close) => <TagDialog {...{ namespace, name, version, close }} />}
+          </Action>
+          {hasCopies && (
+            <Action label="Verify" right={create('datamigrates')}>
+              {(close) => <VerifyDialog {...{ namespace, name, close }} />}
+            </Action>
+          )}
+          <Action label="Protect…" right={create('copyrules')}>
+            {(close) => <ProtectDialog {...{ namespace, name, close }} />}
+          </Action>
+          <Action label={`Sync${which}…`} style="primary" right={create('datamigrates')}>
+            {(close) => <SyncDialog {...{ namespace, name, close }} given={{ version: earlier }} />}
+          </Action>
+        </>
+      )}
+    </>
+  );
+}
+
 export function DatasetScreen({ namespace, name, tab = 'files' }: { namespace: string; name: string; tab?: string }) {
   const live = useObject<Dataset>(pathOf('Dataset', namespace, name), 2 * FAST);
   const dataset = live.data;
@@ -122,26 +198,6 @@ export function DatasetScreen({ namespace, name, tab = 'files' }: { namespace: s
     where namespace = ${text(namespace)} and name = ${text(name)}`,
     2 * FAST,
   ).data?.[0];
-  const version = dataset?.status?.version;
-  const migrate = { verb: 'create', resource: 'datamigrates', namespace };
-  const actions = !!version && (
-    <>
-      <Action label="Tag" right={{ verb: 'update', resource: 'datasets', namespace, name }}>
-        {(close) => <TagDialog {...{ namespace, name, version, close }} />}
-      </Action>
-      {!!dataset.status?.homes?.length && (
-        <Action label="Verify" right={migrate}>
-          {(close) => <VerifyDialog {...{ namespace, name, close }} />}
-        </Action>
-      )}
-      <Action label="Protect…" right={{ verb: 'create', resource: 'copyrules', namespace }}>
-        {(close) => <ProtectDialog {...{ namespace, name, close }} />}
-      </Action>
-      <Action label="Sync…" style="primary" right={migrate}>
-        {(close) => <SyncDialog dataset={dataset} close={close} />}
-      </Action>
-    </>
-  );
   return (
     <>
       <Header
@@ -151,7 +207,7 @@ export function DatasetScreen({ namespace, name, tab = 'files' }: { namespace: s
           [namespace, href(['datasets'], { namespace })],
         ]}
         status={dataset && <DatasetBadge phase={dataset.status?.phase} {...safety} />}
-        actions={actions}
+        actions={dataset && <Actions dataset={dataset} />}
       >
         {dataset?.metadata.annotations?.['fluvial.io/description']}
       </Header>

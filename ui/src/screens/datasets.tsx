@@ -2,7 +2,7 @@
 import { CreateDataset } from '../actions/create.tsx';
 import { bytes, count } from '../format.ts';
 import { ONCE, SLOW } from '../hub/live.ts';
-import { contains, text, useSql, where } from '../hub/sql.ts';
+import { contains, LABELS, text, useSql, where } from '../hub/sql.ts';
 import { Badge, Header, Loaded, Meter, Name, Panel, Time } from '../parts/basics.tsx';
 import { Filter, type Option, Search, useSettled } from '../parts/controls.tsx';
 import { SqlTable, Table } from '../parts/table.tsx';
@@ -17,6 +17,7 @@ interface Row {
   total_bytes: number | null;
   files: number | null;
   places: number;
+  copies: number;
   risk: string | null;
   created_at: string;
 }
@@ -30,10 +31,8 @@ export function DatasetBadge({ phase, risk, places }: { phase?: string; risk?: s
 const MAX_FILES = 50;
 
 function FoundFiles({ words, namespace }: { words: string; namespace?: string }) {
-  // Without ESCAPE, so that the hub can use its index of names.
-  const pattern = text(words.includes('*') ? words.replaceAll('*', '%') : `%${words}%`);
   const filter = where(
-    `${words.includes('/') ? 'path' : 'name'} like ${pattern}`,
+    contains([words.includes('/') ? 'path' : 'name'], words),
     namespace && `namespace = ${text(namespace)}`,
   );
   const live = useSql<{ namespace: string; dataset: string; path: string; size: number }>(
@@ -78,7 +77,7 @@ export function Datasets() {
     ) ?? [];
   const filter = where(
     namespace && `namespace = ${text(namespace)}`,
-    words && contains(['name', 'description', 'labels', 'creator'], words),
+    words && contains(['name', 'description', LABELS, 'creator'], words),
   );
   return (
     <>
@@ -98,7 +97,7 @@ export function Datasets() {
         <SqlTable<Row>
           main
           label="Datasets"
-          select={`select namespace, name, description, phase, version, total_bytes, files, places, risk, created_at
+          select={`select namespace, name, description, phase, version, total_bytes, files, places, copies, risk, created_at
             from datasets${filter}`}
           order="-total_bytes"
           ties="namespace, name"
@@ -131,7 +130,7 @@ export function Datasets() {
               ),
             },
             { title: 'Files', sort: 'files', class: 'number wide', cell: (row) => count(row.files) },
-            { title: 'Places', sort: 'places', class: 'number wide', cell: (row) => count(row.places) },
+            { title: 'Copies', sort: 'copies', class: 'number wide', cell: (row) => count(row.copies) },
             { title: 'Version', sort: 'version', class: 'number wide', cell: (row) => count(row.version) },
             { title: 'Created', sort: 'created_at', class: 'wide', cell: (row) => <Time value={row.created_at} /> },
           ]}

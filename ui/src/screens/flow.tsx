@@ -1,6 +1,6 @@
 // The steps of a flow, as a graph and on a time line.
 import { duration, elapsed } from '../format.ts';
-import { kindName, type Operation } from '../hub/kinds.ts';
+import { type Operation, verbOf } from '../hub/kinds.ts';
 import { Badge, Panel, toneOf } from '../parts/basics.tsx';
 import { Graph } from '../parts/graph.tsx';
 import { Table } from '../parts/table.tsx';
@@ -24,11 +24,11 @@ export function FlowSteps({ flow: { metadata, spec, status } }: { flow: Operatio
     <Panel title="Steps">
       <Graph
         label="Graph of the steps"
-        nodes={steps.map(({ name, kind, phase, dependsOn = [], href }) => ({
+        nodes={steps.map(({ name, kind, spec, phase, dependsOn = [], href }) => ({
           id: name,
           after: dependsOn,
           title: name,
-          detail: `${kindName(kind)} · ${phase}`,
+          detail: `${verbOf({ kind, spec })} · ${phase}`,
           tone: toneOf(phase),
           href,
         }))}

@@ -1,7 +1,8 @@
 // Clusters that have asked to join, and the controls that approve or deny them.
 import { command } from '../format.ts';
 import { json, write } from '../hub/api.ts';
-import { type Cluster, pathOf } from '../hub/kinds.ts';
+import { pathOf } from '../hub/discovery.ts';
+import type { Cluster } from '../hub/kinds.ts';
 import { useLive } from '../hub/live.ts';
 import { ask } from '../hub/sql.ts';
 import { Panel, Time } from '../parts/basics.tsx';

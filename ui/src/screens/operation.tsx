@@ -1,16 +1,10 @@
 // One operation or flow: its outcome or progress first, then its steps, log, files and plan.
 import { OperationControls } from '../actions/control.tsx';
+import { Delete } from '../actions/delete.tsx';
+import { Retry } from '../actions/retry.tsx';
 import { command, count, duration, elapsed, inNamespace } from '../format.ts';
-import {
-  condition,
-  datasetOf,
-  hasEnded,
-  movesFiles,
-  type Operation,
-  OPERATION_KINDS,
-  pathOf,
-  verbOf,
-} from '../hub/kinds.ts';
+import { pathOf } from '../hub/discovery.ts';
+import { condition, datasetOf, hasEnded, movesFiles, type Operation, OPERATION_KINDS, verbOf } from '../hub/kinds.ts';
 import { FAST, useObject } from '../hub/live.ts';
 import { Badge, Facts, Header, Loaded, Notice, Panel, Time, toneOf } from '../parts/basics.tsx';
 import { Events, Raw, Report } from '../parts/details.tsx';
@@ -80,6 +74,22 @@ function Details({ operation }: { operation: Operation }) {
           />
         </Panel>
       )}
+      {!!status.tables?.length && (
+        <Panel title="Tables">
+          <Table
+            label="Tables"
+            rows={status.tables}
+            columns={[
+              { title: 'Table', class: 'path', cell: (it) => it.path },
+              {
+                title: 'Metadata to register, or problem',
+                class: 'fill prose',
+                cell: (it) => it.problem ?? it.metadata,
+              },
+            ]}
+          />
+        </Panel>
+      )}
       {reports.some((report) => Object.keys(report?.reasons ?? {}).length > 0) && (
         <Report
           title={hasEnded(operation) || status.follow || status.report?.failed ? 'Report of files' : 'Planned files'}
@@ -99,6 +109,24 @@ function Details({ operation }: { operation: Operation }) {
   );
 }
 
+function Actions({ operation }: { operation: Operation }) {
+  const {
+    kind,
+    metadata: { namespace, name },
+  } = operation;
+  const noun = kind === 'DataFlow' ? 'flow' : 'operation';
+  if (!hasEnded(operation)) return <OperationControls operation={operation} />;
+  return (
+    <>
+      <Delete {...{ kind, namespace, name, noun }} then={`#/${noun}s`}>
+        Its report and log are deleted, and it no longer needs attention. Copies stay.{' '}
+        {operation.status?.runs && 'Its schedule ends.'}
+      </Delete>
+      <Retry operation={operation} />
+    </>
+  );
+}
+
 export function OperationScreen({ kind, namespace, name }: { kind: string; namespace: string; name: string }) {
   const live = useObject<Operation>(OPERATION_KINDS.includes(kind) ? pathOf(kind, namespace, name) : null, FAST);
   const operation = live.data;
@@ -109,7 +137,7 @@ export function OperationScreen({ kind, namespace, name }: { kind: string; names
         title={name}
         trail={[kind === 'DataFlow' ? ['Flows', '#/flows'] : ['Operations', '#/operations']]}
         status={operation && <Badge state={stateOf(operation)} />}
-        actions={operation && !hasEnded(operation) && <OperationControls operation={operation} />}
+        actions={operation && <Actions operation={operation} />}
       />
       <Loaded live={live}>{(operation) => <Details operation={operation} />}</Loaded>
     </>

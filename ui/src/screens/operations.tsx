@@ -1,6 +1,6 @@
 // Lists of operations and flows, newest first.
 import { amount, bytes, duration, elapsed, midnight, rate } from '../format.ts';
-import { kindName, movesFiles, OPERATION_KINDS } from '../hub/kinds.ts';
+import { kindName, MODE_NAMES, movesFiles, OPERATION_KINDS } from '../hub/kinds.ts';
 import { FAST } from '../hub/live.ts';
 import { contains, text, where } from '../hub/sql.ts';
 import { Badge, Header, Meter, Name, Time, toneOf } from '../parts/basics.tsx';
@@ -12,6 +12,7 @@ interface Row {
   namespace: string;
   name: string;
   kind: string;
+  mode: string | null;
   dataset: string;
   phase: string;
   follows: number;
@@ -66,7 +67,7 @@ const COLUMNS: Column<Row>[] = [
       <>
         <Name {...row} href={operationHref(row.kind, row.namespace, row.name)} />
         <small>
-          {kindName(row.kind)}
+          {kindName(row.kind, row.mode)}
           {row.dataset && ` of ${row.dataset}`}
         </small>
       </>
@@ -84,7 +85,8 @@ export function OperationTable({ conditions, main }: { conditions: (string | fal
     <SqlTable
       main={main}
       label="Operations"
-      select={`select namespace, name, kind, dataset, phase, message, problem, bytes_done, bytes_total, bytes_per_second, cost,
+      select={`select namespace, name, kind, mode, dataset, phase, message, problem, bytes_done, bytes_total, bytes_per_second,
+        iif(phase in ('Failed', 'Cancelled'), null, cost) as cost,
         created_at, started_at, finished_at, phase = 'Pending' and kind = 'DataMigrate'
         and exists (select 1 from syncs s where s.namespace = o.namespace and s.name = o.name and passes > 0 and failures = 0) as follows
         from operations o${where(...conditions)}`}
@@ -137,7 +139,7 @@ export function Operations({ flows }: { flows: boolean }) {
   const { q = '', phase, kind, when } = useRoute().query;
   const words = useSettled(q);
   const conditions = [
-    flows ? `kind = 'DataFlow'` : kind && `kind = ${text(kind)}`,
+    flows ? `kind = 'DataFlow'` : kind && `${kind in MODE_NAMES ? 'mode' : 'kind'} = ${text(kind)}`,
     words && contains(['name', 'namespace', 'dataset', 'message', 'problem', 'creator'], words),
     phase && (PHASE_GROUPS.get(phase) ?? `phase = ${text(phase)}`),
     during(when, 'created_at', `coalesce(finished_at, '9999-01-01T00:00:00Z')`),
@@ -152,7 +154,11 @@ export function Operations({ flows }: { flows: boolean }) {
           <Filter
             name="kind"
             label="Kind"
-            options={[['', 'Any kind'], ...OPERATION_KINDS.map((it): Option => [it, kindName(it)])]}
+            options={[
+              ['', 'Any kind'],
+              ...Object.entries(MODE_NAMES),
+              ...OPERATION_KINDS.filter((it) => it !== 'DataMigrate').map((it): Option => [it, kindName(it)]),
+            ]}
           />
         )}
         <Filter name="when" label="Time" options={PERIODS} />

@@ -1,20 +1,21 @@
 // The first screen: what is wrong, what moves, and where the data is.
 import { amount, bytes, count, plural, rate } from '../format.ts';
-import { FLEET } from '../hub/kinds.ts';
+import { FLEET, FLEET_GROUP } from '../hub/kinds.ts';
 import { SLOW, useObject } from '../hub/live.ts';
 import { useRight } from '../hub/rights.ts';
 import { useSql } from '../hub/sql.ts';
-import { Header, Loaded, Meter, Name, Panel } from '../parts/basics.tsx';
+import { Header, Loaded, Meter, Name, Notice, Panel } from '../parts/basics.tsx';
 import { Table } from '../parts/table.tsx';
 import { datasetHref, href } from '../route.ts';
 import { Attention } from './overview/attention.tsx';
 import { DataMap } from './overview/map.tsx';
 import { Moving, useActive } from './overview/moving.tsx';
 
+/** Those who may not list Storages see the sum of their own copies. */
 const FLEET_TOTALS = `select
   (select count(*) from clusters) as clusters,
   (select count(*) from clusters where state = 'Ready') as ready,
-  (select sum(used_bytes) from storages) as copied,
+  coalesce((select sum(used_bytes) from storages), (select sum(bytes) from homes)) as copied,
   (select sum(used_bytes / 1e9 * price_per_gb_month) from storages) as monthly,
   count(*) as running, sum(bytes_per_second) as speed from operations where phase = 'Executing' and kind != 'DataFlow'`;
 
@@ -40,41 +41,53 @@ function Figure({
   );
 }
 
-function Figures() {
+function Figures({ seesClusters }: { seesClusters: boolean }) {
   const fleet = useSql<Totals>(FLEET_TOTALS).data?.[0];
   const data = useSql<{ datasets: number; size: number | null; at_risk: number }>(
     `select count(*) as datasets, sum(total_bytes) as size, (select count(*) from datasets where at_risk = 1) as at_risk
     from datasets`,
   ).data?.[0];
   return (
-    <div class="figures-row">
-      <Figure
-        title="Data"
-        value={bytes(data && (data.size ?? 0))}
-        detail={
-          data && `in ${plural(data.datasets, 'dataset')}${data.at_risk ? `, ${count(data.at_risk)} at risk` : ''}`
-        }
-        to="#/datasets"
-      />
-      <Figure
-        title="Copies"
-        value={bytes(fleet?.copied)}
-        detail={fleet?.monthly != null && `cost ${amount(fleet.monthly)} a month`}
-        to="#/copies"
-      />
-      <Figure
-        title="Clusters ready"
-        value={count(fleet?.ready)}
-        detail={fleet && `of ${count(fleet.clusters)}`}
-        to="#/clusters"
-      />
-      <Figure
-        title="Throughput"
-        value={rate(fleet?.speed)}
-        detail={fleet && `${plural(fleet.running ?? 0, 'operation')} running`}
-        to={href(['operations'], { phase: 'active' })}
-      />
-    </div>
+    <>
+      {data?.datasets === 0 && (
+        <Notice tone="busy" title="Start here">
+          <p>
+            <a href="#/datasets">Create a dataset</a> from a folder or bucket. Then protect it, and Fluvial keeps
+            verified copies.
+          </p>
+        </Notice>
+      )}
+      <div class="figures-row">
+        <Figure
+          title="Data"
+          value={bytes(data && (data.size ?? 0))}
+          detail={
+            data && `in ${plural(data.datasets, 'dataset')}${data.at_risk ? `, ${count(data.at_risk)} at risk` : ''}`
+          }
+          to="#/datasets"
+        />
+        <Figure
+          title="Copies"
+          value={bytes(fleet?.copied)}
+          detail={fleet?.monthly != null && `cost ${amount(fleet.monthly)} a month`}
+          to="#/copies"
+        />
+        {seesClusters && (
+          <Figure
+            title="Clusters ready"
+            value={count(fleet?.ready)}
+            detail={fleet && `of ${count(fleet.clusters)}`}
+            to="#/clusters"
+          />
+        )}
+        <Figure
+          title="Throughput"
+          value={rate(fleet?.speed)}
+          detail={fleet && `${plural(fleet.running ?? 0, 'operation')} running`}
+          to={href(['operations'], { phase: 'active' })}
+        />
+      </div>
+    </>
   );
 }
 
@@ -89,11 +102,7 @@ function Largest() {
           <Table
             label="Largest datasets"
             rows={rows}
-            empty={
-              <>
-                No data yet. <a href="#/datasets">Create a dataset.</a>
-              </>
-            }
+            empty="No data yet."
             columns={[
               { title: 'Dataset', cell: (row) => <Name {...row} href={datasetHref(row.namespace, row.name)} /> },
               {
@@ -115,7 +124,7 @@ function Largest() {
 }
 
 function Hubs() {
-  const mayList = useRight({ verb: 'list', resource: 'hubs' });
+  const mayList = useRight({ verb: 'list', group: FLEET_GROUP, resource: 'hubs' });
   const hubs = useObject<{ items: { name: string; leader: boolean }[] }>(mayList ? `${FLEET}/hubs` : null, SLOW).data
     ?.items;
   const leader = hubs?.find((hub) => hub.leader)?.name;
@@ -128,15 +137,16 @@ function Hubs() {
 
 export function Overview() {
   const active = useActive();
+  const seesClusters = useRight({ verb: 'list', resource: 'clusters' }) !== false;
   return (
     <>
       <Header title="Overview" actions={<Hubs />} />
-      <Figures />
+      <Figures seesClusters={seesClusters} />
       <div class="columns">
-        <Attention active={active.data ?? []} />
+        <Attention />
         <Moving active={active} />
       </div>
-      <DataMap active={active.data ?? []} />
+      {seesClusters && <DataMap active={active.data ?? []} />}
       <Largest />
     </>
   );

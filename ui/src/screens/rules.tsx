@@ -1,5 +1,5 @@
 // A list of CopyRules, with those that are not met first.
-import { DeleteRule } from '../actions/protect.tsx';
+import { Delete } from '../actions/delete.tsx';
 import { count, plural } from '../format.ts';
 import { where } from '../hub/sql.ts';
 import { Badge } from '../parts/basics.tsx';
@@ -51,7 +51,15 @@ export function RuleTable({ condition, empty }: { condition?: string; empty?: st
           class: 'number wide',
           cell: (row) => `${count(row.protected)} of ${plural(row.datasets, 'dataset')}`,
         },
-        { title: 'Actions', class: 'number', cell: (row) => <DeleteRule {...row} /> },
+        {
+          title: 'Actions',
+          class: 'number',
+          cell: (row) => (
+            <Delete kind="CopyRule" namespace={row.namespace} name={row.name} noun="rule" style="small">
+              Its copies stay, but are no longer updated, checked or replaced.
+            </Delete>
+          ),
+        },
       ]}
     />
   );

@@ -1,8 +1,11 @@
 // Every place that holds a dataset: sources, copies, snapshots, caches and mounts.
+import { CacheDialog, placementName } from '../../actions/cache.tsx';
+import { Delete } from '../../actions/delete.tsx';
 import { amount, bytes, count, place } from '../../format.ts';
 import type { Dataset } from '../../hub/kinds.ts';
 import { ofDataset, text } from '../../hub/sql.ts';
 import { Badge, Panel, Time } from '../../parts/basics.tsx';
+import { Action } from '../../parts/controls.tsx';
 import { SqlTable } from '../../parts/table.tsx';
 import { clusterHref } from '../../route.ts';
 import { CacheUse } from '../clusters.tsx';
@@ -25,6 +28,8 @@ interface Copy {
   problem: string | null;
   rule: string | null;
 }
+
+const KINDS: Partial<Record<string, string>> = { home: 'copy', mirror: 'copy', kept: 'kept version' };
 
 const clusterLink = ({ cluster }: { cluster: string }) => (
   <a class="name" href={clusterHref(cluster)}>
@@ -50,7 +55,7 @@ export function Copies({ dataset: { metadata, status } }: { dataset: Dataset }) 
           ties="c.current desc, c.verified_at desc"
           size={20}
           columns={[
-            { title: 'Kind', cell: (row) => row.kind },
+            { title: 'Kind', cell: (row) => KINDS[row.kind] ?? row.kind },
             {
               title: 'Where',
               class: 'fill subject',
@@ -101,15 +106,44 @@ export function Copies({ dataset: { metadata, status } }: { dataset: Dataset }) 
           <RuleTable condition={`namespace = ${text(namespace)} and name in (${rules.join()})`} />
         </Panel>
       )}
-      <Panel title="Caches">
-        <SqlTable<{ cluster: string; engine: string; phase: string; cached_bytes: number; total_bytes: number }>
+      <Panel
+        title="Caches"
+        aside={
+          <Action label="Cache…" right={{ verb: 'create', resource: 'placements', namespace }}>
+            {(close) => <CacheDialog {...{ namespace, name, close }} />}
+          </Action>
+        }
+      >
+        <SqlTable<{
+          cluster: string;
+          engine: string;
+          phase: string;
+          cached_bytes: number;
+          total_bytes: number;
+          placement: string | null;
+        }>
           label="Caches"
-          select={`select cluster, engine, phase, cached_bytes, total_bytes from cache_locations where ${mine}`}
+          select={`select cluster, engine, phase, cached_bytes, total_bytes, (select p.name from placements p
+            where p.namespace = l.namespace and p.name = ${text(placementName(name, ''))} || l.cluster) as placement
+            from cache_locations l where ${mine}`}
           order="cluster"
           size={20}
           empty="No cluster caches it."
           columns={[
-            { title: 'Cluster', class: 'fill', cell: clusterLink },
+            {
+              title: 'Cluster',
+              class: 'fill',
+              cell: (row) => (
+                <>
+                  {clusterLink(row)} <span class="narrow" />
+                  {row.placement && (
+                    <Delete kind="Placement" namespace={namespace} name={row.placement} noun="placement" style="small">
+                      The cache is freed, unless a mount or another placement needs it.
+                    </Delete>
+                  )}
+                </>
+              ),
+            },
             { title: 'Engine', class: 'wide dim', cell: (row) => row.engine },
             { title: 'State', cell: (row) => <Badge state={row.phase} /> },
             {

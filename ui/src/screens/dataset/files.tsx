@@ -1,11 +1,15 @@
 // Browses the directories of one version, a page at a time, beside a preview of the chosen file.
 import { useState } from 'preact/hooks';
+import { UploadDialog } from '../../actions/upload.tsx';
 import { bytes, plural } from '../../format.ts';
-import { type DatasetName, pathOf } from '../../hub/kinds.ts';
+import { pathOf } from '../../hub/discovery.ts';
+import type { DatasetName } from '../../hub/kinds.ts';
 import { ONCE, useObject } from '../../hub/live.ts';
+import { contains, ofDataset, text, where } from '../../hub/sql.ts';
 import { Loaded, Time } from '../../parts/basics.tsx';
+import { Action, Search, useSettled } from '../../parts/controls.tsx';
 import { Icon } from '../../parts/icon.tsx';
-import { Pager, Table } from '../../parts/table.tsx';
+import { Pager, SqlTable, Table } from '../../parts/table.tsx';
 import { queryString, setFilter, useRoute, withQuery } from '../../route.ts';
 import { useVersions, versionIn, VersionSelect } from './history.tsx';
 import { type Entry, Preview } from './preview.tsx';
@@ -63,8 +67,42 @@ function Directory({ base, version, path, file }: { base: string; version?: numb
   );
 }
 
-export function Files({ current, ...dataset }: DatasetName & { current?: number }) {
+/** The files in a directory and below it whose names have the words. */
+function Matches({
+  namespace,
+  name,
+  version,
+  path,
+  words,
+}: DatasetName & { version?: number; path: string; words: string }) {
+  const prefix = join(path, '');
+  const filter = where(
+    ofDataset(namespace, name),
+    version !== undefined && `version = ${version}`,
+    // LIKE lets the hub read only that directory, and `instr` is exact.
+    prefix && `path like ${text(`${prefix.replaceAll('\\', '_')}%`)} and instr(path, ${text(prefix)}) = 1`,
+    contains([words.includes('/') ? 'path' : 'name'], words),
+  );
+  const link = (file: string) => <a href={withQuery({ file })}>{file}</a>;
+  return (
+    <SqlTable<{ path: string; size: number }>
+      key={filter}
+      label="Files"
+      select={`select path, size from files${filter}`}
+      order="path"
+      every={ONCE}
+      empty="No file here has such a name."
+      columns={[
+        { title: 'Name', class: 'fill path', cell: (row) => link(row.path.slice(prefix.length)) },
+        { title: 'Size', class: 'number', cell: (row) => bytes(row.size) },
+      ]}
+    />
+  );
+}
+
+export function Files({ current, isWritable, ...dataset }: DatasetName & { current?: number; isWritable: boolean }) {
   const { path = '', file, ...query } = useRoute().query;
+  const words = useSettled(query.q?.trim() ?? '');
   const version = versionIn(query.version) ?? current;
   const versions = useVersions(dataset).data;
   const parts = path.split('/').filter(Boolean);
@@ -78,14 +116,30 @@ export function Files({ current, ...dataset }: DatasetName & { current?: number 
               <a href={withQuery({ path: parts.slice(0, at).join('/'), file: null })}>{part}</a>
             ))}
           </nav>
-          <VersionSelect
-            label="Version"
-            versions={versions}
-            value={version}
-            change={(version) => setFilter({ version })}
-          />
+          <div class="aside">
+            <Search label="Filter by name" />
+            {isWritable && (
+              <Action label="Upload" right={{ verb: 'update', resource: 'datasets/source', ...dataset }}>
+                {(close) => <UploadDialog {...dataset} directory={path} close={close} />}
+              </Action>
+            )}
+            <VersionSelect
+              label="Version"
+              versions={versions}
+              value={version}
+              change={(version) => setFilter({ version })}
+            />
+          </div>
         </div>
-        <Directory key={place} base={pathOf('Dataset', dataset.namespace, dataset.name)} {...{ version, path, file }} />
+        {words ? (
+          <Matches {...dataset} {...{ version, path, words }} />
+        ) : (
+          <Directory
+            key={place}
+            base={pathOf('Dataset', dataset.namespace, dataset.name)}
+            {...{ version, path, file }}
+          />
+        )}
       </div>
       {file && <Preview key={`${place}/${file}`} {...dataset} version={version} path={join(path, file)} />}
     </div>

@@ -1,5 +1,6 @@
 // The versions of a dataset, and the control that chooses one.
-import { type DatasetName, pathOf, type Version } from '../../hub/kinds.ts';
+import { pathOf } from '../../hub/discovery.ts';
+import type { DatasetName, Version } from '../../hub/kinds.ts';
 import { type Live, useObject } from '../../hub/live.ts';
 import { type Option, Select } from '../../parts/controls.tsx';
 

@@ -1,6 +1,7 @@
 // The jobs that made a dataset and those that read it, with the versions between them.
 import { ago } from '../../format.ts';
-import { type DatasetName, pathOf } from '../../hub/kinds.ts';
+import { pathOf } from '../../hub/discovery.ts';
+import type { DatasetName } from '../../hub/kinds.ts';
 import { SLOW, useObject } from '../../hub/live.ts';
 import { Empty, Loaded, Panel } from '../../parts/basics.tsx';
 import { Graph, type GraphNode } from '../../parts/graph.tsx';

@@ -3,7 +3,8 @@ import { useState } from 'preact/hooks';
 import { download } from '../../download.ts';
 import { bytes, command, count, inNamespace, plural } from '../../format.ts';
 import { json, request } from '../../hub/api.ts';
-import { type DatasetName, pathOf } from '../../hub/kinds.ts';
+import { pathOf } from '../../hub/discovery.ts';
+import type { DatasetName } from '../../hub/kinds.ts';
 import { ONCE, useLive } from '../../hub/live.ts';
 import { useRight } from '../../hub/rights.ts';
 import type { Cell } from '../../hub/sql.ts';
@@ -54,7 +55,7 @@ function parseRows(text: string, separator: string): string[][] {
   for (const [, quoted, plain = '', end] of text.matchAll(field)) {
     row.push(quoted?.replaceAll('""', '"') ?? plain);
     if (end === separator) continue;
-    if (rows.push(row.slice(0, MAX_COLUMNS)) > MAX_ROWS) break;
+    if (rows.push(row) > MAX_ROWS) break;
     row = [];
   }
   return rows;
@@ -97,10 +98,17 @@ async function read(base: string, query: string, path: string, signal: AbortSign
   const text = new TextDecoder().decode(start);
   if (extension === 'csv' || extension === 'tsv') {
     const isWhole = size <= MAX_TEXT && !text.endsWith('\n');
-    const [columns, ...rows] = parseRows(isWhole ? `${text}\n` : text, extension === 'csv' ? ',' : '\t');
+    const [header, ...rows] = parseRows(isWhole ? `${text}\n` : text, extension === 'csv' ? ',' : '\t');
     const isCut = size > MAX_TEXT || rows.length === MAX_ROWS;
-    if (columns && rows.length > 0)
-      return { size, table: { columns, rows }, note: isCut ? `The first ${plural(rows.length, 'row')}.` : undefined };
+    if (header && rows.length > 0) {
+      // Rows may be longer or shorter than the header.
+      const width = Math.max(header.length, ...rows.map((row) => row.length));
+      const fit = (row: string[]) => Array.from({ length: Math.min(width, MAX_COLUMNS) }, (_, at) => row[at] ?? '');
+      const limits = [isCut && plural(rows.length, 'row'), width > MAX_COLUMNS && plural(MAX_COLUMNS, 'column')]
+        .filter(Boolean)
+        .join(' and ');
+      return { size, table: { columns: fit(header), rows: rows.map(fit) }, note: limits && `The first ${limits}.` };
+    }
   }
   return { size, text, note: size > MAX_TEXT ? `The first ${bytes(MAX_TEXT)}.` : undefined };
 }

@@ -1,6 +1,7 @@
 // The history of a dataset, and the files that differ between two versions.
 import { useState } from 'preact/hooks';
-import { TagDialog } from '../../actions/tag.tsx';
+import { RollbackDialog } from '../../actions/rollback.tsx';
+import { TagDialog, UntagDialog } from '../../actions/tag.tsx';
 import { bytes, command, count, inNamespace, NONE, signedBytes } from '../../format.ts';
 import type { DatasetName, Version } from '../../hub/kinds.ts';
 import { ONCE } from '../../hub/live.ts';
@@ -11,6 +12,7 @@ import { Icon } from '../../parts/icon.tsx';
 import { Pager, SqlTable, Table } from '../../parts/table.tsx';
 import { datasetHref, fileHref, setFilter, useRoute, withQuery } from '../../route.ts';
 import { useVersions, versionIn, VersionSelect } from './history.tsx';
+import { ChangedLines, MAX_COMPARED } from './lines.tsx';
 
 interface Change {
   change: string;
@@ -47,7 +49,18 @@ function Differences({ namespace, name, from, to }: DatasetName & { from: number
             title: 'Path',
             class: 'fill path',
             cell: (row) => (
-              <a href={fileHref(namespace, name, row.path, row.change === 'removed' ? from : to)}>{row.path}</a>
+              <span class="line">
+                <a href={fileHref(namespace, name, row.path, row.change === 'removed' ? from : to)}>{row.path}</a>
+                {row.change === 'changed' && Math.max(row.size ?? 0, row.old_size ?? 0) <= MAX_COMPARED && (
+                  <Action
+                    label="Lines"
+                    style="small"
+                    right={{ verb: 'get', resource: 'datasets/file', namespace, name }}
+                  >
+                    {(close) => <ChangedLines path={row.path} {...{ namespace, name, from, to, close }} />}
+                  </Action>
+                )}
+              </span>
             ),
           },
           { title: 'Before', class: 'number wide', cell: (row) => bytes(row.old_size) },
@@ -78,10 +91,21 @@ function History({ versions, ...dataset }: DatasetName & { versions: Version[] }
       <VersionSelect label="New version" versions={versions} value={to} change={(to) => setFilter({ from, to })} />
     </>
   );
-  const actions = ({ number }: Version) => (
+  const right = { verb: 'update', resource: 'datasets', ...dataset };
+  const actions = ({ number, tags = [], current, readable }: Version) => (
     <span class="actions">
       {before(number) && <a href={withQuery({ from: null, to: number })}>Changes</a>}
-      <Action label="Tag" style="small" right={{ verb: 'update', resource: 'datasets', ...dataset }}>
+      {!current && readable && (
+        <Action label="Roll back" style="small" right={right}>
+          {(close) => <RollbackDialog {...dataset} version={number} close={close} />}
+        </Action>
+      )}
+      {tags.length > 0 && (
+        <Action label="Untag" style="small" right={right}>
+          {(close) => <UntagDialog {...dataset} tags={tags} close={close} />}
+        </Action>
+      )}
+      <Action label="Tag" style="small" right={right}>
         {(close) => <TagDialog {...dataset} version={number} close={close} />}
       </Action>
     </span>
@@ -92,6 +116,7 @@ function History({ versions, ...dataset }: DatasetName & { versions: Version[] }
         <Table
           label="Versions"
           rows={versions.slice(page * PAGE, (page + 1) * PAGE)}
+          keyOf={(it) => it.number}
           isSelected={(it) => versions.length > 1 && it.number === to}
           columns={[
             {

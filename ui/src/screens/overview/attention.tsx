@@ -1,22 +1,23 @@
 // What is wrong, or waits for a person. Causes come before their effects, and each kind of problem shows its first few
 // cases and how many there are.
+import { useState } from 'preact/hooks';
 import { count } from '../../format.ts';
-import { condition, kindName, type Operation } from '../../hub/kinds.ts';
+import { kindName, MODE_NAMES } from '../../hub/kinds.ts';
 import { useLive } from '../../hub/live.ts';
 import { ask } from '../../hub/sql.ts';
 import { Badge, Loaded, Name, Notice, Panel, Time } from '../../parts/basics.tsx';
-import { stateOf } from '../../parts/transfer.tsx';
-import { clusterHref, datasetHref, href, operationHref } from '../../route.ts';
+import { clusterHref, datasetHref, href, operationHref, storageHref } from '../../route.ts';
 import { useJoinRequests } from '../join-requests.tsx';
 import { IS_STALLED } from '../operations.tsx';
 import { IS_UNMET } from '../rules.tsx';
 
 interface Finding {
+  /** For a DataMigrate, its mode. */
   kind: string;
   namespace: string;
   name: string;
   state: string;
-  message: string;
+  message: string | null;
   time?: string | null;
 }
 
@@ -36,7 +37,7 @@ const CHECKS: [sql: string, all?: string][] = [
     `select 'Cluster', '', name, state, 'Its agent does not answer.', last_seen from clusters where state in ('Unreachable', 'Suspect')`,
     '#/clusters',
   ],
-  [`select 'Storage', '', name, state, problem, unreachable_since from storages where state != 'Ready'`, '#/copies'],
+  [`select 'Storage', '', name, state, problem, unreachable_since from storages where state != 'Ready'`, '#/storages'],
   [
     `select 'Dataset', namespace, name, iif(places, 'At risk', 'Unavailable'), risk, null from datasets where at_risk = 1`,
     '#/copies',
@@ -52,11 +53,15 @@ const CHECKS: [sql: string, all?: string][] = [
     where storage in (select name from storages where draining)`,
   ],
   [
-    `select kind, namespace, name, 'Stalled', problem, problem_since from operations where ${IS_STALLED}`,
+    `select coalesce(mode, kind), namespace, name, 'Stalled', problem, problem_since from operations where ${IS_STALLED}`,
     href(['operations'], { phase: 'stalled' }),
   ],
   [
-    `select kind, namespace, name, phase, coalesce(problem, message), finished_at from operations o where phase = 'Failed'
+    `select 'sync', namespace, name, 'Stalled', s.message, null from syncs s join operations o using (namespace, name)
+    where failures > 0 and o.kind = 'DataMigrate' and o.problem is null and o.phase in ('Pending', 'Executing')`,
+  ],
+  [
+    `select coalesce(mode, kind), namespace, name, phase, coalesce(problem, message), finished_at from operations o where phase = 'Failed'
     and (problem is not null or finished_at > datetime('now', '-7 days') and ${IS_UNRESOLVED})`,
   ],
   [
@@ -98,8 +103,10 @@ async function find(signal: AbortSignal) {
 
 function hrefOf({ kind, namespace, name, state }: Finding): string {
   if (kind === 'Cluster') return clusterHref(name);
-  if (kind === 'Storage' || kind === 'Rule') return '#/copies';
+  if (kind === 'Storage') return storageHref(name);
+  if (kind === 'Rule') return '#/copies';
   if (kind === 'Dataset') return datasetHref(namespace, name, state === 'Pending' ? undefined : 'copies');
+  if (kind in MODE_NAMES) return operationHref('DataMigrate', namespace, name);
   return kind.startsWith('Data') ? operationHref(kind, namespace, name) : datasetHref(namespace, name, 'copies');
 }
 
@@ -110,7 +117,7 @@ function Item({ finding }: { finding: Finding }) {
       <div class="line">
         <Name namespace={namespace || 'default'} name={name} href={hrefOf(finding)} />
         <small>
-          {kindName(kind)}
+          {MODE_NAMES[kind] ?? kindName(kind)}
           {time && (
             <>
               , <Time value={time} />
@@ -119,15 +126,17 @@ function Item({ finding }: { finding: Finding }) {
         </small>
         <Badge state={state} />
       </div>
-      <p class="dim clamp" title={message}>
-        {message}
+      <p class="dim clamp" title={message ?? undefined}>
+        {message?.replace(/(^|; )\w+:\/\/\S+ in /g, '$1the copy in ')}
       </p>
     </li>
   );
 }
 
-export function Attention({ active }: { active: Operation[] }) {
-  const live = useLive('findings', find);
+export function Attention() {
+  // A key for each visit, so that the "no problem" of an earlier one is never shown.
+  const [visit] = useState(Date.now);
+  const live = useLive(`findings ${visit}`, find);
   const requests = useJoinRequests()
     .slice(0, SHOWN)
     .map(({ metadata }): Finding => ({
@@ -137,24 +146,15 @@ export function Attention({ active }: { active: Operation[] }) {
       state: 'Awaiting approval',
       message: 'It has asked to join.',
     }));
-  // Those with a problem are among the findings.
-  const stalled = active
-    .filter((it) => stateOf(it) === 'Stalled' && !it.status?.problem)
-    .map(({ kind, metadata, status }): Finding => ({
-      kind,
-      ...metadata,
-      state: 'Stalled',
-      message: (condition(status, 'Stalled') ?? status)?.message ?? '',
-    }));
   return (
     <Panel title="Needs attention">
       <Loaded live={live}>
         {(rows) =>
-          rows.length + requests.length + stalled.length === 0 ? (
+          rows.length + requests.length === 0 ? (
             <Notice tone="good">No problem was found.</Notice>
           ) : (
             <ul class="items">
-              {[...requests, ...stalled].map((finding) => (
+              {requests.map((finding) => (
                 <Item finding={finding} />
               ))}
               {CHECKS.map(([sql, all = href(['sql'], { sql: `${named(sql)} limit 1000` })], at) => {

@@ -1,6 +1,7 @@
 // The operations that are under way.
 import { hasCode, json } from '../../hub/api.ts';
-import { datasetOf, type Operation, pathOf, verbOf } from '../../hub/kinds.ts';
+import { pathOf } from '../../hub/discovery.ts';
+import { datasetOf, type Operation, verbOf } from '../../hub/kinds.ts';
 import { FAST, type Live, useLive } from '../../hub/live.ts';
 import { ask } from '../../hub/sql.ts';
 import { place } from '../../format.ts';

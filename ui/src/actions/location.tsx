@@ -1,0 +1,120 @@
+// What a source and a Storage share: a URI, options, and credentials in a Secret that the object owns.
+import { messageOf } from '../format.ts';
+import { ApiError, json, optional, write } from '../hub/api.ts';
+import { pathOf, typeOf } from '../hub/discovery.ts';
+import type { Location, Metadata } from '../hub/kinds.ts';
+import { Field, type FieldOf } from '../parts/controls.tsx';
+
+const OWNER_LABEL = 'fluvial.io/options-of';
+
+/** Lines of KEY=VALUE. */
+type Options = Record<'options' | 'secrets', string>;
+
+/** Where an object's credentials are kept. The names are those of the command line. */
+export interface SecretName {
+  namespace: string;
+  name: string;
+}
+
+export const uriOf = (text: string) => text.trim().replace(/^\//, 'file:///');
+
+/** A line without a key has an empty one. */
+const pairs = (lines: string) =>
+  lines
+    .split('\n')
+    .filter((line) => line.trim())
+    .map((line) => {
+      const at = line.indexOf('=');
+      return [line.slice(0, Math.max(0, at)).trim(), line.slice(at + 1).trim()] as const;
+    });
+
+export const optionsOf = ({ options = {} }: Location = {}): Options => ({
+  options: Object.entries(options)
+    .map((pair) => pair.join('='))
+    .join('\n'),
+  secrets: '',
+});
+
+export const optionFlags = ({ options, secrets }: Options) => [
+  ...pairs(options).flatMap((pair) => ['--option', pair.join('=')]),
+  ...pairs(secrets).flatMap(([key]) => ['--secret-option', `${key}=env:${key.toUpperCase()}`]),
+];
+
+/** The fields of a spec. Earlier credentials stay, unless they are given again or the agent's own replace them. */
+export function locationOf(form: Options, secret: { name: string; namespace?: string }, old: Location = {}) {
+  const [options, secrets] = [Object.fromEntries(pairs(form.options)), Object.fromEntries(pairs(form.secrets))];
+  if ('' in options || '' in secrets) throw new Error('each line of the options and credentials must be KEY=VALUE');
+  const isReplaced = (key: string) =>
+    key in options || key in secrets || (options.credentials === 'agent' && old.options?.credentials !== 'agent');
+  const encryptOptions = [
+    ...(old.encryptOptions ?? []).filter(({ name }) => !isReplaced(name)),
+    ...Object.keys(secrets).map((key) => ({ name: key, valueFrom: { secretKeyRef: { ...secret, key } } })),
+  ];
+  return { options, encryptOptions };
+}
+
+/** Creates or patches an object together with its credentials. */
+export async function save(
+  method: 'POST' | 'PATCH',
+  kind: string,
+  object: { metadata: Partial<Metadata> & { name: string }; spec: object },
+  { secrets }: Options,
+  secret: SecretName,
+) {
+  const { namespace, name } = object.metadata;
+  const [body, stringData] = [{ ...typeOf(kind), ...object }, Object.fromEntries(pairs(secrets))];
+  const path = `${pathOf(kind, namespace, method === 'PATCH' ? name : undefined)}?requireReferences=true`;
+
+  // The dry run comes first, so that a mistake changes no Secret.
+  await json(`${path}&dryRun=All`, { method, body }).catch((error: unknown) => {
+    throw new Error(messageOf(error).replace(/ and must not appear in a spec[^,\]]*/g, ': move it to Credentials'));
+  });
+  if (!secrets.trim()) return write(method, path, body);
+
+  const [secretPath, owner] = [pathOf('Secret', secret.namespace, secret.name), `${kind.toLowerCase()}.${name}`];
+  const held = await optional<{ metadata: Metadata }>(secretPath);
+  if (held && held.metadata.labels?.[OWNER_LABEL] !== owner)
+    throw new Error(
+      `the Secret ${secret.name} in the namespace ${secret.namespace} has another use: delete or rename it`,
+    );
+  if (held && method === 'PATCH') {
+    await json(secretPath, { method, body: { stringData } });
+  } else {
+    if (held) await optional(secretPath, { method: 'DELETE' });
+    const metadata = { name: secret.name, labels: { [OWNER_LABEL]: owner } };
+    await json(pathOf('Secret', secret.namespace), {
+      method: 'POST',
+      body: { ...typeOf('Secret'), metadata, stringData },
+    });
+  }
+  const saved = await json<{ metadata: Metadata }>(path, { method, body }).catch(async (error: unknown) => {
+    // After any other error the object may exist.
+    if (!held && error instanceof ApiError && error.code >= 400 && error.code < 500) await write('DELETE', secretPath);
+    throw error;
+  });
+  return write('PATCH', secretPath, {
+    metadata: { ownerReferences: [{ ...typeOf(kind), name, uid: saved.metadata.uid }] },
+  });
+}
+
+export function OptionFields({ field, old }: { field: FieldOf<Options>; old?: Location }) {
+  const stored = old?.encryptOptions?.map(({ name }) => name).join(', ');
+  return (
+    <div class="pair">
+      <Field
+        label="Options"
+        lines={2}
+        placeholder={'region=eu-west-1\nendpoint=https://…'}
+        hint="One KEY=VALUE a line. With credentials=agent, the member uses its own cloud account."
+        {...field('options')}
+      />
+      <Field
+        label="Credentials"
+        lines={2}
+        placeholder={'access_key_id=…\nsecret_access_key=…'}
+        hint={stored ? `Kept unless you give new ones: ${stored}.` : 'Stored in a Secret. A folder needs none.'}
+        {...field('secrets')}
+      />
+    </div>
+  );
+}
