@@ -271,6 +271,7 @@ pub(crate) async fn follow(
     let path = path(info, namespace, name)?;
     let deadline = Instant::now() + within;
     let mut reason = String::new();
+    let mut first_passes = None;
 
     let mut pause = Pause::default();
     let ended = loop {
@@ -290,6 +291,14 @@ pub(crate) async fn follow(
                 progress.show(&now);
                 // A sync that follows its source never ends, so the result is that of its latest pass.
                 if now.phase.is_final() || (status["follow"].is_object() && status["passes"]["nextTime"].is_string()) {
+                    break Ok(status);
+                }
+                // The follower of a busy folder may never be seen at rest.
+                let passes = status["follow"]["passes"].as_u64().unwrap_or_default();
+                if passes > *first_passes.get_or_insert(passes) && status["follow"]["failures"] == 0 {
+                    let mut status = status;
+                    status["reason"] = FOLLOWING.into();
+                    status["message"] = "a pass is complete, and the next is due".into();
                     break Ok(status);
                 }
             }
