@@ -26,6 +26,7 @@ pub mod line;
 pub mod members;
 pub mod memory_s3;
 pub mod minio;
+pub mod moto;
 pub mod mount;
 pub mod network;
 mod output;

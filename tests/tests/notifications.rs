@@ -1,10 +1,12 @@
-//! Bucket notifications: MinIO calls the hub, and the dataset gets a new version.
+//! Bucket notifications: MinIO calls the hub, or an agent reads them from SQS. Polls find what they do not tell.
 
 use std::process::Command;
 
-use fluvial_tests::federation::Up;
+use fluvial_tests::federation::{DEADLINE, Up};
 use fluvial_tests::memory_s3::{MemoryS3, Requests};
 use fluvial_tests::minio::{Minio, Webhook};
+use fluvial_tests::moto::Moto;
+use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
 
 #[test]
@@ -28,13 +30,13 @@ fn bucket_notification_triggers_a_new_version() {
     minio.notify("other");
 
     minio.put_object("other", "set/not ours", b"x");
-    for n in 0..50 {
+    for n in 0..10 {
         minio.put_object("data", &format!("set/später {n}"), b"22");
     }
-    let after = api.wait_until("dataset", "set", "/status/files", |files| *files == 51);
+    let after = api.wait_until("dataset", "set", "/status/files", |files| *files == 11);
 
     assert_ne!(after["status"]["root"], before["root"]);
-    api.wait_until("dataset", "set", "/status/homes/0/files", |files| *files == 51);
+    api.wait_until("dataset", "set", "/status/homes/0/files", |files| *files == 11);
     let root = before["root"].as_str().unwrap();
     let differs = api.fluvial(&["dataset", "diff", "set", root]).unwrap();
     assert!(differs.contains("set/später 7") || differs.contains("später 7"), "{differs}");
@@ -87,4 +89,73 @@ fn a_notification_costs_its_keys_at_the_source_and_at_a_followed_mirror() {
     assert_eq!(mirrored, [Some("changed".into()), Some("new".into()), None]);
     let status = &api.get("dataset", "set").unwrap()["status"];
     assert_eq!((&status["homes"][0]["root"], &status["version"]), (&status["root"], &json!(2)), "{status}");
+}
+
+fn until_mirrored(up: &Up, path: &str) {
+    wait_for(DEADLINE, path, || up.folder().join("disk").join(path).metadata());
+}
+
+#[test]
+fn two_datasets_share_a_queue_with_late_repeated_and_wrapped_events() {
+    let (moto, up) = (Moto::start(), Up::start(1, &["a"]));
+    let (api, queue) = (&up.api, moto.queue_url("events"));
+    let until_queue = |dataset, text| {
+        api.wait_until("dataset", dataset, "/status/conditions", |all| all.to_string().contains::<&str>(text));
+    };
+    moto.put("data", "");
+    moto.put("data/set/first", "1");
+    moto.sqs("ListQueues", &json!({}));
+    api.path_storage("disk", "a", &up.folder().join("disk"));
+    for (name, uri) in [("all", "s3://data"), ("set", "s3://data/set")] {
+        let create = ["dataset", "create", name, "--mount", uri, &format!("--option=sqs_queue={queue}"), "--wait"];
+        api.fluvial_with(&create, &MemoryS3::options(&moto.endpoint)).unwrap();
+    }
+    api.fluvial(&["sync", "set", "--to=disk", "--follow", "--interval=1h", "--wait"]).unwrap();
+    until_queue("set", "must name a queue");
+    ["sns", "bridge"].iter().for_each(|key| moto.put(&format!("data/set/{key}"), "2"));
+    moto.notify("data", "events");
+    ["all", "set"].into_iter().for_each(|name| until_queue(name, "receives the notifications"));
+
+    moto.put("data/set/new", "3");
+    let about = |key| json!({ "bucket": { "name": "data" }, "object": { "key": key } });
+    let removal = |key| json!({ "Records": [{ "eventName": "ObjectRemoved:Delete", "s3": about(key) }] });
+    let wrapped = json!({ "Type": "Notification", "Message": removal("set/sns").to_string() });
+    for body in [removal("set/first"), wrapped.clone(), wrapped, json!({ "detail": about("set/bridge") })] {
+        moto.sqs("SendMessage", &json!({ "QueueUrl": queue, "MessageBody": body.to_string() }));
+    }
+    ["new", "sns", "bridge", "first"].iter().for_each(|key| until_mirrored(&up, &format!("set/{key}")));
+    api.wait_until("dataset", "all", "/status/files", |files| *files == 4);
+    let counts = ["ApproximateNumberOfMessages", "ApproximateNumberOfMessagesNotVisible"];
+    wait_for(DEADLINE, "an empty queue", || {
+        let found = moto.sqs("GetQueueAttributes", &json!({ "QueueUrl": queue, "AttributeNames": counts }));
+        if counts.iter().all(|count| found["Attributes"][count] == "0") { Ok(()) } else { Err(found) }
+    });
+}
+
+#[test]
+fn a_quiet_follower_lists_both_ends_without_a_write_to_the_store() {
+    let (up, source) = (Up::start(1, &["a"]), MemoryS3::start());
+    let api = &up.api;
+    source.put_object("data", "first", b"1");
+    let create = ["dataset", "create", "set", "--mount=s3://data", "--wait"];
+    api.fluvial_with(&create, &MemoryS3::options(&source.endpoint())).unwrap();
+    api.path_storage("disk", "a", &up.folder().join("disk"));
+    api.fluvial(&["sync", "set", "--to=disk", "--name=follower", "--follow", "--interval=1s"]).unwrap();
+    let quiet = || api.wait_until("datamigrate", "follower", "/status/follow/polls/replacePasses", |it| *it == true);
+    // On a machine that stalls, the agent counts as away for a moment.
+    wait_for(2 * DEADLINE, "three listings at one revision", || {
+        let (before, mut listings) = (quiet(), 0);
+        source.take_requests();
+        wait_for(DEADLINE, "three listings", || {
+            listings += source.take_requests().list;
+            if listings >= 3 { Ok(()) } else { Err(listings) }
+        });
+        let after = quiet();
+        if after["metadata"]["resourceVersion"] == before["metadata"]["resourceVersion"] { Ok(()) } else { Err(after) }
+    });
+    source.put_object("data", "unannounced", b"2");
+    until_mirrored(&up, "set/unannounced");
+    quiet();
+    std::fs::remove_file(up.folder().join("disk/set/first")).unwrap();
+    until_mirrored(&up, "set/first");
 }

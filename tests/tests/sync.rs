@@ -198,11 +198,18 @@ fn verify_names_damage_and_repairs_copies_from_each_other() {
 }
 
 #[test]
-fn follower_shows_its_lag_and_ends_with_a_cutover_under_a_mount() {
+fn follower_watches_its_folder_shows_its_lag_and_ends_with_a_cutover_under_a_mount() {
     let up = Up::start(1, &["a"]);
     let (api, source, mirror) = (&up.api, small_dataset(&up.api, up.folder()), up.folder().join("one/d"));
     let mounted = Mounted::new(api, "d", up.folder().join("mounted"));
-    run(api, "sync d --to one --follow --interval 1s --name follower --wait", 0, "Following");
+    run(api, "sync d --to one --follow --interval 1h --name follower --wait", 0, "Following");
+    fs::create_dir_all(source.join("made/below")).unwrap();
+    for text in ["with its directory", "in a new directory"] {
+        fs::write(source.join("made/below/file"), text).unwrap();
+        until_file(&mirror.join("made/below/file"), text);
+    }
+    fs::remove_dir_all(source.join("made")).unwrap();
+    wait_for(DEADLINE, "the removal", || if mirror.join("made").exists() { Err(()) } else { Ok(()) });
     api.fluvial(&["sync", "d", "--to", "two", "--schedule", "*/2 * * * * *", "--name", "nightly"]).unwrap();
     fs::write(source.join("new"), "new").unwrap();
     ["one/d/new", "two/d/new", "mounted/new"].into_iter().for_each(|path| until_file(&up.folder().join(path), "new"));

@@ -1,6 +1,7 @@
 //! Operations of several passes, with agents that know them.
 
 mod buckets;
+mod following;
 
 use super::*;
 use crate::kinds::datamigrate::Follow;
