@@ -17,6 +17,7 @@ mod expression;
 mod from;
 mod introspection;
 mod operators;
+mod rollup;
 mod select;
 mod signatures;
 pub(crate) mod syntax;

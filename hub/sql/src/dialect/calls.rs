@@ -43,6 +43,16 @@ pub(super) fn expand(template: &str, value: &mut dyn FnMut(&str) -> Result<Strin
     Ok(sql)
 }
 
+/// Arguments for the functions with which SQLite builds JSON.
+fn as_json(values: &[Typed]) -> String {
+    let each = values.iter().map(|Typed { sql, kind, .. }| match kind {
+        Type::Json | Type::Array(_) => format!("json({sql})"),
+        Type::Boolean => format!("json(CASE {sql} WHEN 1 THEN 'true' WHEN 0 THEN 'false' END)"),
+        _ => sql.clone(),
+    });
+    each.collect::<Vec<_>>().join(", ")
+}
+
 fn native_type(name: &str) -> Option<Type> {
     NATIVE.iter().find(|(_, names)| listed(name, names)).map(|(kind, _)| *kind)
 }
@@ -75,6 +85,10 @@ impl Translator<'_> {
         };
         let mut arguments = match &list.args[..] {
             [FunctionArg::Unnamed(FunctionArgExpr::Wildcard)] => Vec::new(),
+            [FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Tuple(row)))] if name == "count" => {
+                self.found.postgres_spelling = true;
+                vec![Typed::new(format!("json_array({})", joined(&self.expressions(row)?)), Type::Text)]
+            }
             all => self.arguments(&name, &plain_arguments(all)?)?,
         };
         let is_ordered_set = listed(&name, "percentile_cont percentile_disc mode");
@@ -178,6 +192,14 @@ impl Translator<'_> {
                     _ => (array, kind.array()),
                 }
             }
+            ("json_agg" | "jsonb_agg", []) => (
+                self.json(format!("nullif({}, '[]')", how.apply("json_group_array", &as_json(arguments))))?,
+                Type::Json,
+            ),
+            ("json_object_agg" | "jsonb_object_agg", [_]) => (
+                self.json(format!("nullif({}, '{{}}')", how.apply("json_group_object", &as_json(arguments))))?,
+                Type::Json,
+            ),
             ("mode", []) => (how.apply("fv_mode", &format!("{x}, 0")), *kind),
             ("percentile_cont" | "percentile_disc", [fraction]) => {
                 if fraction.kind.element().is_some() {
@@ -238,6 +260,9 @@ impl Translator<'_> {
                 };
                 self.overloaded("date_part", arguments)
                     .map(|value| Typed { kind: Type::Numeric(Some(places)), ..value })
+            }
+            ("json_build_object" | "jsonb_build_object", all) => {
+                Ok(Typed::new(self.json(format!("json_object({})", as_json(all)))?, Type::Json))
             }
             ("timezone", [zone, time]) => self.at_zone(zone, time.clone()),
             ("greatest" | "least", [_, ..]) => self.extreme(if name == "least" { "min" } else { "max" }, arguments),
@@ -310,6 +335,10 @@ impl Translator<'_> {
             _ => native_type(name).unwrap_or(Type::Unknown),
         };
         Ok(Typed::new(how.apply(&quote_name(name), &joined(&arguments)), kind))
+    }
+
+    fn json(&mut self, text: String) -> Result<String> {
+        Ok(self.convert(Typed::new(text, Type::Text), Type::Json)?.sql)
     }
 
     /// Like a cast to text, except that a boolean is `t` or `f`.

@@ -116,6 +116,11 @@ fn resolve(scope: &Scope, table: Option<&str>, name: &str, written: &Typed) -> O
 
 impl Translator<'_> {
     pub(super) fn expression(&mut self, expr: &Expr) -> Result<Typed> {
+        if !self.scope.grouped.is_empty()
+            && let Some(value) = self.in_set(expr)?
+        {
+            return Ok(value);
+        }
         self.enter()?;
         let value = match expr {
             Expr::Nested(inner) => self.expression(inner),

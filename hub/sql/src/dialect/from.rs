@@ -2,7 +2,7 @@
 
 use sqlparser::ast::{
     Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Join, JoinConstraint, JoinOperator, ObjectName,
-    TableAlias, TableFactor, TableWithJoins,
+    Query, TableAlias, TableFactor, TableWithJoins,
 };
 
 use super::syntax::{folded, listed, split_name};
@@ -77,6 +77,12 @@ impl Translator<'_> {
             let middle = self.scope.all.known.len();
             let table = self.factor(&join.relation)?;
             let (text, shared) = match constraint {
+                // SQLite knows the columns of a function by other names.
+                JoinConstraint::Natural | JoinConstraint::Using(_)
+                    if self.is_postgres() && (table.starts_with("json_each") || sql.starts_with("json_each")) =>
+                {
+                    return refuse(join, "ON");
+                }
                 JoinConstraint::None => (format!(" {side} JOIN {table}"), Vec::new()),
                 JoinConstraint::On(on) => (format!(" {side} JOIN {table} ON {}", self.condition(on)?), Vec::new()),
                 JoinConstraint::Using(names) => {
@@ -91,29 +97,36 @@ impl Translator<'_> {
                 JoinConstraint::UsingAlias(..) => return refuse(join, "USING without AS"),
             };
             sql += &text;
-            self.merge(&shared, side, start, middle);
+            self.merge(&shared, side, start, middle)?;
         }
         Ok(sql)
     }
 
     /// Makes one column of each pair that `USING` names. The join's sides begin at `start` and `middle`.
-    fn merge(&mut self, names: &[String], side: &str, start: usize, middle: usize) {
-        let comes_first = self.is_postgres();
+    fn merge(&mut self, names: &[String], side: &str, start: usize, middle: usize) -> Result<()> {
+        let is_postgres = self.is_postgres();
         let all = &mut self.scope.all.known;
         for name in names.iter().rev() {
             let find =
                 |columns: &[(String, Typed)]| columns.iter().position(|(known, _)| known.eq_ignore_ascii_case(name));
             let Some((left, right)) = find(&all[..middle]).zip(find(&all[middle..])) else { continue };
             let (right, merged) = (all.remove(middle + right).1, &mut all[left].1);
+            if is_postgres
+                && merged.kind != right.kind
+                && [merged.kind, right.kind].iter().any(|it| matches!(it, Type::Time | Type::Timestamp))
+            {
+                return refuse(&format!("USING ({name}) with {} and {}", merged.kind, right.kind), "ON");
+            }
             match side {
                 "RIGHT" => *merged = right,
                 "FULL" => merged.sql = quote_name(name),
                 _ => {}
             }
-            if comes_first && left >= start {
+            if is_postgres && left >= start {
                 all[start..=left].rotate_right(1);
             }
         }
+        Ok(())
     }
 
     fn factor(&mut self, factor: &TableFactor) -> Result<String> {
@@ -143,8 +156,8 @@ impl Translator<'_> {
             TableFactor::UNNEST { alias, array_exprs, with_offset: false, with_ordinality, .. } => {
                 self.rows_of("unnest", &array_exprs.iter().collect::<Vec<_>>(), alias.as_ref(), *with_ordinality)
             }
-            TableFactor::Derived { lateral: true, .. } => {
-                refuse(&"a LATERAL subquery", "one in the select list, or DISTINCT ON")
+            TableFactor::Derived { lateral: true, subquery, alias, sample: None } => {
+                self.lateral(subquery, alias.as_ref())
             }
             TableFactor::Derived { subquery, alias, sample: None, .. } => {
                 // It cannot see the tables beside it.
@@ -224,6 +237,22 @@ impl Translator<'_> {
         Ok(format!("{sql} AS {quoted}"))
     }
 
+    /// Only a function's arguments can name the tables before it, so the rows pass through a JSON array.
+    fn lateral(&mut self, query: &Query, alias: Option<&TableAlias>) -> Result<String> {
+        self.found.postgres_spelling = true;
+        let (sql, columns) = self.query(query, None)?;
+        let Some(alias) = alias.filter(|_| !columns.is_open) else {
+            return refuse(&"this LATERAL subquery", "each column, and an alias");
+        };
+        let mut columns = renamed(columns, alias).1;
+        for (at, (_, value)) in columns.known.iter_mut().enumerate() {
+            *value = Typed::new(format!("`value` ->> {at}"), value.kind);
+        }
+        let names = (0..columns.known.len()).map(|at| format!("_{at}")).collect::<Vec<_>>().join(", ");
+        let rows = format!("WITH _rows({names}) AS ({sql}) SELECT json_group_array(json_array({names})) FROM _rows");
+        self.declare(&format!("json_each(({rows}))"), columns, &alias.name.value)
+    }
+
     /// A function that returns rows. SQLite reads them from a JSON array or object.
     fn rows_of(
         &mut self,
@@ -269,6 +298,13 @@ impl Translator<'_> {
         }
         let given = alias.iter().flat_map(|alias| &alias.columns);
         known.iter_mut().zip(given).for_each(|((name, _), given)| *name = folded(&given.name));
+        // As a subquery it has its own names, for USING, but could not read the tables before it.
+        if self.scope.tables.is_empty() && alias.is_some() {
+            let list: Vec<_> =
+                known.iter().map(|(name, value)| format!("{} AS {}", value.sql, quote_name(name))).collect();
+            let sql = format!("(SELECT {} FROM json_each({json}))", list.join(", "));
+            return self.provide(sql, Columns { known, is_open: false }, None, &table);
+        }
         self.declare(&format!("json_each({json})"), Columns { known, is_open: false }, &table)
     }
 

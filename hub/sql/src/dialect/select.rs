@@ -20,8 +20,19 @@ pub(super) fn clause(keyword: &str, items: &[String]) -> String {
     if items.is_empty() { String::new() } else { format!(" {keyword} {}", items.join(", ")) }
 }
 
+/// A select list with the names `_0`, `_1` and so on.
+pub(super) fn numbered(values: &[Typed]) -> String {
+    values.iter().enumerate().map(|(at, value)| format!("{} AS _{at}", value.sql)).collect::<Vec<_>>().join(", ")
+}
+
+/// The select list that reads one of [`numbered`].
+pub(super) fn under_their_names(columns: &Columns) -> String {
+    let items = columns.known.iter().enumerate().map(|(at, (name, _))| format!("_{at} AS {}", quote_name(name)));
+    items.collect::<Vec<_>>().join(", ")
+}
+
 /// The result column that a term of `ORDER BY` names, or gives the number of.
-fn output_position(term: &Expr, columns: &Columns) -> Option<usize> {
+pub(super) fn output_position(term: &Expr, columns: &Columns) -> Option<usize> {
     match term {
         Expr::Identifier(name) => columns.position(&folded(name)),
         Expr::Value(value) if !columns.is_open => {
@@ -215,16 +226,15 @@ impl Translator<'_> {
         if let Some(condition) = &select.selection {
             rest += &format!(" WHERE {}", self.condition(condition)?);
         }
+        if let [term @ (Expr::Rollup(sets) | Expr::GroupingSets(sets))] = &groups[..] {
+            return Ok((self.grouping_sets(select, sets, matches!(term, Expr::Rollup(_)), order, &rest)?, columns));
+        }
         let groups = groups
             .iter()
             .flat_map(|term| if let Expr::Tuple(terms) = term { terms } else { std::slice::from_ref(term) });
         let groups = groups.map(|term| Ok(self.expression(term)?.sql));
         rest += &clause("GROUP BY", &groups.collect::<Result<Vec<_>>>()?);
-        if let Some(condition) = &select.having {
-            self.scope.versions = 0;
-            rest += &format!(" HAVING {}", self.truth(condition)?);
-            self.found.indirect_version |= self.scope.versions > 0;
-        }
+        rest += &self.having(select)?;
         let windows = select.named_window.iter().map(|NamedWindowDefinition(name, window)| match window {
             NamedWindowExpr::WindowSpec(window) => {
                 Ok(format!("{} AS {}", quote_name(&name.value), self.window(window)?))
@@ -238,6 +248,14 @@ impl Translator<'_> {
             _ => format!("SELECT {list}{rest}{}", self.order(order, &columns)?),
         };
         Ok((sql, columns))
+    }
+
+    pub(super) fn having(&mut self, select: &Select) -> Result<String> {
+        let Some(condition) = &select.having else { return Ok(String::new()) };
+        self.scope.versions = 0;
+        let sql = self.truth(condition)?;
+        self.found.indirect_version |= self.scope.versions > 0;
+        Ok(format!(" HAVING {sql}"))
     }
 
     /// A condition of `WHERE` or `ON`.
@@ -318,10 +336,7 @@ impl Translator<'_> {
         let (keys, sorted) = terms.split_at(keys.len());
         let sorted: Vec<_> = sorted.iter().zip(order).map(|(sql, term)| self.directed(sql, term, false)).collect();
         let (keys, order) = (keys.join(", "), clause("ORDER BY", &sorted));
-        let inner: Vec<_> = values.iter().enumerate().map(|(at, value)| format!("{} AS _{at}", value.sql)).collect();
-        let outer: Vec<_> =
-            columns.known.iter().enumerate().map(|(at, (name, _))| format!("_{at} AS {}", quote_name(name))).collect();
-        let (inner, outer) = (inner.join(", "), outer.join(", "));
+        let (inner, outer) = (numbered(&values), under_their_names(columns));
         Ok(format!(
             "SELECT {outer} FROM (SELECT *, row_number() OVER (PARTITION BY {keys}{order}) AS _rank \
              FROM (SELECT {inner}{rest})) WHERE _rank = 1{order}"
@@ -350,7 +365,7 @@ impl Translator<'_> {
     }
 
     /// A key is left in the order of its index, which has NULL first.
-    fn directed(&self, sql: &str, term: &OrderByExpr, is_key: bool) -> String {
+    pub(super) fn directed(&self, sql: &str, term: &OrderByExpr, is_key: bool) -> String {
         let descends = matches!(term.options.sort, Some(OrderBySort::Desc));
         let nulls = match term.options.nulls_first.or((self.is_postgres() && !is_key).then_some(descends)) {
             Some(true) => " NULLS FIRST",

@@ -135,9 +135,7 @@ pub(super) const ADVICE: &[(&str, &str)] = &[
     ("median", "percentile_cont(0.5) WITHIN GROUP (ORDER BY x)"),
     ("regexp_matches regexp_substr", "regexp_match"),
     ("regexp_split_to_array regexp_split_to_table string_to_table", "unnest(string_to_array(x, ','))"),
-    ("json_agg jsonb_agg", "array_agg or json_group_array"),
-    ("json_object_agg jsonb_object_agg", "json_group_object"),
-    ("json_build_object jsonb_build_object row_to_json to_json to_jsonb", "json_object('name', x)"),
+    ("row_to_json to_json to_jsonb", "jsonb_build_object('name', x)"),
     ("localtime make_time", "to_char(x, 'HH24:MI:SS')"),
     ("translate", "replace"),
 ];

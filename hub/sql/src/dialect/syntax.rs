@@ -156,6 +156,13 @@ impl<'a> Source<'a> {
                     tokens.push(TokenWithSpan::new(Token::make_keyword("IS"), token.span));
                     token.token = Token::make_keyword("NULL");
                 }
+                Token::Word(word)
+                    if word.keyword == Keyword::FROM
+                        && listed(before, "select")
+                        && listed(self.token(at.wrapping_sub(3)), "exists") =>
+                {
+                    tokens.push(TokenWithSpan::new(Token::make_keyword("NULL"), token.span));
+                }
                 Token::Placeholder(mark) if mark == "?" => token.token = Token::Question,
                 // SQLite's `[name]`, unless it is a subscript.
                 Token::LBracket

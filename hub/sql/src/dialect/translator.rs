@@ -130,6 +130,8 @@ pub(super) struct Scope {
     pub aliases: Columns,
     /// The indexed columns that cannot be NULL.
     pub keys: Vec<String>,
+    /// Under `ROLLUP`: each key, and whether the current set has it.
+    pub grouped: Vec<(String, bool)>,
     /// How often a version column has been named.
     pub versions: usize,
 }

@@ -21,3 +21,9 @@ select finished_at - started_at as took, count(*) from operations group by took 
 select interval '1 day' * n + interval '24 hours' * (1 - n) = '1 day', count(*) from generate_series(0, 1) n group by 1
 select "public"."files"."dataset", cast(date_trunc('week', "public"."files"."modified_at" + interval '1 day') as date) + interval '-1 day' as "Week" from "public"."files" order by 1, "Week"
 select case dataset when 'a' then modified_at end, exists (select 1 from operations o where o.bytes_done = size) from files order by 1, 2
+select coalesce(dataset, 'all'), lower(phase) p, count(dataset), grouping(dataset, lower(phase)) from operations group by rollup (dataset, p) order by grouping(dataset), 1, 2, 4
+select upper(phase), o.phase from operations o group by grouping sets ((1), (phase), ()) having phase is null or count(*) > 1 order by 1, 2
+select o.name, f.* from operations o left join lateral (select path, size / 3.0 third, modified_at from files where dataset = o.dataset and size > bytes_done order by size desc, path limit 2) f on true order by 1, 2
+select day, n from generate_series(date '2024-03-29', '2024-04-01', '1 day') day left join (select date_trunc('day', modified_at) as day, count(*) n from files group by 1) f using (day) order by 1
+select jsonb_agg(jsonb_build_object('name', name, 'big', cost > 1, 'l', labels::jsonb) order by name), jsonb_object_agg(name, files_done) from operations
+select count(distinct (dataset, phase)) from operations o where exists (select from files where size = o.bytes_done)

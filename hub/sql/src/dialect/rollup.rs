@@ -1,0 +1,116 @@
+//! Translates `ROLLUP` and `GROUPING SETS` as a union with one `SELECT` for each set.
+
+use sqlparser::ast::{Expr, FunctionArguments, OrderByExpr, Select, SelectItem};
+
+use super::from::plain_arguments;
+use super::select::{clause, numbered, output_position, under_their_names};
+use super::syntax::{listed, split_name};
+use super::translator::{Columns, Translator, Typed, refuse};
+use crate::error::Result;
+use crate::types::Type;
+
+const AGGREGATES: &str = "count sum avg min max total string_agg group_concat array_agg bool_and bool_or every mode \
+    percentile_cont percentile_disc stddev stddev_samp stddev_pop variance var_samp var_pop json_agg jsonb_agg \
+    json_object_agg jsonb_object_agg json_group_array json_group_object";
+const MAX_SETS: usize = 16;
+
+impl Translator<'_> {
+    /// `rows` is the text of `FROM` and `WHERE`.
+    pub(super) fn grouping_sets(
+        &mut self,
+        select: &Select,
+        sets: &[Vec<Expr>],
+        is_rollup: bool,
+        order: &[OrderByExpr],
+        rows: &str,
+    ) -> Result<String> {
+        self.found.postgres_spelling = true;
+        let columns = self.scope.aliases.clone();
+        let items = select.projection.iter().map(|item| match item {
+            SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => Some(expr),
+            _ => None,
+        });
+        let Some(mut items) =
+            items.collect::<Option<Vec<_>>>().filter(|_| select.distinct.is_none() && sets.len() <= MAX_SETS)
+        else {
+            return refuse(&"ROLLUP with *, DISTINCT or this many sets", "UNION ALL of each grouping");
+        };
+        let mut sets = sets
+            .iter()
+            .map(|set| set.iter().map(|key| self.key(key, &columns)).collect())
+            .collect::<Result<Vec<Vec<_>>>>()?;
+        let keys = sets.concat();
+        if is_rollup {
+            sets = (0..=sets.len()).rev().map(|count| sets[..count].concat()).collect();
+        }
+        let mut positions = Vec::new();
+        for term in order {
+            positions.push(output_position(&term.expr, &columns).unwrap_or_else(|| {
+                items.push(&term.expr);
+                items.len() - 1
+            }));
+        }
+        let (mut selects, mut values) = (Vec::new(), Vec::new());
+        for set in sets {
+            self.scope.grouped = keys.iter().map(|key| (key.clone(), set.contains(key))).collect();
+            values = items.iter().map(|item| self.expression(item)).collect::<Result<_>>()?;
+            // With `count(*)`, the empty set has one row even without another aggregate.
+            selects.push(format!(
+                "SELECT {}, count(*){rows}{}{}",
+                numbered(&values),
+                clause("GROUP BY", &set),
+                self.having(select)?
+            ));
+        }
+        let order = positions
+            .into_iter()
+            .zip(order)
+            .map(|(at, term)| self.directed(&values[at].known_as(format!("_{at}")).collated(), term, false));
+        Ok(format!(
+            "SELECT {} FROM ({}){}",
+            under_their_names(&columns),
+            selects.join(" UNION ALL "),
+            clause("ORDER BY", &order.collect::<Vec<_>>())
+        ))
+    }
+
+    fn key(&mut self, key: &Expr, columns: &Columns) -> Result<String> {
+        let is_input = matches!(key, Expr::Identifier(name) if self.scope.all.get(&name.value).is_some());
+        match output_position(key, columns).filter(|_| !is_input) {
+            Some(at) => Ok(columns.known[at].1.sql.clone()),
+            None => Ok(self.expression(key)?.sql),
+        }
+    }
+
+    /// The value of a key, an aggregate or `grouping()` in the current set. Other expressions are made of those.
+    pub(super) fn in_set(&mut self, expr: &Expr) -> Result<Option<Typed>> {
+        let keys = std::mem::take(&mut self.scope.grouped);
+        let is_present = |sql: &str| keys.iter().find(|(key, _)| key == sql).map(|(_, is_present)| *is_present);
+        let plain = self.expression(expr)?;
+        let value = match (is_present(&plain.sql), expr) {
+            (Some(true), _) => Some(plain),
+            (Some(false), _) => Some(Typed::new("NULL", plain.kind)),
+            (_, Expr::Function(call)) if call.over.is_none() && listed(&split_name(&call.name).1, AGGREGATES) => {
+                Some(plain)
+            }
+            _ if plain.sql.contains("SELECT ") || plain.sql.contains(" OVER ") => {
+                return refuse(&"a subquery or a window beside ROLLUP", "it in an outer SELECT");
+            }
+            (_, Expr::Function(call)) if split_name(&call.name).1 == "grouping" => {
+                let (FunctionArguments::List(list), mut bits) = (&call.args, 0_u32) else {
+                    return refuse(call, "grouping(key)");
+                };
+                for argument in plain_arguments(&list.args)? {
+                    let Some(is_present) = is_present(&self.expression(argument)?.sql) else {
+                        return refuse(call, "grouping(key)");
+                    };
+                    bits = bits << 1 | u32::from(!is_present);
+                }
+                Some(Typed::new(bits.to_string(), Type::Small))
+            }
+            _ => None,
+        };
+        self.scope.grouped = keys;
+        Ok(value)
+    }
+}
