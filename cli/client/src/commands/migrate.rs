@@ -203,11 +203,11 @@ pub(super) async fn start(
     let namespace = in_path("namespace", start.namespace.of(&client))?;
     let (policy, schedule, trigger) = schedule.fields();
     let spec = DataMigrateSpec { priority: start.priority, policy, schedule, trigger, ..spec };
-    let mut request = DataMigrate::new(namespace, start.name.as_deref().unwrap_or_default(), spec);
+    let mut request = Box::new(DataMigrate::new(namespace, start.name.as_deref().unwrap_or_default(), spec));
     if request.metadata.name.is_empty() {
         request.metadata.generate_name = format!("{}-", request.dataset().unwrap_or_default().1);
     }
-    let (name, created) = operation::make(&client, &request).await?;
+    let (name, created) = operation::make(&client, &*request).await?;
     let path = operation::path(&DataMigrate::INFO, namespace, &name)?;
     if request.spec.dry_run {
         let shown = async {
@@ -215,7 +215,7 @@ pub(super) async fn start(
             let planned = follow(&client, namespace, &name, within, &mut Progress::silent()).await?;
             plan::show(&client, &path, &request, &planned, start.output).await
         };
-        let shown = shown.await;
+        let shown = Box::pin(shown).await;
         let _ = client::write(&client, Method::DELETE, &path, None).await;
         return shown;
     }
