@@ -82,7 +82,7 @@ async fn reconcile_one<'a>(
         return (name, Ok(Outcome::default()));
     }
     let outcome = match stored.map(|kv| context.objects.decode::<Dataset>(&kv)) {
-        Some(Ok(dataset)) => plan(context, informer, name, dataset).await,
+        Some(Ok(dataset)) => Box::pin(plan(context, informer, name, dataset)).await,
         // Skip it: the informer cache has already logged the decode error.
         Some(Err(_)) => Ok(Outcome::default()),
         None => forget(context, informer, name).await.map(|()| Outcome::default()),

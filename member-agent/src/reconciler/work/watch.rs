@@ -151,8 +151,8 @@ impl Watcher<'_> {
     }
 
     async fn read_queues(&self) -> Result<Infallible, WorkError> {
-        let (inbox, mut readers) = (Arc::<Inbox>::default(), Vec::new());
         let (problems, mut latest) = watch::channel(vec![None; self.work.sources.len()]);
+        let (inbox, mut readers) = (Arc::<Inbox>::default(), Vec::new());
         for (at, source) in self.work.sources.iter().enumerate() {
             let queue = Queue::open(&locate::location_for(Access::Read, source, self.secrets)?)?;
             let (subscriber, problems) = (Subscriber::new(queue, source.clone(), inbox.clone()), &problems);
