@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use fluvial_base::manifest::{Entry, File, RelativePath};
-use fluvial_transfer::backend::{Attributes, Detail, Found, LISTING_QUEUE, StorageBackend};
+use fluvial_transfer::backend::{Attributes, Detail, Found, LISTING_QUEUE, Reader, StorageBackend};
 use fluvial_transfer::{Location, TransferError};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -55,34 +55,41 @@ pub(crate) const CONFIG: &str = "config";
 pub(crate) struct Files {
     backend: String,
     at: At,
+    /// `None` if the backend can only be read.
+    writer: Option<Arc<dyn StorageBackend>>,
 }
 
 enum At {
     Directory(PathBuf),
-    Store { root: Arc<dyn StorageBackend>, folders: Vec<Arc<dyn StorageBackend>>, handle: Handle },
+    Store { root: Arc<dyn Reader>, folders: Vec<Arc<dyn Reader>>, handle: Handle },
 }
 
 impl Files {
     /// Opens the location without contacting it. Store requests run on `handle`.
     pub(crate) fn open(location: &Location, handle: Handle) -> Result<Self, TransferError> {
-        let root = location.open()?;
+        let root = location.open_reader()?;
         let backend = location.redacted();
         let at = match location.uri.strip_prefix("file://") {
             Some(directory) => At::Directory(PathBuf::from(directory)),
             None => {
                 let below = |folder: &Folder| {
                     let uri = format!("{}/{}", location.uri.trim_end_matches('/'), folder.name());
-                    Location { uri, ..location.clone() }.open()
+                    Location { uri, ..location.clone() }.open_reader()
                 };
                 At::Store { root, folders: Folder::ALL.iter().map(below).collect::<Result<_, _>>()?, handle }
             }
         };
-        Ok(Self { backend, at })
+        Ok(Self { backend, at, writer: location.open().ok() })
     }
 
     /// A display name without secrets.
     pub(crate) fn backend(&self) -> &str {
         &self.backend
+    }
+
+    fn writer(&self, op: &'static str, path: &str) -> Result<&dyn StorageBackend, TransferError> {
+        let read_only = || TransferError::ReadOnly { op, backend: self.backend.clone(), path: path.to_owned() };
+        self.writer.as_deref().ok_or_else(read_only)
     }
 
     fn failed(&self, op: &'static str, path: &str) -> impl Fn(io::Error) -> TransferError {
@@ -175,7 +182,8 @@ impl Files {
         let path = path.text();
         match &self.at {
             At::Directory(root) => write_file(&root.join(&path), parts).map_err(self.failed("write", &path)),
-            At::Store { root, handle, .. } => {
+            At::Store { handle, .. } => {
+                let root = self.writer("write", &path)?;
                 let data = match parts {
                     [one] => one.clone(),
                     parts => parts.concat().into(),
@@ -194,7 +202,7 @@ impl Files {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
                 removed => removed.map_err(self.failed("remove", &path)),
             },
-            At::Store { root, handle, .. } => handle.block_on(root.remove(&relative(&path)?)),
+            At::Store { handle, .. } => handle.block_on(self.writer("remove", &path)?.remove(&relative(&path)?)),
         }
     }
 }
@@ -242,7 +250,7 @@ fn list_directory(directory: &Path, spread: bool) -> io::Result<Vec<(String, u64
     Ok(found)
 }
 
-fn list_store(backend: &Arc<dyn StorageBackend>, handle: &Handle) -> Result<Vec<(String, u64)>, TransferError> {
+fn list_store(backend: &Arc<dyn Reader>, handle: &Handle) -> Result<Vec<(String, u64)>, TransferError> {
     let (sender, mut receiver) = mpsc::channel::<Found>(LISTING_QUEUE);
     handle.block_on(async {
         let mut found = Vec::new();
@@ -292,7 +300,10 @@ mod tests {
         let runtime = tokio::runtime::Runtime::new().unwrap();
         let root = Location::new(format!("file://{}", directory.path().display())).open().unwrap();
         let at = At::Store { root, folders: Vec::new(), handle: runtime.handle().clone() };
-        assert_eq!(Files { backend: String::new(), at }.read(RepositoryPath::Config).unwrap().len(), 3 << 20);
+        assert_eq!(
+            Files { backend: String::new(), at, writer: None }.read(RepositoryPath::Config).unwrap().len(),
+            3 << 20
+        );
     }
 
     #[test]
