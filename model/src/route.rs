@@ -37,7 +37,7 @@ pub struct Source {
     pub is_mirror: bool,
     /// It is known to be unreachable or missing, so it is read only if nothing else can be.
     pub is_absent: bool,
-    /// A description for messages: `home in STORAGE` or `the dataset's mounts`.
+    /// A description for messages: `copy in STORAGE` or `the dataset's mounts`.
     pub what: String,
 }
 
@@ -117,7 +117,7 @@ pub fn home_source(home: &Home, storages: &BTreeMap<String, Storage>) -> Option<
         maybe_shared: false,
         is_mirror: home.mirror,
         is_absent: home.absence.is_some(),
-        what: format!("{} in {}", if home.mirror { "mirror" } else { "home" }, home.storage),
+        what: format!("copy in {}", home.storage),
     })
 }
 

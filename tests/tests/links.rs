@@ -92,7 +92,7 @@ fn two_migrations_over_one_link_share_its_bandwidth() {
     // Scheduling now finds a local copy in each cluster, with no transfer over the link.
     let suited = api.fluvial(&["schedule", "explain", "one", "-o", "json"]).unwrap();
     let suited: Value = serde_json::from_str(&suited).unwrap();
-    for (cluster, source) in [("cloud", "its own home in s3"), ("onprem", "its own mounts")] {
+    for (cluster, source) in [("cloud", "its own copy in s3"), ("onprem", "its own mounts")] {
         let of = suited.as_array().unwrap().iter().find(|of| of["cluster"] == cluster).unwrap();
         assert!(of["fits"] == true && of["cost"].is_null() && of.to_string().contains(source), "{suited}");
     }
