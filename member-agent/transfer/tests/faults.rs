@@ -76,8 +76,7 @@ async fn a_batch_of_small_files_notices_damage_and_copies_a_changed_file_as_it_i
     let (root, damaged) = (bench.path("source"), bench.path("damaged.partial/5"));
     (0..20).for_each(|number| write(&root, &number.to_string(), b"listed", 0o640, number));
     let source = local(&root);
-    let one_stream =
-        |name| fluvial_transfer::CopyJob { streams: 1, ..job(name, source.clone(), local(&bench.path(name))) };
+    let one_stream = |name| CopyJob { streams: 1, ..job(name, source.clone(), local(&bench.path(name))) };
     let damage: Hook = Box::new(move |path, _| {
         if path.as_str() == "5" {
             fs::write(&damaged, "LISTED").unwrap();
