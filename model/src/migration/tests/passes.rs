@@ -181,7 +181,7 @@ fn a_follower_lists_only_notified_keys_between_its_full_passes() {
     run.world.operation.spec.follow = Some(Follow { interval_seconds: Some(60) });
     let next_pass = |run: &mut Run, seconds, keys: &[&str]| {
         for key in keys {
-            crate::dataset_controller::rescan::record_paths(run.known(), &[(*key).to_owned()]);
+            rescan::record_paths(run.known(), &[(*key).to_owned()]);
             run.known().listed_changes += 1;
         }
         assert_eq!(run.wait(seconds), OperationPhase::Executing);
