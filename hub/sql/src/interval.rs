@@ -52,6 +52,7 @@ impl Interval {
 
     /// Reads `1 day 2 hours`, `3 days 04:05:06`, `90m` or `1 week ago`.
     pub fn parse(text: &str) -> Option<Self> {
+        let text = text.replace("- ", "-").replace("+ ", "+");
         let text = text.trim();
         let (mut rest, is_past) = text.strip_suffix(" ago").map_or((text, false), |rest| (rest, true));
         let mut sum = Self::default();

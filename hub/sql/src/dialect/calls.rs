@@ -325,6 +325,8 @@ impl Translator<'_> {
                     Type::Real
                 }
             }
+            ("log", [_, _]) if self.is_postgres() => Type::Numeric(None),
+            ("log" | "ln" | "sqrt" | "power" | "pow", _) if matches!(first, Type::Numeric(_)) => Type::Numeric(None),
             ("abs" | "floor" | "ceil" | "ceiling" | "trunc", _) => first.common(Type::Small),
             ("concat" | "concat_ws" | "string_agg", all) => {
                 for argument in all {

@@ -179,7 +179,8 @@ impl Translator<'_> {
         }
         let found = self.find(before.last(), name);
         // It may be the name that PostgreSQL gives a column, as in `ORDER BY count`.
-        self.found.postgres_spelling |= found.is_none() && listed(&name.value, "count sum avg min max round date");
+        self.found.postgres_spelling |=
+            found.is_none() && listed(&name.value, "count sum avg min max round date rank row_number");
         Ok(found.unwrap_or_else(|| unresolved(before.last(), name)))
     }
 

@@ -1,8 +1,9 @@
 //! Translates comparisons, patterns and arithmetic.
 
-use sqlparser::ast::{BinaryOperator, Expr, InTarget, Query, UnaryOperator};
+use sqlparser::ast::{BinaryOperator, Expr, Function, FunctionArguments, InTarget, Query, UnaryOperator};
 
-use super::syntax::listed;
+use super::from::plain_arguments;
+use super::syntax::{listed, split_name};
 use super::translator::{Origin, Translator, Typed, joined, mismatch, refuse};
 use crate::error::Result;
 use crate::functions::collations::begins_with_date;
@@ -27,6 +28,12 @@ fn may_be_time(value: &Typed) -> bool {
         }
         _ => false,
     }
+}
+
+/// The parser takes the `ALL (…)` after `LIKE` for a function.
+fn argument_of_all(pattern: &Expr) -> Option<&Expr> {
+    let Expr::Function(Function { name, args: FunctionArguments::List(list), .. }) = pattern else { return None };
+    plain_arguments(&list.args).ok().filter(|all| all.len() == 1 && split_name(name).1 == "all")?.pop()
 }
 
 /// `usage.day` is declared as text.
@@ -74,10 +81,11 @@ impl Translator<'_> {
             Expr::Like { negated, any, expr: text, pattern, escape_char }
             | Expr::ILike { negated, any, expr: text, pattern, escape_char } => {
                 let ignores_case = matches!(expr, Expr::ILike { .. });
-                if *any {
+                let all = argument_of_all(pattern);
+                if *any || all.is_some() {
                     let operator =
                         format!("{}~~{}", if *negated { "!" } else { "" }, if ignores_case { "*" } else { "" });
-                    return self.quantified(text, &operator, pattern, false);
+                    return self.quantified(text, &operator, all.unwrap_or(pattern), !any);
                 }
                 return Ok(format!(
                     "{}({})",

@@ -131,7 +131,6 @@ pub(super) const NATIVE: &[(Type, &str)] = &[
 
 /// What to write for the functions of PostgreSQL that are left out.
 pub(super) const ADVICE: &[(&str, &str)] = &[
-    ("all", "the conditions with AND"),
     ("median", "percentile_cont(0.5) WITHIN GROUP (ORDER BY x)"),
     ("regexp_matches regexp_substr", "regexp_match"),
     ("regexp_split_to_array regexp_split_to_table string_to_table", "unnest(string_to_array(x, ','))"),

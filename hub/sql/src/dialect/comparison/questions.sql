@@ -27,3 +27,4 @@ select o.name, f.* from operations o left join lateral (select path, size / 3.0 
 select day, n from generate_series(date '2024-03-29', '2024-04-01', '1 day') day left join (select date_trunc('day', modified_at) as day, count(*) n from files group by 1) f using (day) order by 1
 select jsonb_agg(jsonb_build_object('name', name, 'big', cost > 1, 'l', labels::jsonb) order by name), jsonb_object_agg(name, files_done) from operations
 select count(distinct (dataset, phase)) from operations o where exists (select from files where size = o.bytes_done)
+select name not ilike all (array['%.txt', 'é%']), floor(log(10, 1000)), modified_at + interval '1 month - 1 day' from files order by 1, 3
