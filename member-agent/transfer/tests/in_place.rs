@@ -99,7 +99,7 @@ fn owner_writes_in_read_only_directories() {
         let puts =
             names.iter().map(async |name| backend.put(name, &read_only, &Attributes::default(), "1".into()).await);
         let tags = futures::future::try_join_all(puts).await.unwrap();
-        backend.rename(&names[0], &tags[0], &path("a"), &file(1), &Attributes::default()).await.unwrap().unwrap();
+        backend.rename(&names[0], &tags[0].tag, &path("a"), &file(1), &Attributes::default()).await.unwrap().unwrap();
         backend.make_symlink(&names[1], "c").await.unwrap();
         backend.remove(&names[2]).await.unwrap();
         assert_eq!(count(&bench.path("mirror/d")), 2);

@@ -85,7 +85,7 @@ impl Lake {
             lake.steps.lock().unwrap().extend(is_step.then(|| call.to_owned()));
             !is_step || hook(&lake, call)
         };
-        let backend = Arc::new(hooked(job.sources[0].open().unwrap().backend, Arc::new(at_source)));
+        let backend = Arc::new(hooked(job.sources[0].location.open().unwrap(), Arc::new(at_source)));
         let target = Arc::new(hooked(job.open_target().unwrap(), Arc::new(at_target)));
         copy_between(job, context, vec![OpenMount { path: RelativePath::root(), backend }], target).await
     }

@@ -1,7 +1,7 @@
 //! Where single services differ from the servers of the contract suite. A proxy plays the difference.
 
 use fluvial_transfer::backend::objects::Objects;
-use fluvial_transfer::backend::{Attributes, Detail, StorageBackend, Tag};
+use fluvial_transfer::backend::{Attributes, Detail, Reader as _, StorageBackend, Tag};
 use fluvial_transfer::{Access, TransferError, probe};
 
 use super::error;
