@@ -156,8 +156,7 @@ impl Flow {
         let mut state = self.state();
         let round_trip = state.accounts.round_trip();
         if round_trip >= FAR && mean_bytes < SPACED_FROM {
-            // A transfer on a new connection takes two.
-            state.windows[Load::File as usize].head_start(2 * round_trip);
+            state.windows[Load::File as usize].head_start(round_trip);
         }
     }
 

@@ -24,13 +24,17 @@ const SMALLEST: f64 = 2.0;
 /// The fewest transfers to judge by.
 const SAMPLES: usize = 8;
 
-/// Names the round in which a transfer began.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Ticket(u64);
+pub(super) struct Ticket {
+    /// The round in which the transfer began.
+    round: u64,
+    /// More were in flight than ever before, so it found no open connection.
+    connects: bool,
+}
 
 #[derive(Debug, Default)]
 struct Round {
-    ticket: Ticket,
+    number: u64,
     most_in_flight: usize,
     succeeded: usize,
     refused: usize,
@@ -52,6 +56,10 @@ pub(super) struct Window {
     unloaded: Duration,
     spacing: Option<Duration>,
     in_flight: usize,
+    /// The most that were ever in flight.
+    connections: usize,
+    /// The time to open a connection, which says nothing about a queue.
+    handshake: Duration,
     round: Round,
 }
 
@@ -67,14 +75,17 @@ impl Window {
             unloaded: Duration::MAX,
             spacing: None,
             in_flight: 0,
+            connections: 0,
+            handshake: Duration::ZERO,
             round: Round::default(),
         }
     }
 
     /// Skips the first round, whose time is known.
-    pub(super) fn head_start(&mut self, unloaded: Duration) {
+    pub(super) fn head_start(&mut self, round_trip: Duration) {
         if let Some(largest) = self.largest {
-            (self.limit, self.unloaded) = (largest.min(self.initial * RAMP), unloaded);
+            self.limit = largest.min(self.initial * RAMP);
+            (self.unloaded, self.handshake) = (round_trip, round_trip);
         }
     }
 
@@ -107,12 +118,14 @@ impl Window {
     pub(super) fn begin(&mut self) -> Ticket {
         self.in_flight += 1;
         self.round.most_in_flight = self.round.most_in_flight.max(self.in_flight);
-        self.round.ticket
+        let connects = self.in_flight > self.connections;
+        self.connections += usize::from(connects);
+        Ticket { round: self.round.number, connects }
     }
 
     /// A store has throttled or failed a transfer, which stays in flight and is tried again.
     pub(super) fn refused(&mut self, ticket: Ticket, is_throttled: bool) {
-        if ticket == self.round.ticket {
+        if ticket.round == self.round.number {
             self.round.refused += 1;
             self.round.is_throttled |= is_throttled;
             self.adjust();
@@ -122,18 +135,20 @@ impl Window {
     /// A transfer has ended. It has a `time` unless it failed or was throttled.
     pub(super) fn end(&mut self, ticket: Ticket, time: Option<Duration>) {
         self.in_flight -= 1;
-        if let Some(time) = time.filter(|_| ticket == self.round.ticket) {
+        if let Some(time) = time.filter(|_| ticket.round == self.round.number) {
             self.round.succeeded += 1;
-            self.round.time += time;
+            // An earlier copy or scan may have left the connection open.
+            let has_connected = ticket.connects && time >= 2 * self.handshake;
+            self.round.time += if has_connected { time - self.handshake } else { time };
             self.adjust();
         }
     }
 
     fn adjust(&mut self) {
-        let Round { ticket, most_in_flight, succeeded, refused, is_throttled, time } = self.round;
+        let Round { number, most_in_flight, succeeded, refused, is_throttled, time } = self.round;
         let samples = succeeded + refused;
         let Some(largest) = self.largest.filter(|_| samples >= SAMPLES.max(most_in_flight / 2)) else { return };
-        self.round = Round { ticket: Ticket(ticket.0 + 1), ..Round::default() };
+        self.round = Round { number: number + 1, ..Round::default() };
         let (used, refused) = (most_in_flight as f64, refused as f64 / samples as f64);
         if refused > TOLERATED {
             let smallest = if is_throttled { SMALLEST } else { self.initial.min(self.limit) };

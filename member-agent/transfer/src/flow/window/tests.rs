@@ -78,7 +78,7 @@ fn adaptive() -> Window {
 #[test]
 fn a_copy_of_one_second_loses_three_round_trips_with_a_head_start_and_five_without() {
     let mut window = adaptive();
-    window.head_start(200 * MS);
+    window.head_start(100 * MS);
     let share = simulate(&mut window, path(100, 3000), 3000).share;
     assert!(share > 1.0 / 1.3, "{share}");
     let share = simulate(&mut adaptive(), path(100, 3000), 3000).share;
@@ -86,9 +86,19 @@ fn a_copy_of_one_second_loses_three_round_trips_with_a_head_start_and_five_witho
 }
 
 #[test]
+fn a_head_start_opens_few_further_connections_to_a_busy_store() {
+    for rate in [500, 1000, 1500] {
+        let mut window = adaptive();
+        window.head_start(100 * MS);
+        let share = simulate(&mut window, path(100, rate), 3000).share;
+        assert!(share > 0.9 && window.connections < 400, "{rate}/s: {share}, {window:?}");
+    }
+}
+
+#[test]
 fn failures_take_back_only_the_growth() {
     let mut window = adaptive();
-    window.head_start(200 * MS);
+    window.head_start(100 * MS);
     for _ in 0..1000 {
         let ticket = window.begin();
         window.refused(ticket, false);
