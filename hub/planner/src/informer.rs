@@ -1,8 +1,8 @@
 //! The planner's informer cache: a view of the store kept current by watch events, which also feed the work queue.
 //!
 //! Reading order: [`names`], [`datasets`], [`work`] and [`locations`] are compact indexes of up to a million entries
-//! each; this file applies events and caches all other objects whole; [`enqueue`] decides what to enqueue;
-//! [`work_queue`] is the work queue.
+//! each; this file applies events and caches all other objects whole; [`initial_list`] fills the cache; [`enqueue`]
+//! decides what to enqueue; [`work_queue`] is the work queue.
 //!
 //! Deliberately absent: decisions. An undecodable object is logged and skipped so that it does not block the others.
 
@@ -10,6 +10,7 @@ mod datasets;
 mod enqueue;
 mod entry;
 mod grants;
+mod initial_list;
 mod loans;
 mod locations;
 mod names;
@@ -40,7 +41,6 @@ use fluvial_model::placement::Decision;
 use fluvial_model::report::{Report, StoredReport, split_report_key};
 use fluvial_model::resource::Resource;
 use fluvial_model::store::{EPOCH_KEY, Event, KeyValue, Revision};
-use fluvial_raft::{Consistency, ListRequest, Listing, StoreError, Watch};
 use tracing::warn;
 
 pub(super) use self::datasets::Datasets;
@@ -55,9 +55,6 @@ use self::rules::Rules;
 use self::runtimes::Runtimes;
 pub(super) use self::work::DatasetWorkIndex;
 pub(super) use self::work_queue::{QueueItem, WorkQueue};
-
-/// Page size of the initial list.
-const PAGE: usize = 5_000;
 
 /// Work that a cluster has, and its latest report.
 #[derive(Debug, Clone, Copy)]
@@ -153,43 +150,6 @@ pub(super) struct InformerCache {
 }
 
 impl InformerCache {
-    /// Lists the whole store, including every acknowledged write, and starts a watch.
-    pub(super) async fn follow(objects: &Objects, decoders: Vec<Decoder>) -> Result<(Self, Watch), ObjectError> {
-        let failed = |source| ObjectError::Store { key: "/".to_owned(), source };
-        let mut request = ListRequest { prefix: "/".to_owned(), limit: Some(PAGE), ..ListRequest::default() };
-        let mut page = objects.store.list(request.clone()).await.map_err(failed)?;
-        request.consistency = Consistency::Stale;
-        let mut informer = Self { revision: page.revision, operations: Operations::new(decoders), ..Self::default() };
-        loop {
-            request.after = page.items.last().map(|kv| kv.key.clone());
-            // Prefetch the next page while applying this one.
-            let (next, ()) =
-                tokio::join!(next_page(objects, &request, page.more), informer.ingest(objects, &page.items));
-            // Everything is enqueued after the list anyway.
-            (informer.work_queue, informer.changed_clusters) = Default::default();
-            match next.map_err(failed)? {
-                Some(next) => page = next,
-                None => break,
-            }
-        }
-        // Each page is read at the newest revision, because historical reads get costlier as writes accumulate.
-        // Replaying all events since the first page makes the cache consistent.
-        let mut watch = objects.store.watch("/", informer.revision).await.map_err(failed)?;
-        while watch.revision() < page.revision {
-            for event in watch.next().await.map_err(failed)? {
-                informer.apply(objects, &event);
-            }
-        }
-        Ok((informer, watch))
-    }
-
-    #[allow(clippy::unused_async, reason = "callers await it between reads")]
-    async fn ingest(&mut self, objects: &Objects, items: &[KeyValue]) {
-        for kv in items {
-            self.put(objects, kv);
-        }
-    }
-
     /// Applies one watch event.
     pub(super) fn apply(&mut self, objects: &Objects, event: &Event) {
         self.revision = event.revision;
@@ -269,6 +229,11 @@ impl InformerCache {
             if let Some(at) = read::<Dataset>(objects, kv) {
                 self.put_dataset(name, &at.value);
             }
+        } else if key.starts_with(&CacheLocation::INFO.prefix()) {
+            if let Some(at) = read::<CacheLocation>(objects, kv) {
+                self.locations.put(&at.value, at.revision);
+                self.note_cache_change(DatasetName::new(&at.value.metadata.namespace, &at.value.spec.dataset));
+            }
         } else if let Some((operation, decoder)) = self.operations.parse_key(key) {
             if let Some(cached) = logged(kv, (decoder.decode)(objects, kv)) {
                 self.enqueue_operation(&operation, &cached);
@@ -343,15 +308,10 @@ impl InformerCache {
         } else if key == Namespace::INFO.key("", DEFAULT_NAMESPACE) {
             // It is made with the fleet, is never deleted, and outlasts a restore.
             self.registry.fleet.id = read::<Namespace>(objects, kv).map(|at| at.value.metadata.uid).unwrap_or_default();
-        } else if key.starts_with(&Link::INFO.prefix()) {
-            if let Some(at) = read::<Link>(objects, kv) {
-                self.links.insert(at.value.metadata.name.clone(), at.value);
-            }
-        } else if key.starts_with(&CacheLocation::INFO.prefix())
-            && let Some(at) = read::<CacheLocation>(objects, kv)
+        } else if key.starts_with(&Link::INFO.prefix())
+            && let Some(at) = read::<Link>(objects, kv)
         {
-            self.locations.put(&at.value, at.revision);
-            self.note_cache_change(DatasetName::new(&at.value.metadata.namespace, &at.value.spec.dataset));
+            self.links.insert(at.value.metadata.name.clone(), at.value);
         }
     }
 
@@ -477,10 +437,6 @@ impl InformerCache {
             self.enqueue_for_storage();
         }
     }
-}
-
-async fn next_page(objects: &Objects, request: &ListRequest, more: bool) -> Result<Option<Listing>, StoreError> {
-    if more { objects.store.list(request.clone()).await.map(Some) } else { Ok(None) }
 }
 
 fn named<R: Resource>(object: &R) -> NamespacedName {

@@ -94,7 +94,11 @@ impl DatasetWorkIndex {
     }
 
     pub(super) fn report(&mut self, cluster: &str, id: &str, report: StoredReport) {
-        self.piece(cluster, id).report = Some(Box::new(report));
+        let report = Some(Box::new(report));
+        match self.pieces.get_mut(&(id.into(), cluster.into())) {
+            Some(piece) => piece.report = report,
+            None => self.piece(cluster, id).report = report,
+        }
     }
 
     pub(super) fn unassign(&mut self, cluster: &str, id: &str) {

@@ -1,0 +1,157 @@
+//! Fills the informer cache from the store.
+//!
+//! Assignments and reports are half of a large store and have an index of their own, so a second task reads them.
+//!
+//! Each page is read at the newest revision, because historical reads get costlier as writes accumulate. Replaying all
+//! events since the start makes the cache consistent.
+
+use fluvial_hub_core::objects::{ObjectError, Objects};
+use fluvial_model::desired::{Work, split_assignment_key};
+use fluvial_model::report::{REPORTS, StoredReport, split_report_key};
+use fluvial_model::store::{ASSIGNMENTS, KeyValue, Revision};
+use fluvial_raft::{Consistency, ListRequest, StoreError, Watch};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{DatasetWorkIndex, Decoder, InformerCache, Operations, json, work};
+
+const PAGE: usize = 2_000;
+const WORK_PREFIXES: [&str; 2] = [ASSIGNMENTS, REPORTS];
+
+/// All assignments and reports.
+#[derive(Default)]
+struct ListedWork {
+    of_datasets: DatasetWorkIndex,
+    of_operations: Vec<KeyValue>,
+    /// The revision of the last page.
+    revision: Revision,
+}
+
+impl InformerCache {
+    /// Lists the whole store, including every acknowledged write, and starts a watch.
+    pub(crate) async fn follow(objects: &Objects, decoders: Vec<Decoder>) -> Result<(Self, Watch), ObjectError> {
+        let failed = |source| ObjectError::Store { key: "/".to_owned(), source };
+        let linearizable = ListRequest { prefix: "/".to_owned(), limit: Some(1), ..ListRequest::default() };
+        let revision = objects.store.list(linearizable).await.map_err(failed)?.revision;
+        let mut informer = Self { revision, operations: Operations::new(decoders), ..Self::default() };
+
+        let work = AbortOnDropHandle::new(tokio::spawn(list_work(objects.clone())));
+        let listed =
+            list(objects, "/", &WORK_PREFIXES, |page| informer.ingest(objects, &page)).await.map_err(failed)?;
+        let work = work.await.unwrap_or_else(|error| Err(StoreError::storage(error))).map_err(failed)?;
+        informer.dataset_work = work.of_datasets;
+        informer.ingest(objects, &work.of_operations);
+
+        let mut watch = objects.store.watch("/", revision).await.map_err(failed)?;
+        while watch.revision() < listed.max(work.revision) {
+            for event in watch.next().await.map_err(failed)? {
+                informer.apply(objects, &event);
+            }
+        }
+        Ok((informer, watch))
+    }
+
+    fn ingest(&mut self, objects: &Objects, page: &[KeyValue]) {
+        page.iter().for_each(|kv| self.put(objects, kv));
+        // A new leader enqueues everything anyway.
+        (self.work_queue, self.changed_clusters) = Default::default();
+    }
+}
+
+impl ListedWork {
+    fn add(&mut self, kv: KeyValue) {
+        let is_of_dataset = |(_, id): &(&str, &str)| work::owner(id).is_some();
+        if let Some((cluster, id)) = split_assignment_key(&kv.key).filter(is_of_dataset) {
+            if let Some(work) = json(&kv, Work::from_json) {
+                self.of_datasets.assign(cluster, id, &work, kv.mod_revision);
+            }
+        } else if let Some((cluster, id)) = split_report_key(&kv.key).filter(is_of_dataset) {
+            if let Some(report) = json(&kv, StoredReport::from_json) {
+                self.of_datasets.report(cluster, id, report);
+            }
+        } else {
+            self.of_operations.push(kv);
+        }
+    }
+}
+
+async fn list_work(objects: Objects) -> Result<ListedWork, StoreError> {
+    let mut work = ListedWork::default();
+    for prefix in WORK_PREFIXES {
+        work.revision = list(&objects, prefix, &[], |page| page.into_iter().for_each(|kv| work.add(kv))).await?;
+    }
+    Ok(work)
+}
+
+/// Visits the keys below `prefix`, except those below `skipped`. Returns the revision of the last page.
+async fn list(
+    objects: &Objects,
+    prefix: &str,
+    skipped: &[&str],
+    mut visit: impl FnMut(Vec<KeyValue>),
+) -> Result<Revision, StoreError> {
+    let read = |after| {
+        let (prefix, limit, consistency) = (prefix.to_owned(), Some(PAGE), Consistency::Stale);
+        objects.store.list(ListRequest { prefix, after, limit, consistency, ..ListRequest::default() })
+    };
+    let mut page = read(None).await?;
+    loop {
+        let after = page.items.last().map(|kv| resume_after(&kv.key, skipped));
+        let mut items = page.items;
+        items.retain(|kv| !skipped.iter().any(|prefix| kv.key.starts_with(prefix)));
+        if !page.more {
+            visit(items);
+            return Ok(page.revision);
+        }
+        // Prefetch the next page meanwhile.
+        page = tokio::join!(read(after), async { visit(items) }).0?;
+    }
+}
+
+/// Where the page after `last` begins. The names of clusters, which follow a skipped prefix, are ASCII.
+fn resume_after(last: &str, skipped: &[&str]) -> String {
+    let prefix = skipped.iter().find(|prefix| last.starts_with(**prefix));
+    prefix.map_or_else(|| last.to_owned(), |prefix| format!("{prefix}{}", char::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use fluvial_hub_core::vault::{KEY_BYTES, Vault};
+    use fluvial_model::catalog::PROJECTION;
+    use fluvial_model::desired::{CacheWork, DatasetKey, assignment_key};
+    use fluvial_model::kinds::{Dataset, DatasetSpec};
+    use fluvial_model::report::{CacheReport, Report, report_key};
+    use fluvial_model::resource::Resource as _;
+    use fluvial_model::store::{EPOCH_KEY, Op, Txn};
+    use fluvial_raft::single_node;
+    use fluvial_raft::store::MAX_TXN_OPS;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn several_pages_of_work_and_the_keys_between_and_after_them_are_all_read() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = Arc::new(single_node::start(directory.path(), PROJECTION).await);
+        let objects = Objects { store, vault: Arc::new(Vault::new(&[9; KEY_BYTES].into())) };
+        let dataset = Dataset::new("ns", "d", DatasetSpec::default());
+        let key = DatasetKey { namespace: "ns".into(), name: "d".into(), uid: "uid".into() };
+        let work = Work::Cache(CacheWork { dataset: key, ..CacheWork::default() });
+        let report = StoredReport { generation: 1, sequence: 0, report: Report::Cache(CacheReport::default()) };
+        let mut values = vec![(dataset.key(), dataset.to_bytes().unwrap()), (EPOCH_KEY.to_owned(), b"7".to_vec())];
+        for cluster in (0..=PAGE).map(|number| format!("c{number}")) {
+            values.push((assignment_key(&cluster, &work.id()), work.to_json().unwrap().into_bytes()));
+            values.push((report_key(&cluster, &work.id()), report.to_json().unwrap().into_bytes()));
+        }
+        for part in values.chunks(MAX_TXN_OPS) {
+            let ops = part.iter().cloned().map(|(key, value)| Op::Put { key, value }).collect();
+            objects.txn(Txn { ops, ..Txn::default() }).await.unwrap();
+        }
+
+        let (informer, _) = InformerCache::follow(&objects, Vec::new()).await.unwrap();
+        let whole = informer.dataset_work.of("ns/d").filter(|(.., it)| it.assigned.is_some() && it.report.is_some());
+        assert_eq!(whole.count(), PAGE + 1);
+        assert!(informer.datasets.contains("ns/d"));
+        assert_eq!(informer.registry.fleet.epoch, 7);
+    }
+}
