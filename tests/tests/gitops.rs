@@ -28,7 +28,7 @@ fn helm(up: &Up, release: &str, manifest: &str) -> Result<String, String> {
 
 #[test]
 fn helm_and_argo_cd_pass_what_is_ready_and_nothing_else() {
-    promised("api/readiness");
+    promised("hubs/conditions");
     let up = start();
     let api = &up.api;
     let cluster = "apiVersion: fluvial.io/v1alpha1\nkind: Cluster\nmetadata: {name: a}\nspec: {maxOperations: 4}\n";
@@ -97,7 +97,7 @@ fn kubectl_owns_and_prunes_as_on_kubernetes() {
     };
 
     // A flow waits for its dataset, and applying it again does not prune its step.
-    promised("api/steps-are-not-pruned");
+    promised("hubs/steps-are-not-pruned");
     let flow = "apiVersion: fluvial.io/v1alpha1\nkind: DataFlow\nmetadata: {name: f, labels: {team: vision}}\n\
                 spec: {steps: [{name: s, kind: DataProcess, spec: {dataset: {name: set, mountPath: 'FOLDER/job'}, \
                 processor: {script: {command: [sh], source: 'true'}}}}]}\n---\n\
@@ -114,7 +114,7 @@ fn kubectl_owns_and_prunes_as_on_kubernetes() {
     assert_eq!(kubectl("get all --field-selector=status.phase=Complete -o name", "").lines().count(), 3);
 
     // From client-side to server-side apply, without a field.
-    promised("api/field-owners");
+    promised("hubs/field-owners");
     kubectl("apply --server-side -f -", &dataset("tolerations: []"));
     kubectl("wait dataset/set --for=condition=Ready --timeout=60s", "");
     let spec = &api.get("dataset", "set").unwrap()["spec"];

@@ -73,9 +73,9 @@ fn until_logged(api: &Api, name: &str, text: &str) {
 
 #[test]
 fn users_keep_out_of_closed_paths_and_inside_granted_folders() {
-    promised("folders/closed");
-    promised("folders/left-out");
-    promised("folders/granted");
+    promised("grants/closed");
+    promised("grants/left-out");
+    promised("grants/granted");
     let mut fleet = Federation::start(1, &[]);
     let (top, admin) = (&fleet.folder().to_owned(), &fleet.api.clone());
     mark(top, &["home/.ssh/key", "home/.bashrc", "home/notes", "ours/set/file", "theirs/file"]);

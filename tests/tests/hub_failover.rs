@@ -14,8 +14,8 @@ fn hubs(api: &Api) -> Vec<Value> {
 
 #[test]
 fn commands_go_on_to_the_next_hub_and_the_last_one_saves_a_snapshot() {
-    promised("cli/failover");
-    promised("hub-snapshots/survivor");
+    promised("hubs/failover");
+    promised("hubs/survivor");
     let mut fleet = Federation::start(3, &["a"]);
     let (api, folder) = (fleet.api.clone(), fleet.folder().to_owned());
     let path = |name: &str| folder.join(name).display().to_string();

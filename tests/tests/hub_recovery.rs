@@ -15,7 +15,7 @@ const DAY: i64 = 86_400;
 
 #[test]
 fn a_hub_on_a_reverted_disk_catches_up_and_is_ready_only_then() {
-    promised("store/reverted-replica");
+    promised("hubs/reverted-replica");
     let mut fleet = Federation::start(3, &[]);
     let leader = fleet.leader();
     let hub = if leader == 3 { 2 } else { 3 };
@@ -78,7 +78,7 @@ fn the_administrator_is_warned_renewed_and_never_locked_out() {
 
 #[test]
 fn an_agent_finds_a_hub_restored_elsewhere_and_later_joins_a_new_fleet() {
-    promised("hub-snapshots/keep");
+    promised("hubs/keep");
     let mut lost = Federation::start(1, &["a"]);
     let (api, folder) = (lost.api.clone(), lost.folder().to_owned());
     let path = |name: &str| folder.join(name).display().to_string();

@@ -221,7 +221,7 @@ fn dataset_placed_by_the_hub_is_readable_by_pods() {
 
 /// A pod and a job read earlier versions of `models` after the dataset has moved on.
 fn pods_keep_their_version(member: &Member, source: &Path) {
-    promised("volumes/pinned-volume");
+    promised("kubernetes/pinned-volume");
     let api = &member.federation.api;
     let publish = |text: &str| {
         fs::write(source.join("note"), text).unwrap();

@@ -183,7 +183,7 @@ fn a_mirror_serves_a_pinned_version_through_syncs_and_without_the_source() {
 
 #[test]
 fn a_load_follows_links_and_shows_in_an_on_demand_cache() {
-    promised("loads/links");
+    promised("clusters/links");
     let up = Up::start(1, &["a", "b"]);
     let (api, source) = (&up.api, up.folder().join("source"));
     write(&source, &["blobs/1", "blobs/2", "blobs/unused", "shared/3"], "12345");

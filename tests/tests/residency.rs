@@ -60,7 +60,7 @@ fn data_keeps_to_its_region_and_waits_where_a_grant_is_narrowed() {
     minio.put_object("raw", "d/salaries.csv", b"marker-of-the-region");
     wait_for(DEADLINE, "the role", || user.fluvial(&["dataset", "list"]));
 
-    promised("residency/choices");
+    promised("grants/choices");
     user.fluvial_with(&["dataset", "create", "d", "--mount", "s3://raw/d", "--wait"], &s3_options(&minio)).unwrap();
     assert_eq!(run(user, "dataset cat d:salaries.csv").trim(), "marker-of-the-region");
     run(user, "placement create everywhere --dataset d");
@@ -73,7 +73,7 @@ fn data_keeps_to_its_region_and_waits_where_a_grant_is_narrowed() {
     until_rows(user, "select state from homes", &["Ready"]);
     until_rows(user, OUTSIDE, &[]);
 
-    promised("residency/narrowed");
+    promised("grants/narrowed");
     label("storage/disk", "region=us");
     label("cluster/paris", "region-");
     until_rows(user, CACHES, &["berlin Ready"]);
@@ -87,7 +87,7 @@ fn data_keeps_to_its_region_and_waits_where_a_grant_is_narrowed() {
     wait_for(2 * DEADLINE, "the next pass", || folder.join("disk/d/later.csv").metadata());
     until_rows(user, OUTSIDE, &[]);
 
-    promised("residency/removal");
+    promised("grants/removal");
     label("storage/disk", "region=us");
     label("cluster/paris", "region-");
     until_rows(user, PAUSED, &["follower"]);

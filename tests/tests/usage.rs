@@ -51,7 +51,7 @@ fn until_read(api: &Api, dataset: &str, opens: usize, bytes: usize) {
 
 #[test]
 fn every_way_of_reading_counts_and_copies_do_not() {
-    promised("usage/reads");
+    promised("clusters/reads");
     let up = Up::start(1, &["a"]);
     let api = &up.api;
     dataset(api, "set", "");
@@ -83,7 +83,7 @@ fn every_way_of_reading_counts_and_copies_do_not() {
     until_read(api, "set", 15, 4 * SIZE + 107);
     until_read(api, "writable", 1, SIZE);
 
-    promised("usage/deletion");
+    promised("clusters/deletion");
     run(api, "dataset cat writable file");
     run(api, "dataset delete writable");
     dataset(api, "writable", "");
@@ -94,8 +94,8 @@ fn every_way_of_reading_counts_and_copies_do_not() {
 
 #[test]
 fn reads_count_once_across_nodes_crashes_and_wrong_clocks() {
-    promised("usage/once");
-    promised("usage/clocks");
+    promised("clusters/once");
+    promised("clusters/clocks");
     let mut federation = Federation::start(1, &[]);
     let (api, clock) = (&federation.api.clone(), Clock::new(federation.folder(), "agents"));
     federation.agent_environment = clock.environment();
@@ -134,7 +134,7 @@ fn reads_count_once_across_nodes_crashes_and_wrong_clocks() {
 
 #[test]
 fn a_share_is_listed_and_its_readers_are_recorded_on_request() {
-    promised("usage/readers");
+    promised("clusters/readers");
     let up = Up::start(1, &["a"]);
     let api = &up.api;
     dataset(api, "shared", "--label tier=hot");
@@ -166,7 +166,7 @@ fn a_share_is_listed_and_its_readers_are_recorded_on_request() {
     let readers = "select reader, opens from readers order by opens";
     until_rows(api, readers, &json!([{ "reader": "admin", "opens": 1 }, { "reader": "ann", "opens": 3 }]));
 
-    promised("usage/rights");
+    promised("clusters/rights");
     assert_eq!(ann.query("select distinct dataset from usage").unwrap(), json!([{ "dataset": "shared" }]));
     assert_eq!(ann.query(readers).unwrap(), json!([]));
     assert_eq!(eve.query("select * from usage").unwrap(), json!([]));
@@ -176,7 +176,7 @@ fn a_share_is_listed_and_its_readers_are_recorded_on_request() {
 
 #[test]
 fn a_placement_stays_expired_until_its_spec_changes() {
-    promised("usage/expiry");
+    promised("clusters/expiry");
     let federation = Federation::start(1, &["a"]);
     let api = &federation.api;
     dataset(api, "set", "");
@@ -208,7 +208,7 @@ fn a_placement_stays_expired_until_its_spec_changes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_an_unused_placement_expires_when_idle() {
-    promised("usage/idle");
+    promised("clusters/idle");
     let mut federation = Federation::start(1, &[]);
     let (api, folder) = (&federation.api.clone(), federation.folder().to_owned());
     federation.member_arguments = vec![format!("--csi-endpoint=unix://{}", folder.join("csi.sock").display())];

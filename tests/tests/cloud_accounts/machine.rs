@@ -34,7 +34,7 @@ fn fleet() -> (TempDir, Up) {
 #[test]
 fn a_home_directory_is_read_and_written_except_for_the_agents_own_files() {
     promised("security/identity-files");
-    promised("audit/source-writes");
+    promised("security/source-writes");
     let (folder, up) = fleet();
     let (home, user) = (folder.path().display(), &editor(&up.api, up.folder()));
     let data_dir = up.api.kubeconfig.parent().unwrap();

@@ -105,7 +105,7 @@ pub fn run(bed: &mut Bed) {
     }
 
     // Without the hub no load runs, so both Workloads are seen to wait for the same one.
-    promised("kueue/shared-loads");
+    promised("kubernetes/shared-loads");
     bed.federation.kill_hub(1);
     set_status(cluster, &["one", "two"], &reserved("data", 0));
     until_check(cluster, "one", "Pending", "images: DataLoad kueue-");
@@ -116,19 +116,19 @@ pub fn run(bed: &mut Bed) {
     cluster.kubectl(&["patch", "dataload", name, "--type=merge", r#"--patch={"spec":{"cancel":true}}"#]).unwrap();
     bed.federation.run_hub(1);
 
-    promised("kueue/retry");
+    promised("kubernetes/retry");
     for name in ["one", "two"] {
         assert_eq!(until_check(cluster, name, "Retry", "was cancelled")["requeueAfterSeconds"], 15);
     }
     until_event(cluster, "one", "DatasetsNotCached", "was cancelled");
     until_check(cluster, "missing", "Retry", "absent: there is no Dataset or claim");
 
-    promised("kueue/ready");
+    promised("kubernetes/ready");
     set_status(cluster, &["one"], &reserved("data", 1));
     assert_eq!(until_check(cluster, "one", "Ready", "images: loaded by")["requeueAfterSeconds"], Value::Null);
     until_cached(cluster, "images", "50.0%");
 
-    promised("kueue/rejected");
+    promised("kubernetes/rejected");
     set_status(cluster, &["typo"], &reserved("data", 0));
     until_check(cluster, "typo", "Rejected", "TargetNotFound");
     until_check(cluster, "hopeless", "Rejected", "after 10 retries");

@@ -42,7 +42,7 @@ pub fn run(bed: &mut Bed) {
             if bed.federation.log("multicluster").contains(text) { Ok(()) } else { Err("not logged") }
         });
     };
-    promised("kueue/published-profiles");
+    promised("kubernetes/published-profiles");
     let profile = until(cluster, &published("k"), |profile| is(profile, "ControlPlaneHealthy") == "True");
     assert_eq!(profile["status"]["version"]["kubernetes"], object(cluster, "/version")["gitVersion"]);
     assert_eq!(entry(&profile["status"]["properties"], ("name", "platform.fluvial.io"), "value"), "kubernetes");
@@ -62,7 +62,7 @@ pub fn run(bed: &mut Bed) {
     let labels = json!({ "team": "a", "x-k8s.io/cluster-manager": "fluvial" });
     until(cluster, &published("cold"), |profile| profile["metadata"]["labels"] == labels);
 
-    promised("kueue/imported-profiles");
+    promised("kubernetes/imported-profiles");
     let (prod, dev) = (json!({ "env": "prod" }), json!({ "env": "dev" }));
     let profiles = [
         foreign("fleet", "taken", &dev),

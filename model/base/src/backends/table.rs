@@ -1,4 +1,4 @@
-//! The rows of the table of backends. `docs/semantics/backends.md` says what each option means.
+//! The rows of the table of backends. `docs/reference/backends.md` says what each option means.
 
 use super::capabilities::{Capabilities, ContentTags};
 use super::row::{Authority, Backend, BackendOption, BucketRule, OtherOptions, Secrecy, Writes};
