@@ -35,12 +35,26 @@ struct Lake {
     steps: Mutex<Vec<String>>,
     /// How often the last pass has listed the source.
     listings: AtomicUsize,
+    /// Its passes keep their listings, and work only on what has changed in them.
+    is_incremental: bool,
+    last: Mutex<Option<CopyReport>>,
 }
 
 impl Lake {
     async fn synced(changes: &str) -> Arc<Self> {
+        Self::new(changes, false).await
+    }
+
+    /// Runs a test with full passes and with incremental ones.
+    async fn both_ways(changes: &str, test: impl AsyncFn(Arc<Self>)) {
+        let run = async |is_incremental| test(Self::new(changes, is_incremental).await).await;
+        tokio::join!(Box::pin(run(false)), Box::pin(run(true)));
+    }
+
+    async fn new(changes: &str, is_incremental: bool) -> Arc<Self> {
+        let (steps, last) = (Mutex::default(), Mutex::default());
         let lake =
-            Arc::new(Self { bench: Bench::new(), writes: 1.into(), steps: Mutex::default(), listings: 0.into() });
+            Arc::new(Self { bench: Bench::new(), writes: 1.into(), steps, listings: 0.into(), is_incremental, last });
         lake.change(changes);
         lake.sync().await;
         lake
@@ -58,7 +72,9 @@ impl Lake {
     }
 
     fn job(&self) -> CopyJob {
-        mirror(&local(&self.bench.path("source")), &local(&self.bench.path("mirror")), None)
+        let [source, target] = ["source", "mirror"].map(|name| local(&self.bench.path(name)));
+        let last = self.last.lock().unwrap().clone().filter(|_| self.is_incremental);
+        CopyJob { keeps_listings: self.is_incremental, ..mirror(&source, &target, last.as_ref()) }
     }
 
     fn steps(&self) -> String {
@@ -85,9 +101,16 @@ impl Lake {
             lake.steps.lock().unwrap().extend(is_step.then(|| call.to_owned()));
             !is_step || hook(&lake, call)
         };
-        let backend = Arc::new(hooked(job.sources[0].location.open().unwrap(), Arc::new(at_source)));
+        let mut backend = job.sources[0].location.open().unwrap();
+        // A hooked backend lists no prefixes.
+        if job.changed_prefixes.is_empty() {
+            backend = Arc::new(hooked(backend, Arc::new(at_source)));
+        }
         let target = Arc::new(hooked(job.open_target().unwrap(), Arc::new(at_target)));
-        copy_between(job, context, vec![OpenMount { path: RelativePath::root(), backend }], target).await
+        let report =
+            copy_between(job, context, vec![OpenMount { path: RelativePath::root(), backend }], target).await?;
+        *self.last.lock().unwrap() = Some(report.clone());
+        Ok(report)
     }
 
     /// A pass in which the source changes just before some calls.
@@ -143,18 +166,20 @@ async fn a_dataset_without_tables_is_listed_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_table_with_a_failed_file_keeps_its_previous_commit() {
-    let lake = Lake::synced("+t/a +t/_delta_log/0.json").await;
-    lake.change("+t/b +t/_delta_log/1.json +t/_delta_log/2.json -t/a -t/_delta_log/0.json +t2/_SUCCESS");
-    assert_eq!(lake.refusing("read t/b").await, "+t2/_SUCCESS");
-    assert_eq!(lake.refusing("read t/_delta_log/1.json").await, "+t/b");
-    let steps = lake.refusing("-t/_delta_log/0.json").await;
-    assert_eq!(steps, "+t/_delta_log/1.json +t/_delta_log/2.json -t/_delta_log/0.json");
-    assert_eq!(lake.sync().await, "-t/_delta_log/0.json -t/a");
+    Lake::both_ways("+t/a +t/_delta_log/0.json", async |lake| {
+        lake.change("+t/b +t/_delta_log/1.json +t/_delta_log/2.json -t/a -t/_delta_log/0.json +t2/_SUCCESS");
+        assert_eq!(lake.refusing("read t/b").await, "+t2/_SUCCESS");
+        assert_eq!(lake.refusing("read t/_delta_log/1.json").await, "+t/b");
+        let steps = lake.refusing("-t/_delta_log/0.json").await;
+        assert_eq!(steps, "+t/_delta_log/1.json +t/_delta_log/2.json -t/_delta_log/0.json");
+        assert_eq!(lake.sync().await, "-t/_delta_log/0.json -t/a");
 
-    lake.change("+t/c +t/_delta_log/3.json");
-    let report = lake.pass(&[("read t/c", "-t/c")]).await;
-    assert!(report.files.line().contains("withheld, because \"t/c\" was not copied"), "{report:?}");
-    assert_eq!(lake.steps(), "");
+        lake.change("+t/c +t/_delta_log/3.json");
+        let report = lake.pass(&[("read t/c", "-t/c")]).await;
+        assert!(report.files.line().contains("withheld, because \"t/c\" was not copied"), "{report:?}");
+        assert_eq!(lake.steps(), "");
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -180,45 +205,51 @@ async fn a_cancelled_pass_keeps_the_previous_commit_also_with_delete_before() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_listing_is_not_taken_for_a_snapshot() {
-    let lake = Lake::synced("+a +_delta_log/0.json").await;
-    // The first listing misses the data of a commit.
-    lake.change("+_delta_log/1.json");
-    assert!(lake.pass(&[("list 2", "+b")]).await.is_complete());
-    assert_eq!(lake.steps(), "+b +_delta_log/1.json");
+    Lake::both_ways("+a +_delta_log/0.json", async |lake| {
+        // The first listing misses the data of a commit.
+        lake.change("+_delta_log/1.json");
+        assert!(lake.pass(&[("list 2", "+b")]).await.is_complete());
+        assert_eq!(lake.steps(), "+b +_delta_log/1.json");
 
-    // It misses the commits that made a vacuum possible. The second misses one of them, and the third is too late for another.
-    lake.change("-a");
-    let script = &[("list 2", "+_delta_log/3.json"), ("list 3", "+c +_delta_log/2.json +_delta_log/4.json -b")];
-    assert!(lake.pass(script).await.is_complete());
-    assert_eq!(lake.steps(), "+c +_delta_log/2.json +_delta_log/3.json -a");
-    assert_eq!(lake.sync().await, "+_delta_log/4.json -b");
+        // It misses the commits that made a vacuum possible. The second misses one of them, and the third is too late for another.
+        lake.change("-a");
+        let script = &[("list 2", "+_delta_log/3.json"), ("list 3", "+c +_delta_log/2.json +_delta_log/4.json -b")];
+        assert!(lake.pass(script).await.is_complete());
+        assert_eq!(lake.steps(), "+c +_delta_log/2.json +_delta_log/3.json -a");
+        assert_eq!(lake.sync().await, "+_delta_log/4.json -b");
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pointer_is_copied_as_it_was_before_the_data_were_listed() {
-    let lake = Lake::synced("+snapshots/a +repo").await;
-    lake.change("+snapshots/b +repo");
-    let before = fs::read(lake.bench.path("source/repo")).unwrap();
-    assert!(lake.pass(&[("list 2", "+repo"), ("read snapshots/b", "+snapshots/c +repo")]).await.is_complete());
-    assert_eq!(fs::read(lake.bench.path("mirror/repo")).unwrap(), before);
-    assert_eq!(lake.sync().await, "+snapshots/c +repo");
+    Lake::both_ways("+snapshots/a +repo", async |lake| {
+        lake.change("+snapshots/b +repo");
+        let before = fs::read(lake.bench.path("source/repo")).unwrap();
+        assert!(lake.pass(&[("list 2", "+repo"), ("read snapshots/b", "+snapshots/c +repo")]).await.is_complete());
+        assert_eq!(fs::read(lake.bench.path("mirror/repo")).unwrap(), before);
+        assert_eq!(lake.sync().await, "+snapshots/c +repo");
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_marker_is_absent_while_its_directory_has_the_files_of_two_runs() {
-    let lake = Lake::synced("+t/a +t/_SUCCESS").await;
-    for (changes, steps) in [
-        ("+t/b +t/_SUCCESS", "+t/b +t/_SUCCESS"),
-        ("+t/b +t/_SUCCESS", "-t/_SUCCESS +t/b +t/_SUCCESS"),
-        ("-t/a +t/c +t/_SUCCESS", "-t/_SUCCESS +t/c -t/a +t/_SUCCESS"),
-        ("-t/_SUCCESS +t/d", "-t/_SUCCESS +t/d"),
-    ] {
-        lake.change(changes);
-        assert_eq!(lake.sync().await, steps);
-    }
-    lake.change("-t/b +t/_SUCCESS +other");
-    assert_eq!(lake.refusing("read other").await, "");
-    assert_eq!(lake.sync().await, "+other -t/b +t/_SUCCESS");
+    Lake::both_ways("+t/a +t/_SUCCESS", async |lake| {
+        for (changes, steps) in [
+            ("+t/b +t/_SUCCESS", "+t/b +t/_SUCCESS"),
+            ("+t/b +t/_SUCCESS", "-t/_SUCCESS +t/b +t/_SUCCESS"),
+            ("-t/a +t/c +t/_SUCCESS", "-t/_SUCCESS +t/c -t/a +t/_SUCCESS"),
+            ("-t/_SUCCESS +t/d", "-t/_SUCCESS +t/d"),
+        ] {
+            lake.change(changes);
+            assert_eq!(lake.sync().await, steps);
+        }
+        lake.change("-t/b +t/_SUCCESS +other");
+        assert_eq!(lake.refusing("read other").await, "");
+        assert_eq!(lake.sync().await, "+other -t/b +t/_SUCCESS");
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -250,4 +281,21 @@ async fn a_notification_of_a_commit_brings_its_whole_table() {
         ["t/a", "t/_delta_log/1.json", "t2"].map(|it| bench.path("mirror").join(it).exists()),
         [true, true, false]
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_watch_that_has_reported_one_path_of_a_table_keeps_the_order() {
+    let lake = Lake::new("+t/a +t/_delta_log/0.json", true).await;
+    for (changes, reported, steps) in [
+        ("+unreported +t/b +t/_delta_log/1.json", "t/_delta_log/1.json/.", "+t/b +t/_delta_log/1.json"),
+        ("+t/c +t/_delta_log/2.json -t/a", "t/a/.", "+t/c +t/_delta_log/2.json -t/a"),
+        ("+new/a +new/_SUCCESS", "new/_SUCCESS/.", "+new/a +new/_SUCCESS"),
+        ("-new/a +new/b +new/_SUCCESS", "new/b/.", "-new/_SUCCESS +new/b -new/a +new/_SUCCESS"),
+    ] {
+        lake.change(changes);
+        let job = CopyJob { changed_prefixes: vec![reported.into()], ..lake.job() };
+        assert!(lake.run(job, lake.bench.context(), |_, _| true).await.unwrap().is_complete());
+        assert_eq!(lake.steps(), steps);
+    }
+    assert_eq!(lake.sync().await, "+unreported");
 }

@@ -18,7 +18,7 @@ use super::steps::Owner;
 use crate::TransferError;
 use crate::gate::Permit;
 use crate::listing::{Listed, PAGE, Rows};
-use crate::table_formats::{Commit, Role, is_temporary, waves};
+use crate::table_formats::{Commit, MARKED, Role, is_temporary, waves};
 
 /// How long the files of a table stay after a new commit, for reads that have begun at the one before.
 const READER_GRACE: Duration = Duration::from_secs(2);
@@ -33,7 +33,7 @@ pub(super) struct Commits {
     pub(super) waves: Vec<Vec<RelativePath>>,
     /// The waves after them: the markers of directories that lose files.
     pub(super) late_markers: Vec<Vec<RelativePath>>,
-    /// A table gets a commit and loses files.
+    /// A table that the source still has loses files. Its new commit may have come with the last pass, a moment ago.
     needs_grace: bool,
 }
 
@@ -74,7 +74,8 @@ impl Commits {
         let removes_first = job.mode.rules().is_some_and(|rules| rules.delete_before);
         replaced.retain(|(_, table)| losing.contains(table));
         removed.retain(|(_, table)| growing.contains(table) || removes_first);
-        let needs_grace = versions.iter().any(|(_, commit)| losing.contains(&commit.table));
+        let needs_grace =
+            shared.listing.tables()?.iter().any(|(table, format)| format != MARKED && losing.contains(table));
         let (late, early): (Vec<_>, Vec<_>) =
             markers.into_iter().partition(|(_, commit)| losing.contains(&commit.table));
         versions.extend(early);
