@@ -69,6 +69,8 @@ async fn a_narrow_policy_or_another_region_is_no_obstacle() {
         move |asked: &ProxiedRequest| deny_if(asked.object() && !asked.target.starts_with("/bucket/team/"));
     assert_eq!(upload(&minio, "team", one_prefix).await, (2, 0));
     assert_eq!(upload(&minio, "strict", move |asked| deny_if(asked.target.contains("probe"))).await, (2, 3));
+    let any_prefix = Proxy::start(minio.port, move |asked| deny_if(!asked.target.contains("prefix=")));
+    minio.location_at(any_prefix.port, "").open().unwrap().probe(Access::Read).await.unwrap();
     let region = |asked: &ProxiedRequest| {
         let moved = "301 Moved Permanently\r\nx-amz-bucket-region: eu-west-1";
         if asked.head.contains("/eu-west-1/s3/") { Act::Pass } else { Act::Answer(moved.into()) }
@@ -117,7 +119,7 @@ async fn a_listing_takes_any_order_and_namespace_and_skips_odd_or_vanished_keys(
     }
     copy(job("1", local(&bench.path("source")), minio.location("x")), bench.context()).await.unwrap();
     // MinIO refuses to store such keys, so the proxy adds them.
-    let keys = ["z", "a/b", "a//b", "out/", "vanished", "a", "out/x", "out"]
+    let keys = ["z", "a/b", "a//b", "out/", "vanished", "a", "out/x", "out", "/"]
         .map(|key| {
             format!("<Contents><Key>x/{key}</Key><ETag>old</ETag><Size>{}</Size></Contents>", u8::from(key != "out"))
         })
@@ -134,7 +136,7 @@ async fn a_listing_takes_any_order_and_namespace_and_skips_odd_or_vanished_keys(
         let found = scanned(location.clone()).await.unwrap();
         assert_eq!(found.root, scanned(minio.location("x")).await.unwrap().root);
         let summary = found.skipped.line();
-        assert!(["3 left out", "\"a//b\"", "\"out/\"", "\"a\""].iter().all(|part| summary.contains(part)), "{summary}");
+        assert!(["4 left out", "\"/\"", "\"a//b\"", "\"out/\""].iter().all(|part| summary.contains(part)), "{summary}");
         let backend = Objects::s3(&location, location.uri.trim_start_matches("s3://")).unwrap();
         let shown = backend.children(&RelativePath::root()).await.unwrap();
         assert!(shown.iter().any(|found| found.path.as_str() == "z"));

@@ -18,6 +18,7 @@ use crate::backend::Reader as _;
 use crate::backend::http::{DOT_SEGMENT, has_dot_segment};
 use crate::backend::key_ranges::{self, KeyRange, QUEUED_PAGES, forward};
 use crate::backend::types::{DEFAULT_MODE, Detail, Found, Tag, if_present, is_probe, listed_file};
+use crate::credentials::Cloud;
 
 /// The page size for finding out whether there is any object.
 const SHORT_PAGE: usize = 16;
@@ -143,7 +144,8 @@ impl Objects {
         let below = self.client.below(&object.key);
         let is_s3 = self.client.is_s3();
         let name = if is_s3 { below.strip_suffix('/').unwrap_or(below) } else { below.trim_end_matches('/') };
-        if name.is_empty() || is_probe(below) || self.selector.skips_key(below) {
+        let is_root = if is_s3 { below.is_empty() } else { name.is_empty() };
+        if is_root || is_probe(below) || self.selector.skips_key(below) {
             return Ok(None);
         }
         let path = RelativePath::parse(name).map_err(|error| error.to_string());
@@ -187,7 +189,8 @@ impl Objects {
         while let Some(page) = self.next_page(&mut cursor, self.dialect.page).await? {
             let mut files = Vec::new();
             for Object { key, is_directory, .. } in page {
-                if has_dot_segment(&key) {
+                // The JSON API of GCS takes a key as one escaped segment.
+                if has_dot_segment(&key) && self.dialect.cloud != Cloud::Google {
                     left.get_or_insert(key);
                 } else if is_directory || key.ends_with('/') {
                     directories.push(key)

@@ -131,8 +131,8 @@ fn client(
     dialect: &'static Dialect,
 ) -> Result<Arc<Client>, TransferError> {
     let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
-    // The name may become part of a host name.
-    if bucket.is_empty() || !bucket.chars().all(|c| c.is_ascii_alphanumeric() || "-_.$".contains(c)) {
+    // The name may become part of a host name, and `..` in a path would lead to another bucket.
+    if bucket.trim_matches('.').is_empty() || !bucket.chars().all(|c| c.is_ascii_alphanumeric() || "-_.$".contains(c)) {
         return Err(location.bad(format!("it must be `{example}`")));
     }
     let prefix = prefix.trim_end_matches('/');
@@ -187,6 +187,13 @@ mod tests {
         let client = Objects::oss(&location, "bucket/x").unwrap().client;
         assert_eq!(client.route.url, "https://bucket.oss-cn-hangzhou-internal.aliyuncs.com");
         assert_eq!(client.route.account.region.as_deref(), Some("cn-hangzhou"));
+    }
+
+    #[test]
+    fn a_dot_segment_is_not_a_bucket() {
+        for rest in ["./other/x", "../other/x"] {
+            assert!(Objects::s3(&Location::new(format!("s3://{rest}")), rest).is_err(), "{rest}");
+        }
     }
 
     fn route(scheme: &str, options: &[(&str, &str)]) -> Arc<Route> {

@@ -157,6 +157,8 @@ impl Objects {
         let key = &self.new_key(to)?;
         let copying = Copying { client: &self.client, from: &from.client, source, key };
         match Box::pin(copying.run(None)).await {
+            // One lost upload, or a lost answer to its completion, says nothing about the next copy.
+            Err(error) if error.lost_part() => Ok(None),
             Err(error @ (TransferError::Denied { .. } | TransferError::Server { status: 400..=499 | 501, .. })) => {
                 let (backend, error) = (&self.client.name, &error as &dyn std::error::Error);
                 tracing::info!(backend, error, "the store cannot perform the copy itself (server-side)");

@@ -110,6 +110,8 @@ pub(in crate::backend::objects) async fn page(
         };
         let request =
             request.query("delimiter", delimiter).query("max-keys", &most.to_string()).query("prefix", prefix);
+        // A policy's condition on `s3:prefix` may match an empty prefix, but not a missing one.
+        let request = if prefix.is_empty() && client.is_s3() { request.flag("prefix=") } else { request };
         let listing = fetch(&request, "ListBucketResult").await?;
         let no_token = || request.malformed("a truncated list and no token");
         let next = match listing.is_truncated {
