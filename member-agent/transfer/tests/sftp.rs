@@ -225,12 +225,15 @@ async fn a_read_only_server_denies_writes() {
 /// With this umask, a file that was closed cannot be opened for writing again.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_reopens_no_file_gets_the_parts_in_order() {
-    let (server, bench, data) = (Sshd::start(&bed("sshd"), "-u 277"), Bench::new(), bytes(1, (3 << 20) + 1));
-    write(&bench.path("source"), "large", &data, 0o644, TIME);
-    server.line.cut_after.store(3 << 19, SeqCst);
-    server.line.cuts.store(1, SeqCst);
-    copy(mirror(&local(&bench.path("source")), &server.location(""), None), bench.context()).await.unwrap();
-    assert_eq!(server.line.cuts.load(SeqCst), 0);
-    assert_eq!(names(&server.home()), ["large"]);
-    assert!(fs::read(server.home().join("large")).unwrap() == data);
+    // In the first part, and in a later one.
+    for cut_after in [32 << 10, 3 << 19] {
+        let (server, bench, data) = (Sshd::start(&bed("sshd"), "-u 277"), Bench::new(), bytes(1, (3 << 20) + 1));
+        write(&bench.path("source"), "large", &data, 0o644, TIME);
+        server.line.cut_after.store(cut_after, SeqCst);
+        server.line.cuts.store(1, SeqCst);
+        copy(mirror(&local(&bench.path("source")), &server.location(""), None), bench.context()).await.unwrap();
+        assert_eq!(server.line.cuts.load(SeqCst), 0);
+        assert_eq!(names(&server.home()), ["large"]);
+        assert!(fs::read(server.home().join("large")).unwrap() == data);
+    }
 }

@@ -162,6 +162,8 @@ impl Shared {
         length: u64,
     ) -> Result<Offered<DonePart>, TransferError> {
         let pool = self.pool_for(row).filter(|_| self.spool.leftover(row, offset, length).is_none());
+        // Such an upload belongs to one connection of this machine.
+        let pool = pool.filter(|_| !self.target.part_limits().in_order);
         let (Some(pool), Ok(number)) = (pool, u32::try_from(number)) else { return Ok(Offered::Here(None)) };
         let task = Task::Part(PartTask { source: source_file(row), upload: upload.to_owned(), number, offset, length });
         match Box::pin(self.offer(pool, Load::Part, length, task)).await {

@@ -40,7 +40,13 @@ impl OpenUploads {
 
     /// The first part creates the file, so that none is held open while it waits for its turn.
     pub(super) async fn append(&self, at: &Place, upload: &str, offset: u64, data: &[u8]) -> Result<()> {
-        let out = if offset == 0 { at.open_new(upload).await? } else { self.take(upload, Some(offset))? };
+        let out = if offset == 0 {
+            // An attempt whose connection broke may have left the file, which cannot be opened again.
+            if_possible(at.session.remove_file(at.sibling(upload).as_bytes()).await)?;
+            at.open_new(upload).await?
+        } else {
+            self.take(upload, Some(offset))?
+        };
         out.write(offset, data).await?;
         self.all().insert(upload.to_owned(), (out, offset + data.len() as u64));
         Ok(())
