@@ -210,7 +210,7 @@ fn read_status(code: StatusCode, text: &[u8]) -> Status {
     }
 }
 
-async fn collect(path: &str, answer: Response<Body>) -> Result<Vec<u8>, Failure> {
+pub(crate) async fn collect(path: &str, answer: Response<Body>) -> Result<Vec<u8>, Failure> {
     let body = tokio::time::timeout(RESPONSE_TIMEOUT, answer.into_body().collect_bytes()).await;
     let body = body.map_err(|_| Failure::Silent)?;
     body.map(Into::into).map_err(|error| Failure::Answer { path: path.to_owned(), source: error.into() })
@@ -310,7 +310,7 @@ pub async fn write(
     serde_json::from_slice(&text).map_err(|error| Failure::Answer { path: path.to_owned(), source: error.into() })
 }
 
-fn print_warnings(headers: &HeaderMap) {
+pub(crate) fn print_warnings(headers: &HeaderMap) {
     for header in headers.get_all(WARNING) {
         let header = String::from_utf8_lossy(header.as_bytes());
         // The text is quoted and escaped like a JSON string.

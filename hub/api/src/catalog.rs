@@ -12,6 +12,7 @@
 //!
 //! Deliberately absent: writes (done by the store) and freshness (the caller makes a linearizable read first).
 
+mod comparison;
 mod files;
 mod guard;
 mod hints;
@@ -29,9 +30,11 @@ use fluvial_hub_sql::dialect::{Context, Rules, Translation, translate};
 use fluvial_kinds::catalog::{Column, TABLES, Table};
 use jiff::Timestamp;
 use rusqlite::Statement;
+use rusqlite::types::ValueRef;
 use serde_json::{Value, json};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use self::comparison::Fingerprint;
 pub use self::files::{FileIndex, run_indexer};
 use self::guard::GuardedConnection;
 pub use self::query::{CatalogSource, Failure, Format, Limits, QueryError};
@@ -40,6 +43,8 @@ pub use self::row_filter::RowFilter;
 
 /// How long a statement waits behind those of its own user: longer than two rounds of the slowest.
 const OWN_WAIT: Duration = Duration::from_secs(11);
+/// Clients of every release send statements that rely on SQLite's rules.
+const DEFAULT_RULES: Rules = Rules::Sqlite;
 
 /// An encoded query result.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -136,8 +141,45 @@ impl QueryEngine {
     /// See [`QueryError`].
     pub async fn query(&self, sql: &str, format: Format, row_filter: &RowFilter) -> Result<Answer, QueryError> {
         let limits = self.limits;
-        self.run(self.translator(sql), row_filter, Arc::default(), move |statement, translation| {
-            collect(statement, translation, format, &limits)
+        self.run(self.translator(sql, DEFAULT_RULES), row_filter, Arc::default(), move |statement, translation| {
+            collect(statement, translation, format, &limits, |_| {})
+        })
+        .await
+    }
+
+    /// Like [`Self::query`], with a warning if the statement does not choose its rules and they change its rows.
+    ///
+    /// # Errors
+    /// See [`QueryError`].
+    pub async fn query_and_compare(
+        &self,
+        sql: &str,
+        format: Format,
+        row_filter: &RowFilter,
+    ) -> Result<(Answer, Option<String>), QueryError> {
+        let (limits, for_postgres) = (self.limits, self.translator(sql, Rules::Postgres));
+        let first =
+            self.run(self.translator(sql, DEFAULT_RULES), row_filter, Arc::default(), move |statement, translation| {
+                let may_differ = translation.has_default_rules
+                    && for_postgres().ok().is_none_or(|other| other.differs_from(translation));
+                let mut fingerprint = Fingerprint::default();
+                let answer = collect(statement, translation, format, &limits, |cell| fingerprint.add(cell))?;
+                Ok((answer, may_differ.then(|| fingerprint.finish())))
+            });
+        let (answer, given) = first.await?;
+        let Some(given) = given else { return Ok((answer, None)) };
+        let warning = match self.fingerprint(sql, Rules::Postgres, row_filter).await {
+            Ok(other) if other == given => None,
+            // Rows that change from one run to the next say nothing about the rules.
+            Ok(_) if self.fingerprint(sql, DEFAULT_RULES, row_filter).await.is_ok_and(|again| again != given) => None,
+            other => Some(comparison::warning(other.as_ref().err())),
+        };
+        Ok((answer, warning))
+    }
+
+    async fn fingerprint(&self, sql: &str, rules: Rules, row_filter: &RowFilter) -> Result<u64, QueryError> {
+        self.run(self.translator(sql, rules), row_filter, Arc::default(), |statement, _| {
+            comparison::fingerprint(statement)
         })
         .await
     }
@@ -154,7 +196,7 @@ impl QueryEngine {
         cancelled: Arc<AtomicBool>,
         read: impl FnOnce(&mut Statement<'_>) -> Result<T, Failure> + Send + 'static,
     ) -> Result<T, QueryError> {
-        self.run(self.translator(sql), row_filter, cancelled, |statement, _| read(statement)).await
+        self.run(self.translator(sql, DEFAULT_RULES), row_filter, cancelled, |statement, _| read(statement)).await
     }
 
     /// Like [`Self::read`], for a statement that its session has translated.
@@ -171,11 +213,10 @@ impl QueryEngine {
         self.run(|| Ok(translation), row_filter, cancelled, |statement, _| read(statement)).await
     }
 
-    /// Clients of every release send statements that rely on SQLite's rules.
-    fn translator(&self, sql: &str) -> impl FnOnce() -> Result<Translation, QueryError> + use<> {
+    fn translator(&self, sql: &str, rules: Rules) -> impl FnOnce() -> Result<Translation, QueryError> + use<> {
         let (sql, user) = (sql.to_owned(), self.user.clone());
         move || {
-            let context = Context::new(TABLES, Rules::Sqlite, &user, Timestamp::now());
+            let context = Context::new(TABLES, rules, &user, Timestamp::now());
             translate(&sql, &context).map_err(|error| match error.exceeded_limit() {
                 Some(limit) => QueryError::Limit { limit: limit.into() },
                 None => QueryError::Sql { message: plain(&format!("{:.400}", error.message)) },
@@ -252,6 +293,7 @@ fn collect(
     translation: &Translation,
     format: Format,
     limits: &Limits,
+    mut observe: impl FnMut(ValueRef<'_>),
 ) -> Result<Answer, Failure> {
     let over = |limit: String| Failure::Query(QueryError::Limit { limit });
     let columns = output::columns(statement, translation);
@@ -265,6 +307,7 @@ fn collect(
             return Err(over(format!("more than {} rows; use LIMIT or an aggregate", limits.rows)));
         }
         let cells = (0..width).map(|i| row.get_ref(i)).collect::<rusqlite::Result<Vec<_>>>()?;
+        cells.iter().copied().for_each(&mut observe);
         sink.row(&cells).map_err(Failure::Query)?;
         if sink.size() > limits.bytes {
             return Err(over(format!("the answer has more than {} bytes; select less", limits.bytes)));

@@ -146,7 +146,7 @@ async fn query(State(state): State<ApiState>, request: Request) -> Response {
         let bytes = body::read(body).await?;
         let (caller, rights) = caller(&parts.extensions);
         let user = caller.user_info().map_or("", |who| who.user);
-        sql::query(&state, &parts.headers, bytes, user, &RowFilter::of(&rights, &caller)).await
+        sql::query(&state, &parts, bytes, user, &RowFilter::of(&rights, &caller)).await
     };
     answer.await.unwrap_or_else(ApiError::into_response)
 }

@@ -4,8 +4,9 @@ use axum::body::Body;
 use axum::response::Response;
 use fluvial_base::causes::chain;
 use fluvial_hub_core::status::{ApiError, json_response};
+use http::HeaderValue;
 use http::header::CONTENT_TYPE;
-use http::{HeaderMap, HeaderValue};
+use http::request::Parts;
 use serde::Deserialize;
 
 use super::body::{self, BodyFormat};
@@ -43,12 +44,12 @@ enum Freshness {
 /// 400 for a forbidden or invalid statement, 422 if it exceeds a limit, 429 if too many queries are running.
 pub async fn query(
     state: &ApiState,
-    headers: &HeaderMap,
+    request: &Parts,
     bytes: body::Received,
     user: &str,
     row_filter: &RowFilter,
 ) -> Result<Response, ApiError> {
-    let value = body::parse(&bytes, BodyFormat::of(&content_type(headers))?, false)?;
+    let value = body::parse(&bytes, BodyFormat::of(&content_type(&request.headers))?, false)?;
     // A large body has a permit, which must not be held while the statement waits.
     drop(bytes);
     let question: QueryRequest = serde_json::from_value(value)
@@ -57,9 +58,16 @@ pub async fn query(
         // Once this read is answered, everything acknowledged before has been applied here.
         state.objects.store.get("/registry", fluvial_raft::Consistency::Linearizable).await?;
     }
-    let answer = state.catalog.for_user(user).query(&question.sql, question.format, row_filter).await?;
+    let catalog = state.catalog.for_user(user);
+    // Not a field of the body, which earlier hubs would refuse.
+    let (answer, warning) = if request.uri.query().unwrap_or_default().split('&').any(|pair| pair == "compare=true") {
+        catalog.query_and_compare(&question.sql, question.format, row_filter).await?
+    } else {
+        (catalog.query(&question.sql, question.format, row_filter).await?, None)
+    };
     let mut response = Response::new(Body::from(answer.bytes));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(answer.media_type));
+    super::write::warn(&mut response, warning.as_slice());
     Ok(response)
 }
 

@@ -1,5 +1,5 @@
 // Catalog queries. Lists are filtered, sorted, summed and paged by the hub, so the page holds one screenful of rows.
-import { json } from './api.ts';
+import { request, warningsOf } from './api.ts';
 import { FLEET } from './kinds.ts';
 import { NORMAL, useLive } from './live.ts';
 
@@ -41,17 +41,27 @@ let freeSlots = 2;
 const waiting: (() => void)[] = [];
 
 /** Reads the hub's own replica, which works without a majority too. */
-export async function ask<T>(sql: string, signal: AbortSignal, format = 'json'): Promise<T> {
+async function send(path: string, sql: string, signal: AbortSignal, format: string): Promise<Response> {
   if (freeSlots > 0) freeSlots--;
   else await new Promise<void>((turn) => waiting.push(turn));
   try {
     signal.throwIfAborted();
-    return await json<T>(`${FLEET}/query`, { method: 'POST', body: { sql, format, consistency: 'stale' }, signal });
+    return await request(path, { method: 'POST', body: { sql, format, consistency: 'stale' }, signal });
   } finally {
     const next = waiting.shift();
     if (next) next();
     else freeSlots++;
   }
+}
+
+export const ask = async <T>(sql: string, signal: AbortSignal, format = 'json') =>
+  (await (await send(`${FLEET}/query`, sql, signal, format)).json()) as T;
+
+/** For a statement that the user wrote: the hub warns if PostgreSQL would answer differently. */
+export async function askAndCompare(sql: string, signal: AbortSignal) {
+  const response = await send(`${FLEET}/query?compare=true`, sql, signal, 'table');
+  const table = (await response.json()) as { columns: { name: string; logicalType?: string }[]; rows: Cell[][] };
+  return { ...table, warnings: warningsOf(response) };
 }
 
 export const useSql = <Row>(sql: string | null, every = NORMAL) =>

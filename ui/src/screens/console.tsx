@@ -4,18 +4,18 @@ import { download } from '../download.ts';
 import { bytes, command, csvField, plural } from '../format.ts';
 import { FLEET } from '../hub/kinds.ts';
 import { ONCE, useLive, useObject } from '../hub/live.ts';
-import { ask, type Cell } from '../hub/sql.ts';
-import { Command, Header, Loaded, Panel } from '../parts/basics.tsx';
+import { askAndCompare, type Cell } from '../hub/sql.ts';
+import { Command, Header, Loaded, Notice, Panel } from '../parts/basics.tsx';
 import { Chart, type Point } from '../parts/chart.tsx';
 import { type Option, Select } from '../parts/controls.tsx';
 import { Grid } from '../parts/table.tsx';
 import { go, href, setFilter, useRoute } from '../route.ts';
 
-const LARGEST = 'select name, total_bytes, files\nfrom datasets\norder by total_bytes desc limit 12';
+const LARGEST = 'select name, total_bytes, files\nfrom datasets\norder by total_bytes desc nulls last limit 12';
 const EXAMPLES: Option[] = [
   [LARGEST, 'Largest datasets'],
   [
-    `select d.name, d.total_bytes, d.namespace\nfrom datasets d\nleft join copies c on c.namespace = d.namespace and c.dataset = d.name and c.current and c.state = 'Ready'\ngroup by d.namespace, d.name having count(c.kind) <= 1\norder by d.total_bytes desc limit 100`,
+    `select d.name, d.total_bytes, d.namespace\nfrom datasets d\nleft join copies c on c.namespace = d.namespace and c.dataset = d.name and c.current and c.state = 'Ready'\ngroup by d.namespace, d.name having count(c.kind) <= 1\norder by d.total_bytes desc nulls last limit 100`,
     'What has one copy only',
   ],
   [
@@ -33,6 +33,7 @@ interface Result {
   columns: string[];
   rows: Cell[][];
   milliseconds: number;
+  warnings: string[];
 }
 
 interface Schema {
@@ -91,17 +92,14 @@ function Answer({ sql }: { sql: string }) {
     sql,
     async (signal): Promise<Result> => {
       const started = performance.now();
-      const { columns, rows } = await ask<{ columns: { name: string; logicalType?: string }[]; rows: Cell[][] }>(
-        sql,
-        signal,
-        'table',
-      );
+      const { columns, rows, warnings } = await askAndCompare(sql, signal);
       const shown = (cell: Cell, at: number) =>
         typeof cell === 'number' && columns[at]?.logicalType === 'boolean' ? String(cell !== 0) : cell;
       return {
         columns: columns.map(({ name }) => name),
         rows: rows.map((row) => row.map(shown)),
         milliseconds: Math.round(performance.now() - started),
+        warnings,
       };
     },
     ONCE,
@@ -114,6 +112,9 @@ function Answer({ sql }: { sql: string }) {
     <Loaded live={live}>
       {(result) => (
         <>
+          {result.warnings.map((warning) => (
+            <Notice tone="warn">{warning}</Notice>
+          ))}
           <ResultChart {...result} />
           <Panel
             title="Result"

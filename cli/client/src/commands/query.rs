@@ -96,7 +96,10 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         Consistency::Linearizable => "linearizable",
         Consistency::Stale => "stale",
     };
-    let answer = ask(&client, &sql, form, consistency).await?;
+    let path = format!("{QUERY}?compare=true");
+    let response = client::open(&client, call(&path, &sql, form, consistency)).await?;
+    client::print_warnings(response.headers());
+    let answer = client::collect(QUERY, response).await?;
     match form {
         Form::Table => {
             let answer = serde_json::from_slice(&answer).context("reading the hub's response")?;
@@ -112,6 +115,10 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
 /// # Errors
 /// If the API call fails.
 pub(crate) async fn ask(client: &Client, sql: &str, form: Form, consistency: &str) -> Result<Vec<u8>> {
+    Ok(client::bytes(client, call(QUERY, sql, form, consistency)).await?)
+}
+
+fn call<'a>(path: &'a str, sql: &str, form: Form, consistency: &str) -> Call<'a> {
     let format = match form {
         Form::Table => "table",
         Form::Json => "json",
@@ -119,8 +126,7 @@ pub(crate) async fn ask(client: &Client, sql: &str, form: Form, consistency: &st
         Form::Arrow => "arrow",
     };
     let body = json!({ "sql": sql, "format": format, "consistency": consistency }).to_string().into_bytes();
-    let call = Call { method: Method::POST, path: QUERY, content: Some((JSON, body)), accept: "*/*" };
-    Ok(client::bytes(client, call).await?)
+    Call { method: Method::POST, path, content: Some((JSON, body)), accept: "*/*" }
 }
 
 /// An answer of the form `table` as aligned text: `{"columns": [{name, type}], "rows": [[…]]}`.

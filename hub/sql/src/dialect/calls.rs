@@ -8,7 +8,7 @@ use sqlparser::ast::{
 use super::from::{is_set_function, plain_arguments};
 use super::select::clause;
 use super::signatures::{ADVICE, NATIVE, SIGNATURES, SQLITE_ONLY};
-use super::syntax::{folded, listed, split_name};
+use super::syntax::{base_and_exclusion, folded, listed, split_name};
 use super::translator::{
     Columns, Origin, SERVER_VERSION, Translator, Typed, joined, mismatch, quote, quote_name, refuse,
 };
@@ -130,7 +130,8 @@ impl Translator<'_> {
     }
 
     pub(super) fn window(&mut self, window: &WindowSpec) -> Result<String> {
-        let base = window.window_name.as_ref().map(|name| quote_name(&name.value)).unwrap_or_default();
+        let (base, exclusion) = base_and_exclusion(window);
+        let base = if base.is_empty() { String::new() } else { quote_name(base) };
         let keys: Vec<String> = self.expressions(&window.partition_by)?.iter().map(Typed::collated).collect();
         let (mut order, mut frame) = (self.order(&window.order_by, &Columns::default())?, String::new());
         if let Some(written) = &window.window_frame {
@@ -154,7 +155,7 @@ impl Translator<'_> {
                 let side = if matches!(bound, WindowFrameBound::Preceding(_)) { "PRECEDING" } else { "FOLLOWING" };
                 bounds.push(format!("{} {side}", offset.sql));
             }
-            frame = format!(" {} BETWEEN {}", written.units, bounds.join(" AND "));
+            frame = format!(" {} BETWEEN {}{exclusion}", written.units, bounds.join(" AND "));
         }
         order += &frame;
         Ok(format!("({base}{}{order})", clause("PARTITION BY", &keys)))

@@ -3,6 +3,7 @@
 use super::syntax::{Source, listed};
 use crate::error::{Result, SqlError, state};
 
+pub(crate) const NO_SNAPSHOTS: &str = "only READ COMMITTED is supported: each statement sees the newest catalog";
 const WRITES: &str = "insert update delete merge replace truncate create alter drop grant revoke comment vacuum analyze \
                       reindex refresh lock";
 
@@ -29,7 +30,9 @@ pub(crate) enum Command {
 /// A statement without rows.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum SessionCommand {
-    Begin,
+    Begin {
+        wants_snapshot: bool,
+    },
     Commit,
     Rollback,
     /// `SAVEPOINT`, `RELEASE` or `ROLLBACK TO`, with its command tag. There are no writes to undo.
@@ -61,12 +64,12 @@ impl Command {
                 if options.contains(&"binary") {
                     return Err(SqlError::unsupported("BINARY cursors are not supported: ask for the format in FETCH"));
                 }
-                let select = source.text(options.len() + 1..words.len()).into();
+                let select = source.part(options.len() + 1..words.len());
                 Self::Declare { cursor: cursor.into(), is_held: options.ends_with(&["with", "hold"]), select }
             }
             ["fetch", ref direction @ .., cursor] => Self::Fetch { cursor: cursor.into(), count: count(direction)? },
             ["copy", "(", ref query @ .., ")", "to", "stdout", "(", "format", "binary", ")"] => {
-                Self::Copy(source.text(2..query.len() + 2).into())
+                Self::Copy(source.part(2..query.len() + 2))
             }
             ["copy", ..] => {
                 return Err(SqlError::unsupported(
@@ -80,7 +83,7 @@ impl Command {
                 let message = format!("cannot execute {}: the catalog is read-only", verb.to_uppercase());
                 return Err(SqlError::new(state::READ_ONLY_SQL_TRANSACTION, message));
             }
-            _ => Self::Select(source.text(0..words.len()).into()),
+            _ => Self::Select(source.part(0..words.len())),
         })
     }
 
@@ -95,9 +98,13 @@ impl Command {
 impl SessionCommand {
     fn of(words: &[&str]) -> Result<Option<Self>> {
         Ok(Some(match *words {
-            ["begin", ..] | ["start", "transaction", ..] => check_isolation(words).map(|()| Self::Begin)?,
+            ["begin", ..] | ["start", "transaction", ..] => {
+                // DuckDB cannot begin otherwise. It gets `READ COMMITTED` and a warning.
+                check_isolation(words, "serializable")?;
+                Self::Begin { wants_snapshot: words.contains(&"repeatable") }
+            }
             ["set", "transaction", ..] | ["set", "session", "characteristics", ..] => {
-                check_isolation(words).map(|()| Self::Accepted("SET"))?
+                check_isolation(words, "serializable repeatable snapshot").map(|()| Self::Accepted("SET"))?
             }
             ["commit" | "end"] | ["commit" | "end", "work" | "transaction"] => Self::Commit,
             ["rollback" | "abort"] | ["rollback" | "abort", "work" | "transaction"] => Self::Rollback,
@@ -121,10 +128,9 @@ fn one(name: &str) -> Option<String> {
     (name != "all").then(|| name.to_owned())
 }
 
-/// DuckDB begins with `REPEATABLE READ`. It gets `READ COMMITTED`, as `SHOW` and the manual say.
-fn check_isolation(words: &[&str]) -> Result<()> {
-    if words.iter().any(|word| listed(word, "serializable snapshot")) {
-        return Err(SqlError::unsupported("only READ COMMITTED is supported: each statement sees the newest catalog"));
+fn check_isolation(words: &[&str], refused: &str) -> Result<()> {
+    if words.iter().any(|word| listed(word, refused)) {
+        return Err(SqlError::unsupported(NO_SNAPSHOTS));
     }
     Ok(())
 }

@@ -12,6 +12,17 @@ use crate::types::Type;
 
 const MAX_PARAMETERS: usize = 999;
 
+/// The types of other databases that SQLite reads as they are meant. It would make a number of a `string` or a `uuid`.
+fn foreign_type(name: &str) -> Option<Type> {
+    let all = [
+        (Type::Integer, "tinyint mediumint int16 int32 int64 hugeint ubigint uint32 uint64"),
+        (Type::Real, "float32 float64"),
+        (Type::Numeric(None), "number num dec long signed unsigned"),
+        (Type::Text, "clob nchar nvarchar varchar2 tinytext mediumtext longtext"),
+    ];
+    all.into_iter().find_map(|(kind, names)| listed(name, names).then_some(kind))
+}
+
 /// The name of the column that an expression is.
 pub(super) fn last_name(expr: &Expr) -> Option<&Ident> {
     match expr {
@@ -300,7 +311,7 @@ impl Translator<'_> {
         if name.starts_with("reg") {
             return Ok(self.object_id(value, &name));
         }
-        let kind = Type::named(name.trim_end_matches("[]")).ok_or_else(|| {
+        let kind = Type::named(name.trim_end_matches("[]")).or_else(|| foreign_type(&name)).ok_or_else(|| {
             let message = format!(
                 "the type {name:.40} is not supported: write text, bigint, numeric, float8, boolean, date, timestamptz, \
                  interval or jsonb, or to_char(x, 'HH24:MI') for a time of day"

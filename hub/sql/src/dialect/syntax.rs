@@ -4,11 +4,11 @@ use std::any::TypeId;
 use std::cell::Cell;
 use std::ops::Range;
 
-use sqlparser::ast::{Ident, ObjectName, Query, Select};
+use sqlparser::ast::{Ident, ObjectName, Query, Select, WindowSpec};
 use sqlparser::dialect::{Dialect, PostgreSqlDialect, Precedence, SQLiteDialect};
 use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
-use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer};
+use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer, Whitespace};
 
 use crate::error::{Result, SqlError, state};
 
@@ -17,10 +17,12 @@ const MAX_NESTING: usize = 100;
 /// The parser tries alternatives, which takes exponential time for some nestings.
 const MAX_PARSER_STEPS: usize = 200_000;
 const POSTGRES: PostgreSqlDialect = PostgreSqlDialect {};
+const EXCLUSIONS: [&str; 4] = [" EXCLUDE CURRENT ROW", " EXCLUDE GROUP", " EXCLUDE TIES", " EXCLUDE NO OTHERS"];
 
 #[derive(Debug, Default)]
 struct Grammar {
     steps: Cell<usize>,
+    is_sqlite: bool,
 }
 
 macro_rules! enable {
@@ -77,6 +79,9 @@ impl Dialect for Grammar {
             }
             // As in SQLite, `labels ->> 'n' + 1` adds to the label.
             Token::Arrow | Token::LongArrow => Some(Ok(self.prec_value(Precedence::Caret))),
+            Token::StringConcat if self.is_sqlite => Some(Ok(self.prec_value(Precedence::Caret))),
+            // As in SQLite. PostgreSQL refuses `a = b < c`.
+            Token::Lt | Token::LtEq | Token::Gt | Token::GtEq => Some(Ok(self.prec_value(Precedence::Eq) + 1)),
             _ => POSTGRES.get_next_precedence(parser),
         }
     }
@@ -87,10 +92,39 @@ pub(crate) struct Source<'a> {
     text: &'a str,
     /// Without spaces and comments, each with its place in the text.
     tokens: Vec<(TokenWithSpan, Range<usize>)>,
+    /// The database that a comment names: `postgresql` or `sqlite`.
+    pub written_for: Option<&'static str>,
 }
 
 pub(super) fn syntax_error(problem: impl std::fmt::Display) -> SqlError {
     SqlError::new(state::SYNTAX_ERROR, format!("syntax error: {problem}"))
+}
+
+fn named_database(token: &Token) -> Option<&'static str> {
+    let Token::Whitespace(Whitespace::MultiLineComment(comment)) = token else { return None };
+    [("postgresql", "postgresql postgres"), ("sqlite", "sqlite")]
+        .into_iter()
+        .find_map(|(name, spellings)| listed(comment.trim(), spellings).then_some(name))
+}
+
+/// The parser has no place for a frame's `EXCLUDE`, so it is appended to the name of the window's base.
+fn attach_exclusion(tokens: &mut Vec<TokenWithSpan>, exclusion: &str) -> Option<()> {
+    let mut depth = 0;
+    let first = 1 + tokens.iter().rposition(|it| {
+        depth += i32::from(it.token == Token::RParen) - i32::from(it.token == Token::LParen);
+        depth < 0
+    })?;
+    let TokenWithSpan { token: Token::Word(word), span } = tokens.get(first)?.clone() else { return None };
+    let has_base = word.quote_style.is_some() || !listed(&word.value, "partition order rows range groups");
+    let name = if has_base { word.value + exclusion } else { exclusion.to_owned() };
+    tokens.splice(first..first + usize::from(has_base), [TokenWithSpan::new(Token::make_word(&name, Some('`')), span)]);
+    Some(())
+}
+
+/// The name of the window that a window extends, and its `EXCLUDE`. Either may be empty.
+pub(super) fn base_and_exclusion(window: &WindowSpec) -> (&str, &str) {
+    let name = window.window_name.as_ref().map_or("", |name| name.value.as_str());
+    EXCLUSIONS.into_iter().find_map(|it| Some((name.strip_suffix(it)?, it))).unwrap_or((name, ""))
 }
 
 /// The statements in `text`, without empty ones.
@@ -107,12 +141,16 @@ pub(crate) fn statements(text: &str) -> Result<Vec<Source<'_>>> {
             here =
                 if next == '\n' { Location::new(here.line + 1, 1) } else { Location::new(here.line, here.column + 1) };
         }
-        if !matches!(token.token, Token::Whitespace(_)) {
+        if !matches!(token.token, Token::Whitespace(_)) || named_database(&token.token).is_some() {
             tokens.push((token, start..text.len() - rest.as_str().len()));
         }
     }
-    let all = tokens.split(|(token, _)| token.token == Token::SemiColon).filter(|tokens| !tokens.is_empty());
-    Ok(all.map(|tokens| Source { text, tokens: tokens.to_vec() }).collect())
+    let all = tokens.split(|(token, _)| token.token == Token::SemiColon).map(|tokens| Source {
+        text,
+        tokens: tokens.iter().filter(|(it, _)| named_database(&it.token).is_none()).cloned().collect(),
+        written_for: tokens.iter().find_map(|(it, _)| named_database(&it.token)),
+    });
+    Ok(all.filter(|source| !source.tokens.is_empty()).collect())
 }
 
 impl<'a> Source<'a> {
@@ -131,6 +169,11 @@ impl<'a> Source<'a> {
         tokens.first().zip(tokens.last()).map_or("", |((_, first), (_, last))| &self.text[first.start..last.end])
     }
 
+    /// Some tokens as a statement of their own, for the same database.
+    pub fn part(&self, tokens: Range<usize>) -> String {
+        self.written_for.map(|name| format!("/* {name} */ ")).unwrap_or_default() + self.text(tokens)
+    }
+
     /// Each token without its quotes, or else in lower case.
     pub fn words(&self) -> Vec<String> {
         let word = |(token, place): &(TokenWithSpan, Range<usize>)| match &token.token {
@@ -141,8 +184,8 @@ impl<'a> Source<'a> {
         self.tokens.iter().map(word).collect()
     }
 
-    /// Parses the query that begins at a token.
-    pub fn query(&self, mut at: usize) -> Result<Box<Query>> {
+    /// Parses the query that begins at a token. In SQLite, `||` binds tighter than arithmetic.
+    pub fn query(&self, mut at: usize, is_sqlite: bool) -> Result<Box<Query>> {
         let mut tokens = Vec::new();
         while let Some((token, place)) = self.tokens.get(at) {
             let (mut token, before) = (token.clone(), self.token(at.wrapping_sub(1)));
@@ -163,6 +206,16 @@ impl<'a> Source<'a> {
                 {
                     tokens.push(TokenWithSpan::new(Token::make_keyword("NULL"), token.span));
                 }
+                Token::Word(word) if word.keyword == Keyword::EXCLUDE && listed(before, "preceding following row") => {
+                    let is_here =
+                        |it: &&str| it.split_whitespace().zip(at..).all(|(word, at)| listed(self.token(at), word));
+                    if let Some(exclusion) = EXCLUSIONS.into_iter().find(is_here) {
+                        attach_exclusion(&mut tokens, exclusion)
+                            .ok_or_else(|| syntax_error("EXCLUDE is outside a window"))?;
+                        at += exclusion.split_whitespace().count();
+                        continue;
+                    }
+                }
                 Token::Placeholder(mark) if mark == "?" => token.token = Token::Question,
                 // SQLite's `[name]`, unless it is a subscript.
                 Token::LBracket
@@ -179,7 +232,7 @@ impl<'a> Source<'a> {
             tokens.push(token);
             at += 1;
         }
-        let grammar = Grammar::default();
+        let grammar = Grammar { is_sqlite, ..Grammar::default() };
         let mut parser = Parser::new(&grammar).with_recursion_limit(MAX_NESTING).with_tokens_with_locations(tokens);
         let query = parser.parse_query().and_then(|query| parser.expect_token(&Token::EOF).map(|_| query));
         query.map_err(|error| match error {

@@ -83,6 +83,9 @@ fn sqlites_statements_get_sqlites_names_and_values() {
         "SELECT name, date(created_at, \"+1 day\"), strftime('%Y', created_at) - 1 FROM datasets WHERE namespace = \"n\"",
         "SELECT * FROM (SELECT files, name FROM datasets) JOIN (SELECT name, 1, 1 FROM datasets) USING (name)",
         "SELECT key, value, (SELECT name FROM datasets), coalesce(checked_at, 'never') FROM datasets, json_each(labels)",
+        "SELECT iif(1, 1 || 2 * 3, 0), 1 = files > 3, CAST(files AS nvarchar(1)), CAST('7.5' AS tinyint) FROM datasets",
+        "SELECT sum(files) OVER (ORDER BY (name) ROWS 1 PRECEDING EXCLUDE CURRENT ROW), \
+         count(*) OVER (w GROUPS CURRENT ROW EXCLUDE TIES) FROM datasets WINDOW w AS (ORDER BY namespace)",
         "SELECT 1 UNION SELECT 2 INTERSECT SELECT 2",
         "SELECT user, time, count, groups FROM audit",
     ] {
@@ -105,6 +108,9 @@ fn the_spelling_chooses_the_rules_before_the_endpoint_does() {
         ("created_at < current_date - 7", [postgres; 2]),
         ("name ILIKE '%'", [postgres; 2]),
         ("name GLOB '*'", [sqlite; 2]),
+        ("name GLOB '*' /* PostgreSQL */", [postgres; 2]),
+        ("name ILIKE '%' /*sqlite*/", [sqlite; 2]),
+        ("name <> '/* sqlite */'", [postgres, sqlite]),
         ("datetime(created_at) < now()", [sqlite; 2]),
     ] {
         let sql = format!("SELECT count(*) FROM datasets WHERE name LIKE 'a%' AND {condition}");

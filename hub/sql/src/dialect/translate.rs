@@ -2,7 +2,7 @@
 
 use super::signatures::SQLITE_ONLY;
 use super::syntax::{Source, listed, statements};
-use super::translator::{Context, Rules, Translator};
+use super::translator::{Context, Rules, Translator, quote_name};
 use crate::error::{Result, SqlError, state};
 use crate::types::Type;
 
@@ -17,6 +17,8 @@ pub struct Translation {
     /// Whether a version column is in `HAVING`, or inside an expression in `WHERE` or `ON`. SQLite passes no such
     /// condition to a scan.
     pub has_indirect_version: bool,
+    /// Whether nothing in the statement chose the rules, so that it got those of its context.
+    pub has_default_rules: bool,
     /// Whether it runs on the system tables.
     pub(crate) is_introspection: bool,
     pub(crate) parameters: Vec<Type>,
@@ -38,6 +40,16 @@ impl Translation {
             Type::Array(_) => Some("array"),
             kind => (kind.is_temporal() || kind == Type::Json).then(|| kind.info().name),
         }
+    }
+
+    /// Whether two translations differ in more than the names of their columns.
+    #[must_use]
+    pub fn differs_from(&self, other: &Self) -> bool {
+        let unnamed = |it: &Self| {
+            let aliases = it.columns.iter().map(|(name, _)| format!(" AS {}", quote_name(name)));
+            aliases.fold(it.sql.clone(), |sql, alias| sql.replace(&alias, ""))
+        };
+        unnamed(self) != unnamed(other)
     }
 
     /// `parameters` has the types that the client gave.
@@ -63,18 +75,18 @@ impl Translation {
     }
 
     fn of_query(source: &Source<'_>, start: usize, context: &Context, parameters: &[Type]) -> Result<Self> {
-        let query = source.query(start)?;
         let is_sqlite =
             (1..source.len()).any(|at| source.token(at) == "(" && listed(source.token(at - 1), SQLITE_ONLY));
-        let first = if is_sqlite { Rules::Sqlite } else { context.rules };
+        let named = source.written_for.map(|name| if name == "sqlite" { Rules::Sqlite } else { Rules::Postgres });
+        let chosen = named.or(is_sqlite.then_some(Rules::Sqlite));
+        let query = source.query(start, chosen == Some(Rules::Sqlite))?;
+        let first = chosen.unwrap_or(context.rules);
         let mut translator = Translator::new(source, context, first, parameters.to_vec());
         let mut result = translator.query(&query, None);
-        let rules = match &translator.found {
-            found if is_sqlite || found.sqlite_spelling => Rules::Sqlite,
-            found if found.postgres_spelling => Rules::Postgres,
-            _ => first,
-        };
-        if rules != first {
+        let chosen = chosen
+            .or(translator.found.sqlite_spelling.then_some(Rules::Sqlite))
+            .or(translator.found.postgres_spelling.then_some(Rules::Postgres));
+        if let Some(rules) = chosen.filter(|rules| *rules != first) {
             translator = Translator::new(source, context, rules, parameters.to_vec());
             result = translator.query(&query, None);
         }
@@ -82,6 +94,7 @@ impl Translation {
         Ok(Self {
             sql: if start == 0 { sql } else { format!("{} {sql}", source.text(0..start)) },
             has_indirect_version: translator.found.indirect_version,
+            has_default_rules: chosen.is_none(),
             is_introspection: translator.is_introspection(),
             parameters: translator.parameters,
             columns: columns.known.into_iter().map(|(name, value)| (name, value.kind)).collect(),

@@ -20,7 +20,7 @@ use super::cursor::{Cursor, Formats};
 use super::session::Session;
 use super::statement::{Described, Statement};
 use super::wire::{Wire, violation};
-use crate::dialect::command::{Command, SessionCommand};
+use crate::dialect::command::{Command, NO_SNAPSHOTS, SessionCommand};
 use crate::dialect::syntax::statements;
 use crate::error::{Result, SqlError, state};
 
@@ -162,7 +162,7 @@ impl Protocol<'_> {
 
     async fn extended(&mut self, message: Frontend) -> Result<()> {
         match message {
-            Frontend::Parse(parse) => self.parse(parse),
+            Frontend::Parse(parse) => self.parse(parse).await,
             Frontend::Bind(bind) => {
                 let statement = self.statement(bind.statement_name.as_deref().unwrap_or_default())?;
                 let (parameters, formats) =
@@ -199,7 +199,7 @@ impl Protocol<'_> {
         self.statements.get(name).cloned().ok_or_else(|| no_statement(name))
     }
 
-    fn parse(&mut self, parse: Parse) -> Result<()> {
+    async fn parse(&mut self, parse: Parse) -> Result<()> {
         let name = parse.name.unwrap_or_default();
         if name.is_empty() {
             self.statements.remove("");
@@ -214,7 +214,7 @@ impl Protocol<'_> {
         };
         self.admit(&command)?;
         let statement =
-            Statement::prepare(command, &parse.type_oids, name.len() + parse.query.len(), &self.session.context())?;
+            Statement::prepare(command, &parse.type_oids, name.len() + parse.query.len(), &self.session).await?;
         let bytes = statement.bytes + self.statements.values().map(|statement| statement.bytes).sum::<usize>();
         if !name.is_empty() && bytes > MAX_PREPARED_BYTES {
             let limit = format!("prepared statements take more than {MAX_PREPARED_BYTES} bytes; DEALLOCATE some");
@@ -334,7 +334,10 @@ impl Protocol<'_> {
         let settings = &mut self.session.settings;
         Ok(match command {
             SessionCommand::Accepted(tag) => tag,
-            SessionCommand::Begin => {
+            SessionCommand::Begin { wants_snapshot } => {
+                if *wants_snapshot {
+                    self.wire.warn(NO_SNAPSHOTS)?;
+                }
                 self.status = TransactionStatus::Transaction;
                 "BEGIN"
             }

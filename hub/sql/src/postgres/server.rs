@@ -21,6 +21,8 @@ const RESULT_BYTES: usize = 256 * 1024 * 1024;
 const SMALL_RESULT_BYTES: usize = 64 * 1024;
 /// Queries of the system tables that run at once.
 const INTROSPECTIONS: usize = 2;
+/// Statements that are translated at once.
+const TRANSLATIONS: usize = 2;
 
 /// Checks passwords.
 #[async_trait]
@@ -56,6 +58,7 @@ pub struct Server {
     pub(super) tables: &'static [Table],
     pub(super) limits: Limits,
     pub(super) introspections: Arc<Semaphore>,
+    pub(super) translations: Arc<Semaphore>,
     memory: Arc<Semaphore>,
     sessions: Mutex<HashMap<CancelKey, Entry>>,
 }
@@ -71,7 +74,8 @@ impl Server {
     #[must_use]
     pub fn new(authenticator: Box<dyn Authenticator>, tables: &'static [Table], limits: Limits) -> Self {
         let (introspections, memory) = (Semaphore::new(INTROSPECTIONS).into(), Semaphore::new(RESULT_BYTES).into());
-        Self { authenticator, tables, limits, introspections, memory, sessions: Mutex::default() }
+        let translations = Semaphore::new(TRANSLATIONS).into();
+        Self { authenticator, tables, limits, introspections, translations, memory, sessions: Mutex::default() }
     }
 
     fn sessions(&self) -> MutexGuard<'_, HashMap<CancelKey, Entry>> {

@@ -37,6 +37,10 @@ impl Drop for CancelOnDrop {
     }
 }
 
+fn ended() -> SqlError {
+    SqlError::new(state::INTERNAL_ERROR, "the statement's task ended without a result")
+}
+
 impl Session {
     /// The token decides who the user is, and the one database answers to any name.
     pub fn new(registration: Registration, user: Box<dyn User>, startup: &BTreeMap<String, String>) -> Result<Self> {
@@ -49,13 +53,21 @@ impl Session {
         Ok(Self { registration, user, context, settings: Settings::new(startup)? })
     }
 
-    pub fn context(&self) -> Context {
-        Context { now: Timestamp::now(), zone: self.settings.zone(), ..self.context.clone() }
+    /// A long statement takes too much time for the threads that serve the hub's connections.
+    pub async fn translate(&self, select: &str, types: &[Type]) -> Result<Translation> {
+        let permit = self.registration.server.translations.clone().acquire_owned().await.map_err(|_| ended())?;
+        let context = Context { now: Timestamp::now(), zone: self.settings.zone(), ..self.context.clone() };
+        let (select, types) = (select.to_owned(), types.to_vec());
+        let task = fluvial_runtime::spawn_blocking(move || {
+            let _permit = permit;
+            Translation::of(&select, &context, &types)
+        });
+        task.await.map_err(|_| ended())?
     }
 
     /// Each run is translated anew, for its time and the session's zone.
     pub async fn open(&self, select: &str, types: &[Type], parameters: Vec<Value>) -> Result<Cursor> {
-        let select = &Translation::of(select, &self.context(), types)?;
+        let select = &self.translate(select, types).await?;
         if parameters.len() < select.parameters.len() {
             let message = format!("there is no value for parameter ${}", select.parameters.len());
             return Err(SqlError::new(state::UNDEFINED_PARAMETER, message));
@@ -67,7 +79,7 @@ impl Session {
 
     /// The columns of a query whose parameters are not known yet. A trial run finds the types that cannot be predicted.
     pub async fn describe(&self, select: &str, types: &[Type]) -> Result<Fields> {
-        let select = &Translation::of(select, &self.context(), types)?;
+        let select = &self.translate(select, types).await?;
         let mut result = self.run(select, None).await?;
         if result.columns.iter().any(|(_, kind)| kind.is_none()) {
             match self.run(select, Some(Vec::new())).await {
@@ -114,6 +126,6 @@ impl Session {
             let _permit = permit;
             system::run(&query, &context, &settings)
         });
-        task.await.map_err(|_| SqlError::new(state::INTERNAL_ERROR, "the statement's task ended without a result"))?
+        task.await.map_err(|_| ended())?
     }
 }

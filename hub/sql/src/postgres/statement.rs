@@ -7,8 +7,8 @@ use pgwire::messages::extendedquery::Bind;
 use rusqlite::types::Value;
 
 use super::cursor::{Fields, Formats};
+use super::session::Session;
 use crate::dialect::command::Command;
-use crate::dialect::{Context, Translation};
 use crate::error::{Result, SqlError, state};
 use crate::types::Type;
 use crate::values;
@@ -38,10 +38,10 @@ pub(super) enum Described {
 
 impl Statement {
     /// Checks a statement that is being prepared, and finds the types of the parameters that were not `given`.
-    pub fn prepare(command: Command, given: &[u32], text_bytes: usize, context: &Context) -> Result<Arc<Self>> {
+    pub async fn prepare(command: Command, given: &[u32], text_bytes: usize, session: &Session) -> Result<Arc<Self>> {
         let mut types: Vec<Type> = given.iter().map(|oid| Type::of_oid(*oid).unwrap_or(Type::Unknown)).collect();
         if let Some(select) = command.select() {
-            types = Translation::of(select, context, &types)?.parameters;
+            types = session.translate(select, &types).await?.parameters;
             types.resize(types.len().max(given.len()), Type::Unknown);
         }
         let parameter = |(index, kind): (usize, &Type)| match given.get(index).filter(|oid| !UNSPECIFIED.contains(oid))

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::{Buf as _, BytesMut};
 use pgwire::error::PgWireError;
-use pgwire::messages::response::ErrorResponse;
+use pgwire::messages::response::{ErrorResponse, NoticeResponse};
 use pgwire::messages::{DecodeContext, Message, PgWireFrontendMessage, ProtocolVersion};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
@@ -81,6 +81,11 @@ impl Wire {
             self.socket.flush().await
         };
         Ok(tokio::time::timeout(WRITE_TIMEOUT, write).await.map_err(io::Error::from)??)
+    }
+
+    pub fn warn(&mut self, message: &str) -> Result<()> {
+        let fields = [(b'S', "WARNING"), (b'V', "WARNING"), (b'C', state::WARNING), (b'M', message)];
+        self.put(NoticeResponse::new(fields.map(|(code, text)| (code, text.to_owned())).to_vec()))
     }
 
     pub async fn send_error(&mut self, error: &SqlError) -> Result<()> {

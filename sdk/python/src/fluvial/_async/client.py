@@ -495,7 +495,7 @@ class AsyncClient(AsyncAdministration):
 
         """
         body = {"sql": bind(sql, parameters), "format": "table", "consistency": "stale" if stale else "linearizable"}
-        return QueryResult(await self._hub.request("POST", kinds.QUERY, body))
+        return QueryResult(await self._hub.request("POST", kinds.QUERY, body, compare="true"))
 
     async def tables(self) -> dict[str, dict[str, str]]:
         """The catalog's tables, with the type of each column."""

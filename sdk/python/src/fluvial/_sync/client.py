@@ -7,6 +7,7 @@ import math
 import os
 from collections.abc import Generator, Iterable, Mapping
 from contextlib import closing, suppress
+from datetime import datetime, timezone
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, overload
 
@@ -23,6 +24,7 @@ from .._specs import (
     BackendOptions,
     Choice,
     Named,
+    Names,
     Selector,
     choice,
     dataset_reference,
@@ -30,11 +32,13 @@ from .._specs import (
     location_uri,
     mounts,
     name_of,
+    names_of,
     selector_text,
 )
-from .._util import StrPath, as_list, compact, merged
+from .._util import Json, StrPath, as_list, compact, merged
 from .._versions import split_reference
-from ..errors import Forbidden, NotFound
+from ..errors import FluvialError, Forbidden, NotFound
+from .administration import Administration
 from .dataset import DESCRIPTION, Dataset
 from .flow import Flow
 from .infrastructure import Cluster, Mount, Placement, Repository, Storage
@@ -66,7 +70,7 @@ class Event(NamedTuple):
     resource: Resource
 
 
-class Client:
+class Client(Administration):
     """A connection to a hub. It can be pickled, and used after a fork.
 
     Without arguments it uses `$FLUVIAL_KUBECONFIG`, else `$FLUVIAL_SERVER`, else a pod's
@@ -136,6 +140,7 @@ class Client:
         include: str | Iterable[str] = (),
         exclude: str | Iterable[str] = (),
         follow_links: bool = False,
+        clusters: Names = (),
         cloud: str | None = None,
         region: str | None = None,
         writable: bool = False,
@@ -158,6 +163,7 @@ class Client:
             include: Take only files that match one of these patterns, as in `.gitignore`, such as `*.parquet`.
             exclude: Leave out the files and directories that match, such as `.git`.
             follow_links: In directories, take what symbolic links point to, as a Hugging Face snapshot needs.
+            clusters: Those that have its directories. Default: the first that finds them.
             cloud: The cloud that it is in, for links and their prices.
             region: Its region in that cloud.
             writable: Programs, mounts and processes may write to the source. A missing directory is created, if a
@@ -179,12 +185,17 @@ class Client:
         selection = compact(include=as_list(include), exclude=as_list(exclude), followLinks=follow_links or None)
         sources = [mount | selection | compact(cloud=cloud, region=region) for mount in mounts(source, backend)]
         fields = compact(mounts=sources, accessModes=["ReadWriteMany"] if writable else None)
+        annotations = {
+            "fluvial.io/rescan-every": rescan_every,
+            "fluvial.io/source-clusters": ",".join(names_of(clusters)) or None,
+            DESCRIPTION: description,
+        }
         manifest = kinds.DATASET.manifest(
             namespace or self.namespace,
             name,
             merged(fields, spec or {}),
             labels=dict(labels or {}),
-            annotations=compact(**{"fluvial.io/rescan-every": rescan_every, DESCRIPTION: description}),
+            annotations=compact(**annotations),
         )
         given = source.values() if isinstance(source, Mapping) else [source]
         folders = [Path(one).expanduser() for one in given if one and not is_uri(one)]
@@ -210,7 +221,7 @@ class Client:
         return Storage._get(self._hub, kinds.STORAGE, "", name)
 
     def list_storages(self, *, labels: Selector | None = None) -> list[Storage]:
-        """The targets for migrations."""
+        """The places for copies."""
         return Storage._list(self._hub, kinds.STORAGE, "", labels)
 
     def create_storage(
@@ -223,10 +234,16 @@ class Client:
         capacity: int | None = None,
         cloud: str | None = None,
         region: str | None = None,
+        price_per_gb_month: float | None = None,
+        price_per_thousand_reads: float | None = None,
+        price_per_thousand_writes: float | None = None,
+        price_per_gb_restored: float | None = None,
+        price_per_thousand_restores: float | None = None,
+        check_every: str | None = None,
         check: bool = True,
         exist_ok: bool = False,
     ) -> Storage:
-        """Registers a directory or bucket as a target for migrations.
+        """Registers a directory or bucket as a place for copies.
 
         Args:
             name: Unique in the fleet.
@@ -236,13 +253,23 @@ class Client:
             capacity: The most bytes to keep there.
             cloud: The cloud that it is in, for links and their prices.
             region: Its region in that cloud.
+            price_per_gb_month: The price of keeping a GB for a month.
+            price_per_thousand_reads: The price of 1,000 requests that read.
+            price_per_thousand_writes: The price of 1,000 requests that write, copy or list.
+            price_per_gb_restored: The price of restoring a GB of archived objects.
+            price_per_thousand_restores: The price of 1,000 requests for that.
+            check_every: The pause between two checks that it answers and has its copies, such as `1m`.
             check: Write a test file. If that fails, `NotReady` is raised and the storage is removed again.
             exist_ok: Return the storage if it exists with these settings.
 
         """
         backend = Backend(f"{name}-storage-options", options, SYSTEM_NAMESPACE)
         spec = compact(uri=location_uri(location), cluster=self._cluster(cluster), capacityBytes=capacity)
-        spec |= compact(cloud=cloud, region=region)
+        spec |= compact(cloud=cloud, region=region, checkEvery=check_every, pricePerGbMonth=price_per_gb_month)
+        spec |= compact(
+            pricePerThousandReads=price_per_thousand_reads, pricePerThousandWrites=price_per_thousand_writes
+        )
+        spec |= compact(pricePerGbRestored=price_per_gb_restored, pricePerThousandRestores=price_per_thousand_restores)
         manifest = kinds.STORAGE.manifest("", name, spec | backend.fields())
         return Storage._create(
             self._hub, kinds.STORAGE, manifest, backend, exist_ok=exist_ok, wait=self._hub.timeout if check else None
@@ -266,7 +293,9 @@ class Client:
         cluster: str | Named | None = None,
         options: BackendOptions | None = None,
         keep: Mapping[Literal["last", "hourly", "daily", "weekly", "monthly", "yearly"], int] | None = None,
+        keep_within: str | None = None,
         exist_ok: bool = False,
+        wait: bool = True,
         timeout: float = 600,
     ) -> Repository:
         """Opens a restic repository for backups, and initializes it if it is new.
@@ -279,7 +308,9 @@ class Client:
             cluster: The cluster that reaches it. A directory needs one, unless there is only one.
             options: As for `create_dataset`.
             keep: The snapshots to keep per dataset, such as `{"daily": 7}`. Default: all.
+            keep_within: Also keep all within this time of the newest, such as `30d`.
             exist_ok: Return the repository if it exists with these settings.
+            wait: Wait until it is open. If it cannot be, `NotReady` is raised and it is removed again.
             timeout: Seconds to wait.
 
         """
@@ -292,11 +323,14 @@ class Client:
             cluster=self._cluster(cluster) if cluster or uri.startswith("file://") else None,
             create=True,
             passwordSecretRef=backend.reference("repository-password"),
-            retention={f"keep{period.title()}": count for period, count in (keep or {}).items()},
+            retention={f"keep{period.title()}": count for period, count in (keep or {}).items()}
+            | compact(keepWithin=keep_within),
         )
         backend.credentials["repository-password"] = password
         manifest = kinds.REPOSITORY.manifest("", name, spec)
-        return Repository._create(self._hub, kinds.REPOSITORY, manifest, backend, exist_ok=exist_ok, wait=timeout)
+        return Repository._create(
+            self._hub, kinds.REPOSITORY, manifest, backend, exist_ok=exist_ok, wait=timeout if wait else None
+        )
 
     def get_placement(self, name: str, namespace: str | None = None) -> Placement:
         """Raises `NotFound` if there is none."""
@@ -311,12 +345,16 @@ class Client:
         name: str,
         *,
         datasets: str | Iterable[str | Named] | Mapping[str, str],
-        clusters: str | Iterable[str | Named] | Mapping[str, str],
+        clusters: Choice = (),
         count: int | None = None,
         spread_by: str | None = None,
         paths: str | Iterable[str] = (),
         pinned: bool = False,
         failover_after: str | None = None,
+        tolerate: str | Iterable[str] = (),
+        on_demand: bool = False,
+        expires_at: datetime | None = None,
+        expire_after_idle: str | None = None,
         namespace: str | None = None,
         exist_ok: bool = False,
     ) -> Placement:
@@ -325,12 +363,16 @@ class Client:
         Args:
             name: Unique in the namespace.
             datasets: Names, or a dict of labels to match.
-            clusters: Names, or a dict of labels to match.
+            clusters: Names, or a dict of labels to match. Default: all.
             count: How many of those clusters to use. Default: all.
             spread_by: `cloud`, `region`, `zone` or a label, over whose values to spread them.
             paths: The parts to cache. Default: everything.
             pinned: Never evict.
             failover_after: How long a cluster may be unreachable before another replaces it, such as `5m`.
+            tolerate: The taints of clusters that do not rule them out.
+            on_demand: Fetch nothing ahead: cache files when they are read or loaded.
+            expires_at: When to release the caches.
+            expire_after_idle: Release them once they have been unused for this long, such as `30d`.
             namespace: Default: the client's.
             exist_ok: Return the placement if it exists with these settings.
 
@@ -347,10 +389,13 @@ class Client:
         spec = compact(
             datasets=choice(datasets),
             version=next(iter(versions), None),
-            clusters=choice(clusters) | compact(count=count, spreadBy=spread_by),
+            clusters=choice(clusters) | compact(count=count, spreadBy=spread_by, tolerations=as_list(tolerate)),
             paths=as_list(paths),
             pinned=pinned,
             failoverAfter=failover_after,
+            onDemand=on_demand or None,
+            expiresAt=expires_at and f"{expires_at.astimezone(timezone.utc):%Y-%m-%dT%H:%M:%SZ}",
+            expireAfterIdle=expire_after_idle,
         )
         manifest = kinds.PLACEMENT.manifest(namespace or self.namespace, name, spec)
         return Placement._create(self._hub, kinds.PLACEMENT, manifest, exist_ok=exist_ok)
@@ -434,7 +479,7 @@ class Client:
         return sorted(runs, key=lambda run: run.manifest["metadata"]["creationTimestamp"])
 
     def query(self, sql: str, *parameters: Parameter, stale: bool = False) -> QueryResult:
-        """Runs one SQLite `SELECT` over the catalog, which describes the fleet and not the files' contents.
+        """Runs one `SELECT` over the catalog, which describes the fleet and not the files' contents.
 
         Args:
             sql: The statement. `tables` lists the tables.
@@ -443,12 +488,33 @@ class Client:
 
         """
         body = {"sql": bind(sql, parameters), "format": "table", "consistency": "stale" if stale else "linearizable"}
-        return QueryResult(self._hub.request("POST", kinds.QUERY, body))
+        return QueryResult(self._hub.request("POST", kinds.QUERY, body, compare="true"))
 
     def tables(self) -> dict[str, dict[str, str]]:
         """The catalog's tables, with the type of each column."""
         tables = (self._hub.request("GET", f"{kinds.QUERY}/schema"))["tables"]
         return {table["name"]: {column["name"]: column["type"] for column in table["columns"]} for table in tables}
+
+    def search(
+        self,
+        text: str,
+        *,
+        only: Literal["datasets", "files"] | None = None,
+        all_versions: bool = False,
+        namespace: str = "*",
+        limit: int = 50,
+    ) -> dict[str, list[Json]]:
+        """Finds up to `limit` `datasets` and `files` by words in any order and case, or by digest. Runs the program."""
+        flags: Json = {"namespace": None if namespace == "*" else namespace, **({only: True} if only else {})}
+        return dict(self._hub.command("search", text, all_versions=all_versions, limit=limit, output="json", **flags))
+
+    def export_catalog(self, to: str | Named, *, name: str | None = None, all_versions: bool = False) -> Json:
+        """Writes every table as Parquet to `_catalog/NAME` in a storage. Returns its `uri` and `tables`."""
+        path = f"{kinds.STORAGE.path('', name_of(to))}/export"
+        answer = self._hub.request("POST", path, {"name": name, "allVersions": all_versions})
+        if "tables" not in answer:
+            raise FluvialError(answer["message"], answer.get("reason", ""))
+        return answer
 
     def get_resource(self, kind: str, name: str, namespace: str | None = None) -> Resource:
         """An object of any kind, such as `Link` or `AlluxioRuntime`."""
@@ -462,8 +528,13 @@ class Client:
         found = self._hub.kind(kind)
         return _class(found)._list(self._hub, found, namespace or self.namespace, labels)
 
-    def apply(self, manifests: Mapping[str, Any] | Iterable[Mapping[str, Any]] | StrPath) -> list[Resource]:
-        """Creates objects from dicts, YAML text or a `Path`, and merges them into those that exist."""
+    def apply(
+        self, manifests: Mapping[str, Any] | Iterable[Mapping[str, Any]] | StrPath, *, dry_run: bool = False
+    ) -> list[Resource]:
+        """Creates objects from dicts, YAML text or a `Path`, and merges them into those that exist.
+
+        With `dry_run`, each is only validated, by itself.
+        """
         if isinstance(manifests, os.PathLike):
             manifests = Path(manifests).read_text(encoding="utf-8")
         if isinstance(manifests, str):
@@ -471,7 +542,7 @@ class Client:
         documents = [manifests] if isinstance(manifests, Mapping) else list(manifests)
         if not all(isinstance(one, Mapping) and one.get("kind") and one.get("metadata") for one in documents):
             raise ValueError("each manifest needs a kind and metadata; to read a file, pass a pathlib.Path")
-        return [self._apply(document) for document in documents]
+        return [self._apply(document, "All" if dry_run else None) for document in documents]
 
     def watch(
         self,
@@ -494,13 +565,16 @@ class Client:
             for change, manifest in events:
                 yield Event(change, _class(found)(self._hub, found, manifest))
 
-    def _apply(self, document: Mapping[str, Any]) -> Resource:
+    def _apply(self, document: Mapping[str, Any], dry_run: str | None) -> Resource:
         kind = self._hub.kind(document["kind"])
         manifest = merged(kind.manifest(self.namespace, None), document)
         if name := manifest["metadata"].get("name"):
             with suppress(NotFound):
                 path = kind.path(manifest["metadata"].get("namespace", ""), name)
-                return _class(kind)(self._hub, kind, self._hub.request("PATCH", path, manifest))
+                return _class(kind)(self._hub, kind, self._hub.request("PATCH", path, manifest, dryRun=dry_run))
+        if dry_run:
+            path = kind.collection(manifest["metadata"].get("namespace", ""))
+            return _class(kind)(self._hub, kind, self._hub.request("POST", path, manifest, dryRun=dry_run))
         return _class(kind)._create(self._hub, kind, manifest)
 
     def _cluster(self, given: str | Named | None) -> str:
