@@ -1,6 +1,6 @@
 //! ⑤ Peer-to-peer cache sharing between a cluster's nodes: client and server.
 //!
-//! Every node computes the same range owner (`model::share`) from the cluster agent's node list. A node that is
+//! Every node computes the same range owner (`model::peer_cache`) from the cluster agent's node list. A node that is
 //! unresponsive or returns corrupt data is excluded for a while; all nodes that exclude it agree on the new owners of
 //! its ranges.
 //!
