@@ -1,8 +1,8 @@
 //! ⑤ A dataset's workers: the nodes that cache it for the cluster. Either all nodes, or as many as its runtime has
 //! replicas.
 //!
-//! Every node computes the same set (`model::peer_cache`) from the cluster agent's node list. A non-worker caches what it
-//! reads only while it has readers.
+//! Every node computes the same set (`model::peer_cache`) from the cluster agent's node list. A non-worker caches
+//! what it reads only while it has readers.
 //!
 //! Invariant: a node without a node list assumes that it is a worker.
 
