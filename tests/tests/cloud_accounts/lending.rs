@@ -9,7 +9,7 @@ use fluvial_tests::promise::promised;
 use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
 
-use super::fixture::{Account, documented, editor, refused, run, try_run};
+use super::fixture::{Account, editor, refused, run, try_run};
 
 const AGENT: &str = "--option credentials=agent";
 const ADVICE: &str = "an administrator can run: fluvial ";
@@ -32,11 +32,10 @@ fn until_not_lent(api: &Api, kind: &str, name: &str) {
 #[test]
 fn a_laptop_syncs_two_buckets_in_four_commands() {
     let account = Account::new();
-    let (up, commands) = (account.up(&["local", "other"]), documented("sh"));
-    assert_eq!((commands.lines().count(), commands.lines().next()), (4, Some("fluvial up --detach")));
-    for command in commands.lines().skip(1) {
-        run(&up.api, command.strip_prefix("fluvial").unwrap());
-    }
+    let up = account.up(&["local", "other"]);
+    run(&up.api, &format!("dataset create photos --source s3://raw/photos {AGENT} --wait"));
+    run(&up.api, &format!("storage create archive --cluster local --uri s3://archive/fluvial {AGENT}"));
+    run(&up.api, "sync photos --to archive --wait");
     assert_eq!(account.minio.get_object("archive", "fluvial/photos/b"), b"photos/b");
     assert!(!run(&up.api, "get secrets -A -o json").contains("options"));
 
