@@ -1,6 +1,7 @@
 // The page's entry: finds the sign-in, then shows the screens or asks for one.
 import './styles/base.css';
 import './styles/parts.css';
+import './styles/dialogs.css';
 import './styles/screens.css';
 import { render } from 'preact';
 import { forgetAnswers } from './hub/live.ts';

@@ -25,7 +25,7 @@ async function newProfile(options?: BrowserContextOptions): Promise<Page> {
   return context.newPage();
 }
 
-/** Also fails on an exception in the page, or a request that the policy blocks. */
+/** Also fails on an exception in the page, a request that the policy blocks, or an invalid query of the page's own. */
 async function watch(page: Page, run: Run) {
   const errors: string[] = [];
   page.on('pageerror', (error) => errors.push(error.message));
@@ -33,6 +33,10 @@ async function watch(page: Page, run: Run) {
     'console',
     (message) => /Content Security Policy|Trusted/.test(message.text()) && errors.push(message.text()),
   );
+  page.on('response', (response) => {
+    if (response.url().endsWith('/query') && [400, 422].includes(response.status()))
+      errors.push(`the hub refused ${response.request().postData() ?? ''}`);
+  });
   try {
     await run(page);
     assert.deepEqual(errors, []);
@@ -40,7 +44,7 @@ async function watch(page: Page, run: Run) {
     console.error(`${page.url()} shows:\n${await page.locator('body').innerText()}`);
     throw error;
   } finally {
-    for (const event of ['pageerror', 'console', 'dialog']) page.removeAllListeners(event);
+    for (const event of ['pageerror', 'console', 'response', 'dialog']) page.removeAllListeners(event);
   }
 }
 

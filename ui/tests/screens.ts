@@ -64,6 +64,18 @@ pageTest('the keyboard alone finds a dataset and runs a query', '', async (page)
   await shows(page.getByRole('alert'), /cannot modify datasets/);
 });
 
+pageTest('each example has an answer, and one that depends on the SQL rules has a warning', 'sql', async (page) => {
+  const examples = page.getByLabel('Examples');
+  for (const label of (await examples.locator('option').allInnerTexts()).slice(1)) {
+    await examples.selectOption({ label });
+    await settled(page);
+    assert.deepEqual(await page.locator('.console .notice').allInnerTexts(), [], label);
+    await panel(page, 'Result').waitFor();
+  }
+  await visit(page, `sql?sql=${encodeURIComponent(`select 'A' like 'a'`)}`);
+  await shows(page.getByRole('status'), '/* postgresql */');
+});
+
 pageTest('a step of a flow leads to its log', '', async (page) => {
   await link(page, 'Flows').click();
   await link(page, 'train-fares').click();

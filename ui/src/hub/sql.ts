@@ -54,8 +54,11 @@ async function send(path: string, sql: string, signal: AbortSignal, format: stri
   }
 }
 
+/** The page's own statements rely on SQLite's rules: LIKE ignores case, and NULL is the smallest value. */
+export const withSqliteRules = (sql: string) => `/* sqlite */ ${sql}`;
+
 export const ask = async <T>(sql: string, signal: AbortSignal, format = 'json') =>
-  (await (await send(`${FLEET}/query`, sql, signal, format)).json()) as T;
+  (await (await send(`${FLEET}/query`, withSqliteRules(sql), signal, format)).json()) as T;
 
 /** For a statement that the user wrote: the hub warns if PostgreSQL would answer differently. */
 export async function askAndCompare(sql: string, signal: AbortSignal) {

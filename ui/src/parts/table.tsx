@@ -2,7 +2,7 @@
 import type { ComponentChildren } from 'preact';
 import { useState } from 'preact/hooks';
 import { count } from '../format.ts';
-import { type Cell, useSql } from '../hub/sql.ts';
+import { type Cell, useSql, withSqliteRules } from '../hub/sql.ts';
 import { href, setFilter, useRoute } from '../route.ts';
 import { Empty, Loaded } from './basics.tsx';
 
@@ -130,6 +130,7 @@ export function SqlTable<Row>({
   const chosen = (main && isKnown && query.sort) || order;
   const [by, descending] = [chosen.replace(/^-/, ''), chosen.startsWith('-')];
   const sorted = `${select} order by ${by}${descending ? ' desc' : ''}${ties ? `, ${ties}` : ''}`;
+  const statement = withSqliteRules(`${sorted} limit 1000`.replace(/\s*\n\s*/g, '\n'));
   const live = useSql<Row>(`${sorted} limit ${size + 1} offset ${page * size}`, every);
   return (
     <Loaded live={live}>
@@ -144,7 +145,7 @@ export function SqlTable<Row>({
             {main && rows.length > 0 && (
               <>
                 {count(page * size + 1)}–{count(page * size + Math.min(size, rows.length))} ·{' '}
-                <a href={href(['sql'], { sql: `${sorted} limit 1000`.replace(/\s*\n\s*/g, '\n') })}>Open as SQL</a>
+                <a href={href(['sql'], { sql: statement })}>Open as SQL</a>
               </>
             )}
           </Pager>

@@ -15,15 +15,15 @@ const LARGEST = 'select name, total_bytes, files\nfrom datasets\norder by total_
 const EXAMPLES: Option[] = [
   [LARGEST, 'Largest datasets'],
   [
-    `select d.name, d.total_bytes, d.namespace\nfrom datasets d\nleft join copies c on c.namespace = d.namespace and c.dataset = d.name and c.current and c.state = 'Ready'\ngroup by d.namespace, d.name having count(c.kind) <= 1\norder by d.total_bytes desc nulls last limit 100`,
+    `select d.name, d.total_bytes, d.namespace\nfrom datasets d\nleft join copies c on c.namespace = d.namespace and c.dataset = d.name and c.current and c.state = 'Ready'\ngroup by d.namespace, d.name, d.total_bytes having count(c.kind) <= 1\norder by d.total_bytes desc nulls last limit 100`,
     'What has one copy only',
   ],
   [
-    `select name, total_bytes, namespace from datasets\nwhere (namespace, name) not in (\n  select namespace, dataset from usage where last_used_at > datetime('now', '-30 days'))\norder by total_bytes desc limit 100`,
+    `select name, total_bytes, namespace from datasets\nwhere (namespace, name) not in (\n  select namespace, dataset from usage where last_used_at > now() - interval '30 days')\norder by total_bytes desc nulls last limit 100`,
     'What nobody has read for 30 days',
   ],
   [
-    'select dataset, sum(cost_per_month) as cost, namespace from copies\ngroup by namespace, dataset having cost is not null\norder by cost desc limit 12',
+    'select dataset, sum(cost_per_month) as cost, namespace from copies\ngroup by namespace, dataset having sum(cost_per_month) is not null\norder by cost desc limit 12',
     'What costs most to keep',
   ],
   ['select day, sum(bytes_read) as bytes_read from usage\ngroup by day order by day', 'Reads by day'],
