@@ -118,10 +118,14 @@ fn handle(folders: &[Folder], inbox: &Inbox, event: notify::Result<Event>) -> Re
     let is_unfinished =
         matches!(event.kind, EventKind::Create(CreateKind::File) | EventKind::Modify(ModifyKind::Data(_)));
     for folder in folders {
-        if is_gone && event.paths.contains(&folder.root) {
+        // A file system that is mounted again has lost its watches.
+        if is_gone && (event.paths.contains(&folder.root) || event.info() == Some("unmount")) {
             return Err(Interruption::Replaced);
         }
         for path in event.paths.iter().filter_map(|path| folder.path_of(path, event.kind)) {
+            if matches!(event.kind, EventKind::Create(CreateKind::File) | EventKind::Remove(RemoveKind::File)) {
+                inbox.count(is_gone);
+            }
             inbox.add(path, is_unfinished);
         }
     }
@@ -187,6 +191,7 @@ mod tests {
         assert_eq!(inbox.next().await, ["top/a/b/."]);
 
         assert_eq!(send(removal("/data")), Err(Interruption::Replaced));
+        assert_eq!(send(removal("/data/below").map(|it| it.set_info("unmount"))), Err(Interruption::Replaced));
         assert_eq!(send(Ok(Event::new(EventKind::Other).set_flag(Flag::Rescan))), Err(Interruption::Overflow));
         let full = send(Err(notify::Error::new(ErrorKind::MaxFilesWatch)));
         assert!(matches!(full, Err(Interruption::Failed(why)) if why.contains("max_user_watches")));

@@ -33,6 +33,11 @@ impl Inbox {
         self.added.notify_one();
     }
 
+    /// See [`Batches::count`].
+    pub(super) fn count(&self, is_removed: bool) {
+        self.batches().count(is_removed, self.created.elapsed());
+    }
+
     /// The prefixes of the next batch. Cancelling it loses nothing.
     pub(crate) async fn next(&self) -> Vec<String> {
         loop {

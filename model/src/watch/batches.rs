@@ -9,6 +9,9 @@ use super::prefixes;
 const BATCH_WAIT: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 /// Likewise a file that is being written, unless it is closed.
 const WRITE_WAIT: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(5));
+/// Likewise a source that has lost so many files. A pass in the middle of `rm -r` would stay below its limit on deletions.
+const REMOVAL_WAIT: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+const MANY_REMOVALS: u64 = 100;
 /// A token bucket: after so many batches, one at this interval.
 const BURST: u32 = 60;
 const SUSTAINED_INTERVAL: Duration = Duration::from_secs(5);
@@ -28,6 +31,8 @@ pub struct Batches {
     paths: BTreeSet<String>,
     span: Option<Span>,
     being_written: BTreeMap<String, Span>,
+    /// By how many files the source has shrunk in this batch, and when they were removed.
+    removals: Option<(u64, Span)>,
     /// When the token bucket is full again.
     refilled: Duration,
 }
@@ -47,11 +52,23 @@ impl Batches {
         }
     }
 
+    /// Notes that a file was removed, or else created.
+    pub fn count(&mut self, is_removed: bool, now: Duration) {
+        self.removals = match (self.removals, is_removed) {
+            (None, true) => Some((1, (now, now))),
+            (Some((files, (first, _))), true) => Some((files + 1, (first, now))),
+            (Some((files @ 2.., span)), false) => Some((files - 1, span)),
+            (_, false) => None,
+        };
+    }
+
     /// When the next batch is complete, unless more paths come.
     #[must_use]
     pub fn due(&self) -> Option<Duration> {
         let written = self.being_written.values().map(|span| end(*span, WRITE_WAIT));
         let earliest = written.chain(self.span.map(|span| end(span, BATCH_WAIT))).min()?;
+        let removals = self.removals.filter(|(files, _)| *files >= MANY_REMOVALS);
+        let earliest = removals.map_or(earliest, |(_, span)| earliest.max(end(span, REMOVAL_WAIT)));
         Some(earliest.max(self.refilled.saturating_sub(SUSTAINED_INTERVAL * BURST)))
     }
 
@@ -64,7 +81,7 @@ impl Batches {
             paths.extend((!waits).then(|| path.clone()));
             waits
         });
-        (self.span, self.refilled) = (None, self.refilled.max(now) + SUSTAINED_INTERVAL);
+        (self.span, self.removals, self.refilled) = (None, None, self.refilled.max(now) + SUSTAINED_INTERVAL);
         Some(prefixes::bounded(paths.iter().map(String::as_str)))
     }
 }
@@ -82,6 +99,21 @@ mod tests {
         let taken = [49, 50, 499, 500].map(|time| batches.take(at(time)).unwrap_or_default().join(" "));
         assert_eq!(taken, ["", "closed", "", "open"]);
         assert_eq!(batches.due(), None);
+    }
+
+    #[test]
+    fn a_long_removal_is_one_batch_unless_new_files_make_up_for_it() {
+        for (is_replaced, milliseconds, due) in [(false, 9000, 10), (false, 90_000, 60), (true, 9000, 1)] {
+            let mut batches = Batches::default();
+            for now in (0..=milliseconds).step_by(5).map(Duration::from_millis) {
+                batches.add("file".into(), false, now);
+                batches.count(true, now);
+                if is_replaced {
+                    batches.count(false, now);
+                }
+            }
+            assert_eq!(batches.due(), Some(Duration::from_secs(due)));
+        }
     }
 
     #[test]
