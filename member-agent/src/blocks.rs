@@ -228,6 +228,17 @@ pub async fn pull_once(link: &HubLink, blocks: &BlockStore, roots: &[Root]) -> R
     Ok(())
 }
 
+/// [`pull_all`] for a full pass or scan. A version that the store holds is only checked: pulling it would keep its blocks for days
+/// after the next version.
+///
+/// # Errors
+/// As [`pull`].
+pub async fn pull_unless_intact(link: &HubLink, blocks: &BlockStore, roots: &[Root]) -> Result<(), Error> {
+    let (store, roots) = (blocks.clone(), roots.to_vec());
+    let others = fluvial_runtime::spawn_blocking(move || store.renew_holds(roots)).await;
+    pull_all(link, blocks, &others.map_err(|_| Error::Ending { op: "pull blocks" })?).await
+}
+
 /// Fetches the manifests of kept versions as their readers need them.
 pub(crate) struct Fetcher(pub HubLink, pub BlockStore);
 

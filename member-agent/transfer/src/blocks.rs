@@ -143,6 +143,14 @@ impl BlockStore {
         self.recent().held.contains_key(&root)
     }
 
+    /// Renews the holds among `roots`, and reads their blocks. Returns the other roots, or all if a block is missing or damaged.
+    #[must_use]
+    pub fn renew_holds(&self, roots: Vec<Root>) -> Vec<Root> {
+        let (held, others): (Vec<Root>, Vec<Root>) = roots.iter().copied().partition(|root| self.holds(*root));
+        held.iter().for_each(|root| self.hold(*root, None));
+        if visit(&held, self.getter()).1 { others } else { roots }
+    }
+
     /// Stores and holds the version that `edits` make of `base`; `None` if it has to be built from all its entries.
     pub(crate) fn patch(&self, base: Root, edits: &[Edit]) -> Option<Built> {
         let put = |hash, bytes: Vec<u8>| {
@@ -316,6 +324,7 @@ mod tests {
         let versions @ [superseded, assigned, pulled, _] = [1, 2, 3, 4].map(|size| {
             let file = Entry::File(File { size, mtime_ns: 0, mode: 0o644, digest: None });
             root = store.patch(root, &[(RelativePath::parse("a/b").unwrap(), Some(file))]).unwrap().root;
+            assert!(store.renew_holds(vec![root]).is_empty());
             root
         });
         assert!(store.is_whole(pulled));
@@ -323,6 +332,8 @@ mod tests {
         assert_eq!(store.collect_superseded(&[assigned], Instant::now() + 2 * SUPERSEDED), 2);
         assert_eq!(versions.map(|root| store.is_whole(root)), [false, true, true, true]);
         assert_eq!(store.patch(superseded, &[]), None);
+        fs::remove_file(store.file(&root.block())).unwrap();
+        assert_eq!(store.renew_holds(vec![root]), [root]);
     }
 
     #[test]

@@ -18,7 +18,7 @@ impl WorkContext {
         if is_partial {
             blocks::pull_once(&self.link, &self.blocks, &roots).await?;
         } else {
-            blocks::pull_all(&self.link, &self.blocks, &roots).await?;
+            blocks::pull_unless_intact(&self.link, &self.blocks, &roots).await?;
         }
         Ok(roots)
     }
