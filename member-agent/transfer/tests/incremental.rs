@@ -68,6 +68,30 @@ async fn changed_paths_give_the_version_the_plan_and_the_report_of_a_full_pass()
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_notified_pass_trusts_neither_another_folder_nor_an_earlier_dry_run() {
+    let bench = Bench::new();
+    let (context, root, target) = (bench.context(), bench.path("source"), bench.path("mirror"));
+    let job = |last: Option<&CopyReport>| mirror(&local(&root), &local(&target), last);
+    let notified = async |last: Option<&CopyReport>| {
+        let job = CopyJob { keeps_listings: true, changed_prefixes: vec!["a/.".into()], ..job(last) };
+        copy(job, context.clone()).await.unwrap()
+    };
+    ["a", "b", "c", "d"].into_iter().for_each(|name| write(&root, name, name.as_bytes(), 0o644, 1));
+    let first = notified(None).await;
+
+    fs::remove_file(root.join("b")).unwrap();
+    copy(CopyJob { dry_run: true, ..job(Some(&first)) }, context.clone()).await.unwrap();
+    write(&root, "b", b"b", 0o644, 1);
+    let second = notified(Some(&first)).await;
+    assert_same(&root, &target);
+
+    fs::rename(&root, bench.path("unmounted")).unwrap();
+    write(&root, "README", b"mount the volume here", 0o644, 1);
+    assert!(notified(Some(&second)).await.stopped_by.is_some());
+    assert_same(&bench.path("unmounted"), &target);
+}
+
 /// Also returns how many read and write calls the work has made: those for blocks, and for pages of listings and the journal.
 fn counted<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> (T, u64) {
     let calls = Arc::new(AtomicU64::new(0));

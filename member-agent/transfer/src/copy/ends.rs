@@ -86,6 +86,7 @@ pub(super) async fn list_changes(
     last: Option<&LastPass>,
 ) -> Result<Option<(Listing, Listing)>, TransferError> {
     let Some(last) = last.filter(|last| last.is_complete && !job.changed_prefixes.is_empty()) else { return Ok(None) };
+    let mirror = [OpenMount { path: RelativePath::root(), backend: target.clone() }];
     let file = |which| listing_file(&ctx.journal, &job.id, which);
     let (listing, prefixes) = (last.source.clone(), disjoint(&job.changed_prefixes, sources));
     let fresh = match listing.list_prefixes(&file("again"), sources, &prefixes).await {
@@ -94,6 +95,9 @@ pub(super) async fn list_changes(
         // The full listing knows what such an error means for the pass.
         Ok(None) | Err(_) => return Ok(None),
     };
+    if !listing.has_same_folders(sources).await? || !last.target.has_same_folders(&mirror).await? {
+        return Ok(None);
+    }
     let (patched, mounts) = (listing.clone(), sources.to_vec());
     if !blocking(move || patched.replace_prefixes(&prefixes, &fresh, &mounts)).await? {
         return Ok(None);

@@ -23,7 +23,7 @@ pub(super) struct LastPass {
     pub(super) source: Listing,
     pub(super) target: Listing,
     pub(super) manifests: Manifests,
-    /// Otherwise only a full listing shows again which files cannot be read.
+    /// Otherwise the source must be listed in full, for example to see again which files cannot be read.
     pub(super) is_complete: bool,
 }
 
@@ -94,6 +94,8 @@ pub(super) fn keep(
 
 /// Gives back the listings after a pass that has only planned, with the changes that it has found.
 pub(super) fn put_back(shared: &Shared, is_complete: bool) -> Result<(), TransferError> {
+    // What another operation has seen may be long past when a follower's next pass would act on it.
+    let is_complete = is_complete && shared.job.keeps_listings;
     let are_tracked = shared.listing.tracks_changes() && shared.at_target.tracks_changes();
     shared.last_pass.filter(|_| are_tracked).map_or(Ok(()), |last| store(shared, &shared.at_target, last, is_complete))
 }

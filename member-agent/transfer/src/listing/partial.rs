@@ -6,13 +6,15 @@ use fluvial_base::manifest::{DIRECTORY_MODE, RelativePath};
 use rusqlite::{Connection, params};
 use tokio::sync::mpsc;
 
-use super::{Listed, Listing, OpenMount, PAGE, put_directory};
+use super::{FILE, Listed, Listing, OpenMount, PAGE, listed, put_directory};
 use crate::TransferError;
 use crate::backend::LISTING_QUEUE;
 use crate::backend::local::{EXACT, blocking};
 
 /// Up to this many prefixes are listed one by one, even if a full listing has fewer pages.
 const FEW_PREFIXES: usize = 8;
+/// So many of a folder's first files, and of its last, may show that it is still the same.
+const SAMPLED_FILES: usize = 8;
 /// The condition for a key of `entries` within [`bounds`]. UTF-8 has no byte 0xff.
 const WITHIN: &str = "key >= ?1 AND key < ?2";
 
@@ -42,6 +44,35 @@ fn directories_above(path: &str) -> impl Iterator<Item = RelativePath> {
 }
 
 impl Listing {
+    /// Whether each folder among `mounts` still has one of a few listed files, with its inode and change time. One that was
+    /// replaced, unmounted or emptied has none, and no notification need have told of that.
+    pub(crate) async fn has_same_folders(&self, mounts: &[OpenMount]) -> Result<bool, TransferError> {
+        'mounts: for (number, mount) in mounts.iter().enumerate() {
+            if !mount.backend.capabilities().is_local {
+                continue;
+            }
+            for order in ["ASC", "DESC"] {
+                for row in self.sample(&mount.path, number, order)? {
+                    if mount.backend.stat(&mount.below(&row.path)).await.is_ok_and(|found| found.tag == row.tag) {
+                        continue 'mounts;
+                    }
+                }
+            }
+            return Ok(false);
+        }
+        Ok(true)
+    }
+
+    fn sample(&self, top: &RelativePath, mount: usize, order: &str) -> Result<Vec<Listed>, TransferError> {
+        self.with("read listing", |connection| {
+            let mut statement = connection.prepare(&format!(
+                "SELECT path, kind, size, mtime, mode, target, tag, mount, digest FROM entries
+                 WHERE {WITHIN} AND kind = {FILE} AND mount = {mount} ORDER BY key {order} LIMIT {SAMPLED_FILES}"
+            ))?;
+            statement.query_map(bounds(top.as_str()), listed)?.collect()
+        })
+    }
+
     /// Lists the paths that begin with one of `prefixes`, which are to replace those of `self`. `None` if a mount cannot do
     /// that, or a full listing takes fewer requests.
     pub(crate) async fn list_prefixes(
