@@ -53,12 +53,14 @@ pub(crate) async fn run(arguments: Arguments) -> Result<()> {
     let Arguments { source, target, state, mirror } = arguments;
     std::fs::create_dir_all(&state).context("creating the state directory")?;
     let sources = vec![SourceMount { path: RelativePath::root(), location: location(source)? }];
-    let mode = if mirror { Mode::Mirror { previous: None, rules: Default::default() } } else { Mode::Create };
+    // An agent gets the root of the last pass from its hub.
+    let previous = std::fs::read_to_string(state.join("root")).ok().and_then(|root| root.parse().ok());
+    let mode = if mirror { Mode::Mirror { previous, rules: Default::default() } } else { Mode::Create };
     let job = CopyJob { mode, adapts: true, ..CopyJob::new("bench", sources, location(target)?) };
     let journal = Journal::open(state.join("journal.db"))?;
     let blocks = BlockStore::open(state.join("blocks"))?;
     let (progress, _) = watch::channel(Progress::default());
     let report = copy(job, CopyContext::new(journal, blocks, progress, CancellationToken::new())).await?;
     eprintln!("{}", serde_json::to_string(&report)?);
-    Ok(())
+    std::fs::write(state.join("root"), report.root.to_string()).context("recording the root")
 }

@@ -103,7 +103,7 @@ impl CopyTools {
             }
         };
         // Isolate the tools from the user's configuration.
-        command.env_clear().env("HOME", &self.home);
+        command.env_clear().env("HOME", &self.home).env("AWS_EC2_METADATA_DISABLED", "true");
         command.env("AWS_ACCESS_KEY_ID", access).env("AWS_SECRET_ACCESS_KEY", secret).env("AWS_REGION", Minio::REGION);
         measured::run(command, &self.home.join(format!("{}.log", mover.name()))).await
     }

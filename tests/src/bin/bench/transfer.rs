@@ -5,6 +5,7 @@
 //! checksums or is read back, the manifest's root must equal the source's, and progress is durable.
 
 use std::fs;
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
@@ -35,12 +36,17 @@ pub(crate) struct Arguments {
     /// A factor for the size of the files of `downloads`.
     #[arg(long, default_value_t = 1.0)]
     scale: f64,
+    /// Rounds of `routes` and `downloads`. Default: 3, and 5 at size `full`.
+    #[arg(long)]
+    rounds: Option<NonZeroUsize>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Part {
-    /// Small and large files on every route, and repeated passes.
+    /// Small and large files on every route.
     Routes,
+    /// Repeated passes over many local files.
+    Resync,
     /// Large files to a directory, against peers that sync them.
     Downloads,
 }
@@ -133,12 +139,18 @@ struct Bench {
 
 /// Runs the benchmark.
 pub(crate) async fn run(size: Size, arguments: Arguments, report: &mut Report) -> Result<()> {
-    let plan = Plan::of(size);
+    let mut plan = Plan::of(size);
+    plan.rounds = arguments.rounds.map_or(plan.rounds, usize::from);
+    let is_wanted = |part| arguments.only.is_none_or(|only| only == part);
     programs::peer("minio")?;
-    if arguments.only != Some(Part::Downloads) {
+    if is_wanted(Part::Routes) {
         routes(&plan, report).await?;
     }
-    if arguments.only != Some(Part::Routes) {
+    if is_wanted(Part::Resync) {
+        let folder = tempfile::Builder::new().prefix("bench-resync-").tempdir()?;
+        resync::run(&std::env::current_exe()?, folder.path(), report).await?;
+    }
+    if is_wanted(Part::Downloads) {
         let [_, Shape { files, largest, .. }] = plan.shapes;
         Box::pin(downloads::run(files, (largest as f64 * arguments.scale) as usize, plan.rounds, report)).await?;
     }
@@ -166,7 +178,6 @@ async fn routes(plan: &Plan, report: &mut Report) -> Result<()> {
             azure::Workload { name: shape.name, amount: tree.amount(), unit: shape.unit, rounds: plan.rounds };
         azure::run(&bench.this, bench.folder.path(), &bench.movers.rclone, workload, report).await?;
     }
-    resync::run(&bench.this, bench.folder.path(), report).await?;
     let highest = |runs: &[Usage]| [runs.iter().map(|run| run.peak_mib).fold(0.0, f64::max)];
     report.add(Case {
         area: AREA,

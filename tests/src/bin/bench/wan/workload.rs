@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
@@ -120,7 +121,14 @@ impl Workload {
 
     pub(super) fn compare(self, source: &Place<'_>, copy: &Place<'_>) -> Result<()> {
         for path in (0..self.files).map(Self::path) {
-            ensure!(source.read(&path)? == copy.read(&path)?, "the copy of {path} differs");
+            let is_same = match (source, copy) {
+                // Two large files may not fit into memory.
+                (Place::Folder(source), Place::Folder(copy)) if !self.is_small() => {
+                    Command::new("cmp").args([source.join(&path), copy.join(&path)]).status()?.success()
+                }
+                _ => source.read(&path)? == copy.read(&path)?,
+            };
+            ensure!(is_same, "the copy of {path} differs");
         }
         Ok(())
     }
