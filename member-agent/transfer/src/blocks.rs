@@ -3,6 +3,7 @@
 //! A block's modification time says when it was last needed, to within [`TOUCH_INTERVAL`]. Garbage collection goes by it.
 //! A follower leaves a few blocks behind with each change, so those of [`recent`] patches are collected much sooner.
 
+mod batch;
 mod recent;
 
 use std::collections::HashSet;

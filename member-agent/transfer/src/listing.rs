@@ -462,13 +462,15 @@ impl Listing {
         blocks: &BlockStore,
         mut entry: impl FnMut(Listed) -> Result<Entry, TransferError>,
     ) -> Result<Built, TransferError> {
-        let mut builder = TreeBuilder::new(|_, bytes: Vec<u8>| blocks.put(&bytes).map(drop));
-        let mut rows = Rows::of(self);
-        while let Some(row) = rows.next()? {
-            let path = row.path.clone();
-            builder.push(&path, entry(row)?).map_err(built)?;
-        }
-        builder.finish().map_err(built)
+        blocks.in_batches(|put| {
+            let mut builder = TreeBuilder::new(|_, bytes: Vec<u8>| put(bytes));
+            let mut rows = Rows::of(self);
+            while let Some(row) = rows.next()? {
+                let path = row.path.clone();
+                builder.push(&path, entry(row)?).map_err(built)?;
+            }
+            builder.finish().map_err(built)
+        })
     }
 }
 

@@ -39,16 +39,18 @@ pub(super) fn manifest(shared: &Shared, at_target: &Listing, is_complete: bool) 
             return Ok(Verified { manifest, listed_root: listed.root, unsettled });
         }
     }
-    let (put, is_patched_next) = (|_, bytes: Vec<u8>| blocks.put(&bytes).map(drop), last_pass::is_wanted(shared)?);
-    let mut tree = TreeBuilder::new(put);
-    let mut listed_tree = TreeBuilder::new(|hash, bytes| if is_patched_next { put(hash, bytes) } else { Ok(()) });
-    let unsettled = compare(shared, at_target, &Scope::All, is_complete, |path, entry, as_listed| {
-        tree.push(path, entry).and_then(|()| listed_tree.push(path, as_listed)).map_err(built)
-    })?;
-    Ok(Verified {
-        manifest: tree.finish().map_err(built)?,
-        listed_root: listed_tree.finish().map_err(built)?.root,
-        unsettled,
+    let is_patched_next = last_pass::is_wanted(shared)?;
+    blocks.in_batches(|put| {
+        let mut tree = TreeBuilder::new(|_, bytes: Vec<u8>| put(bytes));
+        let mut listed_tree = TreeBuilder::new(|_, bytes: Vec<u8>| if is_patched_next { put(bytes) } else { Ok(()) });
+        let unsettled = compare(shared, at_target, &Scope::All, is_complete, |path, entry, as_listed| {
+            tree.push(path, entry).and_then(|()| listed_tree.push(path, as_listed)).map_err(built)
+        })?;
+        Ok(Verified {
+            manifest: tree.finish().map_err(built)?,
+            listed_root: listed_tree.finish().map_err(built)?.root,
+            unsettled,
+        })
     })
 }
 
