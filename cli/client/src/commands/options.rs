@@ -229,6 +229,16 @@ impl OptionsSecret {
             Err(Failure::Refused(status)) if status.reason == "AlreadyExists" => {}
             created => return Ok(created.map(|_| ())?),
         }
+        // The Secret of an owner that was just deleted can vanish at any moment.
+        match self.remove_leftover(client).await {
+            Err(error) if error.downcast_ref().is_some_and(Failure::is_not_found) => {}
+            removed => removed?,
+        }
+        create().await?;
+        Ok(())
+    }
+
+    async fn remove_leftover(&self, client: &Client) -> Result<()> {
         let held = client::get(client, &self.path(), JSON).await?;
         let owner = held.pointer("/metadata/labels").and_then(|labels| labels.get(OWNER_LABEL)).and_then(Value::as_str);
         if owner != Some(self.owner.as_str()) {
@@ -239,7 +249,6 @@ impl OptionsSecret {
             );
         }
         client::write(client, Method::DELETE, &self.path(), None).await?;
-        create().await?;
         Ok(())
     }
 
