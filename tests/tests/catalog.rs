@@ -144,6 +144,7 @@ fn searches_find_what_the_user_may_see() {
     });
     for (text, expected) in [
         ("OF PETS", "images"),
+        ("pets of", "images"),
         ("team=o.p", "logs"),
         ("c*.JPG", "train/cat.jpg cat.jpg"),
         ("/train/c", "train/cat.jpg"),

@@ -15,14 +15,14 @@ from fluvial._config import trusting
 def test_a_dataset_is_changed_found_and_removed(client, source, storage, tmp_path):
     (source / "outside").symlink_to("../storage")
     options = {"skip_unsupported": True}
-    dataset = client.create_dataset("old", source, options=options, clusters="b", description="Photos of pets")
+    dataset = client.create_dataset("old", source, options=options, clusters="b", description=r"Photos in \pets")
     assert dataset.status["sourceCluster"] == "b" and [row["path"] for row in dataset.report()] == ["outside"]
     (source / "ÉCOLE [1].txt").write_text("new")
     dataset.set_source(source, exclude="readme")
     changes = {one["path"]: one["change"] for one in dataset.diff(1)}
     assert changes == {"ÉCOLE [1].txt": "added", "readme": "removed"} and dataset.diff(dataset) == []
     assert dataset.rename("new").wait().name == "new"
-    [found] = client.search("PETS photos", only="datasets", namespace=client.namespace)["datasets"]
+    [found] = client.search(r"\PETS photos", only="datasets", namespace=client.namespace)["datasets"]
     assert found["name"] == "new" and dataset.rank_clusters()[0]["cluster"] == "b"
 
     dataset.sync(storage, "copy").run().wait()

@@ -47,12 +47,13 @@ fn contains(column: &str, text: &str) -> String {
     let pattern = |text: &str| literal(&format!("%{}%", text.replace('*', "%")));
     // LIKE ignores the case of ASCII letters only.
     let has_cases = |c: char| !c.is_ascii() && (c.is_lowercase() || c.is_uppercase());
+    let indexed = pattern(&text.replace(|c| has_cases(c) || c == '\\', "_"));
     if text.contains(has_cases) {
         let glob = literal(&format!("*{}*", text.chars().map(any_case).collect::<String>()));
-        return format!("({column} LIKE {} AND {column} GLOB {glob})", pattern(&text.replace(has_cases, "_")));
+        return format!("({column} LIKE {indexed} AND {column} GLOB {glob})");
     }
     let escaped = text.replace('\\', "\\\\").replace('%', "\\%").replace('_', "\\_");
-    format!("({column} LIKE {} AND {column} LIKE {} ESCAPE '\\')", pattern(text), pattern(&escaped))
+    format!("({column} LIKE {indexed} AND {column} LIKE {} ESCAPE '\\')", pattern(&escaped))
 }
 
 /// The GLOB pattern for a character in either case.
@@ -115,7 +116,7 @@ fn file_query(text: &str, all_versions: bool) -> String {
 async fn find(client: &Client, arguments: &Arguments, what: &str, sql: &str) -> Result<Vec<Value>> {
     let limit = usize::from(arguments.limit);
     let within = arguments.namespace.as_ref().map(|it| format!("AND namespace = {}", literal(it))).unwrap_or_default();
-    let sql = format!("{sql} {within} LIMIT {}", limit + 1);
+    let sql = format!("{sql} {within} /* sqlite */ LIMIT {}", limit + 1);
     let answer = query::ask(client, &sql, query::Form::Json, "linearizable").await;
     let answer = answer.with_context(|| format!("searching {what}"))?;
     let mut rows: Vec<Value> = serde_json::from_slice(&answer).context("reading the hub's response")?;
