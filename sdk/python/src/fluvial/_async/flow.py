@@ -100,7 +100,7 @@ class AsyncSteps(ABC):
             to: A storage or its name, or a list of them.
             path: The directory in it. Default: that of the last sync, or the dataset's name.
             follow: Keep going until cancelled, so that no later step ever starts.
-            interval: The seconds between the passes of `follow`. Default: by how long a pass takes.
+            interval: The seconds between the full listings of `follow`. Default: from 10, up to 600 while idle.
             max_delete: Stop if more files would be removed. Default: half.
             allow_empty: Let a source without files empty the copy.
             allow_stale: If the source cannot be listed, read another copy instead of failing.
@@ -188,7 +188,7 @@ class AsyncSteps(ABC):
             source_lost: The source is gone: verify a copy and make it the source as it is. Without `to`, that is
                 the copy with the latest version.
             read_source: Read every file at both ends in the first pass, and compare the objects' metadata and tags.
-            allow_left_out: Switch although the source has entries that the dataset cannot hold.
+            allow_left_out: Switch despite entries that the dataset cannot hold, or tables that cannot be relocated.
             relocate_tables: Write metadata for Iceberg tables at their new place. `run.status["tables"]` names it.
             verify: As for `sync`.
             parallelism: As for `sync`.

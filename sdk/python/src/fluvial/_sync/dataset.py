@@ -19,8 +19,20 @@ from .._fs.agent import S3Access
 from .._fs.changes import flush, wait_for_scan
 from .._fs.filesystem import FluvialFileSystem
 from .._fs.session import expire_views
+from .._program import option_flags
 from .._rules import RuleOptions, RulePlan, rule_spec
-from .._specs import Named, dataset_reference, name_of
+from .._specs import (
+    Backend,
+    BackendOptions,
+    Named,
+    Names,
+    Selector,
+    dataset_reference,
+    mounts,
+    name_of,
+    names_of,
+    selector_text,
+)
 from .._util import Json, StrPath, as_list, call, compact
 from .._versions import Job, Lineage, Ref, Version, reference
 from ..errors import FluvialWarning, Forbidden, NotFound
@@ -155,10 +167,79 @@ class Dataset(Resource, Steps):
         self._until_usable(timeout)
         return self
 
-    def rescan(self, *, timeout: float = 600) -> Self:
+    def rescan(self, *, wait: bool = True, timeout: float = 600) -> Self:
         """Lists the sources again, which makes a new version if they have changed."""
-        self._until_usable(timeout, self._request_work("rescan-requested"))
+        request = self._request_work("rescan-requested")
+        if wait:
+            self._until_usable(timeout, request)
         return self
+
+    def report(self) -> list[dict[str, str]]:
+        """What the last scan or a cutover left out or found unreadable, each with `path`, `reason` and `message`."""
+        return self._hub.rows(f"{self._path}/report")
+
+    def set_source(
+        self,
+        source: StrPath | Mapping[str, StrPath] | None = None,
+        *,
+        options: BackendOptions | None = None,
+        include: str | Iterable[str] = (),
+        exclude: str | Iterable[str] = (),
+        clear_filters: bool = False,
+        follow_links: bool | None = None,
+        clusters: Names = (),
+        cloud: str | None = None,
+        region: str | None = None,
+        wait: bool = True,
+        timeout: float = 600,
+    ) -> Self:
+        """Replaces the settings of `Client.create_dataset` that are given, and keeps the others. Runs the program.
+
+        `clear_filters` removes the earlier patterns. A source that cannot be read raises `NotReady`, and stays.
+        """
+        self._require_whole("set_source")
+        self._command(
+            "dataset set-source",
+            mount=[f"{one['mountPoint']}={one['path']}" for one in mounts(source, Backend("", None))],
+            include=as_list(include),
+            exclude=as_list(exclude),
+            clear_filters=clear_filters,
+            follow_links=None if follow_links is None else str(follow_links).lower(),
+            cluster=names_of(clusters),
+            cloud=cloud,
+            region=region,
+            **option_flags(options),
+        )
+        annotations = (self._changed()).manifest["metadata"].get("annotations", {})
+        if wait:
+            self._until_usable(timeout, annotations.get("fluvial.io/rescan-requested"))
+        return self
+
+    def rename(self, name: str) -> Self:
+        """Gives it another name, with its copies, versions, placements, shares and keys. Runs the program."""
+        self._require_whole("rename")
+        self._flush_own_writes()
+        self._command("dataset rename", name)
+        self.manifest = self._hub.request("GET", self._kind.path(self.namespace, name))
+        expire_views()
+        return self
+
+    def free(self) -> None:
+        """Empties the caches of its external engines. They restart, and Vineyard loses its objects."""
+        if not (self.refresh()).status.get("engines"):
+            raise ValueError(f"no external engine serves {self.name!r}: to free its caches, delete its placements")
+        self._request_work("free-requested")
+
+    def rank_clusters(self, *, labels: Selector | None = None, tolerate: str | Iterable[str] = ()) -> list[Json]:
+        """The clusters for a job on it, best first, with their `reasons`. `tolerate` names taints. Runs the program."""
+        flags = {"cluster_selector": selector_text(labels), "tolerate": as_list(tolerate)}
+        return list(self._command("schedule explain", output="json", **flags))
+
+    def diff(self, since: Ref | Dataset, *, renames: bool = True) -> list[Json]:
+        """What differs from an earlier version or another dataset, each with `path` and `change`, such as `added`."""
+        self._flush_own_writes()
+        older = (since.wait()).version if isinstance(since, Dataset) else reference(since)
+        return self._hub.rows(f"{self._path}/diff", to=self._ref(), renames=renames or None, **{"from": older})
 
     def at(self, version: Ref) -> Self:
         """The dataset at one version: a number, a tag, or a root hash or its start. Raises `NoSuchVersion`.
@@ -218,10 +299,10 @@ class Dataset(Resource, Steps):
         """Undoes `share`. Their mounts end."""
         return change_shares(self, [], subjects(users, groups))
 
-    def delete(self, *, wait: bool = True, timeout: float = 600) -> None:
-        """Deletes the dataset, if it still exists. Its sources and its copies in storages stay."""
+    def delete(self, *, wait: bool = True, timeout: float = 600, remove_copies: bool = False) -> None:
+        """Deletes the dataset, if it still exists. Its sources stay, and without `remove_copies` its copies too."""
         self._require_whole("delete")
-        super().delete(wait=wait, timeout=timeout)
+        super().delete(wait=wait, timeout=timeout, remove_copies=remove_copies)
 
     def place(self, *clusters: str | Named, paths: str | Iterable[str] = (), pinned: bool = False) -> Placement:
         """Keeps the dataset, or some `paths` of it, cached in these clusters. A later call replaces the choice.
@@ -309,17 +390,26 @@ class Dataset(Resource, Steps):
         return Resource._create(self._hub, kind, manifest, exist_ok=exist_ok)
 
     def mount(
-        self, directory: StrPath, *, cluster: str | Named | None = None, read_only: bool = False, timeout: float = 120
+        self,
+        directory: StrPath,
+        *,
+        cluster: str | Named | None = None,
+        node: str | None = None,
+        read_only: bool = False,
+        timeout: float = 120,
     ) -> Mount:
         """Shows the dataset as a directory until the mount is deleted. The agent needs root for this.
 
         Args:
             directory: A new or empty directory.
             cluster: Default: a member on this machine, preferably one that has the dataset cached.
+            node: A node of `cluster`. Default: the machine of its agent.
             read_only: Even if the dataset is writable.
             timeout: Seconds to wait.
 
         """
+        if node and not cluster:
+            raise ValueError("node needs cluster")
         path = Path(os.path.abspath(os.path.expanduser(directory)))
         read_only = read_only or self.pinned is not None
         self._flush_own_writes()
@@ -330,7 +420,7 @@ class Dataset(Resource, Steps):
             raise FileExistsError(f"{path} is not empty, and a mount would hide its files")
         member = name_of(cluster) if cluster else self._best_local_cluster()
         spec = {"dataset": self.name, "cluster": member, "directory": str(path), "readOnly": read_only}
-        spec |= compact(version=self._ref())
+        spec |= compact(version=self._ref(), node=node)
         manifest = kinds.MOUNT.manifest(self.namespace, None, spec, generateName=f"{self.name[:50]}-")
         try:
             mount = Mount._create(self._hub, kinds.MOUNT, manifest, wait=timeout)
@@ -338,7 +428,7 @@ class Dataset(Resource, Steps):
             if read_only:
                 raise
             # A share allows only this.
-            return self.mount(path, cluster=member, read_only=True, timeout=timeout)
+            return self.mount(path, cluster=member, node=node, read_only=True, timeout=timeout)
         expire_views()
         return mount
 

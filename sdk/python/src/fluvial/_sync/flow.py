@@ -30,6 +30,7 @@ if TYPE_CHECKING:
 
 DRY_RUN_TTL_SECONDS = 600
 CHECKED_PATHS = 20
+RestoreTier = Literal["bulk", "standard", "expedited"]
 
 
 class Steps(ABC):
@@ -48,6 +49,8 @@ class Steps(ABC):
         parallelism: int | None = None,
         max_cost: float | None = None,
         max_delete: int | None = None,
+        storage_class: str | None = None,
+        restore_archived: bool | RestoreTier = False,
         **options: Unpack[StepOptions],
     ) -> Flow:
         """Makes a verified copy of the dataset.
@@ -60,6 +63,8 @@ class Steps(ABC):
             parallelism: A fixed number of streams. Default: as many as the line and the stores take.
             max_cost: Fail without copying if all targets together cost more, or if the cost is unknown.
             max_delete: Keep the previous copy if more files have left the source. Default: half.
+            storage_class: As for `sync`.
+            restore_archived: As for `sync`.
             options: See `StepOptions`.
 
         """
@@ -67,7 +72,7 @@ class Steps(ABC):
         spec = compact(
             to=target, mode=mode, verify=verify, parallelism=parallelism, maxCost=max_cost, maxDelete=max_delete
         )
-        return self._migration("migrate", spec, options)
+        return self._migration("migrate", spec | _classes(storage_class, restore_archived), options)
 
     def sync(
         self,
@@ -86,6 +91,8 @@ class Steps(ABC):
         parallelism: int | None = None,
         max_cost: float | None = None,
         dry_run: bool = False,
+        storage_class: str | None = None,
+        restore_archived: bool | RestoreTier = False,
         **options: Unpack[StepOptions],
     ) -> Flow:
         """Brings a plain copy at a fixed path up to date, writing only what has changed.
@@ -94,7 +101,7 @@ class Steps(ABC):
             to: A storage or its name, or a list of them.
             path: The directory in it. Default: that of the last sync, or the dataset's name.
             follow: Keep going until cancelled, so that no later step ever starts.
-            interval: The seconds between the passes of `follow`. Default: by how long a pass takes.
+            interval: The seconds between the full listings of `follow`. Default: from 10, up to 600 while idle.
             max_delete: Stop if more files would be removed. Default: half.
             allow_empty: Let a source without files empty the copy.
             allow_stale: If the source cannot be listed, read another copy instead of failing.
@@ -105,6 +112,8 @@ class Steps(ABC):
             parallelism: A fixed number of streams. Default: as many as the line and the stores take.
             max_cost: Fail without copying if the changes cost more, or if the cost is unknown.
             dry_run: Write nothing; the run's `report()` lists what would change.
+            storage_class: That of the objects that it writes, such as `STANDARD_IA`. Default: the storage's.
+            restore_archived: Restore archived objects and wait for them, which can take days. `True` is `bulk`.
             options: See `StepOptions`.
 
         """
@@ -118,7 +127,7 @@ class Steps(ABC):
         spec |= _enabled(takeOver=take_over)
         if follow:
             spec["follow"] = compact(intervalSeconds=interval)
-        return self._migration("sync", spec, options)
+        return self._migration("sync", spec | _classes(storage_class, restore_archived), options)
 
     def verify(
         self,
@@ -158,6 +167,12 @@ class Steps(ABC):
         source_lost: bool = False,
         read_source: bool = False,
         allow_left_out: bool = False,
+        relocate_tables: bool = False,
+        verify: Literal["checksum", "read-back"] = "checksum",
+        parallelism: int | None = None,
+        max_cost: float | None = None,
+        storage_class: str | None = None,
+        restore_archived: bool | RestoreTier = False,
         **options: Unpack[StepOptions],
     ) -> Flow:
         """Syncs until both ends are equal, then makes the copy the dataset's source.
@@ -174,13 +189,21 @@ class Steps(ABC):
             source_lost: The source is gone: verify a copy and make it the source as it is. Without `to`, that is
                 the copy with the latest version.
             read_source: Read every file at both ends in the first pass, and compare the objects' metadata and tags.
-            allow_left_out: Switch although the source has entries that the dataset cannot hold.
+            allow_left_out: Switch despite entries that the dataset cannot hold, or tables that cannot be relocated.
+            relocate_tables: Write metadata for Iceberg tables at their new place. `run.status["tables"]` names it.
+            verify: As for `sync`.
+            parallelism: As for `sync`.
+            max_cost: As for `sync`.
+            storage_class: As for `sync`.
+            restore_archived: As for `sync`.
             options: See `StepOptions`.
 
         """
         spec = compact(mode="cutover", deadlineSeconds=deadline, maxDelete=max_delete)
         spec |= _enabled(allowEmpty=allow_empty, keepForeign=keep_foreign, deleteBefore=delete_before)
         spec |= _enabled(readSource=read_source, allowLeftOut=allow_left_out, sourceLost=source_lost)
+        spec |= compact(verify=verify, parallelism=parallelism, maxCost=max_cost)
+        spec |= _enabled(relocateTables=relocate_tables) | _classes(storage_class, restore_archived)
         return self._migration("cutover", {"to": _in_storage(to, path), "undo": undo, **spec}, options)
 
     def _migration(self, name: str, spec: dict[str, Any], options: StepOptions) -> Flow:
@@ -292,6 +315,7 @@ class Steps(ABC):
         snapshot: str | None = None,
         from_dataset: str | None = None,
         paths: str | Iterable[str] = (),
+        parallelism: int | None = None,
         **options: Unpack[StepOptions],
     ) -> Flow:
         """Restores a snapshot. For a dataset that does not exist, begin with `client.flow(name)`.
@@ -304,6 +328,7 @@ class Steps(ABC):
             snapshot: A snapshot's ID or its start. Default: the newest.
             from_dataset: Use the newest snapshot of this `NAME` or `NAMESPACE/NAME`.
             paths: The files and directories to restore. Default: all.
+            parallelism: The number of streams. Default: 16.
             options: See `StepOptions`.
 
         """
@@ -320,6 +345,7 @@ class Steps(ABC):
             snapshot=snapshot,
             fromDataset=from_dataset,
             paths=as_list(paths),
+            parallelism=parallelism,
         )
         return flow._then("restore", kinds.RESTORE, spec, options)
 
@@ -487,6 +513,10 @@ class Flow(Steps):
 
 def _enabled(**flags: bool) -> dict[str, bool]:
     return {name: True for name, is_set in flags.items() if is_set}
+
+
+def _classes(storage_class: str | None, restore: bool | RestoreTier) -> Json:
+    return compact(storageClass=storage_class, restoreArchived="bulk" if restore is True else restore or None)
 
 
 def _in_storage(storage: str | Named | Sequence[str | Named] | None, path: str | None = None) -> dict[str, Any]:

@@ -14,9 +14,10 @@ from .. import _host
 from .. import _kinds as kinds
 from .._fs.changes import SCAN_SECONDS
 from .._fs.session import expire_views
+from .._program import option_flags
 from .._query import QueryResult, bind
 from .._rules import Stall
-from .._specs import selects
+from .._specs import BackendOptions, Named, Names, name_of, names_of, selects
 from .._util import Json, compact, sleep
 from ..errors import FluvialWarning, Forbidden, NotFound, NotReady, Timeout, Unavailable
 from .objects import SOCKET_NAME
@@ -40,13 +41,25 @@ class Cluster(Resource):
         """`Pending`, `Ready`, `Suspect`, `Unreachable` or `Leaving`."""
         return str(self.status.get("state", "Pending"))
 
+    def approve(self) -> Self:
+        """Admits a cluster that has registered itself. To deny it, delete it."""
+        return self.patch({"spec": {"approval": "Approved"}})
+
+    def nodes(self) -> list[Json]:
+        """Its nodes that cache data, as it last reported them. Runs the program."""
+        return list(self._command("node list", output="json"))
+
+    def remove_node(self, name: str) -> None:
+        """Removes a node and revokes its certificates. Runs the program."""
+        self._command("node remove", name)
+
     def drain(self, drained: bool = True) -> Self:
         """Stops new work here and moves caches elsewhere. `False` undoes it."""
         return self.patch({"spec": {"drain": drained}})
 
 
 class Storage(Resource):
-    """A directory or bucket that datasets can be migrated to."""
+    """A directory or bucket for copies of datasets."""
 
     _shown = ("uri", "cluster")
     _left = ""
@@ -68,6 +81,18 @@ class Storage(Resource):
             raise Unavailable(f"Storage {self.name!r} was not checked: {answer['message']}")
         if not answer["writable"]:
             raise self._not_ready(answer["message"], "NotWritable")
+
+    def diagnose(self, *, clusters: Names = ()) -> Json:
+        """Has `clusters`, or those that use it, try every call that Fluvial needs. Runs the program.
+
+        Returns `ok`, and `clusters` with the outcome of their `calls` and the permissions that are missing.
+        """
+        return dict(self._command("storage check", check=False, cluster=names_of(clusters), output="json"))
+
+    def set(self, *, cluster: str | Named | None = None, options: BackendOptions | None = None) -> Self:
+        """Gives a bucket another cluster, or replaces the given options and keys. Runs the program."""
+        self._command("storage set", cluster=cluster and name_of(cluster), **option_flags(options))
+        return self.refresh()
 
     def drain(self, drained: bool = True, *, wait: bool = True, timeout: float = 86400) -> Self:
         """Moves its copies, with the versions that they keep, to other storages. It then takes no more.
@@ -233,10 +258,10 @@ class Mount(Resource):
     def __exit__(self, *_: object) -> None:
         self.delete()
 
-    def delete(self, *, wait: bool = True, timeout: float = 60) -> None:
+    def delete(self, *, wait: bool = True, timeout: float = 60, remove_copies: bool = False) -> None:
         """Unmounts the dataset. Open files stay usable. It waits until what was written can be read."""
         deadline = time.monotonic() + timeout
-        super().delete(wait=wait, timeout=timeout)
+        super().delete(wait=wait, timeout=timeout, remove_copies=remove_copies)
         while wait and self._is_mounted_here():
             if time.monotonic() > deadline:
                 raise Timeout(f"{self.path} is still mounted after {timeout:g} s: its agent may be down")

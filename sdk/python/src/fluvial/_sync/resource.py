@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
-from .._kinds import SECRET, Kind
+from .._kinds import EVENT, SECRET, Kind
 from .._specs import Backend, Selector, contains, selector_text, with_keys_in_default
 from .._util import Json, backoff, sleep
 from ..errors import (
@@ -100,11 +100,26 @@ class Resource:
         """Sets labels. `None` removes one."""
         return self.patch({"metadata": {"labels": dict(labels)}})
 
-    def delete(self, *, wait: bool = True, timeout: float = 600) -> None:
-        """Deletes the object, if it still exists. A dataset's sources and its copies in storages stay."""
+    def events(self) -> list[Json]:
+        """What has happened to it lately, each with `type`, `reason` and `message`."""
+        about = f"involvedObject.name={self.name},involvedObject.uid={self.uid}"
+        return (self._hub.collect(EVENT.collection(self.namespace or "*"), fieldSelector=about))[0]
+
+    def plan_delete(self) -> str:
+        """Says what `delete` would do, such as what would stop without an AccessGrant. Runs the program."""
+        return str(self._command(f"delete {self._kind.plural}", dry_run=True))
+
+    def delete(self, *, wait: bool = True, timeout: float = 600, remove_copies: bool = False) -> None:
+        """Deletes the object, if it still exists. A dataset's sources stay.
+
+        The copies of a dataset, storage, cluster or namespace stay too, without `remove_copies`. That runs the program.
+        """
         with suppress(NotFound):
-            self.refresh()
-            self._hub.request("DELETE", self._path, {"preconditions": {"uid": self.uid}})
+            if remove_copies:
+                self._command(f"delete {self._kind.plural}", remove_copies=True, timeout=timeout)
+            else:
+                self.refresh()
+                self._hub.request("DELETE", self._path, {"preconditions": {"uid": self.uid}})
             if wait:
                 for _ in self._poll("deleted", timeout):
                     pass
@@ -147,6 +162,11 @@ class Resource:
             raise NotFound(f"{self.kind} {self.name!r} was deleted, and another has its name now", "NotFound", 404)
         self.manifest = manifest
         return self
+
+    def _command(self, command: str, /, *names: str, **flags: Any) -> Any:
+        """Runs a command of the program on this object, unless another has taken its name."""
+        self.refresh()
+        return self._hub.command(command, self.name, *names, namespace=self.namespace or None, **flags)
 
     def _request_work(self, annotation: str, prefix: str = "") -> str:
         """Sets an annotation that controllers act on. They echo the returned ID in the status."""
@@ -198,7 +218,7 @@ class Resource:
             if not exist_ok:
                 raise
             resource, is_new = cls._get(hub, kind, namespace, name), False
-            if not contains(with_keys_in_default(resource.spec), with_keys_in_default(manifest["spec"])):
+            if not contains(with_keys_in_default(resource.spec), with_keys_in_default(manifest.get("spec", {}))):
                 message = f"{error} with other settings: delete it, or change it with patch()"
                 raise AlreadyExists(message, error.reason, error.code) from None
         try:

@@ -156,10 +156,7 @@ class Run(Resource):
         for name in (self.refresh())._operations():
             rows += (self.step(name)).report()
         if self._kind in (kinds.MIGRATE, kinds.BACKUP, kinds.RESTORE):
-            response = self._hub.send("GET", f"{self._path}/report")
-            rows = [json.loads(line) for line in response.content.splitlines()]
-            if rows and "error" in rows[-1]:
-                raise FluvialError(f"the report of {self.name!r} cannot be read whole: {rows[-1]['error']}")
+            rows = self._hub.rows(f"{self._path}/report")
         return rows
 
     def step(self, name: str) -> Run:

@@ -18,12 +18,13 @@ from typing import Any
 
 import httpx2
 
+from .. import _program
 from .._config import Config, Options
 from .._hubs import HEADER
 from .._kinds import Kind, api_path
 from .._util import Json, backoff, call, compact, sleep
 from .._version import __version__
-from ..errors import ApiError, ConfigError, FluvialWarning, Invalid, NotFound, Unavailable, from_response
+from ..errors import ApiError, ConfigError, FluvialError, FluvialWarning, Invalid, NotFound, Unavailable, from_response
 
 # Long enough for a few elections.
 RETRY_SECONDS = 15.0
@@ -170,6 +171,21 @@ class Transport:
             raise self._unreachable(cause, self.config.hubs.current) from None
         if any(pending):
             yield "".join(pending)
+
+    def rows(self, path: str, **query: Any) -> list[Json]:
+        """A response with an object on each line. The hub reports a failure midway in the last."""
+        rows = [json.loads(line) for line in (self.send("GET", path, query=query)).content.splitlines()]
+        if rows and "error" in rows[-1]:
+            *_, name, what = path.split("/")
+            raise FluvialError(f"the {what} of {name!r} cannot be read whole: {rows[-1]['error']}")
+        return rows
+
+    def command(self, command: str, /, *names: str, check: bool = True, **flags: Any) -> Any:
+        """Runs a command of the program as this user. Gives its text, or its value with `output="json"`."""
+        if not self._verified:
+            self._verify()
+        text = call(_program.run, self.config, command, names, flags, check)
+        return json.loads(text) if flags.get("output") == "json" else text
 
     def collect(self, path: str, **query: Any) -> tuple[list[Json], str]:
         """All pages of a list, and its revision."""
