@@ -75,6 +75,13 @@ pub fn free_port() -> u16 {
     ports.find(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok()).expect("no free port on loopback")
 }
 
+/// A loopback `HOST:PORT` that refuses connections for as long as the socket is kept.
+pub fn closed_address() -> (String, tokio::net::TcpSocket) {
+    let socket = tokio::net::TcpSocket::new_v4().expect("failed to open a socket");
+    socket.bind((Ipv4Addr::LOCALHOST, 0).into()).expect("no free port on loopback");
+    (socket.local_addr().expect("the socket is bound").to_string(), socket)
+}
+
 /// Test executables are `target/PROFILE/deps/NAME-HASH`, binaries `target/PROFILE/NAME`.
 fn beside_this_test() -> PathBuf {
     let this = std::env::current_exe().expect("failed to get the test executable's path");

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use fluvial_model::kinds::DatasetMount;
 use fluvial_model::resource::Resource as _;
+use fluvial_tests::bed::closed_address;
 use fluvial_tests::federation::{Api, DEADLINE, Federation, Up};
 use fluvial_tests::minio::Minio;
 use fluvial_tests::mount::{HomeKind, Mounted, kill, mount_processes, peak, writable_dataset};
@@ -477,9 +478,11 @@ fn rejected_writable_mount_suggests_a_fix() {
     api.kubectl(&["patch", "dataset", "set", "--type", "merge", "-p", &patch.to_string()]).unwrap();
     let output = refused(&api, "set", "a", "three");
     assert!(output.contains("copies are never written") && output.contains("\"store\""), "{output}");
-    let yaml = "{apiVersion: data.fluid.io/v1alpha1, kind: Dataset, metadata: {name: web}, spec: {accessModes:                 [ReadWriteMany], mounts: [{mountPoint: 'https://example.com/x', name: x}]}}";
-    api.apply(yaml).unwrap();
+    let yaml = "{apiVersion: data.fluid.io/v1alpha1, kind: Dataset, metadata: {name: web}, spec: {accessModes: \
+        [ReadWriteMany], mounts: [{mountPoint: 'https://SERVER/x', name: x}]}}";
+    let (closed, _socket) = closed_address();
+    api.apply(&yaml.replace("SERVER", &closed)).unwrap();
     let output = refused(&api, "web", "a", "four");
-    assert!(output.contains("https://example.com/x cannot be written"), "{output}");
+    assert!(output.contains(&format!("https://{closed}/x cannot be written")), "{output}");
     federation.member_arguments.clear();
 }

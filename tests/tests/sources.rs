@@ -5,6 +5,7 @@ mod remote;
 use std::fs;
 use std::path::Path;
 
+use fluvial_tests::bed::closed_address;
 use fluvial_tests::federation::Up;
 use fluvial_tests::hdfs::Hdfs;
 use fluvial_tests::minio::Minio;
@@ -54,15 +55,18 @@ fn a_dataset_on_hdfs_goes_to_s3_and_to_a_path_and_is_mounted() {
 fn read_only_sources_cannot_be_storages_and_errors_are_reported() {
     let up = Up::start(1, &["onprem"]);
     let api = &up.api;
-    for uri in ["webhdfs://localhost:9870/homes", "https://mirror.example.org/homes/"] {
+    let (closed, _socket) = closed_address();
+    let away = &format!("webhdfs://{closed}/data");
+    for uri in [away, &format!("https://{closed}/homes/")] {
         let refused = api.fluvial(&["storage", "create", "st", "--uri", uri, "--cluster", "onprem"]).unwrap_err();
         assert!(refused.contains("spec.uri") && refused.contains("read-only"), "{refused}");
     }
-    let refused = api.fluvial(&["dataset", "create", "d", "--mount", "https://user:hunter2@host/x"]).unwrap_err();
+    let refused =
+        api.fluvial(&["dataset", "create", "d", "--mount", &format!("https://user:hunter2@{closed}/x")]).unwrap_err();
     assert!(refused.contains("credentials") && !refused.contains("hunter2"), "{refused}");
-    api.fluvial(&["dataset", "create", "away", "--mount", "webhdfs://127.0.0.1:1/data"]).unwrap();
+    api.fluvial(&["dataset", "create", "away", "--mount", away]).unwrap();
     let scanned = api.wait_until("dataset", "away", "/status/conditions", |conditions| {
         conditions.to_string().contains("cannot be reached")
     });
-    assert!(scanned.to_string().contains("webhdfs://127.0.0.1:1/data"), "{scanned}");
+    assert!(scanned.to_string().contains(away.as_str()), "{scanned}");
 }

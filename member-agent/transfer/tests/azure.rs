@@ -144,7 +144,8 @@ async fn probe_errors_are_specific_and_hide_secrets() {
     let unsigned = probe(&azurite.unsigned(azurite.port, "x"), Access::Read).await;
     assert!(unsigned.is_err(), "{unsigned:?}");
     let mut nowhere = with("sas_token", &token);
-    nowhere.options.insert("endpoint".into(), format!("http://127.0.0.1:1/{ACCOUNT}"));
+    let (closed, _reservation) = reserve_port();
+    nowhere.options.insert("endpoint".into(), format!("http://127.0.0.1:{closed}/{ACCOUNT}"));
     let nowhere = probe(&nowhere, Access::Read).await;
     assert!(matches!(nowhere, Err(TransferError::Unreachable { .. })), "{nowhere:?}");
     assert!(!format!("{nowhere:?}").contains("sig="), "{nowhere:?}");

@@ -346,9 +346,8 @@ async fn probe_errors_are_specific() {
     unsigned.secrets.clear();
     let unsigned = probe(&unsigned, Access::Read).await;
     assert!(matches!(unsigned, Err(TransferError::Denied { .. })), "{unsigned:?}");
-    let mut nowhere = minio.location("x");
-    nowhere.options.insert("endpoint".into(), "http://127.0.0.1:1".into());
-    let nowhere = probe(&nowhere, Access::Read).await;
+    let (closed, _reservation) = reserve_port();
+    let nowhere = probe(&minio.location_at(closed, "x"), Access::Read).await;
     assert!(matches!(nowhere, Err(TransferError::Unreachable { .. })), "{nowhere:?}");
     let gone = probe(&local(&bench.path("gone")), Access::Read).await;
     assert!(matches!(gone, Err(TransferError::NotFound { .. })), "{gone:?}");

@@ -65,7 +65,7 @@ pub fn bed(name: &str) -> PathBuf {
 
 /// A loopback port for a server that is about to start, and a socket that keeps the kernel from assigning the port to
 /// another test meanwhile. The socket does not listen, so a server that sets `SO_REUSEADDR` can bind beside it.
-fn reserve_port() -> (u16, tokio::net::TcpSocket) {
+pub fn reserve_port() -> (u16, tokio::net::TcpSocket) {
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.set_reuseaddr(true).unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
