@@ -276,8 +276,8 @@ spec:
                     format: int64
                     minimum: 0
                     description: |-
-                      The pause between full passes. By default five times as long as the last one took, from 10 s to 10 min. A rescan
-                      ends it early, and change notifications cause passes in between.
+                      The pause between full passes. By default five times as long as the last one took, at least 10 s, and doubling
+                      up to 10 min while they find nothing. A rescan ends it early. Notifications and watched folders cause passes in between.
                     maximum: 4294967295
                 description: With mode `sync`.
               repair:
@@ -299,7 +299,20 @@ spec:
                 maximum: 4294967295
               allowLeftOut:
                 type: boolean
-                description: 'With mode `cutover`: switch although the source has entries that the dataset cannot hold.'
+                description: 'With mode `cutover`: switch although the source has entries that the dataset cannot hold, or tables that cannot be relocated.'
+              relocateTables:
+                type: boolean
+                description: 'With mode `cutover`: write metadata that makes Iceberg tables read and write their new place.'
+              restoreArchived:
+                type: string
+                enum:
+                - bulk
+                - standard
+                - expedited
+                description: Have the source restore its archived objects at this speed, wait for them, and copy them.
+              storageClass:
+                type: string
+                description: The storage class of the objects that it writes, in place of the target's option `storage_class`.
               oldSource:
                 type: boolean
                 description: 'With mode `verify`: compare the sources that a cutover has left with what it copied, in place of checking copies.'
@@ -981,7 +994,8 @@ spec:
             description: |-
               Fluid's fields, plus `to.storage`, `to.storages`, `to.externalStorage.options`, `mode`, `verify`, `maxCost`, `dryRun`, `pause`,
               `cancel`, `priority`, `trigger`, `maxDelete`, `follow`, `repair`, `undo`, `deadlineSeconds`,
-              `allowEmpty`, `allowStale`, `keepForeign`, `deleteBefore`, `allowLeftOut`, `oldSource`, `readSource`, `sourceLost`, `maxReplace`.
+              `allowEmpty`, `allowStale`, `keepForeign`, `deleteBefore`, `allowLeftOut`, `oldSource`, `readSource`, `sourceLost`, `maxReplace`,
+              `relocateTables`, `restoreArchived`, `storageClass`.
             required:
             - from
             - to
@@ -1364,6 +1378,59 @@ spec:
                           type: number
                           format: double
                       x-kubernetes-preserve-unknown-fields: true
+                  idleMonth:
+                    type: object
+                    properties:
+                      listings:
+                        type: integer
+                        format: int64
+                        description: How often each end is listed.
+                      requests:
+                        type: array
+                        items:
+                          description: The requests to one object store.
+                          type: object
+                          properties:
+                            uri:
+                              type: string
+                            reads:
+                              type: integer
+                              format: int64
+                            writes:
+                              description: Copies and listings included.
+                              type: integer
+                              format: int64
+                            cost:
+                              description: Absent if no Storage has prices for them.
+                              type: number
+                              format: double
+                          x-kubernetes-preserve-unknown-fields: true
+                      queueRequests:
+                        type: integer
+                        format: int64
+                        description: To the SQS queues of the sources.
+                    description: What a follower asks of the stores in 30 days without a change.
+                    x-kubernetes-preserve-unknown-fields: true
+                  archived:
+                    type: object
+                    properties:
+                      files:
+                        type: integer
+                        format: int64
+                      bytes:
+                        type: integer
+                        format: int64
+                      cost:
+                        type: number
+                        format: double
+                        description: Of restoring them; absent if it is unknown. With `restoreArchived` it is part of the plan's cost.
+                    description: The objects that the source must restore before they can be copied.
+                    x-kubernetes-preserve-unknown-fields: true
+                  staysBehind:
+                    type: array
+                    items:
+                      type: string
+                    description: 'In a dry run from a whole bucket: what it has that is not copied.'
                   reasons:
                     type: array
                     items:
@@ -1433,7 +1500,7 @@ spec:
                   lagSeconds:
                     type: integer
                     format: int64
-                    description: The seconds since then, or since the operation was created, to within 10 s or a tenth.
+                    description: The seconds since then, or since the operation was created, to within 10 s or a tenth. Watches and polls bound it.
                   passes:
                     type: integer
                     format: int64
@@ -1483,6 +1550,62 @@ spec:
                           type: boolean
                       x-kubernetes-preserve-unknown-fields: true
                     description: For each target that has recently lost files.
+                  watch:
+                    type: string
+                    description: Whether the folders among the sources are watched, or why not.
+                  watchCursor:
+                    type: string
+                    description: How far the reports of that watch have been read.
+                  changedPrefixes:
+                    type: array
+                    items:
+                      type: string
+                    description: What it has reported for the next pass.
+                  passPrefixes:
+                    type: array
+                    items:
+                      type: string
+                    description: What it has reported for the pass that is due or running.
+                  restedTime:
+                    type: string
+                    format: date-time
+                    description: Until then, its reports cause no full pass.
+                  quietTime:
+                    type: string
+                    format: date-time
+                    description: Full passes have found nothing since then.
+                  wasNotified:
+                    type: boolean
+                    description: Reported changes were copied since the last full pass.
+                  polls:
+                    type: object
+                    properties:
+                      afterPass:
+                        type: integer
+                        format: int64
+                        description: The pass after which they began, how long it took, and how long nothing had changed by then.
+                      passSeconds:
+                        type: integer
+                        format: int64
+                      quietSeconds:
+                        type: integer
+                        format: int64
+                      fingerprint:
+                        type: string
+                        description: Their hash when the last pass became due.
+                      replacePasses:
+                        type: boolean
+                        description: A full pass has found the ends equal, and the hash is still the same.
+                    description: The listings that agents make by themselves for a quiet follower. They report only when their hash changes.
+                    x-kubernetes-preserve-unknown-fields: true
+                  lagBoundSeconds:
+                    type: integer
+                    format: int64
+                    description: The lag for as long as a watch or polls report no change.
+                  lagTime:
+                    type: string
+                    format: date-time
+                    description: What the lag counts from since they have ceased to, if that is after `syncedTime`.
                 description: How far behind its source a followed mirror is.
                 x-kubernetes-preserve-unknown-fields: true
               targets:
@@ -1624,6 +1747,59 @@ spec:
                                 type: number
                                 format: double
                             x-kubernetes-preserve-unknown-fields: true
+                        idleMonth:
+                          description: What a follower asks of the stores in 30 days without a change.
+                          type: object
+                          properties:
+                            listings:
+                              description: How often each end is listed.
+                              type: integer
+                              format: int64
+                            requests:
+                              type: array
+                              items:
+                                description: The requests to one object store.
+                                type: object
+                                properties:
+                                  uri:
+                                    type: string
+                                  reads:
+                                    type: integer
+                                    format: int64
+                                  writes:
+                                    description: Copies and listings included.
+                                    type: integer
+                                    format: int64
+                                  cost:
+                                    description: Absent if no Storage has prices for them.
+                                    type: number
+                                    format: double
+                                x-kubernetes-preserve-unknown-fields: true
+                            queueRequests:
+                              description: To the SQS queues of the sources.
+                              type: integer
+                              format: int64
+                          x-kubernetes-preserve-unknown-fields: true
+                        archived:
+                          description: The objects that the source must restore before they can be copied.
+                          type: object
+                          properties:
+                            files:
+                              type: integer
+                              format: int64
+                            bytes:
+                              type: integer
+                              format: int64
+                            cost:
+                              description: Of restoring them; absent if it is unknown. With `restoreArchived` it is part of the plan's cost.
+                              type: number
+                              format: double
+                          x-kubernetes-preserve-unknown-fields: true
+                        staysBehind:
+                          description: 'In a dry run from a whole bucket: what it has that is not copied.'
+                          type: array
+                          items:
+                            type: string
                         reasons:
                           description: Why this route, and why not the others.
                           type: array
@@ -1773,6 +1949,26 @@ spec:
                 items:
                   type: string
                 description: 'After a cutover: the paths in the mirror that it has left out of the dataset.'
+              tables:
+                type: array
+                items:
+                  description: A table that names its files by absolute paths.
+                  type: object
+                  properties:
+                    path:
+                      description: Its directory in the dataset; `.` is the top.
+                      type: string
+                    metadata:
+                      description: The URI of the metadata file to register, once that is written.
+                      type: string
+                    from:
+                      description: The name of the metadata file that it is made from, which should be the one in the table's catalog.
+                      type: string
+                    problem:
+                      description: Why it cannot be relocated.
+                      type: string
+                  x-kubernetes-preserve-unknown-fields: true
+                description: 'With `relocateTables`: the first 100 tables, those with a problem first. After the switch the report has all.'
               passes:
                 type: object
                 properties:
@@ -1845,6 +2041,20 @@ spec:
                             format: int64
                         description: 'Inside the target''s Storage: renamed, or taken from the previous copy.'
                         x-kubernetes-preserve-unknown-fields: true
+                      archived:
+                        type: array
+                        items:
+                          description: Contents of files, and the requests that carry them.
+                          type: object
+                          properties:
+                            bytes:
+                              type: integer
+                              format: int64
+                            requests:
+                              type: integer
+                              format: int64
+                          x-kubernetes-preserve-unknown-fields: true
+                        description: 'At each source: the archived objects that the target lacks, with one request for each. Empty if there are none.'
                     description: What that pass would move.
                     x-kubernetes-preserve-unknown-fields: true
                   roundTime:
@@ -1872,6 +2082,9 @@ spec:
                   result:
                     type: string
                     description: The result of a cutover that has switched, and waits for the scan of its new source.
+                  relocated:
+                    type: boolean
+                    description: It has relocated its tables since.
                 description: What the controller remembers between the passes of an operation.
                 x-kubernetes-preserve-unknown-fields: true
               infos:

@@ -559,6 +559,9 @@ spec:
                       maximum: 4294967295
                   x-kubernetes-preserve-unknown-fields: true
                 description: Where the latest of those changes are. One that is missing here may be anywhere.
+              queueCursor:
+                type: string
+                description: How far the notifications from the sources' queues have been counted.
               fullScanTime:
                 type: string
                 format: date-time
