@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use fluvial_base::manifest::Root;
-use fluvial_base::transfer::Changes;
+use fluvial_base::transfer::{Changes, MirrorRules};
 use fluvial_transfer::kept::Keep;
-use fluvial_transfer::{BlockStore, CopyJob, CopyReport, Location, Scan, ScanHistory, copy};
+use fluvial_transfer::{BlockStore, CopyJob, CopyReport, Location, Mode, Scan, ScanHistory, copy};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio_util::sync::CancellationToken;
@@ -74,7 +74,8 @@ async fn a_notified_pass_trusts_neither_another_folder_nor_an_earlier_dry_run() 
     let (context, root, target) = (bench.context(), bench.path("source"), bench.path("mirror"));
     let job = |last: Option<&CopyReport>| mirror(&local(&root), &local(&target), last);
     let notified = async |last: Option<&CopyReport>| {
-        let job = CopyJob { keeps_listings: true, changed_prefixes: vec!["a/.".into()], ..job(last) };
+        let mode = Mode::Mirror { previous: last.map(|last| last.root), rules: MirrorRules::default() };
+        let job = CopyJob { mode, keeps_listings: true, changed_prefixes: vec!["a/.".into()], ..job(last) };
         copy(job, context.clone()).await.unwrap()
     };
     ["a", "b", "c", "d"].into_iter().for_each(|name| write(&root, name, name.as_bytes(), 0o644, 1));
