@@ -26,7 +26,7 @@ use serde_json::json;
 
 pub(crate) use self::common::{name_and_version, path, scanned, totals};
 use self::common::{options_secret, wait_for_scan};
-pub(crate) use self::mounts::location_uri;
+pub(crate) use self::mounts::target_uri;
 use super::options::{self, Options, SplitOptions};
 use super::{delete, report};
 use crate::args::{Namespace, duration, pair};

@@ -17,7 +17,7 @@ use kube::Client;
 use secrecy::ExposeSecret as _;
 use serde_json::{Value, json};
 
-use super::dataset::location_uri;
+use super::dataset::target_uri;
 use super::get::{self, ObjectFilter};
 use super::options::{self, Options, OptionsSecret};
 use crate::args::duration;
@@ -168,7 +168,7 @@ async fn create(client: &Client, mut arguments: Create) -> Result<()> {
         keep_within: arguments.keep_within,
     };
     let options = arguments.options.sorted()?;
-    let uri = location_uri(&arguments.uri).context("--uri")?;
+    let uri = target_uri(&arguments.uri).context("--uri")?;
     if arguments.cluster.is_empty() && uri.starts_with("file://") {
         arguments.cluster = super::cluster::only(client).await?;
     }

@@ -14,7 +14,7 @@ use fluvial_kinds::kinds::{Storage, StorageSpec};
 use fluvial_kinds::resource::Resource as _;
 use kube::Client;
 
-use super::dataset::location_uri;
+use super::dataset::target_uri;
 use super::fleet_keys;
 use super::options::{self, Options, SplitOptions};
 use crate::args::bytes;
@@ -91,7 +91,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         Command::Check(arguments) => return check::run(&client::connect(kubeconfig).await?, arguments).await,
     };
     let spec = StorageSpec {
-        uri: location_uri(&arguments.uri).context("--uri")?,
+        uri: target_uri(&arguments.uri).context("--uri")?,
         capacity_bytes: arguments.capacity,
         cloud: arguments.cloud.unwrap_or_default(),
         region: arguments.region.unwrap_or_default(),

@@ -127,7 +127,7 @@ fn is_scheme(text: &str) -> bool {
 ///
 /// # Errors
 /// If it is neither.
-pub(crate) fn location_uri(location: &str) -> Result<String> {
+fn location_uri(location: &str) -> Result<String> {
     if location.split_once("://").is_some_and(|(scheme, _)| is_scheme(scheme)) {
         return Ok(location.to_owned());
     }
@@ -145,6 +145,21 @@ pub(crate) fn location_uri(location: &str) -> Result<String> {
     })?;
     let folder = folder.to_str().context("the folder's path is not UTF-8")?;
     Ok(format!("file://{folder}"))
+}
+
+/// As for a source, but the folder may be new if it is written as `./NAME` or `../NAME`. A bare name may be a bucket's.
+///
+/// # Errors
+/// If it is no URI, and neither the folder nor, for those forms, its parent exists.
+pub(crate) fn target_uri(location: &str) -> Result<String> {
+    let is_new = (location.starts_with("./") || location.starts_with("../")) && !Path::new(location).exists();
+    match location.trim_end_matches('/').rsplit_once('/').filter(|_| is_new) {
+        Some((parent, name)) => {
+            let parent = location_uri(parent)?;
+            Ok(format!("{}/{name}", parent.strip_suffix('/').unwrap_or(&parent)))
+        }
+        None => location_uri(location),
+    }
 }
 
 #[cfg(test)]
@@ -200,5 +215,11 @@ mod tests {
         assert_eq!(location_uri(".").unwrap(), format!("file://{}", here.display()));
         assert!(location_uri("./no such folder").unwrap_err().to_string().contains("no folder here"));
         assert!(location_uri("").is_err());
+    }
+
+    #[test]
+    fn a_target_may_be_a_new_folder() {
+        assert_eq!(target_uri("./new/").unwrap(), location_uri(".").unwrap() + "/new");
+        assert!(target_uri("bucket").is_err() && target_uri("./missing/new").is_err());
     }
 }
