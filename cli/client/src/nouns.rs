@@ -77,6 +77,7 @@ pub fn add_verbs(mut root: Command) -> Command {
                     .mut_arg(KIND, |kind| kind.long(KIND).hide(true).required(false).default_value(resource));
                 // `dataset delete` takes a name, and no manifest with objects of any kind.
                 let command = match verb {
+                    "list" => command.display_order(0),
                     "delete" => command
                         .mut_arg(KIND, |kind| kind.required_unless_present(Resettable::Reset))
                         .mut_arg("files", |files| files.hide(true))
