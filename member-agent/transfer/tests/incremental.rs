@@ -8,8 +8,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use fluvial_base::manifest::Root;
 use fluvial_base::transfer::{Changes, MirrorRules};
+use fluvial_transfer::copy::Mode;
 use fluvial_transfer::kept::Keep;
-use fluvial_transfer::{BlockStore, CopyJob, CopyReport, Location, Mode, Scan, ScanHistory, copy};
+use fluvial_transfer::{BlockStore, CopyJob, CopyReport, Location, Scan, ScanHistory, copy};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio_util::sync::CancellationToken;
