@@ -13,8 +13,8 @@ mod sqlite;
 mod text;
 mod times;
 
-use rusqlite::Connection;
 use rusqlite::types::{Value, ValueRef};
+use rusqlite::{Connection, ffi};
 
 use self::call::{Call, pure};
 pub use self::collations::TIME_COLLATION;
@@ -22,17 +22,29 @@ pub use self::collations::TIME_COLLATION;
 /// What the names of the functions begin with, except those that SQLite defines.
 pub const PREFIX: &str = "fv_";
 
-/// Adds them all to a connection.
+const LARGE_ARGUMENT_BYTES: usize = 4096;
+
+/// Adds them all to a connection. SQLite checks a deadline only after many calls, so those with a large argument ask `is_late`.
 ///
 /// # Errors
 /// If SQLite does not take one.
-pub fn register(connection: &Connection) -> rusqlite::Result<()> {
+pub fn register(
+    connection: &Connection,
+    is_late: &(impl Fn() -> bool + Clone + Send + 'static),
+) -> rusqlite::Result<()> {
     let all =
         [cast::FUNCTIONS, format::FUNCTIONS, json::FUNCTIONS, numbers::FUNCTIONS, text::FUNCTIONS, times::FUNCTIONS];
     for &(name, arguments, function) in all.into_iter().flatten() {
+        let is_late = is_late.clone();
         connection.create_scalar_function(name, arguments, pure(), move |context| {
             if (0..context.len()).any(|at| context.get_raw(at) == ValueRef::Null) {
                 return Ok(Value::Null);
+            }
+            let is_large = |at| {
+                matches!(context.get_raw(at), ValueRef::Text(bytes) | ValueRef::Blob(bytes) if bytes.len() > LARGE_ARGUMENT_BYTES)
+            };
+            if (0..context.len()).any(is_large) && is_late() {
+                return Err(rusqlite::Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_INTERRUPT), None));
             }
             function(&Call(context)).map_err(|error| rusqlite::Error::UserFunctionError(error.into()))
         })?;

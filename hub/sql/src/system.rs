@@ -67,7 +67,7 @@ fn open(context: &Context, settings: &[(&str, String)]) -> rusqlite::Result<Conn
             database.prepare_cached("INSERT INTO _columns VALUES (?, ?, ?, ?, ?)")?.execute(row)?;
         }
     }
-    crate::functions::register(&database)?;
+    crate::functions::register(&database, &|| false)?;
     Ok(database)
 }
 

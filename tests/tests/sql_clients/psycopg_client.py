@@ -87,7 +87,7 @@ def limits(db):
         with fails("42501"):
             db.execute(sql)
     with fails("0A000", "write UNION ALL"):
-        db.execute("select name from datasets group by rollup (name)")
+        db.execute("select name from datasets group by cube (name)")
     with fails("22012", "nullif"):
         db.execute("select files / 0 from datasets")
     with fails("22000", "several rows"):

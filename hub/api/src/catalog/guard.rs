@@ -200,8 +200,10 @@ impl GuardedConnection {
         connection.busy_timeout(BUSY)?;
         // Sorting and intermediate tables go to files: memory stays bounded, and the deadline bounds the files.
         connection.pragma_update(None, "temp_store", "FILE")?;
-        functions::register(&connection)?;
         let deadline = Arc::new(Mutex::new(Deadline::passed()));
+        let until = Arc::clone(&deadline);
+        let is_late = move || until.lock().unwrap_or_else(PoisonError::into_inner).has_passed();
+        functions::register(&connection, &is_late)?;
         let files = index.map(|index| FileAccess::new(index, row_filter.clone(), Arc::clone(&deadline)));
         if let Some(access) = &files {
             files::register(&connection, access)?;
@@ -232,9 +234,7 @@ impl GuardedConnection {
                 Authorization::Deny
             }
         }))?;
-        let until = Arc::clone(&deadline);
-        connection
-            .progress_handler(STEPS, Some(move || until.lock().unwrap_or_else(PoisonError::into_inner).has_passed()))?;
+        connection.progress_handler(STEPS, Some(is_late))?;
         Ok(Self { connection, denied, deadline, files })
     }
 

@@ -37,7 +37,7 @@ impl Dialect for Grammar {
         supports_in_table_expression, supports_is_operator, supports_limit_comma, supports_nested_comments,
         supports_non_decimal_integer_literals, supports_notnull_operator, supports_numeric_literal_underscores,
         supports_parens_around_table_factor, supports_string_escape_constant, supports_tilde_like_match_operator,
-        supports_unicode_string_literal
+        supports_unicode_string_literal, supports_cross_join_constraint
     }
 
     fn dialect(&self) -> TypeId {

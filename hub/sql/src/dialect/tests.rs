@@ -22,7 +22,7 @@ pub(super) fn context(rules: Rules) -> Context {
 /// The catalog's tables and indexes, after the statements in `rows`.
 pub(super) fn catalog(rows: &str) -> Connection {
     let database = Connection::open_in_memory().unwrap();
-    functions::register(&database).unwrap();
+    functions::register(&database, &|| false).unwrap();
     for table in TABLES {
         let columns: Vec<_> =
             table.columns.iter().map(|it| format!("\"{}\" {}", it.name, it.kind.declared())).collect();
@@ -87,6 +87,7 @@ fn sqlites_statements_get_sqlites_names_and_values() {
         "SELECT sum(files) OVER (ORDER BY (name) ROWS 1 PRECEDING EXCLUDE CURRENT ROW), \
          count(*) OVER (w GROUPS CURRENT ROW EXCLUDE TIES) FROM datasets WINDOW w AS (ORDER BY namespace)",
         "SELECT 1 UNION SELECT 2 INTERSECT SELECT 2",
+        "SELECT count(*) FROM datasets a CROSS JOIN datasets b ON a.name = b.name",
         "SELECT user, time, count, groups FROM audit",
     ] {
         let mut unchanged = Translation::default();
@@ -234,6 +235,14 @@ fn deep_and_growing_statements_end_at_a_limit() {
     {
         assert_eq!(nested(before, after, times).unwrap_err().state, state::PROGRAM_LIMIT_EXCEEDED, "{before}{after}");
     }
+}
+
+#[test]
+fn a_function_of_a_large_value_does_not_start_after_the_deadline() {
+    let database = Connection::open_in_memory().unwrap();
+    functions::register(&database, &|| true).unwrap();
+    let error = database.query_row("SELECT fv_upper(fv_repeat('x', 5000))", [], |_| Ok(())).unwrap_err();
+    assert_eq!(error.sqlite_error_code(), Some(rusqlite::ErrorCode::OperationInterrupted));
 }
 
 #[test]
