@@ -155,3 +155,17 @@ async fn corrupted_symlink_upload_is_detected() {
     .await;
     assert!(matches!(result, Err(TransferError::DigestMismatch { path, .. }) if path == "bin/link"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_read_back_finds_trailing_data() {
+    let (minio, bench) = (Minio::start(), Bench::new());
+    write(&bench.path("source"), "file", b"1", 0o644, 1);
+    let proxy = Proxy::start(minio.port, |asked| match asked.value("range").as_deref() {
+        Some("bytes=0-1") => Act::Reply(206, "12".into()),
+        _ => Act::Pass,
+    });
+    let mut there = job("1", local(&bench.path("source")), minio.location_at(proxy.port, "x"));
+    there.verify = Verify::ReadBack;
+    let copied = copy(there, bench.context()).await;
+    assert!(matches!(copied, Err(TransferError::DigestMismatch { .. })), "{copied:?}");
+}

@@ -233,15 +233,17 @@ impl Reader for Objects {
         length: u64,
     ) -> Result<Bytes, TransferError> {
         let (version, size) = tag.map(|tag| self.version_in(path, tag)).transpose()?.unzip();
-        let length = size.map_or(length, |size| length.min(size.saturating_sub(offset)));
+        let expected = size.map(|size| length.min(size.saturating_sub(offset)));
+        // S3 may have checked no checksum, and a read-back finds trailing data by asking for more than was written.
+        let length = expected.filter(|_| !self.client.is_s3()).unwrap_or(length);
         if length == 0 {
             return Ok(Bytes::new());
         }
         let data = self.service.read(&self.key_to_read(path).await?, version, offset, length).await?;
-        match size {
+        match expected.filter(|expected| *expected > data.len() as u64) {
             // The version has this range, so a store that refuses it has another.
             Some(_) if data.is_empty() => Err(self.changed(path)),
-            Some(_) => self.whole(data, length),
+            Some(expected) => self.whole(data, expected),
             None => Ok(data),
         }
     }
