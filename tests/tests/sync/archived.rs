@@ -37,4 +37,14 @@ fn archived_objects_are_priced_restored_across_a_restart_and_copied() {
         assert_eq!(new.get_object("new", &format!("d/{key}")).unwrap(), key);
         assert_eq!(new.storage_class("new", &format!("d/{key}")).unwrap(), "STANDARD_IA");
     }
+    old.put_object("old", "late", b"late");
+    run(&up.api, "sync d --to new --storage-class GLACIER --wait", 0, "1 added");
+    assert_eq!(new.storage_class("new", "d/late").unwrap(), "GLACIER");
+    old.put_object("old", "late", b"later");
+    run(
+        &up.api,
+        "sync d --to new --storage-class GLACIER --verify read-back --wait",
+        1,
+        "choose another storage class",
+    );
 }

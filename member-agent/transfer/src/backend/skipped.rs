@@ -18,7 +18,9 @@ impl SkipLog {
 
     /// Records an object that the store must restore before it can be read.
     pub(super) fn record_archived(&self, path: impl Display, class: &str) {
-        let message = format!("the object is archived in {class}; restore it in the store first");
+        let message = format!(
+            "the object is archived in {class}; restore it in the store first, or copy with --restore-archived"
+        );
         self.extend([ReportedFile::new(path, Reason::Archived, message)]);
     }
 

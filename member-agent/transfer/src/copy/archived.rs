@@ -11,6 +11,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::shared::Shared;
 use crate::TransferError;
+use crate::backend::advice::ARCHIVED_CODE;
 use crate::backend::bucket::Restore;
 use crate::listing::{Listed, PAGE};
 
@@ -73,6 +74,19 @@ async fn request(shared: &Shared, row: &Listed, tier: RestoreTier) -> Result<Opt
         },
     };
     shared.report(&row.path, Reason::Archived, &format!("it is archived, and cannot be restored: {why}")).map(|()| None)
+}
+
+/// No restore helps a pass that has to read what it writes into an archive.
+pub(super) fn with_advice(shared: &Shared, mut error: TransferError) -> TransferError {
+    if let TransferError::Refused { backend, code, advice, .. } = &mut error
+        && code.as_str() == ARCHIVED_CODE
+        && backend.as_str() == shared.target.name()
+        && shared.job.target.option("storage_class").is_some()
+    {
+        *advice = "an archived object cannot be read back to verify it, or kept for a version; \
+                   choose another storage class, and let a lifecycle rule archive the copy";
+    }
+    error
 }
 
 #[cfg(test)]

@@ -121,7 +121,7 @@ pub(super) async fn run(
     if report.is_ok() && !shared.job.dry_run {
         clear_spool(&shared.journal, &shared.job.id);
     }
-    report
+    report.map_err(|error| archived::with_advice(&shared, error))
 }
 
 /// The last complete copy of the job's series. For a check it counts only if it is the target.
