@@ -14,7 +14,7 @@ check:
     tests/bed/install ruff mypy python-sdk protoc
     ruff check .
     ruff format --check .
-    mypy --strict deploy/release.py tests/table_readers.py tests/upgrade.py tests/sequences
+    mypy --strict deploy/release.py tests/follower_costs.py tests/table_readers.py tests/upgrade.py tests/sequences
     sdk/python/tools/check
     ui/run check
     cargo fmt --all --check
@@ -56,6 +56,12 @@ s3-clients:
     cargo build --locked -p fluvial
     FLUVIAL_BIN=${CARGO_TARGET_DIR:-target}/debug/fluvial PYTHONPATH=sdk/python/src \
       python-sdk -m pytest -p no:cacheprovider -m '' sdk/python/tests/test_s3_clients.py
+
+# Count the listings, store writes and block files of followers over time. Tests $FLUVIAL_BIN if set.
+follower-costs *ARGS:
+    tests/bed/install minio kubectl
+    [[ -n ${FLUVIAL_BIN:-} ]] || cargo build --locked -p fluvial
+    FLUVIAL_BIN=${FLUVIAL_BIN:-${CARGO_TARGET_DIR:-target}/debug/fluvial} python3 tests/follower_costs.py {{ARGS}}
 
 # Delta Lake, Iceberg and Lance read a mirror of tables that they write. CI leaves out their downloads. Tests $FLUVIAL_BIN if set.
 table-readers *ARGS:

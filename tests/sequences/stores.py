@@ -78,7 +78,7 @@ class Stores:
             else:
                 disk.with_name("bind").symlink_to("disk")
         self.bucket = f"run-{uuid.uuid4().hex[:12]}"
-        self.buckets = {"s3": Bucket(servers[0], self.bucket), "provider": Bucket(servers[1], self.bucket)}
+        self.buckets = {name: Bucket(it, self.bucket) for name, it in zip(("s3", "provider"), servers, strict=False)}
         if can_mount:
             subprocess.run(["mount", "--bind", self.local / "disk", self.local / "bind"], check=True)
 
