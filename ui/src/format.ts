@@ -88,6 +88,26 @@ export function withoutRepeats(message: string): string {
   return [...clusters].map(([error, all]) => (all.length > 0 ? `${named(all)}: ${error}` : error)).join('; ');
 }
 
+/** The hub's advice names commands. This names the controls that do the same. */
+export const withControls = (message?: string | null) =>
+  message
+    ?.replace('`fluvial storage create`', '“New Storage”')
+    .replace(/run `fluvial sync [^`]*--to (\S+) --max-delete [^`]*`/g, 'use the dataset’s “Sync…” to $1')
+    .replace(/see `fluvial op report \S+`, and run again with --repair/, 'the dataset’s “Verify” can repair it');
+
+/** An operation's message for a list, where the URI of a copy would push the result out of sight. */
+export const briefly = (message?: string | null, storage?: string | null) =>
+  withControls(message)
+    ?.replace(/(^|; )\w+:\/\/[^;]+? in (?=\S+ (is|was) )/g, '$1the copy in ')
+    .replace(/^\w+:\/\/[^;]+?(?= is up to date)/, storage ? `the copy in ${storage}` : 'the copy')
+    .replace(/([\d.]+)(B|[KMGTPE]iB)(?= transferred)/, (_, size: string, unit: string) =>
+      bytes(Number(size) * 1024 ** UNITS.indexOf(unit)),
+    );
+
+/** The reason `TooManyDeletions` as "Too many deletions". */
+export const inWords = (reason?: string) =>
+  reason?.replace(/(?<=[a-z])[A-Z](?=[a-z])/g, (initial) => ` ${initial.toLowerCase()}`);
+
 export const messageOf = (error: unknown) => (error instanceof Error ? error.message : String(error));
 
 /** A quoted field of CSV, with an apostrophe before what a spreadsheet would take for a formula. */

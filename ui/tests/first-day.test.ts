@@ -49,7 +49,7 @@ pageTest('a folder gets two verified copies, in spite of typing errors', 'overvi
 
   await link(page, 'photos').click();
   await button(page, 'Protect…').click();
-  await shows(page.getByRole('status'), 'only 1 of 2 copies');
+  await shows(page.getByRole('status'), /only 1 of 2 copies.*“New Storage”/);
   await act(page, 'New Storage', 'Create', { Name: 'two', Location: `${fleet.folder}/two` });
   await shows(table(page, 'Planned copies'), 'two');
   await button(page, 'Protect it').click();
@@ -88,6 +88,7 @@ pageTest('a rescan makes a version, and actions take the one on the screen', 'co
   writeFileSync(`${source}/notes.txt`, 'one\nthree\n');
   await act(page, 'Rescan', 'Rescan');
   await versionIs(page, 2);
+  await shows(page.locator('.facts'), 'Copies0Out of date2 copies');
   await page.getByLabel('Version').selectOption('1');
   await act(page, 'Tag version 1', 'Tag', { Tag: 'first' });
   await until(`select 1 from versions where version = 1 and tags like '%first%'`);

@@ -36,11 +36,12 @@ pageTest(
     assert.equal(await link(page, 'trips-update').count(), 0);
     await link(page, 'tiles-check').click();
     await stateIs(page, 'Failed');
+    await shows(page.getByRole('alert'), '“Verify” can repair it');
     await shows(table(page, 'Reported files').getByRole('row'), /Different.*tile-07\.svg/);
     await shows(table(page, 'Reported files').getByRole('row'), /Missing.*tile-19\.svg/);
     await page.goBack();
     await link(page, 'crawl-to-gcp').click();
-    await shows(page.getByRole('alert'), /OverBudget.*2\.32/);
+    await shows(page.getByRole('alert'), /Over budget.*2\.32/);
   },
   { timezoneId },
 );

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { compare, hunks, MAX_EDITS } from '../src/diff.ts';
-import { csvField, withoutRepeats } from '../src/format.ts';
+import { briefly, csvField, withoutRepeats } from '../src/format.ts';
 import { firstRows } from '../src/parquet.ts';
 
 test('saved CSV has no formulas', () => {
@@ -49,4 +49,12 @@ test('an error of several clusters is said once', () => {
     withoutRepeats('a: NotFound: no /x; b: NotFound: no /x; c: Denied: /x; a hint'),
     'a, b: NotFound: no /x; c: Denied: /x; a hint',
   );
+});
+
+test('a list names a copy by its Storage, and keeps the URI of an error', () => {
+  assert.equal(
+    briefly('file:///my disk/p is up to date: 1 added, 163.00B transferred', 'one'),
+    'the copy in one is up to date: 1 added, 163 B transferred',
+  );
+  assert.equal(briefly('s3://b/p cannot be listed', 'one'), 's3://b/p cannot be listed');
 });

@@ -67,6 +67,11 @@ export async function save(
 
   // The dry run comes first, so that a mistake changes no Secret.
   await json(`${path}&dryRun=All`, { method, body }).catch((error: unknown) => {
+    const typed = /("[^"]*") is not a URI/.exec(messageOf(error))?.[1];
+    if (typed)
+      throw new Error(
+        `${typed} is neither an absolute path, such as /data/photos, nor a URI, such as s3://bucket/prefix`,
+      );
     throw new Error(messageOf(error).replace(/ and must not appear in a spec[^,\]]*/g, ': move it to Credentials'));
   });
   if (!secrets.trim()) return write(method, path, body);

@@ -1,6 +1,6 @@
 // Applies the CopyRule of one dataset, only after its plan and price are shown.
 import { useState } from 'preact/hooks';
-import { amount, bytes, command, inNamespace } from '../format.ts';
+import { amount, bytes, command, inNamespace, withControls } from '../format.ts';
 import { hasCode, json, write } from '../hub/api.ts';
 import { pathOf, typeOf } from '../hub/discovery.ts';
 import type { CopyRule, DatasetName, RulePlan } from '../hub/kinds.ts';
@@ -19,7 +19,7 @@ function Plan({ plan }: { plan: RulePlan }) {
     <>
       {problem && (
         <Notice tone="warn" title="The rule cannot be met now">
-          {problem}
+          {withControls(problem)}
         </Notice>
       )}
       <section class="panel plan" aria-label="Plan" aria-live="polite">
@@ -126,7 +126,7 @@ function Form({ namespace, name, old, close }: DatasetName & Closable & { old: C
       </div>
       <div class="line">
         <span class="dim">Each copy needs a Storage of its own.</span>
-        <NewStorage created={setNewStorage} />
+        <NewStorage style={plan?.items[0]?.problem ? 'primary' : undefined} created={setNewStorage} />
       </div>
       <Problem error={planned.error} />
       {!plan && !planned.error && (

@@ -18,6 +18,13 @@ function canRetry({ metadata: { labels = {}, ownerReferences = [] }, spec, statu
   return isOwn && ['Failed', 'Cancelled'].includes(status?.phase ?? '');
 }
 
+/** A rule's limits are for a sync that nobody watches, and would refuse it again. Here the user sees the plan. */
+function syncSettings({ metadata, spec }: Operation): Operation['spec'] {
+  const { to, version, keepForeign } = spec;
+  const isOfRule = metadata.annotations?.['fluvial.io/copy-rule'] !== undefined;
+  return isOfRule ? { to, version, keepForeign } : { ...spec, ...ONE_TIME };
+}
+
 function RetryDialog({ operation, close }: Closable & { operation: Operation }) {
   const { kind, metadata, spec, status } = operation;
   const { namespace, name, labels = {} } = metadata;
@@ -77,7 +84,7 @@ export function Retry({ operation }: { operation: Operation }) {
     <Action label="Retry…" style="primary" right={{ ...right, resource: resourceOf(kind), namespace }}>
       {(close) =>
         name && spec.mode === 'sync' && spec.to?.storage && !spec.dryRun ? (
-          <SyncDialog {...{ namespace, name, close }} given={{ ...spec, ...ONE_TIME }} />
+          <SyncDialog {...{ namespace, name, close }} given={syncSettings(operation)} />
         ) : (
           <Dialog operation={operation} close={close} />
         )

@@ -196,6 +196,7 @@ export interface Operation {
     oldSource?: boolean;
     maxCost?: number;
     maxDelete?: number;
+    keepForeign?: boolean;
     allowEmpty?: boolean;
     restoreArchived?: string;
     follow?: { intervalSeconds?: number };

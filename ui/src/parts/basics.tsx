@@ -188,7 +188,9 @@ export function Command({ text }: { text: string }) {
   const copy = () => void navigator.clipboard.writeText(text).then(() => setCopied(text));
   return (
     <div class="command">
-      <code>{text}</code>
+      <code>
+        {text.split(/(?<= )(--[a-z-]{1,24})/).map((part, at) => (at % 2 ? <span class="unbroken">{part}</span> : part))}
+      </code>
       <button type="button" class="icon" aria-label={copied === text ? 'Copied' : 'Copy the command'} onClick={copy}>
         <Icon name={copied === text ? 'check' : 'copy'} />
       </button>

@@ -1,5 +1,5 @@
 // One cluster: its state, nodes, Storages, caches and operations.
-import { amount, bytes, command, count, place } from '../format.ts';
+import { amount, bytes, command, count, place, inWords } from '../format.ts';
 import { pathOf } from '../hub/discovery.ts';
 import { type Cluster, condition } from '../hub/kinds.ts';
 import { useObject } from '../hub/live.ts';
@@ -33,7 +33,7 @@ function Health({ cluster }: { cluster: Cluster }) {
   }
   const problem = condition(status, 'Stalled') ?? condition(status, 'Ready', 'False');
   return problem ? (
-    <Notice tone="warn" title={problem.reason}>
+    <Notice tone="warn" title={inWords(problem.reason)}>
       {problem.message}
     </Notice>
   ) : null;

@@ -1,5 +1,5 @@
 // How safe the data is: the datasets at risk, the rules, and the last good backup, check and hub snapshot.
-import { bytes, count } from '../format.ts';
+import { bytes, count, withControls } from '../format.ts';
 import { FLEET_GROUP } from '../hub/kinds.ts';
 import { SLOW } from '../hub/live.ts';
 import { useRight } from '../hub/rights.ts';
@@ -65,7 +65,7 @@ export function FleetCopies() {
               cell: (row) => (
                 <>
                   <Name {...row} href={datasetHref(row.namespace, row.name, 'copies')} />
-                  <small>{row.risk}</small>
+                  <small>{withControls(row.risk)}</small>
                 </>
               ),
             },

@@ -7,7 +7,7 @@ import { RescanDialog, SourceDialog } from '../actions/source.tsx';
 import { SyncDialog } from '../actions/sync.tsx';
 import { TagDialog } from '../actions/tag.tsx';
 import { VerifyDialog } from '../actions/verify.tsx';
-import { bytes, command, count, inNamespace, plural, withoutRepeats } from '../format.ts';
+import { bytes, command, count, inNamespace, inWords, plural, withoutRepeats, withControls } from '../format.ts';
 import { pathOf } from '../hub/discovery.ts';
 import { condition, type Dataset, RESCAN_REQUESTED } from '../hub/kinds.ts';
 import { FAST, useObject } from '../hub/live.ts';
@@ -31,6 +31,7 @@ const TABS = ['Files', 'Versions', 'Lineage', 'Copies', 'Usage', 'Activity'];
 interface Safety {
   places: number;
   copies: number;
+  outdated: number;
   wanted_copies: number | null;
   risk: string | null;
   checked_at: string | null;
@@ -87,7 +88,7 @@ function Details({ dataset, safety, tab }: { dataset: Dataset; safety?: Safety; 
   return (
     <>
       {problem && (
-        <Notice tone={status.phase === 'Failed' ? 'bad' : 'warn'} title={problem.reason}>
+        <Notice tone={status.phase === 'Failed' ? 'bad' : 'warn'} title={inWords(problem.reason)}>
           {withoutRepeats(problem.message ?? '')}
         </Notice>
       )}
@@ -104,7 +105,7 @@ function Details({ dataset, safety, tab }: { dataset: Dataset; safety?: Safety; 
       )}
       {safety?.risk && (
         <Notice tone={safety.places ? 'warn' : 'bad'} title="It is at risk">
-          {safety.risk}
+          {withControls(safety.risk)}
         </Notice>
       )}
       <Facts
@@ -118,6 +119,9 @@ function Details({ dataset, safety, tab }: { dataset: Dataset; safety?: Safety; 
           Scanned: status.scannedTime && <Time value={status.scannedTime} />,
           Copies:
             safety && status.root && count(safety.copies) + (safety.wanted_copies ? ` of ${safety.wanted_copies}` : ''),
+          'Out of date': safety?.outdated && (
+            <a href={datasetHref(namespace, name, 'copies')}>{plural(safety.outdated, 'copy', 'copies')}</a>
+          ),
           Checked: safety?.checked_at && <Time value={safety.checked_at} />,
           'Backed up': safety?.backed_up_at && <Time value={safety.backed_up_at} />,
           Creator: metadata.annotations?.['fluvial.io/creator'],
@@ -194,7 +198,9 @@ export function DatasetScreen({ namespace, name, tab = 'files' }: { namespace: s
   const live = useObject<Dataset>(pathOf('Dataset', namespace, name), 2 * FAST);
   const dataset = live.data;
   const safety = useSql<Safety>(
-    `select places, copies, wanted_copies, risk, checked_at, backed_up_at from datasets
+    `select places, copies, wanted_copies, risk, checked_at, backed_up_at,
+    (select count(*) from copies where ${ofDataset(namespace, name)} and kind in ('home', 'mirror') and state = 'Ready' and not current)
+    as outdated from datasets
     where namespace = ${text(namespace)} and name = ${text(name)}`,
     2 * FAST,
   ).data?.[0];

@@ -1,5 +1,5 @@
 // The steps of a flow, as a graph and on a time line.
-import { duration, elapsed } from '../format.ts';
+import { briefly, duration, elapsed } from '../format.ts';
 import { type Operation, verbOf } from '../hub/kinds.ts';
 import { Badge, Panel, toneOf } from '../parts/basics.tsx';
 import { Graph } from '../parts/graph.tsx';
@@ -46,7 +46,11 @@ export function FlowSteps({ flow: { metadata, spec, status } }: { flow: Operatio
             ),
           },
           { title: 'State', cell: (step) => <Badge state={step.phase} /> },
-          { title: 'Message', class: 'fill prose wide', cell: (step) => <span class="clamp dim">{step.message}</span> },
+          {
+            title: 'Message',
+            class: 'fill prose wide',
+            cell: (step) => <span class="clamp dim">{briefly(step.message)}</span>,
+          },
           {
             title: 'Time',
             class: 'number',

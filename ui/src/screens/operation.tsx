@@ -2,7 +2,7 @@
 import { OperationControls } from '../actions/control.tsx';
 import { Delete } from '../actions/delete.tsx';
 import { Retry } from '../actions/retry.tsx';
-import { command, count, duration, elapsed, inNamespace } from '../format.ts';
+import { command, count, duration, elapsed, inNamespace, inWords, withControls } from '../format.ts';
 import { pathOf } from '../hub/discovery.ts';
 import { condition, datasetOf, hasEnded, movesFiles, type Operation, OPERATION_KINDS, verbOf } from '../hub/kinds.ts';
 import { FAST, useObject } from '../hub/live.ts';
@@ -24,12 +24,13 @@ function Details({ operation }: { operation: Operation }) {
   const reports = [status.report, ...(status.copies ?? []).map((copy) => copy.report)];
   const { filesDone = 0, filesTotal, bytesTotal } = status.progress ?? {};
   const executor = status.executor ?? status.plan?.executor;
+  const isApplied = !spec.dryRun && (state === 'Complete' || state === 'Following');
   const op = (verb: string) => command('op', verb, name, ...inNamespace(namespace));
   return (
     <>
       {outcome.message && (
-        <Notice tone={toneOf(state)} title={state === 'Complete' ? undefined : outcome.reason}>
-          {outcome.message}
+        <Notice tone={toneOf(state)} title={state === 'Complete' ? undefined : inWords(outcome.reason)}>
+          {withControls(outcome.message)}
         </Notice>
       )}
       {(!!bytesTotal || status.follow) && movesFiles(kind) && <ProgressBar operation={operation} />}
@@ -42,7 +43,7 @@ function Details({ operation }: { operation: Operation }) {
           'Runs in': executor && <a href={clusterHref(executor)}>{executor}</a>,
           'Part of': owner && <a href={operationHref(owner.kind, namespace, owner.name)}>{owner.name}</a>,
           Files: movesFiles(kind) && filesTotal && `${count(filesDone)} of ${count(filesTotal)}`,
-          Changes: changesText(status.changes),
+          [isApplied ? 'Changes' : 'Planned changes']: changesText(status.changes),
           Schedule: spec.schedule,
           'Next run': status.runs?.nextScheduleTime && <Time value={status.runs.nextScheduleTime} />,
           Started: status.startedTime && <Time value={status.startedTime} />,

@@ -1,5 +1,5 @@
 // Lists of operations and flows, newest first.
-import { amount, bytes, duration, elapsed, midnight, rate } from '../format.ts';
+import { amount, briefly, bytes, duration, elapsed, midnight, rate } from '../format.ts';
 import { kindName, MODE_NAMES, movesFiles, OPERATION_KINDS } from '../hub/kinds.ts';
 import { FAST } from '../hub/live.ts';
 import { contains, text, where } from '../hub/sql.ts';
@@ -14,6 +14,7 @@ interface Row {
   kind: string;
   mode: string | null;
   dataset: string;
+  target: string | null;
   phase: string;
   follows: number;
   message: string | null;
@@ -53,7 +54,7 @@ function Outcome({ row }: { row: Row }) {
   }
   return (
     <span class={row.phase === 'Failed' ? 'clamp' : 'clamp one dim'} title={row.message ?? undefined}>
-      {row.message}
+      {briefly(row.message, row.target)}
     </span>
   );
 }
@@ -85,7 +86,7 @@ export function OperationTable({ conditions, main }: { conditions: (string | fal
     <SqlTable
       main={main}
       label="Operations"
-      select={`select namespace, name, kind, mode, dataset, phase, message, problem, bytes_done, bytes_total, bytes_per_second,
+      select={`select namespace, name, kind, mode, dataset, target, phase, message, problem, bytes_done, bytes_total, bytes_per_second,
         iif(phase in ('Failed', 'Cancelled'), null, cost) as cost,
         created_at, started_at, finished_at, phase = 'Pending' and kind = 'DataMigrate'
         and exists (select 1 from syncs s where s.namespace = o.namespace and s.name = o.name and passes > 0 and failures = 0) as follows

@@ -1,6 +1,6 @@
 // A list of CopyRules, with those that are not met first.
 import { Delete } from '../actions/delete.tsx';
-import { count, plural } from '../format.ts';
+import { count, plural, withControls } from '../format.ts';
 import { where } from '../hub/sql.ts';
 import { Badge } from '../parts/basics.tsx';
 import { SqlTable } from '../parts/table.tsx';
@@ -41,7 +41,7 @@ export function RuleTable({ condition, empty }: { condition?: string; empty?: st
                 keeps {plural(row.copies, 'copy', 'copies')}
                 {row.spread_by && `, spread by ${row.spread_by}`}
               </span>
-              {row.state !== 'Protected' && <small>{row.message}</small>}
+              {row.state !== 'Protected' && <small>{withControls(row.message)}</small>}
             </>
           ),
         },

@@ -61,7 +61,8 @@ export function Copies({ dataset: { metadata, status } }: { dataset: Dataset }) 
               class: 'fill subject',
               cell: (row) => (
                 <>
-                  {row.holder} {row.cloud && <span class="dim">in {place(row)}</span>}
+                  {row.holder}
+                  {row.cloud && <span class="dim"> in {place(row)}</span>}
                   {row.rule && <span class="dim">, by the rule {row.rule}</span>}
                   <small class="wide">{row.uri}</small>
                   {row.problem && (
@@ -79,7 +80,7 @@ export function Copies({ dataset: { metadata, status } }: { dataset: Dataset }) 
                 <>
                   <Badge state={row.state} />
                   {row.seen_at && row.kind !== 'snapshot' && (
-                    <small>
+                    <small class="unbroken">
                       seen <Time value={row.seen_at} />
                     </small>
                   )}

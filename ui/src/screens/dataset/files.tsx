@@ -117,7 +117,7 @@ export function Files({ current, isWritable, ...dataset }: DatasetName & { curre
             ))}
           </nav>
           <div class="aside">
-            <Search label="Filter by name" />
+            <Search label="Filter" />
             {isWritable && (
               <Action label="Upload" right={{ verb: 'update', resource: 'datasets/source', ...dataset }}>
                 {(close) => <UploadDialog {...dataset} directory={path} close={close} />}

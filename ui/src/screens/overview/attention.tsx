@@ -1,7 +1,7 @@
 // What is wrong, or waits for a person. Causes come before their effects, and each kind of problem shows its first few
 // cases and how many there are.
 import { useState } from 'preact/hooks';
-import { count } from '../../format.ts';
+import { briefly, count } from '../../format.ts';
 import { kindName, MODE_NAMES } from '../../hub/kinds.ts';
 import { useLive } from '../../hub/live.ts';
 import { ask } from '../../hub/sql.ts';
@@ -127,7 +127,7 @@ function Item({ finding }: { finding: Finding }) {
         <Badge state={state} />
       </div>
       <p class="dim clamp" title={message ?? undefined}>
-        {message?.replace(/(^|; )\w+:\/\/\S+ in /g, '$1the copy in ')}
+        {briefly(message)}
       </p>
     </li>
   );
