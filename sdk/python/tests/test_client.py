@@ -1,6 +1,7 @@
 import asyncio
 import pickle
 from contextlib import aclosing
+from datetime import datetime, timedelta, timezone
 
 import pytest
 from support import s3fs, unique
@@ -142,9 +143,12 @@ def test_queries(client, dataset):
     assert result.pandas().to_dict("records") == rows
     assert "<b>" in repr(result) and "&lt;b&gt;" in result._repr_html_()
     times = client.query("select created_at, checked_at from datasets where namespace = ?", client.namespace)
-    rows = [{"created_at": parse_time(dataset.manifest["metadata"]["creationTimestamp"]), "checked_at": None}]
-    assert times.arrow().to_pylist() == times.polars().to_dicts() == rows
-    assert times.pandas().created_at[0] == rows[0]["created_at"]
+    assert times.arrow().equals(times.polars().to_arrow()) and times.arrow()["checked_at"].null_count == 1
+    created = parse_time(dataset.manifest["metadata"]["creationTimestamp"])
+    assert times.pandas().created_at[0] == created and times.polars()["created_at"].eq(created).all()
+    night = datetime(2026, 1, 2, 1, 0, 0, 500_000, timezone(timedelta(hours=1)))
+    values = (night, timedelta(seconds=-0.5), night.date(), 1, 2)
+    assert client.query("select ? + ? = ? and 2 = any(array[?, ?])", *values).scalar()
     empty = client.query("select name from datasets where 0")
     assert empty.pandas().shape == empty.polars().shape == empty.arrow().shape == (0, 1)
 

@@ -7,7 +7,7 @@ import math
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from datetime import datetime
+from datetime import date, datetime, timedelta, timezone
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 from ._util import Json, parse_time, require
@@ -17,15 +17,15 @@ if TYPE_CHECKING:
     import polars
     import pyarrow
 
-Parameter: TypeAlias = str | int | float | None
+Parameter: TypeAlias = str | int | float | datetime | date | timedelta | None
 
 _PREVIEW_ROWS = 20
-# Question marks in strings, quoted names and comments are not placeholders.
-_TOKEN = re.compile(r"""'[^']*'|"[^"]*"|`[^`]*`|\[[^]]*]|--[^\n]*|/\*.*?(?:\*/|\Z)|\?""", re.DOTALL)
+# Question marks in strings, quoted names and comments are not placeholders. Brackets quote, except after ARRAY.
+_TOKEN = re.compile(r"""'[^']*'|"[^"]*"|`[^`]*`|(?i:\barray\s*\[)|\[[^]]*]|--[^\n]*|/\*.*?(?:\*/|\Z)|\?""", re.DOTALL)
 
 
 def bind(sql: str, parameters: Sequence[Parameter]) -> str:
-    """Replaces each `?` with an SQLite literal."""
+    """Replaces each `?` with a literal."""
     if (wanted := _TOKEN.findall(sql).count("?")) != len(parameters):
         raise ValueError(f"the statement takes {wanted} parameters, but got {len(parameters)}")
     literals = map(_literal, parameters)
@@ -41,7 +41,13 @@ def _literal(value: Parameter) -> str:
         return repr(float(value))
     if isinstance(value, str) and "\0" not in value:
         return "'" + value.replace("'", "''") + "'"
-    raise TypeError(f"a parameter is a string without NUL, a finite number or None, not {value!r}")
+    if isinstance(value, datetime):
+        return f"timestamptz '{(value.astimezone(timezone.utc) if value.tzinfo else value).isoformat()}'"
+    if isinstance(value, date):
+        return f"date '{value}'"
+    if isinstance(value, timedelta):
+        return f"interval '{value.days} days {value.seconds}.{value.microseconds:06} seconds'"
+    raise TypeError(f"a parameter is a string without NUL, a finite number, a time, a timedelta or None, not {value!r}")
 
 
 def _times(values: list[Any]) -> list[datetime | None] | None:

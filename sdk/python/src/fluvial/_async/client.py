@@ -490,7 +490,7 @@ class AsyncClient(AsyncAdministration):
 
         Args:
             sql: The statement. `tables` lists the tables.
-            parameters: A value for each `?`.
+            parameters: A value for each `?`. A `datetime` without a zone is in UTC.
             stale: Accept an answer that may lag, which also works without a quorum.
 
         """

@@ -483,7 +483,7 @@ class Client(Administration):
 
         Args:
             sql: The statement. `tables` lists the tables.
-            parameters: A value for each `?`.
+            parameters: A value for each `?`. A `datetime` without a zone is in UTC.
             stale: Accept an answer that may lag, which also works without a quorum.
 
         """
