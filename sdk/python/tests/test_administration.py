@@ -23,17 +23,22 @@ def test_a_dataset_is_changed_found_and_removed(client, source, storage, tmp_pat
     assert changes == {"ÉCOLE [1].txt": "added", "readme": "removed"} and dataset.diff(dataset) == []
     assert dataset.rename("new").wait().name == "new"
     [found] = client.search(r"\PETS photos", only="datasets", namespace=client.namespace)["datasets"]
-    assert found["name"] == "new" and dataset.rank_clusters()[0]["cluster"] == "b"
+    assert found["name"] == "new"
+    assert [one["cluster"] for one in dataset.rank_clusters() if "its own" in one["reasons"][0]] == ["b"]
 
-    dataset.sync(storage, "copy").run().wait()
+    plan = dataset.sync(storage, "copy", follow=True, dry_run=True).run().wait().status["plan"]
+    assert plan["idleMonth"]["listings"] > 0
+    run = dataset.sync(storage, "copy").run().wait()
+    until(lambda: "Complete" in [one["reason"] for one in run.events()])
     assert until(lambda: client.search("[1] école", namespace=client.namespace)["files"])[0]["path"] == "ÉCOLE [1].txt"
     assert client.search("àcole", namespace=client.namespace) == {"datasets": [], "files": []}
     assert [one["storage"] for one in client.cutover_lost(cluster="b", namespace=client.namespace, dry_run=True)] == [
         storage.name
     ]
     assert client.cutover_lost(cloud="none") == []
-    with pytest.warns(fluvial.FluvialWarning):
+    with pytest.warns(fluvial.FluvialWarning) as warned:
         assert "would be deleted" in dataset.plan_delete()
+    assert warned[0].filename == __file__
     assert (copied := tmp_path / "storage/copy/train/numbers.txt").exists()
     dataset.delete(remove_copies=True)
     assert client.list_datasets() == [] and not copied.exists()
