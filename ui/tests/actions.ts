@@ -33,7 +33,7 @@ browserTest('a viewer of one namespace sees its data and can change nothing', as
       ['datasets', ['New dataset']],
       ['storages', ['New Storage']],
       ['clusters', ['Add a cluster']],
-      ['operations/default/genomes-to-lab/DataMigrate', ['Pause', 'Cancel']],
+      ['operations/default/genomes-to-lab/DataMigrate', ['Resume', 'Cancel']],
       [
         'datasets/default/trips/files?file=README.md',
         ['Delete', 'Edit source', 'Rescan', 'Share', 'Tag', 'Verify', 'Protect…', 'Sync…'],
@@ -51,17 +51,27 @@ browserTest('a viewer of one namespace sees its data and can change nothing', as
   await shows(page.getByRole('status'), 'may be out of date');
 });
 
-// Early, because this sync takes processor time for as long as it runs.
-pageTest('a running sync is paused, resumed and cancelled', 'overview', async (page) => {
-  await link(panel(page, 'In motion'), 'genomes-to-lab').click();
-  const steps = { Pause: 'Paused', Resume: 'Executing', Cancel: 'Cancelled' };
-  for (const [verb, state] of Object.entries(steps)) {
-    await button(page, verb).click();
-    await shows(page.getByRole('dialog'), `fluvial op ${verb.toLowerCase()} genomes-to-lab`);
-    await button(page, `${verb} it`).click();
-    await stateIs(page, state);
-  }
-});
+pageTest(
+  'a sync is resumed, shows its speed, and is paused and cancelled',
+  'operations/default/genomes-to-lab/DataMigrate',
+  async (page) => {
+    const press = async (verb: string, state: string) => {
+      await button(page, verb).click();
+      await shows(page.getByRole('dialog'), `fluvial op ${verb.toLowerCase()} genomes-to-lab`);
+      await button(page, `${verb} it`).click();
+      await stateIs(page, state);
+    };
+    await press('Resume', 'Executing');
+    await visit(page, 'overview');
+    await shows(panel(page, 'In motion'), /genomes-to-lab.*of [\d.]+ GiB.*\/s.*Sync of sensors/);
+    await assertAccessible(page);
+    await link(panel(page, 'In motion'), 'genomes-to-lab').click();
+    await stateIs(page, 'Executing');
+    await shows(page.getByRole('main'), /\/s.*left/);
+    await press('Pause', 'Paused');
+    await press('Cancel', 'Cancelled');
+  },
+);
 
 pageTest('a dataset is created, synced, tagged and verified', '', async (page) => {
   const [source, dialog] = [`${fleet.folder}/lab-disks/sources/notes`, page.getByRole('dialog')];

@@ -1,7 +1,7 @@
 // Every screen of the sample fleet, with a text that it must show. The fleet's jobs need root.
 
 export const SCREENS: [address: string, text: string | RegExp][] = [
-  ['overview', /genomes-to-lab.*of [\d.]+ GiB.*Sync of sensors.*lag \d/],
+  ['overview', /Sync of sensors.*lag \d.*of [\d.]+ GiB/],
   ['datasets?q=tile', 'rivers/tile-01.svg'],
   ['datasets/default/trips/files?path=2026&file=01.csv', 'The first 100 rows'],
   ['datasets/default/tiles/files?path=rivers&file=tile-03.svg', 'Download'],
@@ -17,7 +17,7 @@ export const SCREENS: [address: string, text: string | RegExp][] = [
   ['clusters', 'azure-sweden'],
   ['clusters/gcp-iowa', /gpu=h100.*tiles/],
   ['operations', 'crawl-to-gcp'],
-  ['operations/default/genomes-to-lab/DataMigrate', /\/s.*left/],
+  ['operations/default/genomes-to-lab/DataMigrate', /of [\d.]+ GiB.*Planned files/],
   ['operations/default/tiles-check/DataMigrate', 'tile-07.svg'],
   ['flows', 'train-fares'],
   ['flows/default/train-fares/DataFlow', /prefetch.*prepare.*publish/],
