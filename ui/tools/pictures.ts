@@ -40,7 +40,7 @@ try {
     await show('datasets/default/speech', 1280, 800);
     await page.getByRole('button', { name: 'Sync…' }).click();
     await page.getByRole('radio', { name: 'sweden' }).check();
-    await page.getByRole('region', { name: 'Plan' }).waitFor();
+    await page.getByRole('region', { name: 'Plan' }).getByText('Storage a month').waitFor();
     await take('sync');
   }
 } finally {
