@@ -59,7 +59,9 @@ pub(super) fn recorder(
             let deadline = Instant::now() + LINGER;
             // A part holds its stream while it waits.
             let is_part = |(done, _): &Waiting| matches!(done[..], [Done::Part(_)]);
-            while batch.len() < flow.files_per_commit() && !batch.iter().any(is_part) {
+            // Batches of local files come in crowds, but end too soon for many to be in flight.
+            let fewest = if batch.iter().any(|(done, _)| done.len() > 1) { flow.open_files() / 2 } else { 0 };
+            while batch.len() < flow.files_per_commit().max(fewest) && !batch.iter().any(is_part) {
                 let Ok(1..) = timeout_at(deadline, receiver.recv_many(&mut batch, QUEUE)).await else { break };
             }
             let (done, waiting): (Vec<_>, Vec<_>) = std::mem::take(&mut batch).into_iter().unzip();
