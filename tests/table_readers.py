@@ -38,6 +38,10 @@ patch.object(iceberg_io, "_cached_resolve_s3_region", lambda bucket: None).start
 ROW_BYTES = 20_000
 LINK_BYTES_PER_SECOND = 1_000_000
 COMPACT_EVERY = 10
+# Vacuums keep nothing, so on a busy machine a table could lose a file during every pass.
+AWAIT_MIRROR_EVERY = 15
+# Enough that a pass looks up the changed paths in place of listing the mirror.
+OTHER_FILES = 4000
 KEY = "table-readers"
 PATH_FIELD, POSITION_FIELD = 2147483546, 2147483545
 
@@ -288,18 +292,19 @@ FORMATS: dict[str, tuple[Writer, Reader]] = {
 }
 
 
-def keep_writing(write: Writer, work: Path) -> int:
+def keep_writing(name: str, write: Writer, work: Path) -> int:
     """Returns the number of rows."""
     (work / f"{write.__name__}.started").touch()
     rows = 1
     while not (work / "stop-writing").exists():
-        write(work, rows)
-        rows += 1
+        if rows % AWAIT_MIRROR_EVERY or (work / f"{name}.saw.{rows}").exists():
+            write(work, rows)
+            rows += 1
         time.sleep(1)
     return rows
 
 
-def keep_reading(read: Reader, work: Path) -> tuple[list[int], list[str]]:
+def keep_reading(name: str, read: Reader, work: Path) -> tuple[list[int], list[str]]:
     """Returns the number of rows of each good read, and the faults."""
     (work / f"{read.__name__}.started").touch()
     counts: list[int] = []
@@ -312,6 +317,7 @@ def keep_reading(read: Reader, work: Path) -> tuple[list[int], list[str]]:
         else:
             if found == list(range(len(found))) and len(found) >= max(counts, default=1):
                 counts.append(len(found))
+                (work / f"{name}.saw.{len(found)}").touch()
             else:
                 faults.append(f"read the rows {found} after {counts[-1:]}")
         time.sleep(0.1)
@@ -351,6 +357,10 @@ def follow(fleet: Fleet, work: Path) -> None:
     for write, _ in FORMATS.values():
         write(work, 0)
     write_resting_tables(work)
+    if not endpoint():
+        (work / "source/other").mkdir()
+        for number in range(OTHER_FILES):
+            (work / f"source/other/{number}").write_text(str(number))
     options = " ".join(f"--{'secret-' * ('key' in name)}option {name}={value}" for name, value in s3_options().items())
     spec = {"from": "*", "to": "*", "bandwidthBytesPerSecond": LINK_BYTES_PER_SECOND}
     link = {"apiVersion": "fluvial.io/v1alpha1", "kind": "Link", "metadata": {"name": "slow"}, "spec": spec}
@@ -359,22 +369,38 @@ def follow(fleet: Fleet, work: Path) -> None:
     fleet.run(f"storage create new --cluster b --uri {storage(work)} {options}")
     plan = fleet.run("sync lake --to new --dry-run")
     assert "link slow" in plan, plan
-    fleet.run("sync lake --to new --follow --interval 1s --max-delete 100000 --name follower --wait")
+    # In a folder, the watch causes the passes.
+    interval = "1s" if endpoint() else "10m"
+    fleet.run(f"sync lake --to new --follow --interval {interval} --max-delete 100000 --name follower --wait")
+
+
+def let_follow(work: Path, seconds: float) -> None:
+    """Waits that long, and until each table has reached a new state in the mirror."""
+
+    def rows(name: str) -> int:
+        return max((int(file.suffix[1:]) for file in work.glob(f"{name}.saw.*")), default=1)
+
+    before = {name: rows(name) for name in FORMATS}
+    time.sleep(seconds)
+    deadline = time.monotonic() + 300
+    while stuck := [name for name in FORMATS if rows(name) == before[name]]:
+        assert time.monotonic() < deadline, f"the mirror has not followed {stuck}"
+        time.sleep(0.1)
 
 
 def check(fleet: Fleet, work: Path, seconds: float, kills: int) -> bool:
     with ProcessPoolExecutor(2 * len(FORMATS), multiprocessing.get_context("spawn")) as pool:
         try:
-            writers = {name: pool.submit(keep_writing, write, work) for name, (write, _) in FORMATS.items()}
-            readers = {name: pool.submit(keep_reading, read, work) for name, (_, read) in FORMATS.items()}
+            writers = {name: pool.submit(keep_writing, name, write, work) for name, (write, _) in FORMATS.items()}
+            readers = {name: pool.submit(keep_reading, name, read, work) for name, (_, read) in FORMATS.items()}
             # A process that dies ends every future.
             while len(list(work.glob("*.started"))) < 2 * len(FORMATS) and not readers["delta"].done():
                 time.sleep(0.1)
             for _ in range(kills):
-                time.sleep(seconds / (kills + 1))
+                let_follow(work, seconds / (kills + 1))
                 fleet.kill()
                 fleet.start()
-            time.sleep(seconds / (kills + 1))
+            let_follow(work, seconds / (kills + 1))
             (work / "stop-writing").touch()
             rows = {name: writer.result() for name, writer in writers.items()}
             cutover = fleet.run("cutover lake --to new --max-delete 100000 --relocate-tables --name switch")
@@ -387,15 +413,14 @@ def check(fleet: Fleet, work: Path, seconds: float, kills: int) -> bool:
         (counts, faults), final = readers[name].result(), read(work)
         print(f"{name}: {len(counts)} reads of {len(set(counts))} states, {len(final)} of {rows[name]} rows at the end")
         print(f"{name}: {len(faults)} faults", *faults[:5], sep="\n  ")
-        # The first state and the last one alone would mean that the mirror has not followed.
-        is_right &= not faults and len(set(counts)) > 2 and final == list(range(rows[name]))
+        is_right &= not faults and final == list(range(rows[name]))
     check_without_source(work, json.loads(fleet.run("get datamigrate switch -o json"))["status"]["tables"], rows)
     return is_right
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--seconds", type=float, default=120, help="how long the tables are written")
+    parser.add_argument("--seconds", type=float, default=120, help="the least time to write the tables")
     parser.add_argument("--kills", type=int, default=3, help="how often the agent is killed meanwhile")
     parser.add_argument("--only", choices=["folders", "buckets"], help="where the tables are; by default both in turn")
     arguments = parser.parse_args()
