@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use fluvial_model::budget::OVER_BUDGET;
-use fluvial_model::desired::{DatasetKey, Endpoint, MigrateWork, RemoveWork, Task};
+use fluvial_model::desired::{DatasetKey, Endpoint, MigrateWork, Pass, RemoveWork, Task};
 use fluvial_model::display::human_bytes;
 use fluvial_model::kinds::{self, MigrateVerify};
 use fluvial_model::manifest::{RelativePath, Root, lookup};
@@ -42,6 +42,27 @@ fn job_id(work: &MigrateWork) -> String {
         Task::Mirror { .. } => mirror_job(&work.dataset, &work.target),
         Task::Check => check_job(work),
     }
+}
+
+fn apply_options(pass: &Pass, job: &mut CopyJob) {
+    // No `..`: a new field either reaches the job here, or is named as one that other code reads.
+    let Pass {
+        dry_run,
+        max_bytes,
+        restore,
+        number: _,
+        assigned: _,
+        task: _,
+        keep: _,
+        follows: _,
+        reads_source: _,
+        has_fallback: _,
+        replace_limit: _,
+        comparison: _,
+        describes_buckets: _,
+        relocation: _,
+    } = *pass;
+    (job.reports_failures, job.dry_run, job.max_bytes, job.restore) = (true, dry_run, max_bytes, restore);
 }
 
 /// What a user can do about a full target, with a separator before it.
@@ -143,8 +164,7 @@ impl WorkContext {
         let parent = job.target.uri.rsplit_once('/').map_or("", |(parent, _)| parent);
         job.series = Some(format!("{} {parent}", work.dataset.uid));
         if let Some(pass) = &work.pass {
-            (job.reports_failures, job.dry_run, job.max_bytes) = (true, pass.dry_run, pass.max_bytes);
-            job.restore = pass.restore;
+            apply_options(pass, &mut job);
         }
         let to = job.open_target()?;
         job.shares_target = work.shares_target;
