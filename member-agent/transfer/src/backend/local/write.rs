@@ -14,6 +14,8 @@ use crate::backend::types::{PROBE, Tag, written_mode};
 
 /// Runs of zeros of this size are not written: one block of the common file systems.
 const ZERO_RUN: usize = 4096;
+/// For a write of megabytes the page cache takes huge pages, which a virtual machine may first have to get back from its host.
+const LONGEST_WRITE: usize = 256 << 10;
 /// Above this many files, one `syncfs` is cheaper than syncing each.
 const SYNC_EACH_LIMIT: usize = 4;
 
@@ -156,9 +158,9 @@ pub(super) fn write_sparse(file: &FsFile, offset: u64, data: &[u8]) -> io::Resul
         let at = number * ZERO_RUN;
         match (start, is_zero(run)) {
             (None, false) => start = Some(at),
-            (Some(from), true) => {
+            (Some(from), is_hole) if is_hole || at - from >= LONGEST_WRITE => {
                 file.write_all_at(&data[from..at], offset + from as u64)?;
-                start = None;
+                start = (!is_hole).then_some(at);
             }
             _ => {}
         }
