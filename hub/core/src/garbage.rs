@@ -81,7 +81,7 @@ pub async fn collect_garbage(objects: &Objects, clock: &dyn Clock) -> Result<Col
     let mut orphaning = Vec::new();
     let mut terminating = Vec::new();
     for kind in KINDS {
-        visit(objects, kind, |found| {
+        visit(objects, kind, may_be_garbage, |found| {
             let deleting = found.meta.deletion_timestamp.is_some();
             if deleting && kind.info.plural == Namespace::INFO.plural {
                 terminating.push(found.meta.name.clone());
@@ -98,7 +98,8 @@ pub async fn collect_garbage(objects: &Objects, clock: &dyn Clock) -> Result<Col
     let asked: BTreeSet<String> = dependents.iter().flat_map(|found| owner_uids(&found.meta)).collect();
     let mut uids = BTreeSet::new();
     for kind in KINDS.iter().filter(|_| !asked.is_empty()) {
-        visit(objects, kind, |found| uids.extend(asked.contains(&found.meta.uid).then_some(found.meta.uid))).await?;
+        visit(objects, kind, |_| true, |found| uids.extend(asked.contains(&found.meta.uid).then_some(found.meta.uid)))
+            .await?;
     }
     for owner in &orphaning {
         let outcome = orphan(objects, owner, &dependents).await;
@@ -178,10 +179,23 @@ async fn delete_if_ownerless(
     }
 }
 
-/// Visits the metadata of every object of a kind, one page at a time.
-async fn visit(objects: &Objects, kind: &'static Kind, mut show: impl FnMut(Found) + Send) -> Result<(), ApiError> {
+/// Whether an object may have owners or be in deletion. Searching its text is much faster than decoding it.
+fn may_be_garbage(json: &str) -> bool {
+    json.contains("ownerReferences") || json.contains("deletionTimestamp")
+}
+
+/// Visits the metadata of a kind's objects, one page at a time. Those whose text fails `filter` may be left out.
+async fn visit(
+    objects: &Objects,
+    kind: &'static Kind,
+    filter: fn(&str) -> bool,
+    mut show: impl FnMut(Found) + Send,
+) -> Result<(), ApiError> {
     let prefix = kind.info.prefix();
-    let pages = |page: Vec<KeyValue>| page.iter().filter_map(|kv| read(objects, kind, kv)).for_each(&mut show);
+    let is_wanted = |kv: &&KeyValue| kind.info.secret || std::str::from_utf8(&kv.value).is_ok_and(filter);
+    let pages = |page: Vec<KeyValue>| {
+        page.iter().filter(is_wanted).filter_map(|kv| read(objects, kind, kv)).for_each(&mut show)
+    };
     Ok(visit_all(&*objects.store, &prefix, Consistency::Linearizable, pages).await.map(drop)?)
 }
 

@@ -78,21 +78,24 @@ impl Blocks {
     /// # Errors
     /// If the disk fails.
     pub async fn get(&self, hash: BlockHash) -> Result<Option<Bytes>, BlockError> {
-        if let Some(data) = self.get_local(hash).await? {
-            return Ok(Some(data));
-        }
-        let Some(peers) = self.peers.get() else { return Ok(None) };
-        let Some(data) = peers.block(&hash).await else { return Ok(None) };
+        Ok(match self.get_local(hash).await? {
+            None => self.fetch(hash).await,
+            here => here,
+        })
+    }
+
+    async fn fetch(&self, hash: BlockHash) -> Option<Bytes> {
+        let data = self.peers.get()?.block(&hash).await?;
         match self.put(hash, data.clone()).await {
-            Ok(_) => Ok(Some(data)),
+            Ok(_) => Some(data),
             Err(error @ (BlockError::Mismatch { .. } | BlockError::TooLarge { .. })) => {
                 tracing::warn!(%error, "another hub sent an invalid block");
-                Ok(None)
+                None
             }
             // The block is valid; failing to store it only costs the next reader a fetch.
             Err(error) => {
                 tracing::warn!(%error, "cannot store a fetched block");
-                Ok(Some(data))
+                Some(data)
             }
         }
     }
@@ -135,7 +138,7 @@ impl Blocks {
         move |hash| {
             let found = match blocks.directory.get(*hash) {
                 // Only a miss waits for the network.
-                Ok(None) => runtime.block_on(blocks.get(*hash)),
+                Ok(None) => Ok(runtime.block_on(blocks.fetch(*hash))),
                 here => here,
             };
             found.unwrap_or_else(|error| {

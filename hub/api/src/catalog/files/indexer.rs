@@ -20,6 +20,8 @@ use crate::catalog::query::lock;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after an error, and between attempts at versions whose blocks are missing.
 const RETRY: Duration = Duration::from_secs(30);
+/// A slow attempt at such versions is followed by a pause of this many times its duration.
+const PAUSE_FACTOR: u32 = 20;
 
 /// Ends the running pass when the task is dropped.
 #[derive(Default)]
@@ -55,12 +57,12 @@ pub fn run_indexer(index: Arc<FileIndex>) -> BoxFuture<'static, ()> {
 pub(super) struct Indexer {
     index: Arc<FileIndex>,
     db: Option<Connection>,
-    retried: Instant,
+    next_retry: Instant,
 }
 
 impl Indexer {
     pub fn new(index: Arc<FileIndex>) -> Self {
-        Self { index, db: None, retried: Instant::now() }
+        Self { index, db: None, next_retry: Instant::now() + RETRY }
     }
 
     /// Catches up with the catalog. An index that cannot be used is built again.
@@ -94,19 +96,20 @@ impl Indexer {
         let revision = catalog.revision()?;
         let changed = self.index.revision_in(&path).map_or(Ok(None), |since| heads::changed(&catalog, since))?;
         let mut writer = IndexWriter::begin(&db, &self.index, stopped)?;
+        let started = Instant::now();
+        let is_retry = changed.is_none() || started >= self.next_retry;
         if let Some(mut names) = changed {
-            let is_retry = self.retried.elapsed() >= RETRY;
             if is_retry {
                 names.extend(datasets_at(&db, None)?);
             }
             refresh(&catalog, &mut writer, &names)?;
-            if is_retry {
-                self.retried = Instant::now();
-            }
         } else {
             refresh_all(&catalog, &db, &mut writer)?;
         }
         writer.commit()?;
+        if is_retry {
+            self.next_retry = Instant::now() + (started.elapsed() * PAUSE_FACTOR).clamp(RETRY, RETRY * PAUSE_FACTOR);
+        }
         *lock(&self.index.position) = Some((path, revision));
         self.db = Some(db);
         Ok(())
