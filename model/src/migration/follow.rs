@@ -20,6 +20,7 @@ use crate::backoff::Backoff;
 use crate::dataset_controller::changes;
 use crate::desired::Follows;
 use crate::kinds::datamigrate::{FOLLOWING, FollowStatus, Polls};
+use crate::kinds::dataset::scanned;
 use crate::kinds::{DataMigrate, DataMigrateStatus, DatasetStatus, OperationPhase};
 use crate::report::Problem;
 use crate::watch::{self, ANYWHERE, MAX_PAUSE, Pace, prefixes};
@@ -105,7 +106,11 @@ pub(super) fn is_due(state: &mut State<'_>) -> bool {
         return state.status.passes.next_time.is_none();
     }
     let outlook = Outlook::of(state);
-    let is_new = operation.metadata.creation_timestamp.is_some_and(|it| seconds(it, now) < WATCH_PATIENCE_SECONDS);
+    // A watch is assigned only once the first scan has ended.
+    let scanned =
+        state.known.conditions.iter().find(|it| it.kind == scanned::CONDITION).map(|it| it.last_transition_time);
+    let since = operation.metadata.creation_timestamp.map(|created| created.max(scanned.unwrap_or(created)));
+    let is_new = since.is_some_and(|it| seconds(it, now) < WATCH_PATIENCE_SECONDS);
     let (seen, listed) = (triggers(operation, &state.known), state.known.listed_changes);
     let status = &mut state.status;
     let follow = status.follow.get_or_insert_default();

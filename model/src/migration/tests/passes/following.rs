@@ -149,6 +149,19 @@ fn the_lag_of_a_quiet_follower_grows_once_its_agents_are_silent_or_it_is_paused(
 }
 
 #[test]
+fn the_wait_for_a_watch_begins_after_a_long_first_scan() {
+    let mut fleet = Fleet::new("file:///data/set", None);
+    let now = NOW + SignedDuration::from_secs(60);
+    fleet.run.now = now;
+    fleet.run.answer_scan("True");
+    fleet.run.known().conditions[0].last_transition_time = now;
+    fleet.wait(20);
+    assert!(fleet.passes.is_empty());
+    fleet.wait(10);
+    assert_eq!(fleet.passes.len(), 1);
+}
+
+#[test]
 fn a_watch_causes_passes_over_its_paths_and_its_loss_a_full_one() {
     let mut fleet = Fleet::new("file:///src", Some(3600));
     fleet.wait(10);
