@@ -41,6 +41,7 @@ use fluvial_proto::services::ResponseStream;
 use fluvial_proto::v1;
 use fluvial_proto::v1::agent_service_server::AgentService;
 use fluvial_raft::Consistency;
+use futures::future::try_join_all;
 pub use rates::Rates;
 pub use registry::{AskError, Registry};
 pub use secrets::SecretChanges;
@@ -66,6 +67,8 @@ const OUTBOUND: usize = 4;
 const MAX_NAMES: usize = 1000;
 /// The next block of a push must come within this time.
 const NEXT_BLOCK: Duration = Duration::from_secs(30);
+/// Blocks of one push that wait for the disk together: 4 MiB at most.
+const CONCURRENT_WRITES: usize = 16;
 
 #[allow(clippy::boxed_local, reason = "the value arrives boxed from a channel")]
 fn unboxed(outgoing: Outgoing) -> Result<v1::HubMessage, Status> {
@@ -199,13 +202,19 @@ impl AgentService for Sessions {
     ) -> Result<Response<v1::PutBlocksResponse>, Status> {
         caller(&request)?;
         let mut blocks = request.into_inner();
-        let mut stored = 0;
+        let (mut stored, mut writes) = (0, Vec::new());
         loop {
             let next = tokio::time::timeout(NEXT_BLOCK, blocks.message()).await;
-            let next = next.map_err(|_| Status::deadline_exceeded("the next block did not arrive in time"))?;
-            let Some(block) = next? else { return Ok(Response::new(v1::PutBlocksResponse { stored })) };
+            let next = next.map_err(|_| Status::deadline_exceeded("the next block did not arrive in time"))??;
+            if next.is_none() || writes.len() == CONCURRENT_WRITES {
+                try_join_all(std::mem::take(&mut writes)).await.map_err(|error: BlockError| block_status(&error))?;
+            }
+            let Some(block) = next else { return Ok(Response::new(v1::PutBlocksResponse { stored })) };
             let hash = block_hash(&block.hash).map_err(|error| block_status(&error))?;
-            self.context.blocks.put(hash, block.data).await.map_err(|error| block_status(&error))?;
+            // It begins at once, so that a push that is cut off keeps what has arrived.
+            let store = self.context.blocks.clone();
+            let write = self.tasks.spawn(async move { store.put(hash, block.data).await });
+            writes.push(async move { write.await.unwrap_or(Err(BlockError::Stopped { hash })) });
             stored += 1;
         }
     }
