@@ -6,6 +6,7 @@
 //!
 //! Invariant: a block that stays keeps all blocks below it.
 
+use std::cell::Cell;
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, SystemTime};
 use std::{fs, io};
@@ -42,7 +43,18 @@ pub(super) fn sweep(
     let (mut expired, recent): (Vec<_>, Vec<_>) =
         dropped.into_iter().partition(|(_, time)| is_older(*time, DROPPED_GRACE_PERIOD, now));
     let mut needed = HashSet::new();
-    walk(stored, fetch, |hash| needed.insert(hash));
+    let unreadable = Cell::new(None::<BlockHash>);
+    let read = |hash: &BlockHash| {
+        let data = fetch(hash);
+        if data.is_none() && directory.path(hash).try_exists().unwrap_or(true) {
+            unreadable.set(Some(*hash));
+        }
+        data
+    };
+    walk(stored, &read, |hash| needed.insert(hash));
+    if let Some(hash) = unreadable.get() {
+        return Err(io::Error::other(format!("block {hash} cannot be read, so the blocks that it needs are unknown")));
+    }
     walk(recent.into_iter().map(|(root, _)| root).collect(), &local, |hash| needed.insert(hash));
     // From here on, a question about any other block touches all blocks below it.
     directory.remember_complete_only(&needed);
@@ -187,6 +199,16 @@ mod tests {
         assert!(hub.is_complete(returned));
         assert_eq!(hub.sweep(&[], &[(gone, HOUR), (returned, HOUR)]), 2);
         hub.assert_has_exactly(&[unreported, returned]);
+    }
+
+    #[test]
+    fn nothing_is_deleted_while_a_stored_block_cannot_be_read() {
+        let hub = Hub::new();
+        let root = hub.upload(&[1, 2]);
+        hub.set_age(GRACE_PERIOD + HOUR);
+        let roots = Roots { stored: vec![root], dropped: HashMap::new(), now: SystemTime::now() };
+        sweep(&hub.directory, roots, &|_| None).unwrap_err();
+        hub.assert_has_exactly(&[root]);
     }
 
     #[test]
