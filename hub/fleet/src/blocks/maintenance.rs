@@ -5,7 +5,8 @@
 //! [sweep](mod@super::sweep) deletes unreachable blocks; it comes early when many versions have been dropped.
 //!
 //! Invariants: a block reachable from a stored root is never deleted; a block confirmed to an agent as present stays
-//! for days ([`Blocks::incomplete`] touches it), which covers the report of its root in flight.
+//! for days ([`Blocks::incomplete`] touches it), which covers the report of its root in flight. If its last version is
+//! dropped after that, it stays for ten minutes, and then only while a newer block refers to it.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
