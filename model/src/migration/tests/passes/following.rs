@@ -150,7 +150,7 @@ fn the_lag_of_a_quiet_follower_grows_once_its_agents_are_silent_or_it_is_paused(
 
 #[test]
 fn the_wait_for_a_watch_begins_after_a_long_first_scan() {
-    let mut fleet = Fleet::new("file:///data/set", None);
+    let mut fleet = Fleet::new("file:///src", None);
     let now = NOW + SignedDuration::from_secs(60);
     fleet.run.now = now;
     fleet.run.answer_scan("True");
