@@ -1968,7 +1968,7 @@ spec:
                       description: Why it cannot be relocated.
                       type: string
                   x-kubernetes-preserve-unknown-fields: true
-                description: 'With `relocateTables`: the first 100 tables, those with a problem first. After the switch the report has all.'
+                description: A cutover's first 100 tables, those with a problem first; with `relocateTables` its report has all.
               passes:
                 type: object
                 properties:

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::desired::{Endpoint, Pass, RestoreWork, Task, Work};
+use crate::desired::{Endpoint, Pass, Relocation, RestoreWork, Task, Work};
 use crate::kinds::Cluster;
 
 /// Writes that the hub passes on, without a mount.
@@ -156,7 +156,7 @@ fn of_pass(pass: &Pass) -> Vec<&'static str> {
         (replace_limit.is_some(), REPLACE_LIMIT),
         (*reads_source || comparison.is_some(), SOURCE_COMPARISON),
         (restore.is_some(), ARCHIVES),
-        (relocation.is_some(), TABLE_RELOCATION),
+        (relocation.as_ref().is_some_and(|step| *step != Relocation::Warn), TABLE_RELOCATION),
     ];
     needs.into_iter().filter_map(|(is_needed, feature)| is_needed.then_some(feature)).collect()
 }

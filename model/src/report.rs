@@ -288,6 +288,9 @@ pub struct PassResult {
     /// The first few directories of Iceberg tables, whose metadata name files by absolute paths.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub iceberg_tables: Vec<String>,
+    /// Only the agent needs this, to decide whether to look for Delta logs.
+    #[serde(skip)]
+    pub has_delta_tables: bool,
     /// The first tables that it has checked or relocated, those with a problem first.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tables: Option<Vec<RelocatedTable>>,

@@ -236,6 +236,7 @@ pub fn copied(copied: &CopyReport, target: &Endpoint) -> MigrateReport {
             has_rewrites: copied.has_rewrites,
             foreign: copied.foreign.clone(),
             iceberg_tables: copied.iceberg_tables.clone(),
+            has_delta_tables: copied.has_delta_tables,
             tables: None,
             buckets: Vec::new(),
             restores: copied.restores,

@@ -99,6 +99,11 @@ impl MigrateWork {
     }
 
     #[must_use]
+    pub fn only_warns_of_tables(&self) -> bool {
+        self.relocation() == Some(&Relocation::Warn)
+    }
+
+    #[must_use]
     pub fn writes_tables(&self) -> bool {
         matches!(self.relocation(), Some(Relocation::Write { .. }))
     }
@@ -150,6 +155,8 @@ pub struct Pass {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(tag = "step", rename_all = "lowercase")]
 pub enum Relocation {
+    /// After copying, find the absolute paths in Delta logs. Older agents ignore it.
+    Warn,
     /// After copying, find out which can be relocated, unless the mirror still has the root that was `checked`.
     Check { checked: Option<String> },
     /// Copy nothing: the target has become the source. Write the new metadata, and add the tables to the rows of `report`.

@@ -295,8 +295,8 @@ fn switch(state: &mut State<'_>, work: &MigrateWork, result: &PassResult) -> Nex
     await_scan(state)
 }
 
-/// Names the tables that point at the old place. A bucket that keeps its name and keys at another provider has none.
-fn table_warning(dataset: &Dataset, work: &MigrateWork, result: &PassResult) -> Option<String> {
+/// Names the Iceberg tables. Those of a bucket that keeps its name and keys at another provider do not point at the old place.
+fn iceberg_warning(dataset: &Dataset, work: &MigrateWork, result: &PassResult) -> Option<String> {
     let keeps_paths = dataset.cutover().is_none()
         && matches!(&work.sources[..], [only] if only.path.is_empty() && only.uri == work.target.uri);
     (!keeps_paths && !result.iceberg_tables.is_empty()).then(|| {
@@ -339,7 +339,12 @@ fn describe(
             "files that the dataset's patterns leave out were not copied, and the patterns still apply".to_owned(),
         );
     }
-    notes.extend(table_warning(dataset, work, result).filter(|_| !state.inputs.operation.spec.relocate_tables));
+    if !state.inputs.operation.spec.relocate_tables {
+        notes.extend(iceberg_warning(dataset, work, result));
+        notes.extend(
+            rules::table_problems(state).map(|it| format!("warning: these tables may still need the old place: {it}")),
+        );
+    }
     if dataset.cutover().is_none() {
         notes.push(format!("before you delete the old source, run `fluvial verify {name} --old-source`"));
     }

@@ -145,7 +145,8 @@ pub(super) fn table_problems(state: &State<'_>) -> Option<String> {
 
 /// Why the tables keep a cutover from switching.
 pub(super) fn table_refusal(state: &State<'_>) -> Option<(&'static str, String)> {
-    let problems = table_problems(state).filter(|_| !state.inputs.operation.spec.allow_left_out)?;
+    let spec = &state.inputs.operation.spec;
+    let problems = table_problems(state).filter(|_| spec.relocate_tables && !spec.allow_left_out)?;
     let advice = "mend them at the source, or relocate only the others with --allow-left-out";
     Some((NOT_RELOCATED, format!("these tables cannot be relocated: {problems}; {advice}")))
 }

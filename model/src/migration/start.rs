@@ -9,7 +9,7 @@ use crate::display::human_bytes;
 use crate::grants::NOT_GRANTED;
 use crate::guard::FolderCheck;
 use crate::kinds::datamigrate::MigratePlan;
-use crate::kinds::{Dataset, MigrateVerify, OperationPhase, Progress, Storage};
+use crate::kinds::{Dataset, MigrateMode, MigrateVerify, OperationPhase, Progress, Storage};
 use crate::pricing::Prices;
 use crate::report::MigrateReport;
 use crate::route::{self, NoRoute, Route, Source};
@@ -216,6 +216,16 @@ fn lacks_room(state: &State<'_>, Request { target, uri, .. }: &Request<'_>) -> O
     })
 }
 
+/// Without `relocateTables`, only the first pass of a cutover reads Delta logs: the later ones must fit its deadline.
+fn relocation_step(state: &State<'_>) -> Option<Relocation> {
+    let spec = &state.inputs.operation.spec;
+    if spec.relocate_tables {
+        return Some(Relocation::Check { checked: state.status.root.clone() });
+    }
+    (spec.mode == MigrateMode::Cutover && !spec.dry_run && state.status.passes.deadline.is_none())
+        .then_some(Relocation::Warn)
+}
+
 pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> MigrateWork {
     let (operation, metadata) = (state.inputs.operation, &request.dataset.metadata);
     let pass = Pass {
@@ -233,8 +243,7 @@ pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> M
         comparison: None,
         restore: operation.spec.restore_archived.filter(|_| request.task != Task::Check),
         describes_buckets: operation.spec.dry_run && route.source.root.is_none(),
-        relocation: (operation.spec.relocate_tables && request.task != Task::Check)
-            .then(|| Relocation::Check { checked: state.status.root.clone() }),
+        relocation: relocation_step(state).filter(|_| request.task != Task::Check),
     };
     MigrateWork {
         dataset: DatasetKey {

@@ -103,6 +103,10 @@ fn what_cannot_move_needs_consent() {
 
     fs::create_dir(up.folder().join("one/d/_catalog")).unwrap();
     run(api, "cutover d --to two --path /", 1, "reserved at the top of a Storage (\"_catalog\")");
+    fs::remove_dir(up.folder().join("one/d/_catalog")).unwrap();
+    let said =
+        run(api, "cutover d --to two", 0, "still need the old place: \"clone\" (its Delta log has the absolute path");
+    assert!(said.contains("the Iceberg tables in \"t\""), "{said}");
 }
 
 #[test]

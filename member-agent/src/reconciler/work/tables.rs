@@ -1,4 +1,5 @@
-//! The tables of a cutover: a trial of their relocation after each pass, and the real one after the switch.
+//! The tables of a cutover: a trial of their relocation after each pass, and the real one after the switch. A cutover that
+//! relocates nothing still has its Delta logs read.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -173,6 +174,7 @@ impl WorkContext {
     ) -> Result<Report, WorkError> {
         let checked = match work.relocation() {
             None => return pass.await,
+            Some(Relocation::Warn) => None,
             Some(Relocation::Check { checked }) => checked.as_ref(),
             Some(Relocation::Write { report }) => {
                 let tables = self.process_tables(work, &[], secrets, cancel).await?;
@@ -187,6 +189,7 @@ impl WorkContext {
         let mut report = pass.await?;
         if let Report::Migrate(MigrateReport { phase, version, result: Some(result), .. }) = &mut report
             && (work.is_dry_run() || (*phase == MigratePhase::Done && version.as_ref().map(|it| &it.root) != checked))
+            && (result.has_delta_tables || !work.only_warns_of_tables())
         {
             result.tables = Some(first(self.process_tables(work, &result.foreign, secrets, cancel).await?));
         }
@@ -217,6 +220,7 @@ impl WorkContext {
         let listed = listing.clone();
         let mut tables = fluvial_runtime::spawn_blocking(move || listed.table_logs()).await.map_err(crashed)??;
         tables.retain(|table| !table.commits.iter().all(|path| foreign.iter().any(|other| is_within(path, other))));
+        tables.retain(|table| !(table.is_iceberg && work.only_warns_of_tables()));
         // The first failure stops the other threads.
         let cancel = cancel.child_token();
         let _stop = cancel.clone().drop_guard();

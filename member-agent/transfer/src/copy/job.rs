@@ -281,6 +281,9 @@ pub struct CopyReport {
     /// The first few directories of Iceberg tables, whose metadata name files by absolute paths. `.` is the top.
     #[serde(default)]
     pub iceberg_tables: Vec<String>,
+    /// Whether the source has a table of Delta Lake, whose log may name files by absolute paths.
+    #[serde(default)]
+    pub has_delta_tables: bool,
     /// What has come of [`CopyJob::restore`].
     #[serde(default)]
     pub restores: Restores,

@@ -34,7 +34,7 @@ use crate::kept::{Inventory, Keeper};
 use crate::listing::kept::Manifests;
 use crate::listing::version::lacks_digests;
 use crate::listing::{Listing, OpenMount, built};
-use crate::table_formats::ICEBERG;
+use crate::table_formats::{DELTA, ICEBERG};
 use crate::{Access, Location, TransferError};
 
 pub(super) async fn run(
@@ -351,8 +351,10 @@ fn report(
     };
     let meter = &shared.meter;
     let foreign = shared.listing.reported_as(Reason::Foreign, NAMED_PATHS as u32)?;
-    let iceberg = shared.listing.tables()?.into_iter().filter(|(_, format)| format == ICEBERG).take(NAMED_PATHS);
+    let tables = shared.listing.tables()?;
+    let iceberg = tables.iter().filter(|(_, format)| format == ICEBERG).take(NAMED_PATHS);
     Ok(CopyReport {
+        has_delta_tables: tables.iter().any(|(_, format)| format == DELTA),
         iceberg_tables: iceberg
             .map(|(path, _)| if path.is_root() { ".".to_owned() } else { path.to_string() })
             .collect(),

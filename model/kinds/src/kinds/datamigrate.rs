@@ -316,7 +316,7 @@ pub struct DataMigrateStatus {
     /// After a cutover: the paths in the mirror that it has left out of the dataset.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub excluded: Option<Vec<String>>,
-    /// With `relocateTables`: the first 100 tables, those with a problem first. After the switch the report has all.
+    /// A cutover's first 100 tables, those with a problem first; with `relocateTables` its report has all.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub tables: Vec<RelocatedTable>,
     #[serde(skip_serializing_if = "PassStatus::is_default")]

@@ -4,7 +4,7 @@ mod buckets;
 mod following;
 
 use super::*;
-use crate::kinds::datamigrate::Follow;
+use crate::kinds::datamigrate::{Follow, RelocatedTable};
 use crate::kinds::{Absence, MigrateVerify};
 use crate::report::{Inventory, PassResult};
 use crate::transfer::{Changes, Limit, MirrorRules};
@@ -261,6 +261,21 @@ fn a_cutover_names_the_tables_that_point_at_the_old_place() {
     let (_, message) = cut_over(&result, false);
     assert!(message.contains("Iceberg tables in \"db/events\"") && message.contains("--relocate-tables"), "{message}");
     assert!(!cut_over(&PassResult::default(), false).1.contains("Iceberg"));
+}
+
+#[test]
+fn a_cutover_warns_of_absolute_paths_in_delta_logs_and_reads_them_only_before_its_deadline() {
+    let mut run = Run::new(MigrateMode::Cutover);
+    run.step(None);
+    assert!(run.work().only_warns_of_tables());
+    let clone = RelocatedTable { path: "clone".into(), problem: Some("why".into()), ..RelocatedTable::default() };
+    let result = PassResult { tables: Some(vec![clone]), ..PassResult::default() };
+    run.step(Some(MigrateReport { result: Some(Box::new(result)), ..done("full") }));
+    run.wait(3);
+    assert_eq!(run.work().relocation(), None);
+    let (phase, message) = run.step(Some(passed("full", Changes::default())));
+    assert_eq!(phase, OperationPhase::Complete, "{message}");
+    assert!(message.contains("still need the old place: \"clone\" (why)"), "{message}");
 }
 
 #[test]
