@@ -16,7 +16,7 @@ use fluvial_transfer::backend::{Reader, Tag};
 use fluvial_transfer::copy::{Mode, copy_between};
 use fluvial_transfer::listing::OpenMount;
 use fluvial_transfer::{BlockStore, CopyContext, CopyJob, Journal, Location, SourceMount, TransferError};
-use futures::future::join_all;
+use futures::future::try_join_all;
 use futures::{FutureExt as _, TryStreamExt as _};
 use jiff::Timestamp;
 use tokio::sync::watch;
@@ -103,9 +103,12 @@ async fn small_files_share_calls_and_a_bad_one_fails_alone() {
             for number in (0..640).filter(|number| *number != 100) {
                 fs::write(bed.folder.join(format!("source/{number}")), number.to_string()).unwrap();
             }
-            let (relay, stale) = (&bed.relay, &Tag("stale".into()));
-            let read = |number| async move { relay.read(&path(number), (number == 101).then_some(stale), 0, 9).await };
-            for (number, read) in join_all((0..640).map(read)).await.into_iter().enumerate() {
+            // A task for each, as in a copy. One task would begin two at a time, and so as slowly as the machine is.
+            let read = |number| {
+                let (relay, tag) = (bed.relay.clone(), (number == 101).then(|| Tag("stale".into())));
+                tokio::spawn(async move { relay.read(&path(number), tag.as_ref(), 0, 9).await })
+            };
+            for (number, read) in try_join_all((0..640).map(read)).await.unwrap().into_iter().enumerate() {
                 match number {
                     100 => assert!(matches!(read, Err(TransferError::NotFound { .. })), "{read:?}"),
                     101 => assert!(matches!(read, Err(TransferError::Changed { .. })), "{read:?}"),
