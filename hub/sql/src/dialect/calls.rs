@@ -114,6 +114,11 @@ impl Translator<'_> {
             Some(WindowType::WindowSpec(window)) => modifiers.suffix += &format!(" OVER {}", self.window(window)?),
             None => {}
         }
+        if let [FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Array(fractions)))] = &list.args[..]
+            && listed(&name, "percentile_cont percentile_disc")
+        {
+            return self.percentiles(&name, &arguments[0], &fractions.elem, &modifiers);
+        }
         match self.aggregate(&name, &arguments, &modifiers)? {
             Some(value) => Ok(value),
             None if modifiers.apply("", "") == "()" => self.call(&name, arguments),
@@ -161,6 +166,18 @@ impl Translator<'_> {
         Ok(format!("({base}{}{order})", clause("PARTITION BY", &keys)))
     }
 
+    /// An array with a percentile for each fraction, or NULL for a group without values.
+    fn percentiles(&mut self, name: &str, of: &Typed, fractions: &[Expr], how: &Modifiers) -> Result<Typed> {
+        let count = how.apply("count", &of.sql);
+        self.count(count.len() * fractions.len())?;
+        let mut each = Vec::new();
+        for fraction in self.expressions(fractions)? {
+            each.extend(self.aggregate(name, &[of.clone(), fraction], how)?);
+        }
+        let kind = self.unify(&mut each)?.array();
+        Ok(Typed::new(format!("CASE WHEN {count} > 0 THEN json_array({}) END", joined(&each)), kind))
+    }
+
     /// The aggregates that SQLite lacks.
     fn aggregate(&mut self, name: &str, arguments: &[Typed], how: &Modifiers) -> Result<Option<Typed>> {
         let Some((first @ Typed { sql: x, kind, .. }, rest)) = arguments.split_first() else { return Ok(None) };
@@ -204,7 +221,7 @@ impl Translator<'_> {
             ("mode", []) => (how.apply("fv_mode", &format!("{x}, 0")), *kind),
             ("percentile_cont" | "percentile_disc", [fraction]) => {
                 if fraction.kind.element().is_some() {
-                    return refuse(&"an array of percentiles", "a call for each");
+                    return refuse(&"this array of percentiles", "array[0.5, 0.9]");
                 }
                 let result = match kind {
                     _ if name == "percentile_disc" || *kind == Type::Interval => *kind,

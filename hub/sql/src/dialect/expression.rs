@@ -389,16 +389,31 @@ impl Translator<'_> {
     }
 
     fn subscript(&mut self, root: &Expr, chain: &[AccessExpr]) -> Result<Typed> {
-        let (array, index) = match (root, chain) {
-            (_, [AccessExpr::Subscript(Subscript::Index { index })]) => (self.expression(root)?, index),
-            (
-                Expr::Identifier(table),
-                [AccessExpr::Dot(Expr::Identifier(name)), AccessExpr::Subscript(Subscript::Index { index })],
-            ) => (self.column(&[table.clone(), name.clone()])?, index),
-            _ => return refuse(&format!("a slice or field of {root}"), "one subscript, as in x[1]"),
+        let (array, subscript) = match (root, chain) {
+            (_, [AccessExpr::Subscript(subscript)]) => (self.expression(root)?, subscript),
+            (Expr::Identifier(table), [AccessExpr::Dot(Expr::Identifier(name)), AccessExpr::Subscript(subscript)]) => {
+                (self.column(&[table.clone(), name.clone()])?, subscript)
+            }
+            _ => return refuse(&format!("a field or a second subscript of {root}"), "one subscript, as in x[1]"),
         };
-        let (element, operands) = (array.kind.element(), vec![array, self.expression(index)?]);
-        self.overloaded("[]", operands).map(|value| Typed { kind: element.unwrap_or(value.kind), ..value })
+        let (kind, mut operands) = (array.kind, vec![array]);
+        match subscript {
+            Subscript::Index { index } => {
+                operands.push(self.expression(index)?);
+                self.overloaded("[]", operands)
+                    .map(|value| Typed { kind: kind.element().unwrap_or(value.kind), ..value })
+            }
+            Subscript::Slice { lower_bound, upper_bound, stride: None } => {
+                for (bound, default) in [(lower_bound, 1), (upper_bound, i32::MAX)] {
+                    operands.push(match bound {
+                        Some(bound) => self.expression(bound)?,
+                        None => Typed::new(default.to_string(), Type::Small),
+                    });
+                }
+                self.overloaded("[:]", operands).map(|value| Typed { kind, ..value })
+            }
+            Subscript::Slice { .. } => refuse(&"a slice with a step", "x[2:3]"),
+        }
     }
 }
 

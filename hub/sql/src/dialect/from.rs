@@ -13,8 +13,8 @@ use crate::types::Type;
 /// SQLite joins no more.
 const MAX_TABLES: usize = 64;
 /// The functions that return rows of one column.
-const SET_FUNCTIONS: &str =
-    "generate_series unnest json_array_elements_text jsonb_array_elements_text json_object_keys jsonb_object_keys";
+const SET_FUNCTIONS: &str = "generate_series regexp_split_to_table unnest json_array_elements_text \
+    jsonb_array_elements_text json_object_keys jsonb_object_keys";
 
 pub(super) fn is_set_function(call: &Function) -> bool {
     listed(&split_name(&call.name).1, SET_FUNCTIONS)
@@ -266,7 +266,7 @@ impl Translator<'_> {
         let column = |name: &str, sql: &str, kind| (name.to_owned(), Typed::new(sql, kind));
         let texts = format!("fv_json_texts({})", joined(&arguments));
         let (json, mut known) = match (name.replace("jsonb_", "json_").as_str(), &arguments[..]) {
-            ("generate_series", _) => {
+            ("generate_series" | "regexp_split_to_table", _) => {
                 let series = self.overloaded(name, arguments)?;
                 (series.sql, vec![column(&table, "`value`", series.kind)])
             }

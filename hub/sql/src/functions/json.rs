@@ -8,7 +8,7 @@ use serde_json::Value as Json;
 use super::call::{Call, Function, check_size};
 use crate::error::{Result, SqlError};
 use crate::types::Type;
-use crate::values::{json_text, to_text};
+use crate::values::{json_array, json_text, to_text};
 
 /// Bounds the time of `@>`, which compares each element of one side with each of the other.
 const MAX_COMPARED_BYTES: usize = 64 * 1024 * 1024;
@@ -43,6 +43,10 @@ pub(super) const FUNCTIONS: &[Function] = &[
     ("fv_element", 2, |call| {
         let index = usize::try_from(call.integer(1)?.saturating_sub(1)).unwrap_or(usize::MAX);
         Ok(call.array(0)?.into_iter().nth(index).unwrap_or(Value::Null))
+    }),
+    ("fv_slice", 3, |call| {
+        let (first, last) = (call.integer(1)?.max(1) as usize, call.integer(2)?.max(0) as usize);
+        Ok(json_array(call.array(0)?.into_iter().take(last).skip(first - 1).collect()).into())
     }),
     ("fv_join", 4, |call| {
         let (separator, kind, zone) = (call.text(1), Type::of_code(call.integer(2)?), call.zone(3)?);

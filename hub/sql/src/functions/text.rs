@@ -72,6 +72,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
         None => Ok(Value::Null),
     }),
     ("fv_regexp_replace", 4, replace),
+    ("fv_regexp_count", 3, |call| Ok((for_each_match(call, usize::MAX, |_| Ok(()))? as i64).into())),
+    ("fv_regexp_split", 3, split_at_matches),
 ];
 
 /// Only ASCII has a counterpart in ASCII, as the file index assumes.
@@ -173,18 +175,52 @@ fn regex(call: &Call<'_>) -> Result<Arc<Regex>> {
     call.0.set_aux(1, regex).map_err(|error| SqlError::data(error.to_string()))
 }
 
-fn replace(call: &Call<'_>) -> Result<Value> {
-    let (text, replacement, regex) = (call.text(0), call.text(3), regex(call)?);
-    let (mut out, mut copied) = (String::new(), 0);
-    let most = if call.text(2).contains('g') { usize::MAX } else { 1 };
-    for (count, groups) in regex.captures_iter(&text).take(most).enumerate() {
-        if count * (text.len() + replacement.len()) > MAX_SEARCHED_BYTES {
-            return Err(SqlError::data(format!("too many matches in a text of {} bytes: write replace()", text.len())));
+/// Visits the first matches in the first argument, and counts them. As in PostgreSQL, an empty one can follow another directly.
+fn for_each_match(call: &Call<'_>, most: usize, mut visit: impl FnMut(Captures<'_>) -> Result<()>) -> Result<usize> {
+    let (text, regex) = (call.text(0), regex(call)?);
+    let bytes_per_match = text.len() + call.text(call.0.len() - 1).len();
+    let (mut start, mut count) = (0, 0);
+    while count < most
+        && start <= text.len()
+        && let Some(groups) = regex.captures_at(&text, start)
+    {
+        if count * bytes_per_match > MAX_SEARCHED_BYTES {
+            let advice = "write replace() or string_to_array()";
+            return Err(SqlError::data(format!("too many matches in a text of {} bytes: {advice}", text.len())));
         }
+        start = groups.get_match().end();
+        if groups.get_match().is_empty() {
+            start += text[start..].chars().next().map_or(1, char::len_utf8);
+        }
+        count += 1;
+        visit(groups)?;
+    }
+    Ok(count)
+}
+
+fn split_at_matches(call: &Call<'_>) -> Result<Value> {
+    let text = call.text(0);
+    let (mut parts, mut start) = (Vec::new(), 0);
+    for_each_match(call, usize::MAX, |groups| {
+        let found = groups.get_match();
+        // An empty match separates nothing at either end, or after another match.
+        if found.start() < text.len() && found.end() > start {
+            parts.push(&text[start..found.start()]);
+            start = found.end();
+        }
+        Ok(())
+    })?;
+    array(parts.into_iter().chain([&text[start..]]).map(Some))
+}
+
+fn replace(call: &Call<'_>) -> Result<Value> {
+    let (text, replacement) = (call.text(0), call.text(3));
+    let (mut out, mut copied) = (String::new(), 0);
+    for_each_match(call, if call.text(2).contains('g') { usize::MAX } else { 1 }, |groups| {
         out += &text[copied..groups.get_match().start()];
         copied = groups.get_match().end();
-        expand(&replacement, &groups, &mut out)?;
-    }
+        expand(&replacement, &groups, &mut out)
+    })?;
     Ok((out + &text[copied..]).into())
 }
 

@@ -28,3 +28,9 @@ select day, n from generate_series(date '2024-03-29', '2024-04-01', '1 day') day
 select jsonb_agg(jsonb_build_object('name', name, 'big', cost > 1, 'l', labels::jsonb) order by name), jsonb_object_agg(name, files_done) from operations
 select count(distinct (dataset, phase)) from operations o where exists (select from files where size = o.bytes_done)
 select name not ilike all (array['%.txt', 'é%']), floor(log(10, 1000)), modified_at + interval '1 month - 1 day' from files order by 1, 3
+select regexp_replace(path, '[^/]*$', 'x', 'g'), regexp_replace(name, 't*', '-', 'g'), regexp_count(path, '/'), regexp_count(name, 't*') from files order by path
+select regexp_split_to_array(path, '[/.t]'), regexp_split_to_array(name, '\s*'), regexp_split_to_array(name, '') from files order by path
+select word, count(*) from files, regexp_split_to_table(path, '[/. ]+') word group by 1 order by 1
+select p[1:2], p[2:], t.p[:1], p[0:99], p[3:1], array_to_string(p[1:cardinality(p) - 1], '/') from (select path, string_to_array(path, '/') p from files) t order by path
+select dataset, percentile_cont(array[0.25, 0.5]) within group (order by size), percentile_disc(array[0, 1]) within group (order by modified_at desc) from files group by 1 order by 1
+select percentile_cont(array[0.5]) within group (order by size) filter (where size < 0) from files
