@@ -7,6 +7,8 @@
 //!
 //! Deliberately absent: claim validation (`fluvial-kinds`), login (done by the client), and introspection.
 
+mod signature;
+
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +22,7 @@ use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use jsonwebtoken::jwk::{Jwk, JwkSet, PublicKeyUse};
-use jsonwebtoken::{Algorithm, DecodingKey, Header, Validation};
+use jsonwebtoken::{Algorithm, DecodingKey, Header};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -190,13 +192,12 @@ fn unverified(token: &str) -> Result<(Header, String), Problem> {
     Ok((header, claimed.iss))
 }
 
+/// The claims of a token that `key` signed. Expiry and audience are validated with the other claims, using the hub's clock.
 fn verified_claims(token: &str, key: &DecodingKey, alg: Algorithm) -> Result<Value, Problem> {
-    let mut validation = Validation::new(alg);
-    // Expiry and audience are validated with the other claims, using the hub's clock.
-    validation.validate_exp = false;
-    validation.validate_aud = false;
-    validation.required_spec_claims.clear();
-    Ok(jsonwebtoken::decode::<Value>(token, key, &validation).map_err(|_| Problem::Signature)?.claims)
+    if !signature::is_valid(token, key, alg) {
+        return Err(Problem::Signature);
+    }
+    jsonwebtoken::dangerous::insecure_decode_claims(token).map_err(|_| Problem::Signature)
 }
 
 /// The issuer that a token claims; `None` if it is not a signed JSON web token.
