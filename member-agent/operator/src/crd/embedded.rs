@@ -8,13 +8,15 @@ use std::sync::LazyLock;
 
 use fluvial_model::kinds::embedded::QUANTITY;
 use fluvial_model::schema::children;
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PodTemplateSpec};
-use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 
 /// The model's marker for server-side defaults. A schemars `default` is only Rust's fallback for a missing field and
 /// must not be applied.
 pub(super) const DEFAULT: &str = "x-fluvial-default";
+
+/// The schemas that `k8s-openapi` generates, without descriptions. Generating them is most of that library's compile time,
+/// so only a test does it.
+const KUBERNETES_SCHEMAS: &str = include_str!("embedded.json");
 
 /// The prefix of type names in schema titles.
 const PREFIX: &str = "io.k8s.";
@@ -45,11 +47,7 @@ const OPTIONAL: &[(&str, &str)] = &[
 
 /// The types that our kinds embed, and those inside of them, by name.
 static TYPES: LazyLock<BTreeMap<String, Value>> = LazyLock::new(|| {
-    let mut generator = SchemaSettings::openapi3().into_generator();
-    // All others are parts of these.
-    generator.subschema_for::<PodTemplateSpec>();
-    generator.subschema_for::<PersistentVolumeClaim>();
-    let mut types: BTreeMap<String, Value> = generator.take_definitions(false).into_iter().collect();
+    let mut types: BTreeMap<String, Value> = serde_json::from_str(KUBERNETES_SCHEMAS).unwrap_or_default();
     for (name, field, value) in DEFAULTS {
         if let Some(property) = types.get_mut(*name).and_then(|one| one.pointer_mut(&format!("/properties/{field}"))) {
             property[DEFAULT] = json!(value);
@@ -102,16 +100,14 @@ fn named(schema: &Value) -> Option<&'static Value> {
     title.starts_with(PREFIX).then(|| TYPES.get(title))?
 }
 
-/// Inlines references and drops descriptions, which are Kubernetes' own and many times longer than the rest.
+/// Inlines references.
 fn resolved(schema: &Value) -> Value {
     match schema {
         Value::Object(fields) => {
-            // A `$ref` has no siblings except a description.
             if let Some(found) = reference(fields) {
                 return resolved(found);
             }
-            let kept = fields.iter().filter(|(key, value)| *key != "description" || !value.is_string());
-            kept.map(|(key, value)| (key.clone(), resolved(value))).collect::<Map<_, _>>().into()
+            fields.iter().map(|(key, value)| (key.clone(), resolved(value))).collect::<Map<_, _>>().into()
         }
         Value::Array(items) => items.iter().map(resolved).collect(),
         other => other.clone(),
@@ -119,10 +115,51 @@ fn resolved(schema: &Value) -> Value {
 }
 
 fn reference(fields: &Map<String, Value>) -> Option<&'static Value> {
-    // Some are written as the only member of `allOf`, to have a description beside them.
+    // Some are written as the only member of `allOf`, where they had a description beside them.
     let target = match fields.get("allOf").and_then(Value::as_array).map(Vec::as_slice) {
         Some([only]) => only.get("$ref")?,
         _ => fields.get("$ref")?,
     };
     TYPES.get(target.as_str()?.rsplit('/').next()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PodTemplateSpec};
+    use schemars::generate::SchemaSettings;
+
+    use super::*;
+
+    /// Kubernetes' descriptions are many times longer than the rest.
+    fn drop_descriptions(schema: &mut Value) {
+        match schema {
+            Value::Object(fields) => {
+                fields.retain(|key, value| key != "description" || !value.is_string());
+                fields.values_mut().for_each(drop_descriptions);
+            }
+            Value::Array(items) => items.iter_mut().for_each(drop_descriptions),
+            _ => {}
+        }
+    }
+
+    #[test]
+    fn embedded_schemas_are_those_of_kubernetes() {
+        let mut generator = SchemaSettings::openapi3().into_generator();
+        // All others are parts of these.
+        generator.subschema_for::<PodTemplateSpec>();
+        generator.subschema_for::<PersistentVolumeClaim>();
+        let mut types: BTreeMap<String, Value> = generator.take_definitions(false).into_iter().collect();
+        types.values_mut().for_each(drop_descriptions);
+        let lines: Vec<String> = types.iter().map(|(name, schema)| format!("\"{name}\": {schema}")).collect();
+        let generated = format!("{{\n{}\n}}\n", lines.join(",\n"));
+
+        if std::env::var_os("FLUVIAL_UPDATE_SCHEMAS").is_some() {
+            std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/src/crd/embedded.json"), generated).unwrap();
+        } else {
+            assert!(
+                generated == KUBERNETES_SCHEMAS,
+                "embedded.json is out of date: run this test with FLUVIAL_UPDATE_SCHEMAS=1"
+            );
+        }
+    }
 }
