@@ -3,6 +3,7 @@
 //! These functions are not generic, so their code is compiled once, and not in each crate that calls them.
 
 use crate::desired::Work;
+use crate::endpoint::Endpoint;
 use crate::report::{AgentReport, Report, StoredReport};
 
 macro_rules! json_methods {
@@ -23,4 +24,4 @@ macro_rules! json_methods {
     )*};
 }
 
-json_methods!(Work, Report, StoredReport, AgentReport);
+json_methods!(Work, Report, StoredReport, AgentReport, Endpoint);

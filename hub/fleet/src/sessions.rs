@@ -45,7 +45,6 @@ use futures::future::try_join_all;
 pub use rates::Rates;
 pub use registry::{AskError, Registry};
 pub use secrets::SecretChanges;
-use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
@@ -131,10 +130,9 @@ fn origin<T>(request: &Request<T>) -> Origin {
     request.extensions().get::<Origin>().cloned().unwrap_or_default()
 }
 
-/// Decodes an agent's registration.
-fn offered<T: DeserializeOwned>(json: &[u8], what: &str) -> Result<T, Status> {
-    serde_json::from_slice(json)
-        .map_err(|error| Status::invalid_argument(format!("the registration is not a valid {what}: {error}")))
+/// The refusal of a registration that cannot be decoded.
+fn invalid_registration(what: &str, error: &serde_json::Error) -> Status {
+    Status::invalid_argument(format!("the registration is not a valid {what}: {error}"))
 }
 
 /// Converts an API error into a gRPC status.
@@ -242,7 +240,8 @@ impl AgentService for Sessions {
 
     async fn offer(&self, request: Request<v1::Offering>) -> Result<Response<v1::Taken>, Status> {
         let cluster = caller(&request)?;
-        let registration: DatasetRegistration = offered(&request.get_ref().offer, "dataset")?;
+        let registration = DatasetRegistration::from_json(&request.get_ref().offer)
+            .map_err(|error| invalid_registration("dataset", &error))?;
         let objects = self.recorded(&request, "offer");
         let taken = self.registrar(&objects, &cluster).take(&registration).await.map_err(|error| api_status(&error))?;
         Ok(Response::new(v1::Taken { name: taken.name }))
@@ -253,7 +252,8 @@ impl AgentService for Sessions {
         request: Request<v1::OperationOffering>,
     ) -> Result<Response<v1::OperationStanding>, Status> {
         let cluster = caller(&request)?;
-        let registration: OperationRegistration = offered(&request.get_ref().offer, "operation")?;
+        let registration: OperationRegistration = serde_json::from_slice(&request.get_ref().offer)
+            .map_err(|error| invalid_registration("operation", &error))?;
         let objects = self.recorded(&request, "offer");
         let status = self
             .registrar(&objects, &cluster)

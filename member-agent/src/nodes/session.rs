@@ -510,7 +510,7 @@ async fn others(list: &mut watch::Receiver<Vec<Node>>, reported: Instant) -> Res
 }
 
 fn read_report(json: &[u8]) -> Result<AgentReport, Status> {
-    serde_json::from_slice(json)
+    AgentReport::from_json(json)
         .map_err(|error| Status::invalid_argument(format!("the node's report cannot be read: {error}")))
 }
 

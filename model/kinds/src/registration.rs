@@ -65,6 +65,14 @@ pub struct RegistrationRecord {
 }
 
 impl DatasetRegistration {
+    /// Decodes a registration. It is not generic, so that it shares the code that decodes a Dataset.
+    ///
+    /// # Errors
+    /// If `json` is not a registration.
+    pub fn from_json(json: &[u8]) -> serde_json::Result<Self> {
+        serde_json::from_slice(json)
+    }
+
     /// The registration of the Dataset with this metadata.
     #[must_use]
     pub fn new(meta: &ObjectMeta, spec: DatasetSpec) -> Self {

@@ -24,6 +24,7 @@ use crate::neighbours::{self, Registry, Role, Target};
 use crate::quota::OVER_QUOTA;
 use crate::report::{MigratePhase, Problem, RestoreReport};
 use crate::residency::Scope;
+use crate::resource::Resource as _;
 use crate::route::{self, Source};
 use crate::uri::Uri;
 use crate::versions::Found;
@@ -391,7 +392,7 @@ fn filled(mut status: DatasetStatus, version: &Found<'_>, home: Home) -> Dataset
 /// one; its mounts are scanned only on request.
 fn recreated_dataset(inputs: &Inputs<'_>, catalog: Option<&str>, version: &Found<'_>, home: Home) -> Dataset {
     let metadata = &inputs.operation.metadata;
-    let entry: Option<Dataset> = catalog.and_then(|text| serde_json::from_str(text).ok());
+    let entry = catalog.and_then(|text| Dataset::from_bytes(text.as_bytes()).ok());
     let spec = entry.as_ref().map_or_else(DatasetSpec::default, |entry| entry.spec.clone());
     let mut dataset = Dataset::new(&metadata.namespace, &inputs.operation.spec.dataset, spec);
     if let Some(entry) = entry {

@@ -89,7 +89,7 @@ impl WorkContext {
         if lock(&self.surveys).len() >= MAX_SURVEYS {
             return Err(problem(Problem::UNREACHABLE, "the agent is surveying too many Storages at once; try again"));
         }
-        let endpoint: Endpoint = serde_json::from_slice(&endpoint)
+        let endpoint = Endpoint::from_json(&endpoint)
             .map_err(|error| problem("Invalid", &format!("invalid storage from the hub: {error}")))?;
         let mut secrets = Secrets(secrets.into_iter().collect());
         Box::pin(self.admit_target(DatasetKey::default(), &endpoint, &mut secrets)).await.map_err(into_problem)?;
