@@ -1,4 +1,7 @@
-//! One copy: `copy JOB SOURCE-URI TARGET-URI STATE-DIR [PART-SIZE]`; S3 options come from the usual `AWS_` variables.
+//! One copy: `copy JOB SOURCE-URI TARGET-URI STATE-DIR [PART-SIZE [HALT-AT]]`; S3 options come from the usual `AWS_`
+//! variables.
+//!
+//! Once HALT-AT bytes are done, it prints its progress and waits to be killed, with writes still in flight.
 #![allow(clippy::print_stdout)]
 
 use std::error::Error;
@@ -25,7 +28,7 @@ fn location(uri: &str) -> Location {
 async fn main() -> Result<(), Box<dyn Error>> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let [id, source, target, state, rest @ ..] = arguments.as_slice() else {
-        return Err("usage: copy JOB SOURCE-URI TARGET-URI STATE-DIR [PART-SIZE]".into());
+        return Err("usage: copy JOB SOURCE-URI TARGET-URI STATE-DIR [PART-SIZE [HALT-AT]]".into());
     };
     let state = PathBuf::from(state);
     std::fs::create_dir_all(&state)?;
@@ -34,10 +37,21 @@ async fn main() -> Result<(), Box<dyn Error>> {
     if let Some(part_size) = rest.first() {
         job.part_size = part_size.parse()?;
     }
-    let (progress, _) = watch::channel(Progress::default());
+    let halt_at: u64 = rest.get(1).map_or(Ok(u64::MAX), |bytes| bytes.parse())?;
+    let (progress, mut watched) = watch::channel(Progress::default());
     let journal = Journal::open(state.join("journal.sqlite"))?;
     let blocks = BlockStore::open(state.join("blocks"))?;
-    let report = copy(job, CopyContext::new(journal, blocks, progress, CancellationToken::new())).await?;
-    println!("{}", serde_json::to_string(&report)?);
+    let run = copy(job, CopyContext::new(journal, blocks, progress, CancellationToken::new()));
+    tokio::pin!(run);
+    let halted = async { watched.wait_for(|progress| progress.bytes_done >= halt_at).await.map(|now| now.clone()) };
+    tokio::select! {
+        biased;
+        Ok(progress) = halted => {
+            println!("{}", serde_json::to_string(&progress)?);
+            // The copy is not dropped, so its tasks go on. It is not polled either, so it cannot commit.
+            std::future::pending::<()>().await;
+        }
+        report = &mut run => println!("{}", serde_json::to_string(&report?)?),
+    }
     Ok(())
 }

@@ -1,12 +1,18 @@
 //! Interrupting copies in various ways, and resuming them.
 
 use std::fs;
+use std::io::{BufRead as _, BufReader};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
+use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_transfer::{CopyReport, Journal, Location, TransferError, copy, discard};
+use fluvial_base::manifest::RelativePath;
+use fluvial_transfer::copy::copy_between;
+use fluvial_transfer::listing::OpenMount;
+use fluvial_transfer::{CopyReport, Journal, Location, Progress, TransferError, copy, discard};
 
+use crate::support::hooked::Hooked;
 use crate::support::proxy::{Act, Proxy};
 use crate::support::*;
 
@@ -107,11 +113,12 @@ async fn copy_resumes_after_five_process_kills() {
     make_source(&bench);
     let example = example();
     for (name, target) in [("s3", minio.location("x").uri), ("local", local(&bench.path("target")).uri)] {
-        let start = || {
+        let start = |halt_at: Option<u64>| {
             Command::new(&example)
                 .args([name, &local(&bench.path("source")).uri, &target])
                 .arg(bench.path("state"))
                 .arg((1 << 20).to_string())
+                .args(halt_at.map(|bytes| bytes.to_string()))
                 .env("AWS_ENDPOINT_URL", format!("http://127.0.0.1:{}", minio.port))
                 .env("AWS_ACCESS_KEY_ID", "tester")
                 .env("AWS_SECRET_ACCESS_KEY", "tester-secret")
@@ -119,17 +126,19 @@ async fn copy_resumes_after_five_process_kills() {
                 .spawn()
                 .unwrap()
         };
-        for moment in [30, 80, 140, 210, 290] {
-            let mut child = start();
-            tokio::time::sleep(Duration::from_millis(moment)).await;
+        for halt_at in [1, 2 << 20, 6 << 20, 11 << 20, 16 << 20] {
+            let mut child = start(Some(halt_at));
+            let line = BufReader::new(child.stdout.take().unwrap()).lines().next().unwrap().unwrap();
             child.kill().unwrap();
             child.wait().unwrap();
+            let progress: Progress = serde_json::from_str(&line).unwrap();
+            assert!(progress.bytes_done >= halt_at, "{name}: the copy was not killed midway: {line}");
             // A partial tree is never visible.
-            if name == "local" && bench.path("target").exists() {
-                assert_same(&bench.path("source"), &bench.path("target"));
+            if name == "local" {
+                assert!(!bench.path("target").exists() && bench.path("target.partial").exists());
             }
         }
-        let output = start().wait_with_output().unwrap();
+        let output = start(None).wait_with_output().unwrap();
         assert!(output.status.success());
         let report: CopyReport = serde_json::from_slice(&output.stdout).unwrap();
         assert_eq!(report.totals.files, files(&bench));
@@ -140,7 +149,7 @@ async fn copy_resumes_after_five_process_kills() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cancelled_copy_stops_soon_and_is_discarded_without_a_trace() {
+async fn a_cancelled_copy_does_not_wait_for_its_source_and_is_discarded_without_a_trace() {
     let minio = Minio::start();
     for to_s3 in [false, true] {
         let bench = Bench::new();
@@ -148,10 +157,15 @@ async fn a_cancelled_copy_stops_soon_and_is_discarded_without_a_trace() {
         let target = if to_s3 { minio.location("x") } else { local(&bench.path("target")) };
         let ctx = bench.context();
         let mut progress = ctx.progress.subscribe();
-        let run = tokio::spawn(copy(job("1", source.clone(), target.clone()), ctx.clone()));
+        // One read hangs, so nothing but the cancellation can end the copy.
+        let hangs = |path: &RelativePath, offset| path.to_string() == "large/third" && offset >= 8 << 20;
+        let backend = Arc::new(Hooked { hangs, ..Hooked::new(source.open().unwrap(), |_| true) });
+        let (first, sources) =
+            (job("1", source.clone(), target.clone()), vec![OpenMount { path: RelativePath::root(), backend }]);
+        let run = tokio::spawn(copy_between(first.clone(), ctx.clone(), sources, first.open_target().unwrap()));
         progress.wait_for(|progress| progress.bytes_done > 6 << 20).await.unwrap();
         ctx.cancel.cancel();
-        let stopped = tokio::time::timeout(Duration::from_secs(2), run).await.unwrap().unwrap();
+        let stopped = tokio::time::timeout(Duration::from_secs(60), run).await.unwrap().unwrap();
         assert!(matches!(stopped, Err(TransferError::Cancelled { .. })), "{stopped:?}");
         let journal: Journal = bench.journal();
         discard("1", &permit(&target).await, &journal).await.unwrap();

@@ -111,3 +111,26 @@ where
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn draining_waits_for_buffers_and_not_for_reads() {
+        let second = Duration::from_secs(1);
+        for (write, expected) in [(Duration::ZERO, Duration::ZERO), (second, second), (10 * STOP_LIMIT, STOP_LIMIT)] {
+            let (buffered, started) = (Buffered::default(), Instant::now());
+            let buffer = buffered.hold();
+            let run = async {
+                sleep(write).await;
+                drop(buffer);
+                buffered.read(std::future::pending::<()>()).await;
+            };
+            tokio::select! {
+                () = buffered.drain(STOP_LIMIT) => assert_eq!(started.elapsed(), expected),
+                () = run => panic!("the read should never end"),
+            }
+        }
+    }
+}

@@ -34,13 +34,21 @@ pub struct Hooked {
     pub writer: Arc<dyn StorageBackend>,
     /// Whether a call may go on.
     pub hook: Box<dyn Fn(Call<'_>) -> bool + Send + Sync>,
+    /// Whether the read of a file at an offset never ends.
+    pub hangs: fn(&RelativePath, u64) -> bool,
     /// How many completions are preceded by a late part from an abandoned run.
     pub late_parts: AtomicUsize,
 }
 
 impl Hooked {
     pub fn new(inner: Arc<dyn StorageBackend>, hook: impl Fn(Call<'_>) -> bool + Send + Sync + 'static) -> Self {
-        Self { reader: inner.clone(), writer: inner, hook: Box::new(hook), late_parts: AtomicUsize::new(0) }
+        Self {
+            reader: inner.clone(),
+            writer: inner,
+            hook: Box::new(hook),
+            hangs: |_, _| false,
+            late_parts: AtomicUsize::new(0),
+        }
     }
 
     fn ask(&self, call: Call<'_>) -> Result<()> {
@@ -85,6 +93,9 @@ impl Reader for Hooked {
     }
     async fn read(&self, path: &RelativePath, tag: Option<&Tag>, offset: u64, length: u64) -> Result<Bytes> {
         self.ask(Call::Read(path, offset))?;
+        if (self.hangs)(path, offset) {
+            std::future::pending::<()>().await;
+        }
         self.reader.read(path, tag, offset, length).await
     }
     async fn fetch(&self, path: &RelativePath, size: u64) -> Result<(Found, Bytes)> {
