@@ -159,12 +159,11 @@ async fn run(seed: u64, target: impl Fn(&Bench) -> Location) -> usize {
     kills
 }
 
-pub fn seeds(cases: u64) -> Vec<u64> {
+/// Consecutive seeds from `FLUVIAL_SEED`, or from a fresh one. The seed that a failure prints thus repeats it first.
+pub fn seeds(cases: u64) -> impl Iterator<Item = u64> {
     let number = |name| std::env::var(name).ok().map(|text| text.parse().unwrap());
-    number("FLUVIAL_SEED").map_or_else(
-        || (0..number("FLUVIAL_CASES").unwrap_or(cases)).map(|_| rand::random()).collect(),
-        |seed| vec![seed],
-    )
+    let first: u64 = number("FLUVIAL_SEED").unwrap_or_else(rand::random);
+    (0..number("FLUVIAL_CASES").unwrap_or(cases)).map(move |case| first.wrapping_add(case))
 }
 
 #[tokio::test(flavor = "multi_thread")]
