@@ -19,8 +19,9 @@ use fluvial_transfer::{BlockStore, CopyContext, CopyJob, Journal, Location, Sour
 use futures::future::try_join_all;
 use futures::{FutureExt as _, TryStreamExt as _};
 use jiff::Timestamp;
-use tokio::sync::watch;
+use tokio::sync::{RwLock, watch};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 use tonic::{Code, Status};
 
 use crate::reverse::{Agent, OPERATION, domain};
@@ -47,6 +48,8 @@ struct Bed {
     folder: PathBuf,
     relay: Arc<dyn Reader>,
     calls: Arc<Mutex<Vec<String>>>,
+    /// No call is served while a test holds this for writing.
+    pause: Arc<RwLock<()>>,
 }
 
 impl Bed {
@@ -56,12 +59,17 @@ impl Bed {
             (tempfile::tempdir().unwrap(), Authority::generate(domain(), Timestamp::now()).unwrap());
         let (mut source, target) = (Agent::new(&authority, "source"), Agent::new(&authority, "target"));
         let (folder, calls) = (disk.path().to_owned(), Arc::new(Mutex::new(Vec::new())));
-        let seen = calls.clone();
+        let pause = Arc::new(RwLock::new(()));
+        let (seen, paused) = (calls.clone(), pause.clone());
         source.handler.services = source.handler.services.layer(from_fn(move |request: Request, next: Next| {
             let call = request.uri().path().rsplit('/').next().unwrap().to_owned();
             let is_served = serves(&folder, &call);
             seen.lock().unwrap().push(call);
-            async move { if is_served { next.run(request).await } else { Status::unimplemented("").into_http() } }
+            let paused = paused.clone();
+            async move {
+                drop(paused.read().await);
+                if is_served { next.run(request).await } else { Status::unimplemented("").into_http() }
+            }
         }));
         let _served =
             source.relays.serve(OPERATION, "target", vec![location(&disk.path().join("source")).open().unwrap()]);
@@ -69,7 +77,7 @@ impl Bed {
         let channel = target.dialler.channel(&address, &Identity::Cluster { name: "source".to_owned() }).unwrap();
         let connections = Arc::new(Connections::new(OPERATION, channel, Vec::new()));
         let relay = Arc::new(ReadOnly(RelayBackend::new(connections, "the source".to_owned(), 0).with_scheme("file")));
-        check(Self { folder: disk.path().to_owned(), relay, calls }).await;
+        check(Self { folder: disk.path().to_owned(), relay, calls, pause }).await;
     }
 
     fn count(&self, call: &str) -> usize {
@@ -103,12 +111,23 @@ async fn small_files_share_calls_and_a_bad_one_fails_alone() {
             for number in (0..640).filter(|number| *number != 100) {
                 fs::write(bed.folder.join(format!("source/{number}")), number.to_string()).unwrap();
             }
-            // A task for each, as in a copy. One task would begin two at a time, and so as slowly as the machine is.
+            // The first read connects, and finds out that batches are served.
+            assert_eq!(bed.relay.read(&path(0), None, 0, 9).await.unwrap(), "0");
+            // The server answers only when all reads are queued, so their batches do not depend on the machine's speed.
+            let (paused, not_begun) = (bed.pause.write().await, TaskTracker::new());
             let read = |number| {
                 let (relay, tag) = (bed.relay.clone(), (number == 101).then(|| Tag("stale".into())));
-                tokio::spawn(async move { relay.read(&path(number), tag.as_ref(), 0, 9).await })
+                let token = not_begun.token();
+                tokio::spawn(async move {
+                    drop(token);
+                    relay.read(&path(number), tag.as_ref(), 0, 9).await
+                })
             };
-            for (number, read) in try_join_all((0..640).map(read)).await.unwrap().into_iter().enumerate() {
+            let reads: Vec<_> = (0..640).map(read).collect();
+            not_begun.close();
+            not_begun.wait().await;
+            drop(paused);
+            for (number, read) in try_join_all(reads).await.unwrap().into_iter().enumerate() {
                 match number {
                     100 => assert!(matches!(read, Err(TransferError::NotFound { .. })), "{read:?}"),
                     101 => assert!(matches!(read, Err(TransferError::Changed { .. })), "{read:?}"),
