@@ -41,14 +41,11 @@ async fn one_hub_leads_and_another_takes_over_when_it_stops() {
     assert!(two.hand_over(Duration::from_secs(20)).await);
     let term = led_by(&two, 1).await.max(term);
     // On shutdown it hands over leadership immediately, and the term increases.
-    let stopped = std::time::Instant::now();
+    let entries = || etcd.ctl(&["get", "--prefix", "--keys-only", "/fluvial/meta/hubs/"]).unwrap();
+    assert!(entries().contains("hubs/1"));
     one.shutdown().await;
+    assert!(!entries().contains("hubs/1"), "the lease should be revoked on shutdown");
     assert!(led_by(&two, 2).await > term);
-    assert!(
-        stopped.elapsed() < Duration::from_secs(5),
-        "the lease should be revoked on shutdown: {:?}",
-        stopped.elapsed()
-    );
     assert!(two.leadership().borrow().is_self);
     // It comes back as another hub's follower, with what it missed.
     put(&two, "missed", "1").await;
@@ -59,17 +56,52 @@ async fn one_hub_leads_and_another_takes_over_when_it_stops() {
     two.shutdown().await;
 }
 
+#[tokio::test]
+async fn a_hub_that_is_cut_off_stops_leading_before_another_leads() {
+    let (etcd, dir) = (Etcd::start(1, false), tempfile::tempdir().unwrap());
+    let (listener, member) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), etcd.address(0));
+    let proxied = Settings { endpoints: vec![format!("http://{}", listener.local_addr().unwrap())], ..settings(&etcd) };
+    let (cut, is_cut) = tokio::sync::watch::channel(false);
+    tokio::spawn(async move {
+        loop {
+            let (mut hub, mut is_cut) = (listener.accept().await.unwrap().0, is_cut.clone());
+            let mut etcd = TcpStream::connect(&member).await.unwrap();
+            tokio::spawn(async move {
+                tokio::select! {
+                    biased;
+                    _ = is_cut.wait_for(|is_cut| *is_cut) => {}
+                    _ = tokio::io::copy_bidirectional(&mut hub, &mut etcd) => return,
+                }
+                // As in a partition, the connection stays open and silent.
+                std::future::pending::<()>().await;
+            });
+        }
+    });
+    etcd.wait();
+    let one = EtcdStore::open(config(proxied, 1, dir.path())).await.unwrap();
+    led_by(&one, 1).await;
+    let two = open(&etcd, 2, dir.path()).await;
+    led_by(&two, 1).await;
+    assert!(one.leadership().borrow().is_self);
+
+    cut.send_replace(true);
+
+    // Both hubs run on this thread, so a slow machine delays them alike.
+    let mut leadership = two.leadership();
+    tokio::time::timeout(LIMIT, leadership.wait_for(|leadership| leadership.is_self)).await.unwrap().unwrap();
+    assert!(!one.leadership().borrow().is_self, "two hubs lead at once");
+    one.shutdown().await;
+    two.shutdown().await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn a_hub_that_cannot_reach_etcd_stops_leading_before_its_lease_ends() {
+async fn a_hub_without_etcd_stops_leading_and_leads_again_when_it_is_back() {
     let (mut etcd, dir) = (Etcd::start(1, false), tempfile::tempdir().unwrap());
     let store = open(&etcd, 1, dir.path()).await;
     led_by(&store, 1).await;
     etcd.kill(0);
-    let killed = std::time::Instant::now();
     let mut leadership = store.leadership();
     tokio::time::timeout(LIMIT, leadership.wait_for(|leadership| !leadership.is_self)).await.unwrap().unwrap();
-    // The 5 s lease, less the 1 s margin.
-    assert!(killed.elapsed() < Duration::from_secs(6), "{:?}", killed.elapsed());
     assert_eq!(store.confirmed_leadership().await.leader, None);
     // Only stale reads are still served.
     assert_eq!(store.get("a", Consistency::Stale).await.unwrap(), None);
