@@ -98,17 +98,26 @@ pub(super) async fn create(
 
 /// The endpoint of each agent, if it answers in time and the reader can use it.
 async fn endpoints(state: &ViewsState, agents: &[Candidate], named: &str) -> Vec<Option<ReadEndpoint>> {
-    let mut asked = FuturesUnordered::new();
-    for (at, agent) in agents.iter().enumerate() {
-        asked.push(async move { (at, endpoint(state, &agent.cluster).await) });
-    }
-    let (mut found, mut deadline) = (vec![None; agents.len()], Instant::now() + ASK_TIMEOUT);
-    while let Ok(Some((at, endpoint))) = timeout_at(deadline, asked.next()).await {
+    let asked = agents.iter().map(|agent| async move {
         // A user who names the cluster may have a tunnel to it.
-        found[at] = endpoint.filter(|it| agents[at].local || agents[at].cluster == named || !it.is_loopback());
-        if found[at].is_some() {
+        endpoint(state, &agent.cluster).await.filter(|it| agent.local || agent.cluster == named || !it.is_loopback())
+    });
+    without_stragglers(asked.collect()).await
+}
+
+/// The answers in the order of their questions. Once there is one, the others are awaited only briefly.
+async fn without_stragglers<T>(questions: Vec<impl Future<Output = Option<T>>>) -> Vec<Option<T>> {
+    let (mut asked, mut found) = (FuturesUnordered::new(), Vec::new());
+    for (at, question) in questions.into_iter().enumerate() {
+        asked.push(async move { (at, question.await) });
+        found.push(None);
+    }
+    let mut deadline = Instant::now() + ASK_TIMEOUT;
+    while let Ok(Some((at, answer))) = timeout_at(deadline, asked.next()).await {
+        if answer.is_some() {
             deadline = deadline.min(Instant::now() + STRAGGLER_TIMEOUT);
         }
+        found[at] = answer;
     }
     found
 }
@@ -116,4 +125,26 @@ async fn endpoints(state: &ViewsState, agents: &[Candidate], named: &str) -> Vec
 /// `None` if the agent serves no reads, or is too old to support them.
 async fn endpoint(state: &ViewsState, cluster: &str) -> Option<ReadEndpoint> {
     serde_json::from_slice(&ask(state, cluster, Question::DescribeEndpoint(DescribeEndpoint {})).await.ok()?).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// What is found of agents that answer so after these seconds, and after how many.
+    async fn answers(agents: [(u64, Option<char>); 2]) -> (Vec<Option<char>>, u64) {
+        let started = Instant::now();
+        let questions = agents.map(|(seconds, answer)| async move {
+            tokio::time::sleep(Duration::from_secs(seconds)).await;
+            answer
+        });
+        (without_stragglers(questions.into()).await, started.elapsed().as_secs())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_agent_is_awaited_long_only_if_no_other_answers() {
+        assert_eq!(answers([(1, Some('a')), (0, Some('b'))]).await, (vec![Some('a'), Some('b')], 1));
+        assert_eq!(answers([(60, Some('a')), (1, Some('b'))]).await, (vec![None, Some('b')], 3));
+        assert_eq!(answers([(60, Some('a')), (1, None)]).await, (vec![None, None], 10));
+    }
 }

@@ -1,7 +1,8 @@
 //! Reads go on when a copy or an agent is lost, before the hub knows of it.
+//!
+//! How long a read waits for a silent place is tested on a paused clock, in `fluvial_runtime::failover` and the hub's `direct`.
 
 use std::fs;
-use std::time::{Duration, Instant};
 
 use fluvial_tests::bed::free_port;
 use fluvial_tests::federation::{Api, DEADLINE, Federation};
@@ -14,7 +15,6 @@ use fluvial_tests::wait::wait_for;
 
 use super::client::Settings;
 
-const WITHIN: Duration = Duration::from_secs(10);
 /// Files of several parts, and of one.
 const SIZES: [usize; 2] = [(2 << 20) + 7, 1000];
 
@@ -24,11 +24,10 @@ fn cat(api: &Api, dataset: &str, path: &str) -> Vec<u8> {
     output.stdout
 }
 
-#[track_caller]
-fn in_time(what: &str, expected: &[u8], read: impl FnOnce() -> Vec<u8>) {
-    let started = Instant::now();
-    assert!(read() == expected, "{what}: wrong bytes");
-    assert!(started.elapsed() < WITHIN, "{what} took {:?}", started.elapsed());
+/// Whether the agent left a place because it was late, without waiting for the place's own error.
+fn left_a_late_place(federation: &Federation, cluster: &str) -> bool {
+    let log = federation.log(&format!("member-{cluster}"));
+    log.lines().any(|line| line.contains("a place failed or was late") && !line.contains("error="))
 }
 
 #[test]
@@ -60,8 +59,8 @@ fn reads_outlive_a_lost_copy_and_a_lost_agent() {
         for number in 0..SIZES.len() {
             let (name, expected) = (format!("{case}{number}"), content(case, number));
             std::thread::scope(|scope| {
-                scope.spawn(|| in_time(&name, &expected, || fs::read(mount.directory.join(&name)).unwrap()));
-                in_time(&name, &expected, || direct.get(&format!("set/{name}")).unwrap());
+                scope.spawn(|| assert!(fs::read(mount.directory.join(&name)).unwrap() == expected, "{name}, mounted"));
+                assert!(direct.get(&format!("set/{name}")).unwrap() == expected, "{name}, over S3");
             });
         }
     };
@@ -70,6 +69,7 @@ fn reads_outlive_a_lost_copy_and_a_lost_agent() {
 
     copies.hang();
     read_all("hanging");
+    assert!(left_a_late_place(&federation, "a") && left_a_late_place(&federation, "b"));
     copies.resume();
     wait_for(DEADLINE, "reads to return to the copy", || {
         assert!(direct.get("set/healthy0").unwrap() == content("healthy", 0));
@@ -83,10 +83,8 @@ fn reads_outlive_a_lost_copy_and_a_lost_agent() {
     // The hub prefers the cluster with the cache, whose agent vanishes together with the copy.
     drop(proxy);
     signal(federation.member_process("a"), Signal::SIGSTOP);
-    in_time("dataset cat", &content("empty", 0), || cat(api, "set", "empty0"));
-    let started = Instant::now();
+    assert!(cat(api, "set", "empty0") == content("empty", 0));
     assert_eq!(Settings::of(api, &["set"]).field("cluster"), "b");
-    assert!(started.elapsed() < WITHIN, "dataset s3 took {:?}", started.elapsed());
     signal(federation.member_process("a"), Signal::SIGCONT);
     mount.end(api);
 }

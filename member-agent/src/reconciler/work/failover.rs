@@ -76,3 +76,31 @@ pub(super) async fn unless_unreadable<T>(
         retrying: false,
     }))
 }
+
+#[cfg(test)]
+mod tests {
+    use fluvial_model::manifest::RelativePath;
+    use fluvial_transfer::Location;
+    use tokio::time::Instant;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pass_gives_up_on_a_silent_source_long_before_its_requests_time_out() {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut bucket = Location::new("s3://bucket/set");
+        bucket.options.insert("endpoint".into(), format!("http://{}", silent.local_addr().unwrap()));
+        bucket.options.insert("region".into(), "us-east-1".into());
+        bucket.secrets.extend(["access_key_id", "secret_access_key"].map(|name| (name.into(), "test".into())));
+        let sources = [OpenMount { path: RelativePath::root(), backend: bucket.open_reader().unwrap() }];
+        let (_sender, progress) = watch::channel(Progress { phase: Phase::Copying, ..Progress::default() });
+        let (stop, started) = (CancellationToken::new(), Instant::now());
+
+        let ended = unless_unreadable::<()>(std::future::pending(), &sources, progress, &stop).await;
+
+        assert!(matches!(&ended, Err(WorkError::Problem(it)) if it.reason == Problem::COPY_UNREADABLE), "{ended:?}");
+        assert!(stop.is_cancelled());
+        // A second without progress, five for the probe, and two for the pass to write what it has.
+        assert_eq!(started.elapsed().as_secs(), 8);
+    }
+}
