@@ -1,9 +1,9 @@
 //! Links: migrations share their bandwidth, and plans include their cost.
 
 use std::fs;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use fluvial_tests::federation::{Api, Up};
+use fluvial_tests::federation::{Api, DEADLINE, Up};
 use fluvial_tests::minio::Minio;
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
@@ -12,7 +12,6 @@ use serde_json::{Value, json};
 const MIB: u64 = 1 << 20;
 /// Files of one MiB in each of the two datasets.
 const FILES: u64 = 60;
-const DEADLINE: Duration = Duration::from_secs(60);
 
 fn link(api: &Api, name: &str, spec: &Value) -> Result<String, String> {
     let object =
@@ -72,14 +71,12 @@ fn two_migrations_over_one_link_share_its_bandwidth() {
     let started = Instant::now();
     api.begin_migration("one", "one", "s3");
     api.begin_migration("two", "two", "s3");
-    let mut together = false;
     wait_for(DEADLINE, "both migrations", || {
         let [(one, one_ended), (two, two_ended)] = copied(api);
         // Slack: one file ahead each, saved-up burst, and the full cap used until the second migration is accounted
         // for.
         let max = cap * u64::try_from(started.elapsed().as_millis()).unwrap() / 1000 + 6 * MIB;
         assert!(one + two <= max, "{one} + {two} bytes exceed the limit of {max}");
-        together |= [one, two].iter().all(|bytes| (1..FILES * MIB).contains(bytes));
         if one_ended && two_ended { Ok(()) } else { Err((one, two)) }
     });
     let min = 2.0 * 3.0 * 0.9;
@@ -88,7 +85,6 @@ fn two_migrations_over_one_link_share_its_bandwidth() {
         "took only {:?} for a transfer that needs six seconds at the rate limit",
         started.elapsed()
     );
-    assert!(together, "both should have run concurrently");
     // Scheduling now finds a local copy in each cluster, with no transfer over the link.
     let suited = api.fluvial(&["schedule", "explain", "one", "-o", "json"]).unwrap();
     let suited: Value = serde_json::from_str(&suited).unwrap();
@@ -99,27 +95,27 @@ fn two_migrations_over_one_link_share_its_bandwidth() {
 }
 
 #[test]
-fn raising_link_bandwidth_speeds_up_running_migrations() {
+fn migrations_on_a_thin_link_run_side_by_side_and_speed_up_when_it_is_raised() {
     let minio = Minio::start();
     let up = Up::start(1, &["onprem", "cloud"]);
     let api = &up.api;
     two_datasets(&up, &minio);
     let capped = |cap: u64| json!({ "from": "onprem", "to": "cloud", "bandwidthBytesPerSecond": cap });
-    // At one MiB per second the two take two minutes.
-    link(api, "thin", &capped(MIB)).unwrap();
-    let started = Instant::now();
+    // At this rate the first would end after four minutes and the second after eight, long after the deadlines below.
+    link(api, "thin", &capped(MIB / 4)).unwrap();
     api.begin_migration("one", "one", "s3");
     api.begin_migration("two", "two", "s3");
-    wait_for(DEADLINE, "both migrations to start", || {
+    wait_for(DEADLINE, "both migrations to be midway", || {
         let done = copied(api);
-        if done.iter().all(|(bytes, _)| *bytes > 0) { Ok(()) } else { Err(done) }
+        if done.iter().all(|(bytes, _)| (1..FILES * MIB).contains(bytes)) { Ok(()) } else { Err(done) }
     });
 
     link(api, "thin", &capped(1 << 30)).unwrap();
 
-    api.complete("one");
-    api.complete("two");
-    assert!(started.elapsed() < Duration::from_secs(60), "{:?}: raising the limit had no effect", started.elapsed());
+    wait_for(DEADLINE, "the higher limit to take effect", || {
+        let done = copied(api);
+        if done.iter().all(|(_, has_ended)| *has_ended) { Ok(()) } else { Err(done) }
+    });
     let starts = api.query("select count(*) as n from operations where phase = 'Complete'").unwrap();
     assert_eq!(starts, json!([{ "n": 2 }]));
 }

@@ -4,6 +4,7 @@ use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
+use fluvial_tests::clock::Clock;
 use fluvial_tests::faults::{follows, wait_for_new_leader};
 use fluvial_tests::federation::{Api, DEADLINE, Federation, Up, stdout_of};
 use fluvial_tests::steps::file_uri;
@@ -15,8 +16,8 @@ use serde_json::{Value, json};
 /// The example schedule from `deploy/examples`.
 const EXAMPLE: &str = include_str!("../../deploy/examples/schedules.yaml");
 const LOADS: &str = "/apis/data.fluid.io/v1alpha1/namespaces/default/dataloads";
-/// The interval between runs in the test.
-const SECONDS: i64 = 10;
+/// The interval between runs in the test, which moves the clocks. It is longer than any wait, so no run is overtaken by the next.
+const SECONDS: i64 = 600;
 
 /// Names and phases of the runs of a DataLoad, in their order.
 fn runs(loads: &str, of: &str) -> Vec<(String, String)> {
@@ -42,39 +43,63 @@ fn complete(api: &Api, of: &str, count: usize) -> Vec<String> {
 #[test]
 fn schedule_runs_exactly_once_when_leaders_are_killed_at_due_time() {
     let mut federation = Federation::start(3, &["m"]);
+    let clock = Clock::new(federation.folder(), "clock");
+    let real_seconds = || Timestamp::now().as_second();
+    let start = (real_seconds() / SECONDS + 1) * SECONDS;
+    clock.shift(start + 1 - real_seconds());
+    for hub in 1..=3 {
+        federation.hub_environment.insert(hub, clock.environment());
+        federation.kill_hub(hub);
+        federation.run_hub(hub);
+    }
+    (1..=3).for_each(|hub| wait_for(DEADLINE, "the hub to serve", || federation.serves(hub)));
+    federation.agent_environment = clock.environment();
+    federation.kill_member("m");
+    federation.run_member("m");
     let source = federation.folder().join("source");
     tree::make(&source, 41, 20, 2000);
     let example = EXAMPLE
         .replace("file:///usr/share/common-licenses", &file_uri(&source))
-        .replace("*/2 * * * *", &format!("*/{SECONDS} * * * * *"));
+        .replace("*/2 * * * *", &format!("*/{} * * * *", SECONDS / 60));
     federation.api.apply(&example).unwrap();
     let pointer = "/status/runs/nextScheduleTime";
     federation.api.wait_until("dataload", "licenses-often", pointer, |time| time.is_string());
     let listed = |federation: &Federation, hub: usize| federation.read_on(hub, LOADS);
+    // Sets the clocks to just before a run, and returns when that is due in real milliseconds.
+    let approach = |federation: &Federation, hub: usize, run: i64| {
+        let due = real_seconds() + 3;
+        clock.shift(start + run * SECONDS - due);
+        // A change makes the leader set its timer again.
+        let patch = json!({ "metadata": { "annotations": { "run": run.to_string() } } }).to_string();
+        let arguments = ["patch", "dataload", "licenses-often", "--type=merge", "-p", &patch];
+        wait_for(DEADLINE, "the schedule to be changed", || federation.on(hub, &arguments));
+        due * 1000
+    };
     let mut leader = federation.leader();
-    for early in [300, 0, 100] {
-        let now = Timestamp::now().as_millisecond();
-        let left = SECONDS * 1000 - now % (SECONDS * 1000);
-        std::thread::sleep(Duration::from_millis(u64::try_from((left - early).max(0)).unwrap()));
-        federation.kill_hub(leader);
-        let witness = leader % 3 + 1;
-        let next = wait_for_new_leader(&federation, witness, leader);
-        federation.run_hub(leader);
-        follows(&federation, leader);
-        leader = next;
+    let mut expected = Vec::new();
+    for (run, kill_early_by) in (1..).zip([Some(300), Some(0), Some(100), None, None]) {
+        let due = approach(&federation, leader, run);
+        if let Some(early) = kill_early_by {
+            let left = due - early - Timestamp::now().as_millisecond();
+            std::thread::sleep(Duration::from_millis(u64::try_from(left).unwrap_or(0)));
+            federation.kill_hub(leader);
+            let next = wait_for_new_leader(&federation, leader % 3 + 1, leader);
+            federation.run_hub(leader);
+            follows(&federation, leader);
+            leader = next;
+        }
+        expected.push((format!("licenses-often-{}", start + run * SECONDS), "Complete".to_owned()));
+        wait_for(DEADLINE, "exactly one completed run for each time", || {
+            let runs = runs(&listed(&federation, leader)?, "licenses-often");
+            if runs == expected { Ok(()) } else { Err(format!("{runs:?}")) }
+        });
     }
-    let often = wait_for(DEADLINE, "five completed runs", || {
-        let runs = runs(&listed(&federation, leader)?, "licenses-often");
-        let done = runs.iter().take_while(|(_, phase)| phase == "Complete").count();
-        if done >= 5 { Ok(runs) } else { Err(format!("{runs:?}")) }
-    });
-    let seconds: Vec<i64> = often.iter().map(|(name, _)| name.rsplit('-').next().unwrap().parse().unwrap()).collect();
-    let expected: Vec<i64> = (0..).map(|number| seconds[0] + number * SECONDS).take(seconds.len()).collect();
-    assert_eq!(seconds, expected);
 
     let loads = wait_for(DEADLINE, "the leader to list the loads", || listed(&federation, leader));
     let before = runs(&loads, "licenses-changed").len();
     fs::write(source.join("new"), "as it is now").unwrap();
+    // The next run scans the source.
+    approach(&federation, leader, 6);
     wait_for(DEADLINE, "a run triggered by the change", || {
         let runs = runs(&listed(&federation, leader)?, "licenses-changed");
         if runs.len() == before + 1 { Ok(()) } else { Err(format!("{runs:?}, {before} before")) }
