@@ -1,4 +1,6 @@
-//! Every real engine runs as pods of a two-node cluster, side by side: apply, load, read, kill, scale, edit, remove.
+//! Every real engine runs as pods of a two-node cluster: apply, load, read, kill, scale, edit, upgrade the agents, remove.
+//!
+//! Each has a test and a cluster of its own. A CacheRuntime, the gateway, runs beside each of them.
 
 use std::time::Duration;
 
@@ -11,7 +13,7 @@ use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-/// The deadline of one step, while all other engines start too.
+/// The deadline of one step.
 const LONG: Duration = Duration::from_secs(240);
 const IMAGE: &str = "docker.io/local/engines:1";
 const SYSTEM: &str = "--namespace=fluvial-system";
@@ -36,53 +38,79 @@ struct Case<'a> {
 }
 
 #[test]
-fn engines_serve_pods_recover_and_leave_no_residue() {
-    let bed = &Bed::start();
-    run_side_by_side(bed);
-    restart_agents(bed);
+fn juicefs_serves_pods_recovers_and_outlives_its_runtime() {
+    let bed = &Bed::start(&["juicefs", "redis-server"]);
+    bed.installation.cluster.create(include_str!("kubernetes_engines/redis.yaml")).unwrap();
+    bed.wait_for_condition("pod", "redis", "Ready");
+    let (juicefs, thin) = (bed.case("juicefs", "JuiceFSRuntime"), bed.case("thin-juicefs", "ThinRuntime"));
+    juicefs.format_and_write();
+    std::thread::scope(|scope| {
+        scope.spawn(|| juicefs.accept("client"));
+        let mount = json!({ "mountPoint": "juicefs:///", "options": { "metaurl": "redis://redis:6379/1" } });
+        thin.apply(Some(mount), &json!({ "profileName": "juicefs" }));
+        thin.accept("client");
+    });
+    restart_agents(bed, &[juicefs, thin]);
+    reports_a_restart(juicefs);
+
+    // An engine outlives its runtime while pods use it.
+    bed.kubectl(&[
+        "delete",
+        "juicefsruntime/juicefs",
+        "dataset/thin-juicefs",
+        "pod/thin-juicefs-one",
+        "pod/thin-juicefs-two",
+    ]);
+    bed.until_none("fluvial.io/dataset=thin-juicefs");
+    bed.kubectl(&["exec", "juicefs-one", "--", "sh", "-c", "echo late > /data/late"]);
     remove(bed);
 }
 
-fn run_side_by_side(bed: &Bed) {
-    let case = |name, kind| Case { bed, name, kind };
-    let (juicefs, thin_juicefs) = (case("juicefs", "JuiceFSRuntime"), case("thin-juicefs", "ThinRuntime"));
-    let [s3fs, rclone] = ["s3fs", "rclone"].map(|name| case(name, "ThinRuntime"));
-    let (alluxio, gateway) = (case("alluxio", "AlluxioRuntime"), case("gateway", "CacheRuntime"));
+#[test]
+fn thin_runtimes_serve_pods_recover_and_explain_failures() {
+    let bed = &Bed::start(&["s3fs"]);
+    let cases = ["s3fs", "rclone"].map(|name| bed.case(name, "ThinRuntime"));
     std::thread::scope(|scope| {
-        scope.spawn(|| {
-            juicefs.format_and_write();
-            scope.spawn(|| juicefs.accept("client"));
-            let mount = json!({ "mountPoint": "juicefs:///", "options": { "metaurl": "redis://redis:6379/1" } });
-            thin_juicefs.apply(Some(mount), &json!({ "profileName": "juicefs" }));
-            thin_juicefs.accept("client");
-        });
-        for thin in [s3fs, rclone] {
+        for thin in cases {
             scope.spawn(move || {
                 thin.apply(Some(bed.bucket()), &json!({ "profileName": thin.name }));
                 thin.accept("client");
             });
         }
-        scope.spawn(|| {
-            let options = ["-Xmx384m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"];
-            alluxio.apply(Some(bed.bucket()), &json!({ "jvmOptions": options }));
-            alluxio.accept("worker");
-        });
-        scope.spawn(|| case("vineyard", "VineyardRuntime").shares_objects());
-        scope.spawn(|| {
-            explains_what_does_not_serve(bed);
-            gateway.apply(Some(bed.bucket()), &json!({ "runtimeClassName": "gateway" }));
-            gateway.until_serving();
-            gateway.start_pod("one");
-            gateway.read("one");
-        });
+        explains_what_does_not_serve(bed);
     });
-
-    let objects = bed.kubectl(&["get", "pods,configmaps,datasets,events", "--all-namespaces", "--output=json"]);
-    assert!(!objects.contains(&bed.store.secret_key), "a secret was leaked");
+    restart_agents(bed, &cases);
+    remove(bed);
 }
 
-/// An upgrade of the agents restarts no engine.
-fn restart_agents(bed: &Bed) {
+#[test]
+fn alluxio_serves_pods_and_recovers() {
+    let bed = &Bed::start(&["alluxio"]);
+    let alluxio = bed.case("alluxio", "AlluxioRuntime");
+    let options = ["-Xmx384m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"];
+    alluxio.apply(Some(bed.bucket()), &json!({ "jvmOptions": options }));
+    alluxio.accept("worker");
+    restart_agents(bed, &[alluxio]);
+    remove(bed);
+}
+
+#[test]
+fn vineyard_shares_objects_between_nodes_and_recovers() {
+    let bed = &Bed::start(&["vineyardd", "etcd"]);
+    bed.case("vineyard", "VineyardRuntime").shares_objects();
+    restart_agents(bed, &[]);
+    remove(bed);
+}
+
+/// An upgrade of the agents restarts no engine, and the files of `cases` can still be read.
+fn restart_agents(bed: &Bed, cases: &[Case<'_>]) {
+    let gateway = bed.gateway();
+    gateway.until_serving();
+    gateway.start_pod("one");
+    gateway.read("one");
+    let objects = bed.kubectl(&["get", "pods,configmaps,datasets,events", "--all-namespaces", "--output=json"]);
+    assert!(!objects.contains(&bed.store.secret_key), "a secret was leaked");
+
     let containers = "--output=jsonpath={.items[*].status.containerStatuses[*].containerID}";
     let before = bed.kubectl(&["get", "pods", SYSTEM, "--selector", ENGINE_OBJECTS, containers]);
     bed.kubectl(&["delete", "pods", SYSTEM, "--selector=app.kubernetes.io/part-of=fluvial"]);
@@ -90,15 +118,17 @@ fn restart_agents(bed: &Bed) {
         bed.kubectl(&["rollout", "status", SYSTEM, agents, "--timeout=4m"]);
     }
     // A new client shows that the new agents are at work.
-    Case { bed, name: "gateway", kind: "CacheRuntime" }.start_pod("two");
-    for name in ["gateway", "juicefs", "thin-juicefs", "s3fs", "rclone", "alluxio"] {
-        let case = Case { bed, name, kind: "" };
+    gateway.start_pod("two");
+    for case in cases.iter().chain([&gateway]) {
         case.until_serving();
         case.read("two");
     }
     let after = bed.kubectl(&["get", "pods", SYSTEM, "--selector", ENGINE_OBJECTS, containers]);
     assert!(before.split(' ').all(|container| after.contains(container)), "{before}\n{after}");
-    let juicefs = Case { bed, name: "juicefs", kind: "JuiceFSRuntime" };
+}
+
+fn reports_a_restart(juicefs: Case<'_>) {
+    let bed = juicefs.bed;
     juicefs.kill("client");
     juicefs.read("one");
     assert_eq!(juicefs.component("client", "/spec/priorityClassName"), "system-node-critical");
@@ -112,12 +142,8 @@ fn restart_agents(bed: &Bed) {
     });
 }
 
+/// Nothing is left once the datasets are deleted.
 fn remove(bed: &Bed) {
-    // An engine outlives its runtime while pods use it.
-    bed.kubectl(&["delete", "juicefsruntime/juicefs", "dataset/s3fs", "pod/s3fs-one", "pod/s3fs-two"]);
-    bed.until_none("fluvial.io/dataset=s3fs");
-    bed.kubectl(&["exec", "juicefs-one", "--", "sh", "-c", "echo late > /data/late"]);
-
     bed.kubectl(&["delete", "pods,datasets", "--selector=app!=redis", "--wait=false"]);
     bed.until_none(ENGINE_OBJECTS);
     for node in [&bed.installation.node, &bed.two] {
@@ -131,19 +157,19 @@ fn remove(bed: &Bed) {
 }
 
 fn explains_what_does_not_serve(bed: &Bed) {
-    let jindo = Case { bed, name: "jindo", kind: "JindoRuntime" };
+    let jindo = bed.case("jindo", "JindoRuntime");
     jindo.apply(Some(bed.bucket()), &json!({ "fuse": { "image": "mine" } }));
     bed.wait_for_condition("dataset", "jindo", "Ready");
     let status = bed.kubectl(&["get", "dataset/jindo", "--output=jsonpath={.status.conditions}"]);
     assert!(status.contains("not publicly available") && status.contains("without effect: fuse.image"), "{status}");
 
-    let broken = Case { bed, name: "broken", kind: "ThinRuntime" };
+    let broken = bed.case("broken", "ThinRuntime");
     broken.apply(Some(bed.bucket()), &json!({ "profileName": "broken" }));
     let has_cause = |message: &Value| message.to_string().contains("its last log line: refused [secret]");
     let dataset = bed.installation.cluster.wait_long(LONG, "dataset", "broken", "/status/conditions/0", has_cause);
     assert_eq!(dataset["status"]["phase"], "NotBound");
 
-    let stuck = Case { bed, name: "stuck", kind: "ThinRuntime" };
+    let stuck = bed.case("stuck", "ThinRuntime");
     stuck.apply(Some(bed.bucket()), &json!({ "profileName": "stuck" }));
     let has_cause = |message: &Value| message.to_string().contains(": retrying with [secret]");
     bed.installation.cluster.wait_long(LONG, "dataset", "stuck", "/status/conditions", has_cause);
@@ -158,10 +184,12 @@ fn keys([access, secret]: [&str; 2]) -> Value {
 }
 
 impl Bed {
-    fn start() -> Self {
-        let image = std::thread::spawn(|| {
+    /// Starts a cluster whose engine image has these programs, and applies the gateway.
+    fn start(programs: &[&'static str]) -> Self {
+        let programs = [programs, &["rclone"]].concat();
+        let image = std::thread::spawn(move || {
             let folder = tempfile::tempdir().unwrap();
-            (Image::engines().save(IMAGE, folder.path()), folder)
+            (Image::engines(&programs).save(IMAGE, folder.path()), folder)
         });
         let mut installation = Installation::prepare();
         let (two, (archive, _folder)) = (installation.add_node("two"), image.join().unwrap());
@@ -191,8 +219,16 @@ impl Bed {
             (fuse["image"], fuse["imageTag"]) = (IMAGE.into(), "".into());
             bed.create(&profile);
         }
-        bed.wait_for_condition("pod", "redis", "Ready");
+        bed.gateway().apply(Some(bed.bucket()), &json!({ "runtimeClassName": "gateway" }));
         bed
+    }
+
+    fn case(&self, name: &'static str, kind: &'static str) -> Case<'_> {
+        Case { bed: self, name, kind }
+    }
+
+    fn gateway(&self) -> Case<'_> {
+        self.case("gateway", "CacheRuntime")
     }
 
     fn bucket(&self) -> Value {

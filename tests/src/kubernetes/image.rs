@@ -10,6 +10,7 @@ use tempfile::TempDir;
 
 use super::command::succeed;
 use crate::bed::{bed_bin, repo_root};
+use crate::engines;
 
 /// The busybox image on every node. By default it sleeps until SIGTERM, so it doubles as the pause image.
 pub const BUSYBOX: &str = "docker.io/local/busybox:1";
@@ -103,32 +104,23 @@ impl Image {
         image
     }
 
-    /// Busybox with every cache engine and mount program of the test bed, and Redis.
+    /// Busybox with these cache engines and mount programs, of the test bed or of the machine.
     #[track_caller]
-    pub fn engines() -> Self {
+    pub fn engines(programs: &[&str]) -> Self {
         let image = Self::busybox();
         let root = image.root.path();
-        let real = |path: &Path| path.canonicalize().unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-        let installed = |name: &str| real(Path::new(succeed(Command::new("which").arg(name)).trim()));
-        let of_bed = ["juicefs", "rclone", "etcd", "vineyardd"].map(|name| (name, bed_bin(name)));
-        let of_machine = ["s3fs", "fusermount3", "redis-server", "bash", "getent"].map(|name| (name, installed(name)));
-        for (name, program) in of_bed.into_iter().chain(of_machine) {
+        for name in programs.iter().chain(&["fusermount3", "bash", "getent"]) {
+            let program = match *name {
+                "alluxio" => {
+                    image.add_alluxio();
+                    continue;
+                }
+                "juicefs" | "rclone" | "etcd" | "vineyardd" => bed_bin(name),
+                _ => installed(name),
+            };
             image.add(&program, &format!("bin/{name}"));
             image.add_libraries(&program);
         }
-        // Alluxio's client loads these at run time.
-        let libraries = succeed(Command::new("/sbin/ldconfig").arg("-p"));
-        for library in libraries.split_whitespace().filter(|word| word.contains("/libfuse")) {
-            image.add(Path::new(library), library.trim_start_matches('/'));
-        }
-        let java = installed("java");
-        let home = java.ancestors().nth(2).expect("java is in bin");
-        image.add(&java, "opt/java/bin/java");
-        image.add_libraries(&home.join("lib/server/libjvm.so"));
-        symlink("/opt/java/bin/java", root.join("bin/java")).expect("failed to create a link");
-        image.add_tree(&home.join("lib"), "opt/java/lib");
-        image.add_tree(&home.join("conf"), "opt/java/conf");
-        image.add_tree(&real(&bed_bin("alluxio")).with_file_name("assembly"), "opt/alluxio/assembly");
         image.add_tree(Path::new("/usr/lib/locale/C.utf8"), "usr/lib/locale/C.utf8");
         for folder in ["etc", "tmp"] {
             std::fs::create_dir_all(root.join(folder)).expect("failed to create a directory");
@@ -137,6 +129,24 @@ impl Image {
             std::fs::write(root.join(file), line).expect("failed to write a file");
         }
         image
+    }
+
+    /// Adds Alluxio and Java.
+    #[track_caller]
+    fn add_alluxio(&self) {
+        // Alluxio's client loads these at run time.
+        let libraries = succeed(Command::new("/sbin/ldconfig").arg("-p"));
+        for library in libraries.split_whitespace().filter(|word| word.contains("/libfuse")) {
+            self.add(Path::new(library), library.trim_start_matches('/'));
+        }
+        let java = installed("java");
+        let home = java.ancestors().nth(2).expect("java is in bin");
+        self.add(&java, "opt/java/bin/java");
+        self.add_libraries(&home.join("lib/server/libjvm.so"));
+        symlink("/opt/java/bin/java", self.root.path().join("bin/java")).expect("failed to create a link");
+        self.add_tree(&home.join("lib"), "opt/java/lib");
+        self.add_tree(&home.join("conf"), "opt/java/conf");
+        self.add_tree(&engines::home("alluxio").join("assembly"), "opt/alluxio/assembly");
     }
 
     /// Adds a directory of this machine. Links are followed, and broken ones are skipped.
@@ -204,4 +214,11 @@ impl Image {
         ]));
         archive
     }
+}
+
+/// The file of a program on `PATH`.
+#[track_caller]
+fn installed(name: &str) -> PathBuf {
+    let link = succeed(Command::new("which").arg(name));
+    Path::new(link.trim()).canonicalize().unwrap_or_else(|error| panic!("{link}: {error}"))
 }
