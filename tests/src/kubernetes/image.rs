@@ -134,14 +134,16 @@ impl Image {
     /// Adds Alluxio and Java.
     #[track_caller]
     fn add_alluxio(&self) {
-        // Alluxio's client loads these at run time.
+        // Alluxio loads libraries at run time that need these.
+        let needed = ["/libfuse", "/libdl.", "/libpthread.", "/librt."];
         let libraries = succeed(Command::new("/sbin/ldconfig").arg("-p"));
-        for library in libraries.split_whitespace().filter(|word| word.contains("/libfuse")) {
+        for library in libraries.split_whitespace().filter(|word| needed.iter().any(|name| word.contains(name))) {
             self.add(Path::new(library), library.trim_start_matches('/'));
         }
         let java = installed("java");
         let home = java.ancestors().nth(2).expect("java is in bin");
         self.add(&java, "opt/java/bin/java");
+        self.add_libraries(&java);
         self.add_libraries(&home.join("lib/server/libjvm.so"));
         symlink("/opt/java/bin/java", self.root.path().join("bin/java")).expect("failed to create a link");
         self.add_tree(&home.join("lib"), "opt/java/lib");
