@@ -1,6 +1,6 @@
 """Writes tables with their own libraries, and reads their mirror under a follower whose agent is killed.
 
-Run it with `just table-readers`. Each table has the rows 0 to N after every commit, so a read that fails, lacks a row,
+`./test table-readers` runs it. Each table has the rows 0 to N after every commit, so a read that fails, lacks a row,
 repeats one or goes back in time is a fault. After the cutover the source is deleted, and each table must have its
 rows and its history, and take an append.
 """

@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
 """Upgrades a fleet of an earlier commit to this checkout, one process at a time and under load.
 
-    just upgrade [--from COMMIT] [--old PROGRAM] [--new PROGRAM]
+    ./test upgrade
+    tests/upgrade.py [--from COMMIT] [--old PROGRAM] [--new PROGRAM]
 
 The old program creates three hubs, two clusters, a copy, a cache, a backup, a mount and, if it can, mirrors. While one
 thread writes to the hubs and another reads through the mount, the hubs and then the agents restart with the new
@@ -36,19 +37,17 @@ MEMBERS = ("a", "b")
 TEAMS = ("vision", "finance")
 
 
-def build(source: Path) -> Path:
-    target = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
-    target = target if source == ROOT else target / "upgrade"
-    subprocess.run(["cargo", "build", "--locked", "--bin", "fluvial", "--target-dir", target], cwd=source, check=True)
-    return target / "debug/fluvial"
+def build() -> Path:
+    subprocess.run(["cargo", "build", "--locked", "--bin", "fluvial"], cwd=ROOT, check=True)
+    return Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"), "debug/fluvial")
 
 
 def build_commit(commit: str) -> Path:
-    source = Path(tempfile.gettempdir(), f"fluvial-{commit}")
-    source.mkdir(exist_ok=True)
-    archive = subprocess.run(["git", "archive", commit], cwd=ROOT, check=True, stdout=subprocess.PIPE).stdout
-    subprocess.run(["tar", "-x", "-C", source], input=archive, check=True)
-    return build(source)
+    """The test bed keeps the program of an earlier commit, so a machine builds it only once."""
+    full = subprocess.check_output(["git", "rev-parse", "--verify", f"{commit}^{{commit}}"], cwd=ROOT, text=True)
+    install, name = ROOT / "tests/bed/install", f"fluvial-{full[:8]}"
+    subprocess.run([install, name], check=True)
+    return Path(subprocess.check_output([install, "--print-path"], text=True).strip(), name)
 
 
 def free_address() -> str:
@@ -354,7 +353,7 @@ def main() -> None:
     given = arguments.parse_args()
     if os.geteuid() != 0:
         sys.exit("the upgrade test mounts a dataset, which needs root")
-    old, new = (given.old or build_commit(given.commit)).resolve(), (given.new or build(ROOT)).resolve()
+    old, new = (given.old or build_commit(given.commit)).resolve(), (given.new or build()).resolve()
     with tempfile.TemporaryDirectory(prefix="fluvial-upgrade-") as name:
         fleet = Fleet(Path(name))
         try:

@@ -4,7 +4,7 @@
 //! Invariants: a program comes from the bed or from this build, never from whatever `PATH` happens to hold, so that
 //! every machine tests against the same versions.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -18,8 +18,8 @@ pub fn repo_root() -> &'static Path {
 
 /// The path of a bed program, such as `minio` or `kubectl`.
 ///
-/// A missing program is installed first, which can take minutes. On CI (`CI=true`) it is a failure instead: there the
-/// bed is installed before the tests, and a test that installs would hide that this step is broken.
+/// A missing program is installed first, which can take minutes. On CI (`CI=true`) it is a failure instead: there a suite
+/// sees only the components that `tests/suites.toml` gives it, and a test that installs would hide that one is not listed.
 #[track_caller]
 pub fn bed_bin(name: &str) -> PathBuf {
     let program = bed_folder().join(name);
@@ -27,7 +27,7 @@ pub fn bed_bin(name: &str) -> PathBuf {
         return program;
     }
     let on_ci = std::env::var_os("CI").is_some_and(|value| value == "true");
-    assert!(!on_ci, "`{name}` is missing at {}: run `tests/bed/install {name}` before the tests", program.display());
+    assert!(!on_ci, "`{name}` is missing at {}: add it to the suite in tests/suites.toml", program.display());
     let status = Command::new(installer()).arg(name).status().expect("tests/bed/install is executable");
     assert!(status.success(), "`tests/bed/install {name}` ended with {status}");
     program
@@ -42,6 +42,20 @@ pub fn fluvial_bin() -> PathBuf {
     let program = std::env::var_os("FLUVIAL_BIN").map_or_else(beside_this_test, PathBuf::from);
     assert!(program.is_file(), "no `fluvial` at {}: run `cargo build -p fluvial`", program.display());
     program
+}
+
+/// A command for a script that tests this build: it finds it as `$FLUVIAL_BIN`, and these programs of the bed on `PATH`.
+#[track_caller]
+pub fn script(interpreter: impl AsRef<OsStr>, programs: &[&str]) -> Command {
+    for name in programs {
+        bed_bin(name);
+    }
+    let inherited = std::env::var_os("PATH").unwrap_or_default();
+    let path = std::iter::once(bed_folder().to_owned()).chain(std::env::split_paths(&inherited));
+    let mut command = Command::new(interpreter);
+    command.env("PATH", std::env::join_paths(path).expect("the bed's path has no colon"));
+    command.env("FLUVIAL_BIN", fluvial_bin());
+    command
 }
 
 /// A command for a nested cargo build. Removes the outer cargo's package variables, which would rerun build scripts and

@@ -26,7 +26,7 @@ pub struct Network {
 #[track_caller]
 fn run<I: AsRef<OsStr>>(program: &str, arguments: impl IntoIterator<Item = I>) {
     let output = Command::new(program).args(arguments).output();
-    let output = output.unwrap_or_else(|error| panic!("{program}: {error}; run `tests/bed/install` as root"));
+    let output = output.unwrap_or_else(|error| panic!("{program}: {error}; run `tests/bed/install network` as root"));
     stdout_of(output).unwrap_or_else(|error| panic!("{program} failed: {error}"));
 }
 

@@ -28,7 +28,7 @@ pub struct Postgres {
 fn bin() -> Result<PathBuf> {
     let found = fs::read_dir("/usr/lib/postgresql").map(|all| all.flatten().map(|entry| entry.path().join("bin")));
     let found = found.map(|all| all.filter(|bin| bin.join("pgbench").is_file()).max()).unwrap_or_default();
-    found.context("PostgreSQL is missing: run `tests/bed/install benches`")
+    found.context("PostgreSQL is missing: run `tests/bed/install postgresql`")
 }
 
 /// Builds a command that runs as `postgres` if the caller is root.

@@ -38,7 +38,7 @@ fn backup(api: &Api, dataset: &str, repository: &str, name: &str) -> Value {
 fn restic(repository: &Path, arguments: &[&str]) -> Result<String, String> {
     let mut command = Command::new("restic");
     command.args(["--no-cache", "--repo"]).arg(repository).args(arguments).env("RESTIC_PASSWORD", PASSWORD);
-    stdout_of(command.output().expect("restic: run tests/bed/install"))
+    stdout_of(command.output().expect("restic: run `tests/bed/install restic`"))
 }
 
 /// The directory of a `file://` home.

@@ -2,6 +2,7 @@
 
 mod argo;
 mod fixture;
+mod tools;
 
 use std::fs;
 use std::process::Command;

@@ -1,6 +1,6 @@
 //! Kueue and ClusterProfiles, on their real CRDs and with the rights that the charts grant.
 //!
-//! Here the test writes what Kueue's controller would. [`controller`] runs the real one, outside CI (`just kueue`).
+//! Here the test writes what Kueue's controller would. [`controller`] runs the real one, in a suite of its own (`./test kueue`).
 
 mod check;
 mod common;

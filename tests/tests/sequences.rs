@@ -1,9 +1,6 @@
 //! Seeded sequences of commands that look for lost data (`tests/sequences`), against the program that was just built.
 
-use std::env::{join_paths, split_paths, var_os};
-use std::process::Command;
-
-use fluvial_tests::bed::{bed_bin, fluvial_bin, repo_root};
+use fluvial_tests::bed::{repo_root, script};
 
 /// Each fails in another way with the program of commit 8ffc5f30.
 const SEEDS: [&str; 10] = ["27", "4", "10", "15", "33", "46", "86", "100", "305", "4864"];
@@ -12,16 +9,11 @@ const RECOVERY_SEED: &str = "1031065";
 
 #[test]
 fn no_sequence_of_commands_loses_data() {
-    let inherited = var_os("PATH").unwrap_or_default();
-    let minio = bed_bin("minio").parent().unwrap().to_owned();
-    let path = std::iter::once(minio).chain(split_paths(&inherited));
-    let status = Command::new("python3")
+    let status = script("python3", &["minio"])
         .args(["-B", "-m", "sequences", "--jobs=3", "--shrink=0"])
         .arg(RECOVERY_SEED)
         .args(SEEDS)
         .env("PYTHONPATH", repo_root().join("tests"))
-        .env("FLUVIAL_BIN", fluvial_bin())
-        .env("PATH", join_paths(path).unwrap())
         .status()
         .unwrap();
     assert!(status.success(), "sequences: {status}");

@@ -82,7 +82,7 @@ export function startBrowser() {
   const onPath = process.env.PATH?.split(delimiter).map((folder) => join(folder, 'chromium-headless-shell'));
   const executablePath = process.env.CHROMIUM ?? onPath?.find((path) => existsSync(path));
   if (!executablePath)
-    throw new Error('chromium-headless-shell is not on PATH: run tests/bed/install ui-node, or set CHROMIUM');
+    throw new Error('chromium-headless-shell is not on PATH: run tests/bed/install chromium, or set CHROMIUM');
   return chromium.launch({ executablePath, args: ['--disable-gpu', '--disable-quic', '--font-render-hinting=none'] });
 }
 

@@ -1,7 +1,4 @@
-//! OpenTofu and Flux's library against a hub. It is a program of its own, which only `just gitops` runs.
-#![allow(clippy::unwrap_used, clippy::panic, reason = "tests fail by panicking")]
-
-mod fixture;
+//! OpenTofu and Flux's library against a hub.
 
 use std::fs;
 use std::process::Command;
@@ -11,7 +8,7 @@ use fluvial_model::resource::{Scope, Writers};
 use fluvial_tests::bed::bed_bin;
 use fluvial_tests::federation::stdout_of;
 
-use self::fixture::{broken, condition, healthy, piped, start};
+use super::fixture::{broken, condition, healthy, piped, start};
 
 #[test]
 fn flux_applies_waits_undoes_edits_and_prunes() {

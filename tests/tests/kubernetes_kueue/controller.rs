@@ -1,4 +1,4 @@
-//! Kueue's real controller in a manager and two workers. `just kueue` runs this; CI does not, because of the Go build.
+//! Kueue's real controller in a manager and two workers. It is the suite `kueue`, because of its Go build.
 
 use std::fs;
 use std::process::Command;

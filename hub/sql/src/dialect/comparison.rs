@@ -50,7 +50,7 @@ impl Generator {
 /// The answer to each query in its zone. In single-user mode the server needs no port, and ends with its input.
 fn ask_postgres(rows: &str, queries: &[(String, &str)]) -> Vec<String> {
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().map(|it| it.unwrap().path().join("bin"));
-    let bin = versions.filter(|bin| bin.join("initdb").exists()).max().expect("run `tests/bed/install tests`");
+    let bin = versions.filter(|bin| bin.join("initdb").exists()).max().expect("run `tests/bed/install postgresql`");
     let folder = tempfile::tempdir_in("/tmp").unwrap();
     let folder = folder.path();
     fs::set_permissions(folder, Permissions::from_mode(0o777)).unwrap();

@@ -139,7 +139,7 @@ pub fn restic(repository: &Path, password: &str, arguments: &[&str]) -> Result<S
         .args(arguments)
         .env("RESTIC_PASSWORD", password)
         .output()
-        .expect("restic: run tests/bed/install");
+        .expect("restic: run `tests/bed/install restic`");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
 }

@@ -79,7 +79,7 @@ async fn on_minio(row: &Backend) {
     meets_contract(row, at, ODD).await;
 }
 
-/// `just s3-servers` runs these.
+/// `./test s3-servers` runs these.
 mod s3_servers {
     use super::{ODD, S3Server, backends, meets_contract};
 
