@@ -157,13 +157,17 @@ async fn a_cancelled_copy_does_not_wait_for_its_source_and_is_discarded_without_
         let target = if to_s3 { minio.location("x") } else { local(&bench.path("target")) };
         let ctx = bench.context();
         let mut progress = ctx.progress.subscribe();
-        // One read hangs, so nothing but the cancellation can end the copy.
-        let hangs = |path: &RelativePath, offset| path.to_string() == "large/third" && offset >= 8 << 20;
+        // The source stops answering midway, so nothing but the cancellation can end the copy.
+        let (is_midway, seen) = (|progress: &Progress| progress.bytes_done > 6 << 20, progress.clone());
+        let hangs = Box::new(move || is_midway(&seen.borrow()));
         let backend = Arc::new(Hooked { hangs, ..Hooked::new(source.open().unwrap(), |_| true) });
         let (first, sources) =
             (job("1", source.clone(), target.clone()), vec![OpenMount { path: RelativePath::root(), backend }]);
-        let run = tokio::spawn(copy_between(first.clone(), ctx.clone(), sources, first.open_target().unwrap()));
-        progress.wait_for(|progress| progress.bytes_done > 6 << 20).await.unwrap();
+        let mut run = tokio::spawn(copy_between(first.clone(), ctx.clone(), sources, first.open_target().unwrap()));
+        tokio::select! {
+            reached = progress.wait_for(is_midway) => drop(reached.unwrap()),
+            ended = &mut run => panic!("the copy ended before it was cancelled: {ended:?}"),
+        }
         ctx.cancel.cancel();
         let stopped = tokio::time::timeout(Duration::from_secs(60), run).await.unwrap().unwrap();
         assert!(matches!(stopped, Err(TransferError::Cancelled { .. })), "{stopped:?}");

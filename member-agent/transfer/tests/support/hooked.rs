@@ -34,8 +34,8 @@ pub struct Hooked {
     pub writer: Arc<dyn StorageBackend>,
     /// Whether a call may go on.
     pub hook: Box<dyn Fn(Call<'_>) -> bool + Send + Sync>,
-    /// Whether the read of a file at an offset never ends.
-    pub hangs: fn(&RelativePath, u64) -> bool,
+    /// Whether a read that begins now never ends.
+    pub hangs: Box<dyn Fn() -> bool + Send + Sync>,
     /// How many completions are preceded by a late part from an abandoned run.
     pub late_parts: AtomicUsize,
 }
@@ -46,7 +46,7 @@ impl Hooked {
             reader: inner.clone(),
             writer: inner,
             hook: Box::new(hook),
-            hangs: |_, _| false,
+            hangs: Box::new(|| false),
             late_parts: AtomicUsize::new(0),
         }
     }
@@ -93,7 +93,7 @@ impl Reader for Hooked {
     }
     async fn read(&self, path: &RelativePath, tag: Option<&Tag>, offset: u64, length: u64) -> Result<Bytes> {
         self.ask(Call::Read(path, offset))?;
-        if (self.hangs)(path, offset) {
+        if (self.hangs)() {
             std::future::pending::<()>().await;
         }
         self.reader.read(path, tag, offset, length).await
