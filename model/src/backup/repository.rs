@@ -151,7 +151,9 @@ fn next_task(inputs: &Inputs<'_>, status: &BackupRepositoryStatus) -> Option<(St
     if check != status.check_handled {
         return Some((format!("check/{check}"), RepositoryTask::Check { read_data: check.starts_with("data") }));
     }
-    None
+    // A listing that could not open the repository stays assigned. The agent repeats it when one of its Secrets changes.
+    let was_opened = status.observed_generation == repository.metadata.generation;
+    (!was_opened).then_some((list, RepositoryTask::List { create: repository.spec.create }))
 }
 
 fn list_request(inputs: &Inputs<'_>) -> String {

@@ -421,6 +421,21 @@ fn stale_report_is_ignored_and_failure_sets_the_condition() {
 }
 
 #[test]
+fn repository_that_could_not_be_opened_becomes_ready_when_its_secret_arrives() {
+    let mut world = world("file:///r", "b");
+    world.repository.metadata.generation = 1;
+    let (cluster, work) = world.maintenance_plan(None, None).assignment.unwrap();
+    let problem = Problem { reason: "Invalid".into(), message: "no password".into(), retrying: false };
+    let failed = RepositoryReport { request: work.request.clone(), problem: Some(problem), ..Default::default() };
+    let next = world.maintenance_plan(Some(("b", &work)), Some(&failed));
+    assert_eq!((&next.status.list_handled, next.assignment), (&work.request, Some((cluster, work.clone()))));
+    world.repository.status = Some(next.status);
+    let opened = RepositoryReport { problem: None, found: Some(FoundSnapshots::default()), ..failed };
+    let next = world.maintenance_plan(Some(("b", &work)), Some(&opened));
+    assert_eq!((next.status.conditions[0].status, next.assignment), (ConditionStatus::True, None));
+}
+
+#[test]
 fn repository_that_has_disappeared_is_not_created_again() {
     let mut world = world("file:///r", "b");
     world.repository.metadata.generation = 1;
