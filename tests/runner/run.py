@@ -117,8 +117,6 @@ class Run:
             needs = expected_minutes(suite, is_installed=is_installed, slowdown=slowdown)
             if not self.results.is_success:
                 self.results.left_out.append(f"{suite.name} (after a failure)")
-            elif suite.not_in_ci:
-                self.results.left_out.append(f"{suite.name} ({suite.not_in_ci})")
             elif self.minute() + needs > until_minute:
                 self.results.left_out.append(f"{suite.name} (needs {needs:.0f} min)")
             else:

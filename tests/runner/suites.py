@@ -19,8 +19,6 @@ class Suite:
     paths: list[str]
     minutes: float
     install_minutes: float
-    not_in_ci: str = ""
-    """Why CI leaves it out, if it does."""
 
 
 def parse(table: str) -> dict[str, Suite]:

@@ -115,11 +115,10 @@ class Runs(unittest.TestCase):
             replace(SUITE, name="fits", minutes=20, install_minutes=20),
             replace(SUITE, name="not-installed", minutes=20, install_minutes=20, components=["absent"]),
             replace(SUITE, name="long", minutes=30),
-            replace(SUITE, name="unstable", not_in_ci="why"),
         ]
         run.fill({suite.name: suite for suite in [SUITE, *others]}, 55)
         self.assertEqual(list(run.results.minutes), [DEFAULT, "fits"])
-        left_out = "Left out: unstable (why), not-installed (needs 80 min), long (needs 60 min)"
+        left_out = "Left out: not-installed (needs 80 min), long (needs 60 min)"
         self.assertIn(left_out, run.results.summary())
 
     def test_no_suite_starts_after_a_failure(self) -> None:

@@ -107,7 +107,7 @@ pub fn is_cached(cache: &CacheWork, version: Option<&PinnedVersion>, report: &Ca
 pub enum State {
     Pending,
     Ready,
-    /// Kueue releases the quota, and queues the Workload again after this many seconds.
+    /// After this many seconds, Kueue releases the quota and queues the Workload again.
     Retry(u64),
     /// Kueue deactivates the Workload.
     Rejected,

@@ -153,7 +153,9 @@ fn jobs_wait_for_their_data_and_run_where_it_is() {
     // A Job whose dataset is missing gives its quota back, and runs once the dataset is placed and loaded.
     let early = submit(&warm.cluster, "early", "texts", "");
     until_event(&warm.cluster, &early, "DatasetsNotCached", "there is no Dataset or claim");
-    until(&warm.cluster, &workload_path(&early), |workload| is(workload, "QuotaReserved") == "False");
+    // Kueue reserves the quota again at once, so only its count of evictions lasts.
+    let is_evicted = |it: &Value| it["status"]["schedulingStats"]["evictions"][0]["reason"] == "AdmissionCheck";
+    until(&warm.cluster, &workload_path(&early), is_evicted);
     assert_eq!(object(&warm.cluster, "/api/v1/namespaces/default/pods")["items"], json!([]));
     hub.fluvial(&["placement", "create", "texts", "--dataset=texts", "--cluster=warm", "--on-demand"]).unwrap();
     until_check(&warm.cluster, &early, "Ready", "texts: ");
