@@ -232,7 +232,7 @@ spec:
               version:
                 type: string
                 description: |-
-                  The number, tag or root of the version to copy. By default it is what the sources have, or the version that the
+                  The number, tag, root or time of the version to copy. By default it is what the sources have, or the version that the
                   dataset is rolled back to.
               verify:
                 description: How the bytes at the target are compared with those that were read at the source.
@@ -290,7 +290,7 @@ spec:
                 type: boolean
                 description: |-
                   With mode `cutover`: the source is gone, so a copy is verified and becomes the source as it is. Without `to.storage`, that is
-                  the copy with the latest version.
+                  the copy with the latest version. With `version`, the copy goes back to that one first, even if the source still answers.
               deadlineSeconds:
                 type: integer
                 format: int64
@@ -299,7 +299,9 @@ spec:
                 maximum: 4294967295
               allowLeftOut:
                 type: boolean
-                description: 'With mode `cutover`: switch although the source has entries that the dataset cannot hold, or tables that cannot be relocated.'
+                description: |-
+                  With mode `cutover`: switch although the source has entries that the dataset cannot hold, or tables that cannot be relocated.
+                  With `sourceLost`: switch without the files that are lost in the copy.
               relocateTables:
                 type: boolean
                 description: 'With mode `cutover`: write metadata that makes Iceberg tables read and write their new place.'
@@ -2082,6 +2084,9 @@ spec:
                   result:
                     type: string
                     description: The result of a cutover that has switched, and waits for the scan of its new source.
+                  remark:
+                    type: string
+                    description: What the result of an undo says of the place and the version that it has left.
                   relocated:
                     type: boolean
                     description: It has relocated its tables since.

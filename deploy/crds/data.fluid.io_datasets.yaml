@@ -364,6 +364,24 @@ spec:
                     inUse:
                       description: A mount, Placement or job has pinned it.
                       type: boolean
+                    restorePoint:
+                      description: Set while the copies of a CopyRule keep its bytes.
+                      type: object
+                      properties:
+                        protectedTime:
+                          description: When the first copy had it.
+                          type: string
+                          format: date-time
+                        supersededTime:
+                          description: When the copies moved on to another version.
+                          type: string
+                          format: date-time
+                        keepSeconds:
+                          description: The rule's `keep`, which counts from then.
+                          type: integer
+                          format: int64
+                          maximum: 4294967295
+                      x-kubernetes-preserve-unknown-fields: true
                     madeBy:
                       description: The jobs that wrote it.
                       type: array
@@ -879,6 +897,13 @@ spec:
                           type: object
                           additionalProperties:
                             type: string
+                        lacking:
+                          description: The tagged versions of which it was found to lack files, each with the roots that it had then.
+                          type: object
+                          additionalProperties:
+                            type: array
+                            items:
+                              type: string
                         fillsStorage:
                           description: The mirror is the whole Storage, so nothing can be set aside.
                           type: boolean
@@ -906,6 +931,11 @@ spec:
                               description: The home, as `STORAGE=URI`, from which the versions in `imports` are taken over.
                               type: string
                             imports:
+                              type: array
+                              items:
+                                type: string
+                            candidates:
+                              description: 'In place of all that: the versions to compare with the home''s manifest, to see whether it has their files.'
                               type: array
                               items:
                                 type: string
@@ -967,6 +997,12 @@ spec:
                         conflict:
                           description: Why the copy is no longer this dataset's. Nothing is written to it until it is taken over.
                           type: string
+                        caughtUp:
+                          description: The conflict is that the copy was ahead of a restored hub, which has taken its newer description since.
+                          type: boolean
+                        hasReturned:
+                          description: Its Storage has been away, and may have come back with older contents. The record is yet to be compared.
+                          type: boolean
                         takenOver:
                           description: A user has taken it over, which the record does not say yet.
                           type: boolean
@@ -1120,7 +1156,7 @@ spec:
                   previous:
                     type: integer
                     format: int64
-                    description: The version before it, unless a user's own sync has brought this one.
+                    description: The version before it, unless a user has accepted this one with a sync or a cutover.
                   files:
                     type: integer
                     format: int64
@@ -1136,6 +1172,9 @@ spec:
                         format: date-time
                     description: The most files that the copies have had lately, and since when they have fewer.
                     x-kubernetes-preserve-unknown-fields: true
+                  alarm:
+                    type: string
+                    description: 'Set while the copies do not follow a change that looks like damage: what it is, and how to accept it or to go back.'
                   awaitedScan:
                     type: integer
                     format: int64

@@ -41,6 +41,7 @@
 
 mod adopt;
 mod agents;
+mod catch_up;
 mod copies;
 mod credentials;
 mod direct;

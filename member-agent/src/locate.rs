@@ -53,6 +53,7 @@ pub fn location_for(access: Access, endpoint: &Endpoint, secrets: &Secrets) -> R
     location.selection.filter.clone_from(&endpoint.filter);
     location.selection.is_home = endpoint.is_home;
     location.selection.version = endpoint.version.as_ref().map(|version| (version.root, version.area.to_string()));
+    location.selection.is_damaged = endpoint.version.as_ref().is_some_and(|version| version.is_damaged);
     for (option, reference) in &endpoint.secrets {
         let secret = Endpoint::secret_id(reference);
         let Some(value) = secrets.0.get(&secret) else {

@@ -23,7 +23,7 @@ use fluvial_certs::files;
 use fluvial_engine::Engine;
 use fluvial_model::causes::chain;
 use fluvial_model::desired::{CacheWork, DatasetKey, Work};
-use fluvial_model::kinds::dataset::history::split_reference;
+use fluvial_model::kinds::dataset::reference::split_reference;
 use fluvial_model::manifest::Root;
 use fluvial_model::usage::Consumer;
 use fluvial_mount::device::MountLine;

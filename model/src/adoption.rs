@@ -13,8 +13,10 @@ use jiff::Timestamp;
 use serde::Serialize;
 
 use crate::claim::Claim;
+use crate::claims::Hold;
 use crate::description::{Contents, Description, FoundCopy};
-use crate::kinds::dataset::{Cutover, DescriptionStatus, UNTRACKED};
+use crate::kinds::dataset::history::Version;
+use crate::kinds::dataset::{ClaimStatus, Cutover, DescriptionStatus, UNTRACKED};
 use crate::kinds::{Cluster, Dataset, DatasetSpec, DatasetStatus, Home, HomeState, Mount, Storage};
 use crate::neighbours::{self, Occupant, Role, Target};
 use crate::place::SourceFolder;
@@ -107,6 +109,7 @@ pub fn adopt(inputs: &Inputs<'_>, found: &FoundCopy) -> (Adoption, Option<Datase
     let mut homes = inputs.existing.iter().flat_map(|dataset| &dataset.status).flat_map(|status| &status.homes);
     if let Some(home) = homes.find(|home| home.is_in(inputs.storage) && Some(&home.uri) == uri.as_ref())
         && (!home.root.is_empty() || found.contents.is_err())
+        && !is_ahead(inputs, home, found)
     {
         let notes = Vec::from_iter(home.claim.conflict.clone());
         return (Adoption { outcome: Outcome::Known, notes, ..Adoption::skipped(found, String::new()) }, None);
@@ -115,6 +118,38 @@ pub fn adopt(inputs: &Inputs<'_>, found: &FoundCopy) -> (Adoption, Option<Datase
         Ok((adoption, dataset)) => (adoption, Some(dataset)),
         Err(why) => (Adoption::skipped(found, why), None),
     }
+}
+
+/// Whether a copy that the hub knows has gone on under the hub that this one was restored from.
+fn is_ahead(inputs: &Inputs<'_>, home: &Home, found: &FoundCopy) -> bool {
+    let (Ok(contents), Some(claim)) = (&found.contents, &found.claim) else { return false };
+    let Description { uids, copy, .. } = &contents.description;
+    Hold::of(home).is_some()
+        && claim.counter > home.claim.counter
+        && copy.operation == home.operation
+        && inputs.existing.is_some_and(|dataset| uids.first() == Some(&dataset.metadata.uid))
+}
+
+/// Takes the versions and tags of a copy that is ahead of a restored hub, so that it can be read. Its claim stays as it is, so nothing
+/// is written to it until a user adopts it. A cutover that the hub does not know is left to the user too.
+#[must_use]
+pub fn catch_up(inputs: &Inputs<'_>, found: &FoundCopy) -> Option<Dataset> {
+    let (uri, existing) = (uri_of(inputs.storage, found)?.to_string(), inputs.existing?);
+    let old = existing.status.as_ref()?.homes.iter().find(|home| home.is_in(inputs.storage) && home.uri == uri)?;
+    let cutover_time = found.contents.as_ref().ok()?.description.cutover.as_ref().map(|cutover| cutover.time);
+    let has_other_source = found.claim.as_ref()?.is_source || cutover_time != existing.cutover().map(|it| it.time);
+    if old.claim.conflict.is_none() || old.claim.caught_up || has_other_source || !is_ahead(inputs, old, found) {
+        return None;
+    }
+    let (_, mut dataset) = adopt_unknown(inputs, found).ok()?;
+    let conflict = format!(
+        "{uri} has been written since this hub's snapshot; its versions and tags can be read, and it is written again after \
+         `fluvial storage adopt {}`",
+        old.storage
+    );
+    let home = dataset.status.as_mut()?.homes.last_mut()?;
+    home.claim = ClaimStatus { conflict: Some(conflict), caught_up: true, ..old.claim.clone() };
+    Some(dataset)
 }
 
 fn adopt_unknown(inputs: &Inputs<'_>, found: &FoundCopy) -> Result<(Adoption, Dataset), String> {
@@ -132,8 +167,14 @@ fn adopt_unknown(inputs: &Inputs<'_>, found: &FoundCopy) -> Result<(Adoption, Da
     let mut status = dataset.status.take().unwrap_or_default();
     // A copy whose Storage was deleted stays in the status until the dataset is reconciled.
     status.homes.retain(|home| home.storage != inputs.storage.metadata.name || home.is_in(inputs.storage));
-    let relation = relation(&dataset, &status, &description)?;
-    check_place(inputs, &status, &description, &uri)?;
+    let known = status.homes.iter().position(|home| home.uri == uri.to_string() && is_ahead(inputs, home, found));
+    let relation = match known.map(|at| status.homes.remove(at)) {
+        Some(_) => Relation::Newer(description.time),
+        None => relation(&dataset, &status, &description)?,
+    };
+    if known.is_none() {
+        check_place(inputs, &status, &description, &uri)?;
+    }
 
     let mut home = new_home(inputs, &description, contents, found.claim.as_ref(), &uri, &mut notes);
     if relation == Relation::Replaces {
@@ -148,7 +189,12 @@ fn adopt_unknown(inputs: &Inputs<'_>, found: &FoundCopy) -> Result<(Adoption, Da
     );
     take_cutover(inputs, &dataset, &mut status, &description, relation, &mut home, &mut notes);
     status.homes.push(home.clone());
-    if relation == Relation::Replaces || (relation != Relation::Original && !status.is_scanned()) {
+    let is_later_than_scan = known.is_some() && status.scanned_time < Some(description.time);
+    if is_later_than_scan {
+        status.scanned_root = None;
+    }
+    if relation == Relation::Replaces || is_later_than_scan || (relation != Relation::Original && !status.is_scanned())
+    {
         history::choose_current(&mut status);
         status.observed_generation = dataset.metadata.generation;
         status.scans_requested += 1;
@@ -292,9 +338,9 @@ fn new_home(
         notes.extend(path.map(|path| format!("it lacks files of {}, such as {path:?}", kept::label(version))));
     }
     if claim.is_some_and(|claim| claim.changed_at > copy.counter) {
-        // That pass has set aside what it replaced of a tagged version.
-        let is_tagged = contents.description.versions.iter().any(|it| it.root == copy.root && !it.tags.is_empty());
-        if is_tagged && home.state == HomeState::Ready {
+        // That pass has set aside what it replaced of a tagged version or a restore point.
+        let is_kept = |it: &Version| it.root == copy.root && (!it.tags.is_empty() || it.restore_point.is_some());
+        if contents.description.versions.iter().any(is_kept) && home.state == HomeState::Ready {
             kept::add(&mut home.kept, &copy.root);
         }
         home_state::may_have_changed(&mut home);

@@ -114,6 +114,7 @@ pub(crate) fn reconcile(
 ) {
     for home in status.homes.iter_mut().filter(|home| !home.absence.as_ref().is_some_and(|it| it.is_missing())) {
         let outage = storages.get(&home.storage).and_then(Storage::outage);
+        home.claim.has_returned |= home.absence.is_some() && outage.is_none() && home.claim.changed_at > 0;
         home.absence = outage.map(|outage| Box::new(Absence::unreachable(&outage.message, outage.since)));
     }
     let since = status.source_absence.as_ref().map_or(now, |absence| absence.since);

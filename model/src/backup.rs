@@ -187,7 +187,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
         status.operation.wait("waiting until the dataset's sources are listed".to_owned());
         return Plan { status, assignment: None, dataset: None };
     }
-    let chosen = match chosen_version::choose(dataset, inputs.storages, &spec.version, status.version) {
+    let chosen = match chosen_version::choose(dataset, inputs.storages, &spec.version, status.version, inputs.now) {
         Ok(chosen) => chosen,
         Err((reason, message)) => return fail(status, reason, message),
     };

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use jiff::Timestamp;
+
 use crate::kinds::dataset::history::Version;
 use crate::kinds::{Cluster, Dataset, Storage};
 use crate::route::Source;
@@ -23,6 +25,7 @@ pub(crate) fn choose(
     storages: &BTreeMap<String, Storage>,
     reference: &str,
     resolved: Option<u64>,
+    now: Timestamp,
 ) -> Result<Option<Chosen>, (&'static str, String)> {
     let Some(status) = &dataset.status else { return Ok(None) };
     let reference = match (reference, &status.rollback) {
@@ -31,7 +34,7 @@ pub(crate) fn choose(
         _ => resolved.map_or_else(|| reference.to_owned(), |number| number.to_string()),
     };
     let unknown = |why| (reads::NO_SUCH_VERSION, format!("dataset \"{}\" {why}", dataset.metadata.name));
-    let version = status.resolve(&reference).map_err(unknown)?.clone();
+    let version = status.resolve_at(&reference, now).map_err(unknown)?.clone();
     let mut sources = version.root.parse().map(|root| reads::sources(dataset, storages, root)).unwrap_or_default();
     if sources.is_empty() {
         return Err((reads::VERSION_GONE, reads::no_copy_left(dataset, &version.root)));

@@ -28,6 +28,7 @@ pub(crate) fn wanted(dataset: &Dataset, status: &DatasetStatus, home: &Home, reg
         copy: if home.mirror { home.operation.clone() } else { short_hash(&home.uri, 16) },
         is_source: dataset.has_source_in(home),
         tags: tags.collect(),
+        changed_at: home.claim.changed_at,
         ..Claim::default()
     }
 }
@@ -82,6 +83,7 @@ pub(crate) fn take_over(home: &mut Home, now: Timestamp) {
     let claim = &mut home.claim;
     claim.counter = claim.counter.max(now.as_millisecond().unsigned_abs());
     (claim.taken_over, claim.unconfirmed, claim.conflict, claim.writing) = (true, false, None, None);
+    claim.caught_up = false;
     outdate(home);
 }
 

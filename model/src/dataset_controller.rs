@@ -16,6 +16,7 @@ pub use self::context::{Inputs, JobInput, Plan, WorkById};
 use self::context::{condition, key, report};
 pub use self::mounts::paused_mount;
 pub use self::removals::leaving;
+pub(crate) use self::removals::removal_problem;
 use crate::desired::{Endpoint, ScanWork, Work};
 use crate::display::human_bytes;
 use crate::guard::FolderCheck;
@@ -31,6 +32,7 @@ use crate::{availability, copies, folders, registration, route};
 
 mod areas;
 mod caches;
+mod candidates;
 pub(crate) mod changes;
 mod context;
 pub mod descriptions;

@@ -104,6 +104,9 @@ pub struct KeptVersion {
     pub area: Uri,
     /// The home's own files were this version last, so an agent that ignores all this reads them as it always has.
     pub is_present: bool,
+    /// Some of the home's files are known to be bad, so a file's size and time prove nothing.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_damaged: bool,
 }
 
 impl Endpoint {

@@ -16,6 +16,8 @@ pub const SYNC: &str = "sync";
 pub const MIRROR_RULES: &str = "mirror-rules";
 /// Files that are set aside for earlier versions, and copies of a chosen version.
 pub const KEPT_VERSIONS: &str = "kept-versions";
+/// Kept versions are written straight into an area, and found among the files that a copy has.
+pub const KEPT_IMPORTS: &str = "kept-imports";
 /// Reads are counted and reported. No work needs it, but without it a cluster never counts as idle.
 pub const USAGE: &str = "usage";
 /// `include`, `exclude` and `followLinks` of a source.
@@ -67,6 +69,7 @@ const SUPPORTED: &[&str] = &[
     DESCRIPTIONS,
     DIRECT_WRITES,
     GRANTED_FOLDERS,
+    KEPT_IMPORTS,
     KEPT_VERSIONS,
     LOOKS,
     MIRROR_RULES,
@@ -126,6 +129,7 @@ pub fn needed(work: &Work) -> Vec<String> {
     features.extend(matches!(work, Work::Watch(_)).then(|| WATCHES.to_owned()));
     features.extend(matches!(work, Work::Claim(_)).then(|| CLAIMS.to_owned()));
     features.extend(matches!(work, Work::Claim(it) if it.describe.is_some()).then(|| DESCRIPTIONS.to_owned()));
+    features.extend(matches!(work, Work::Keep(it) if !it.candidates.is_empty()).then(|| KEPT_IMPORTS.to_owned()));
     features.extend(work.target_area().map(|_| KEPT_VERSIONS.to_owned()));
     features.extend(work.endpoints().any(|it| it.identity.is_some()).then(|| AGENT_IDENTITY.to_owned()));
     features.extend(has_granted_folders(work).then(|| GRANTED_FOLDERS.to_owned()));
@@ -138,6 +142,7 @@ fn of_pass(pass: &Pass) -> Vec<&'static str> {
     let Pass {
         task,
         replace_limit,
+        imports_kept,
         reads_source,
         comparison,
         restore,
@@ -147,6 +152,8 @@ fn of_pass(pass: &Pass) -> Vec<&'static str> {
         max_bytes: _,
         assigned: _,
         keep: _,
+        replace_base: _,
+        spare_bytes: _,
         follows: _,
         has_fallback: _,
         describes_buckets: _,
@@ -155,6 +162,7 @@ fn of_pass(pass: &Pass) -> Vec<&'static str> {
         (matches!(task, Task::Mirror { rules, .. } if rules.has_options()), MIRROR_RULES),
         (replace_limit.is_some(), REPLACE_LIMIT),
         (*reads_source || comparison.is_some(), SOURCE_COMPARISON),
+        (*imports_kept, KEPT_IMPORTS),
         (restore.is_some(), ARCHIVES),
         (relocation.as_ref().is_some_and(|step| *step != Relocation::Warn), TABLE_RELOCATION),
     ];

@@ -5,12 +5,12 @@
 //! under way, never both.
 
 pub use crate::claim::DIRECTORY;
-use crate::home_state;
 use crate::kinds::dataset::history::Version;
-use crate::kinds::{DatasetStatus, Home, Storage};
+use crate::kinds::{DatasetStatus, Home, HomeState, Storage};
 use crate::manifest::short_hash;
 use crate::report::Inventory;
 use crate::uri::Uri;
+use crate::{home_state, last_copy};
 
 /// Where a home's files are set aside. A mirror that takes up its whole Storage has no such place.
 #[must_use]
@@ -28,9 +28,9 @@ pub(crate) fn area_name(home: &Home) -> String {
     }
 }
 
-/// Whether a root is that of a version that is tagged, in use or rolled back to.
-pub(crate) fn is_requested(status: &DatasetStatus, root: &str) -> bool {
-    status.kept_versions().any(|version| version.root == root)
+/// Whether a root is that of a version that a home must not lose.
+pub(crate) fn is_requested(status: &DatasetStatus, home: &Home, root: &str) -> bool {
+    status.versions.iter().any(|version| version.root == root && last_copy::duty(status, home, version).is_some())
 }
 
 /// Whether it is the current version, or becomes that when the rollback ends.
@@ -46,14 +46,14 @@ pub(crate) fn has_current_copy(status: &DatasetStatus) -> bool {
 
 /// Whether a home is to go on keeping a version. One that was given an older version also keeps the latest.
 pub(crate) fn is_wanted(status: &DatasetStatus, home: &Home, root: &str) -> bool {
-    is_requested(status, root) || (is_latest(status, root) && !home.is_ready_with(root))
+    is_requested(status, home, root) || (is_latest(status, root) && !home.is_ready_with(root))
 }
 
 /// The versions that would be lost with a home, unless another has them.
 fn at_stake(status: &DatasetStatus, home: &Home) -> Vec<String> {
     let mut roots = home.kept.clone();
     add(&mut roots, &home.root);
-    roots.retain(|root| is_requested(status, root) || is_latest(status, root));
+    roots.retain(|root| is_requested(status, home, root) || is_latest(status, root));
     roots
 }
 
@@ -75,6 +75,15 @@ pub(crate) fn record(home: &mut Home, inventory: &Inventory) {
     for (root, missing) in &inventory.versions {
         add(&mut home.kept, root);
         home.keeping.damaged.extend(missing.clone().map(|path| (root.clone(), path)));
+    }
+}
+
+/// Records that a home has lost a file of a version.
+pub(crate) fn note_lost_file(home: &mut Home, root: &str, path: &str) {
+    if home.root == root && home.state == HomeState::Ready && home.keeping.pass.is_none() {
+        home_state::distrusted(home);
+    } else {
+        home.keeping.damaged.insert(root.to_owned(), path.to_owned());
     }
 }
 

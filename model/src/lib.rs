@@ -40,6 +40,7 @@ mod home_state;
 mod json;
 pub mod kept;
 pub mod kueue;
+mod last_copy;
 pub mod lending;
 pub mod liveness;
 pub mod load;

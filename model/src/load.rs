@@ -16,7 +16,8 @@ use crate::dependency::{self, DependencyState};
 use crate::desired::{DatasetKey, LoadWork};
 use crate::engines::{self, Access};
 use crate::kinds::dataload::{ClusterLoad, DataLoadStatus};
-use crate::kinds::dataset::history::{UnknownVersion, Version};
+use crate::kinds::dataset::history::Version;
+use crate::kinds::dataset::reference::UnknownVersion;
 use crate::kinds::{DataLoad, Dataset, DatasetStatus, LoadTier, OperationPhase, OperationStatus, Progress};
 use crate::reads::{NO_SUCH_VERSION, VERSION_GONE, version_gone};
 use crate::report::{CacheReport, LoadPhase, LoadReport};
@@ -64,7 +65,8 @@ pub struct Plan {
 /// If the dataset does not have it.
 pub fn pinned_version<'a>(load: &DataLoad, known: &'a DatasetStatus) -> Result<Option<&'a Version>, UnknownVersion> {
     let number = load.status.as_ref().and_then(|status| status.version).map(|number| number.to_string());
-    (!load.spec.version.is_empty()).then(|| known.resolve(number.as_ref().unwrap_or(&load.spec.version))).transpose()
+    let (reference, created) = (number.as_ref().unwrap_or(&load.spec.version), load.metadata.creation_timestamp);
+    (!load.spec.version.is_empty()).then(|| known.resolve_at(reference, created.unwrap_or_default())).transpose()
 }
 
 /// The cache that would load the newest data in a cluster, whatever version it is asked for.

@@ -14,6 +14,7 @@ use self::context::{Next, State};
 pub(crate) use self::running::{not_cleaned_up, phase_reason};
 use crate::dataset_controller::rescan;
 use crate::desired::{MigrateWork, Task};
+use crate::kinds::copyrule::KEEP_ONLY;
 use crate::kinds::dataset::scanned;
 use crate::kinds::{Dataset, MigrateMode, OperationPhase};
 use crate::report::MigrateReport;
@@ -27,8 +28,10 @@ mod cutover;
 pub mod external;
 pub mod fan_out;
 pub mod follow;
+mod going_back;
 mod guards;
 mod home;
+mod import;
 mod location;
 mod mirror;
 mod old_sources;
@@ -125,15 +128,22 @@ fn begin(state: &mut State<'_>) -> Next {
 
 /// Begins a pass that copies the chosen version, or else what the sources have.
 fn begin_copy(state: &mut State<'_>, dataset: &Dataset) -> Next {
-    let Inputs { operation, storages, .. } = state.inputs;
+    let Inputs { operation, storages, now, .. } = state.inputs;
     if external::source(operation).is_none() {
-        state.chosen = match chosen_version::choose(dataset, storages, &operation.spec.version, state.status.version) {
-            Ok(chosen) => chosen,
-            Err((reason, message)) => return state.fail(reason, &message),
-        };
+        state.chosen =
+            match chosen_version::choose(dataset, storages, &operation.spec.version, state.status.version, now) {
+                Ok(chosen) => chosen,
+                Err((reason, message)) => return state.fail(reason, &message),
+            };
         state.status.version = state.chosen.as_ref().map(|chosen| chosen.version.number);
     }
-    if operation.spec.mode.makes_new_copy() { home::begin(state, dataset) } else { mirror::begin(state, dataset) }
+    if operation.spec.mode.makes_new_copy() {
+        home::begin(state, dataset)
+    } else if operation.metadata.annotations.contains_key(KEEP_ONLY) && !operation.spec.dry_run {
+        import::begin(state, dataset)
+    } else {
+        mirror::begin(state, dataset)
+    }
 }
 
 /// Follows the assigned pass, and hands its result to the mode.
@@ -162,13 +172,15 @@ fn advance(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Next {
             relocation::ended(state, &report).err().unwrap_or_else(|| cutover::await_scan(state))
         }
         _ if spec.undo || spec.old_source => old_sources::ended(state, &report),
+        Task::Check if work.imports_kept() => import::ended(state, &work, &report),
         Task::Check => check::ended(state, &work, &report),
         _ if outage::fails_over(state, &work, &report) => fail_over(state, &work, &report),
         Task::Mirror { .. } if mirror::falls_back(state, &work, &report) => Next::Continue,
         _ if work.is_dry_run() => start::estimated(state, &report),
         Task::Create | Task::Continue => home::ended(state, cluster, &work, &report),
         Task::Mirror { .. } => match mirror::ended(state, &work, &report) {
-            Ok(_) if state.inputs.operation.spec.mode == MigrateMode::Cutover => cutover::passed(state, &work, &report),
+            Ok(_) if spec.source_lost => Next::Continue,
+            Ok(_) if spec.mode == MigrateMode::Cutover => cutover::passed(state, &work, &report),
             Ok(message) => {
                 let message = message + &protection::warning(state, &work);
                 let reason = if mirror::is_stale(state, &work) { mirror::SYNCED_FROM_COPY } else { rules::SYNCED };

@@ -6,12 +6,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use jiff::Timestamp;
+
 use crate::claim::Fleet;
 use crate::endpoint::Endpoint;
 use crate::grants::Grants;
 use crate::guard::{Guard, Neighbour};
-use crate::kinds::dataset::annotations;
-use crate::kinds::{Cluster, Dataset, Home, Storage};
+use crate::kinds::dataset::{SOURCE_IS_MIRROR, annotations};
+use crate::kinds::{Cluster, Dataset, DatasetStatus, Home, Storage};
+use crate::meta::{Condition, ConditionStatus, set_condition};
 use crate::place::{Overlap, Place, StoreKind};
 use crate::{folders, registration, route};
 
@@ -104,6 +107,12 @@ impl Occupant {
         self.role != Role::Repository && (&*self.namespace, &*self.name) == (namespace, name)
     }
 
+    /// Whether it is a source whose own names show that it lies in or around the target. A link that leads there does not count.
+    #[must_use]
+    pub fn is_source_on(&self, target: Target<'_>, clusters: &BTreeMap<String, Cluster>) -> bool {
+        self.role == Role::Source && guard(target, [self], clusters).is_err()
+    }
+
     /// Whose it is, for somebody who works on the dataset `own`. Nothing of another namespace is named.
     fn describe(&self, own: (&str, &str)) -> String {
         let (Self { name, endpoint: Endpoint { uri, .. }, .. }, is_own) = (self, self.is_of(own.0, own.1));
@@ -128,6 +137,47 @@ impl Occupant {
             && !filter.exclude.is_empty()
             && filter.compile().is_ok_and(|matcher| matcher.skips(below.trim_start_matches('/'), true))
     }
+}
+
+/// Whether a copy is a mirror that was there before any source that overlaps it, since its first pass would have been refused
+/// otherwise. It is kept up to date for the datasets that were made on it.
+#[must_use]
+pub fn is_established_mirror(home: &Home) -> bool {
+    home.mirror && !home.root.is_empty() && !home.absence.as_ref().is_some_and(|absence| absence.is_missing())
+}
+
+/// Where the sources of a dataset are, as the cluster that has listed them names them.
+#[must_use]
+pub fn source_places(dataset: &Dataset, status: &DatasetStatus) -> Vec<Place> {
+    let cluster = status.source_cluster.as_deref().unwrap_or_default();
+    route::mount_endpoints(dataset).iter().filter_map(|source| source.place(cluster)).collect()
+}
+
+/// Sets the condition that tells a dataset whose mirror its source is. `nearby` has the datasets with a copy around one of them.
+pub fn note_mirrored_source(dataset: &Dataset, status: &mut DatasetStatus, nearby: &[Dataset], now: Timestamp) {
+    let (meta, places) = (&dataset.metadata, source_places(dataset, status));
+    let has_source = |home: &Home| {
+        is_established_mirror(home) && home.place().is_some_and(|own| places.iter().any(|place| own.contains(place)))
+    };
+    let mut others = nearby.iter().filter(|other| other.metadata.uid != meta.uid);
+    let owner = others.find(|other| other.status.iter().flat_map(|status| &status.homes).any(has_source));
+    let Some(Dataset { metadata: owner, .. }) = owner else {
+        return status.conditions.retain(|condition| condition.kind != SOURCE_IS_MIRROR);
+    };
+    let whose = if owner.namespace == meta.namespace {
+        format!("dataset {}", owner.name)
+    } else {
+        "a dataset in another namespace".to_owned()
+    };
+    let condition = Condition {
+        kind: SOURCE_IS_MIRROR.to_owned(),
+        status: ConditionStatus::True,
+        observed_generation: meta.generation,
+        reason: "Mirrored".to_owned(),
+        message: format!("its source is a mirror of {whose}, whose syncs replace and remove files there"),
+        last_transition_time: now,
+    };
+    set_condition(&mut status.conditions, condition);
 }
 
 /// A place that is about to be changed.

@@ -1,15 +1,23 @@
-//! ③ Copy rules and drains: which Storages keep a dataset's copies ([`choice`]), which operation each copy needs next ([`tasks`]),
-//! and when a copy that is no longer needed may go ([`surplus`]).
+//! ③ Copy rules and drains. One reconcile of a dataset goes through these steps:
+//!
+//! 1. [`tasks`] takes the results of the operations that have ended.
+//! 2. [`choice`] chooses the Storages.
+//! 3. [`accepted`] finds the version that all copies are to have. It becomes a [restore point](crate::versions::restore_points).
+//! 4. [`needs`] says what each copy lacks, and [`copies`] starts the operations, within the limits of the [`alarm`].
+//! 5. [`surplus`] removes the copies that are no longer needed, if [`crate::last_copy`] allows it.
 //!
 //! A rule has no copy engine. It has the sources listed now and then, and starts ordinary syncs and verifications. One copy at a time
-//! reads the sources, within limits. The others copy the version that it got, so whatever happens to the source or to a pass, they
-//! stay whole. A drain is a rule that leaves one Storage out.
+//! reads the sources, and the others copy the version that it got. A drain is a rule that leaves one Storage out.
 //!
 //! Invariants: a plan depends on the time only through deadlines, so a dataset at rest costs no write; a rule removes only what it
 //! made, and a drain only what is in its Storage.
 
+mod accepted;
+mod alarm;
 mod choice;
 mod context;
+mod copies;
+mod needs;
 mod preview;
 mod surplus;
 mod tasks;
@@ -18,12 +26,14 @@ use jiff::{SignedDuration, Timestamp};
 
 use self::choice::Choice;
 pub use self::context::{Actions, Inputs, Start, Urgency};
-use self::context::{Request, State, recency};
+use self::context::{Request, State, Unmet};
+use self::copies::CopyState;
 pub use self::preview::preview;
 pub use self::tasks::{not_admitted, started};
 use crate::kinds::dataset::RuleState;
 use crate::kinds::{Dataset, DatasetStatus};
 use crate::manifest::Digest;
+use crate::versions::restore_points;
 
 /// The bounds of the default pause between two listings of a source.
 const MIN_PAUSE: SignedDuration = SignedDuration::from_secs(10);
@@ -39,6 +49,8 @@ pub fn plan(inputs: &Inputs<'_>, status: &mut DatasetStatus) -> Actions {
     let is_draining = |name: &String| inputs.storages.get(name).is_some_and(|storage| storage.spec.draining);
     if inputs.rules.is_empty() && status.protection.is_none() && !status.homes.iter().any(|it| is_draining(&it.storage))
     {
+        restore_points::record(status, None, inputs.now);
+        restore_points::expire(status, inputs.now);
         return Actions::default();
     }
     let mut state = State::new(inputs, Dataset { status: Some(std::mem::take(status)), ..inputs.dataset.clone() });
@@ -48,7 +60,7 @@ pub fn plan(inputs: &Inputs<'_>, status: &mut DatasetStatus) -> Actions {
     let is_new = |request: &Request| !state.protection.rules.iter().any(|known| known.observed == request.observed);
     let has_new_rule = requests.iter().any(|request| request.follows() && is_new(request));
 
-    let copies = tasks::plan(&mut state, &requests, &choices);
+    let copies = copies::plan(&mut state, &requests, &choices);
     schedule_scan(&mut state, &requests, has_new_rule);
     let is_complete = requests.iter().zip(&choices).all(|(request, choice)| choice.is_enough(request))
         && copies.iter().all(|copy| copy.is_complete);
@@ -66,33 +78,34 @@ pub fn plan(inputs: &Inputs<'_>, status: &mut DatasetStatus) -> Actions {
 }
 
 /// Says whether a rule is met, and why not.
-fn judge(state: &State<'_>, request: &Request, choice: Choice, copies: &[tasks::CopyState]) -> RuleState {
-    let (status, own) = (state.status(), || copies.iter().filter(|copy| choice.storages.contains(&copy.storage)));
-    let mut problems: Vec<(String, bool)> = Vec::from_iter(choice.shortage(request).map(|why| (why, true)));
+fn judge(state: &State<'_>, request: &Request, choice: Choice, copies: &[CopyState]) -> RuleState {
+    let status = state.status();
+    let mut unmet = Vec::from_iter(choice.shortage(request).map(Unmet::stalled));
     if status.root.is_none() {
-        problems.push(match status.source_problem() {
-            Some(why) => (format!("its sources cannot be listed: {why}"), true),
-            None => ("waiting until its sources are listed".to_owned(), false),
+        unmet.push(match status.source_problem() {
+            Some(why) => Unmet::stalled(format!("its sources cannot be listed: {why}")),
+            None => Unmet::for_now("waiting until its sources are listed"),
         });
     } else {
-        problems.extend(choice.absences.iter().cloned());
-        problems.extend(own().filter_map(|copy| copy.problem.clone()));
+        unmet.extend(choice.absences.iter().cloned());
+        let own = copies.iter().filter(|copy| choice.storages.contains(&copy.storage));
+        unmet.extend(own.filter_map(|copy| copy.unmet.clone()));
     }
-    if problems.is_empty() && request.follows() {
+    if unmet.is_empty() && request.follows() {
         let (kept, current) = (state.protection.version, status.version);
-        problems.extend(match status.source_problem() {
+        unmet.extend(match status.source_problem() {
             Some(_) if kept != current => {
-                Some((format!("version {current} was only at the source; the copies have {kept}"), true))
+                Some(Unmet::stalled(format!("version {current} was only at the source; the copies have {kept}")))
             }
-            None if kept != current => Some((format!("copying version {current}"), false)),
+            None if kept != current => Some(Unmet::for_now(format!("copying version {current}"))),
             None if status.scans_answered < state.protection.awaited_scan => {
-                Some(("listing its sources".to_owned(), false))
+                Some(Unmet::for_now("listing its sources"))
             }
             _ => None,
         });
     }
-    let stalled = problems.iter().any(|(_, is_stalled)| *is_stalled);
-    let mut texts: Vec<String> = problems.into_iter().map(|(why, _)| why).collect();
+    let stalled = unmet.iter().any(|unmet| unmet.needs_user);
+    let mut texts: Vec<String> = unmet.into_iter().map(|unmet| unmet.message).collect();
     texts.dedup();
     RuleState {
         rule: request.name.clone(),
@@ -119,8 +132,7 @@ fn schedule_scan(state: &mut State<'_>, requests: &[Request], has_new_rule: bool
     // A pass that reads the sources lists them itself.
     let is_listing = state.protection.tasks.iter().any(|task| task.running && task.reads_source);
     if has_new_rule || due.is_none_or(|due| due <= last) {
-        let quiet =
-            status.current_version().map_or(SignedDuration::ZERO, |version| last.duration_since(recency(version)));
+        let quiet = status.current_version().map_or(SignedDuration::ZERO, |version| last.duration_since(version.time));
         let took = due.map_or(SignedDuration::ZERO, |due| last.duration_since(due));
         let adaptive = (quiet / 20).max(took.saturating_mul(5)).clamp(MIN_PAUSE, MAX_PAUSE).max(share(&inputs));
         let pause = following().map(|request| request.spec.interval().unwrap_or(adaptive)).min().unwrap_or(adaptive);
@@ -148,7 +160,7 @@ fn share(inputs: &Inputs<'_>) -> SignedDuration {
 /// When a dataset has to be reconciled for its protection, if nothing happens until then.
 #[must_use]
 pub fn due(status: &DatasetStatus) -> Option<Timestamp> {
-    status.protection.as_ref()?.next_time
+    status.protection.as_ref().map_or_else(|| restore_points::next_expiry(status), |protection| protection.next_time)
 }
 
 #[cfg(test)]

@@ -5,16 +5,18 @@ pub mod http;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use url::{Host, Url};
 
 use crate::access::UserInfo;
 use crate::desired::DatasetKey;
-use crate::kinds::dataset::history::{UnknownVersion, Version};
+use crate::features;
+use crate::kinds::dataset::history::Version;
+use crate::kinds::dataset::reference::UnknownVersion;
 use crate::kinds::{Cluster, ClusterState, Dataset, DatasetStatus, SnapshotInfo, Storage};
 use crate::manifest::{File, Root};
 use crate::route::{self, Source};
-use crate::{features, kept};
 
 /// The version of a dataset that a read refers to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -112,8 +114,8 @@ pub struct Candidate {
 ///
 /// # Errors
 /// If the history has no such version.
-pub fn manifest(status: &DatasetStatus, reference: &str) -> Result<Root, UnknownVersion> {
-    let version = status.resolve(reference)?;
+pub fn manifest(status: &DatasetStatus, reference: &str, now: Timestamp) -> Result<Root, UnknownVersion> {
+    let version = status.resolve_at(reference, now)?;
     let is_exact = status.root.as_deref() == Some(reference) || (!version.digested && version.has_root(reference));
     let root = if is_exact { reference } else { &version.root };
     root.parse().map_err(|_| UnknownVersion::NotFound(reference.to_owned()))
@@ -141,20 +143,25 @@ fn gone(dataset: &Dataset, version: &str) -> String {
     )
 }
 
-/// The sources that hold a version. The mounts are assumed to hold the current and the last scanned one.
+/// The sources that hold a version. The mounts are assumed to hold the current and the last scanned one. If none can be read, damaged
+/// copies come first, for the files that are intact there.
 #[must_use]
 pub fn sources(dataset: &Dataset, storages: &BTreeMap<String, Storage>, root: Root) -> Vec<Source> {
     let Some(status) = &dataset.status else { return Vec::new() };
     let root = root.to_string();
     let (version, is_current) = (status.version_of(&root), status.root.as_ref() == Some(&root));
     let is_syncing = status.homes.iter().any(|home| home.keeping.pass.is_some());
-    let outlasts_passes = !is_current || is_syncing || kept::is_requested(status, &root);
+    let outlasts_passes = !is_current || is_syncing || status.kept_versions().any(|kept| kept.root == root);
     let mut sources = route::copies(status, storages, &root, outlasts_passes);
     if (is_current && status.rollback.is_none())
         || status.scanned_root.as_ref() == Some(&root)
         || (version.is_some() && version == status.version_at_sources())
     {
         sources.extend(route::own_sources(dataset, storages));
+    }
+    let is_usable = |source: &Source| !source.is_absent && (source.root.is_some() || status.source_problem().is_none());
+    if let Some(version) = version.filter(|_| !sources.iter().any(is_usable)) {
+        sources.splice(..0, route::damaged_copies(status, storages, version));
     }
     sources
 }

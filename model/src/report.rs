@@ -285,6 +285,9 @@ pub struct PassResult {
     pub has_rewrites: bool,
     /// The first few paths of other people's files at the target.
     pub foreign: Vec<String>,
+    /// The first few paths at which a check has found other contents.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub different: Vec<String>,
     /// The first few directories of Iceberg tables, whose metadata name files by absolute paths.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub iceberg_tables: Vec<String>,
@@ -319,6 +322,9 @@ pub struct ClaimReport {
     pub is_missing: bool,
     /// Despite a refusal, the copy is what the hub thinks it is.
     pub has_known_files: bool,
+    /// The claim lacks a pass that the hub knows of, as when a volume is restored from a snapshot.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_behind: bool,
     pub problem: Option<Problem>,
 }
 
@@ -336,6 +342,9 @@ pub struct Inventory {
 pub struct KeepReport {
     /// When it is done. The versions are the imports.
     pub inventory: Option<Inventory>,
+    /// The candidates of which the home has every file, each with its manifest with digests.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub covered: Vec<(String, Version)>,
     pub problem: Option<Problem>,
 }
 

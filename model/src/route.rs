@@ -17,7 +17,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::desired::{Endpoint, KeptVersion, Relay};
 pub use crate::endpoint::mount_endpoints;
 use crate::endpoint::{Identity, secrets};
-use crate::kinds::{Cluster, ClusterState, Dataset, DatasetStatus, Home, Storage};
+use crate::kinds::dataset::history::Version;
+use crate::kinds::{Cluster, ClusterState, Dataset, DatasetStatus, Home, HomeState, Storage};
 use crate::lending::{self, Access};
 use crate::residency::Scope;
 use crate::uri::Uri;
@@ -174,10 +175,26 @@ pub(crate) fn copies(
     homes.into_iter().filter_map(source).collect()
 }
 
+/// The damaged homes with files of a version. Each file that is read from one is checked by its digest first.
+pub(crate) fn damaged_copies(
+    status: &DatasetStatus,
+    storages: &BTreeMap<String, Storage>,
+    version: &Version,
+) -> Vec<Source> {
+    let is_damaged = |home: &&Home| home.state == HomeState::Damaged && home.absence.is_none();
+    let homes = status.homes.iter().filter(is_damaged).filter(|home| version.digested && home.has_files_of(version));
+    homes.filter_map(|home| version_source(home, storages, &version.root)).collect()
+}
+
 /// A home and its area as the source of one version, whatever its state.
 pub(crate) fn version_source(home: &Home, storages: &BTreeMap<String, Storage>, root: &str) -> Option<Source> {
     let area = kept::area(home, storages.get(&home.storage)?)?;
-    let version = KeptVersion { root: root.parse().ok()?, area, is_present: home.is_ready_with(root) };
+    let version = KeptVersion {
+        root: root.parse().ok()?,
+        area,
+        is_present: home.is_ready_with(root),
+        is_damaged: home.state == HomeState::Damaged,
+    };
     let mut source = Source { root: Some(root.to_owned()), ..home_source(home, storages)? };
     source.endpoints.first_mut()?.version = Some(Box::new(version));
     Some(source)

@@ -5,11 +5,12 @@ pub mod lineage;
 pub mod openlineage;
 mod record;
 pub mod requests;
+pub(crate) mod restore_points;
 pub mod retention;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use self::keeping::keeping_in;
 pub use self::keeping::{Keeping, keeping};
+pub(crate) use self::keeping::{keeping_in, may_have_files_of};
 pub(crate) use self::record::switch_to;
 pub use self::record::{Found, add_alias, make_current, record, record_backup, record_rewrite, start_history};

@@ -9,6 +9,7 @@ mod live;
 mod loads;
 mod ownership;
 mod protection;
+mod restore_points;
 mod rules;
 mod volumes;
 mod writers;

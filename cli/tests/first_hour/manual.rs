@@ -156,6 +156,11 @@ fn the_guide_survives_a_lost_cloud() {
 }
 
 #[test]
+fn the_guide_goes_back_from_a_damaged_source() {
+    run(commands("docs/guides/damaged-source.md") + "trap - EXIT\n", &[]);
+}
+
+#[test]
 fn the_guide_moves_a_bucket_to_another_server() {
     let (old, new) = (Minio::start(), Minio::start());
     old.create_bucket("photos");

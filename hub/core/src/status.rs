@@ -6,7 +6,7 @@ use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use fluvial_base::causes::chain;
 use fluvial_kinds::field::{Cause, FieldError, FieldErrors};
-use fluvial_kinds::kinds::dataset::history::UnknownVersion;
+use fluvial_kinds::kinds::dataset::reference::UnknownVersion;
 use fluvial_kinds::resource::KindInfo;
 use fluvial_raft::StoreError;
 use http::header::{CONTENT_TYPE, RETRY_AFTER};

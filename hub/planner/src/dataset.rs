@@ -121,6 +121,7 @@ async fn plan(
     if !places.is_empty() {
         next = decide(context, informer, &registry::around(context, informer, places).await?, name, &dataset);
     }
+    Box::pin(registry::note_mirrored_source(context, informer, &dataset, &mut next.status)).await?;
     let mut change = Change::default();
     protection::apply(context, informer, (name, &dataset), &mut next.status, &mut change).await?;
     quotas::limit_caches(informer, name, &dataset, &mut next);

@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 
 use fluvial_hub_core::objects::ObjectError;
 use fluvial_model::backup;
-use fluvial_model::kinds::{Cluster, Dataset};
+use fluvial_model::kinds::dataset::SOURCE_IS_MIRROR;
+use fluvial_model::kinds::{Cluster, Dataset, DatasetStatus};
 use fluvial_model::neighbours::{self, Registry};
 use fluvial_model::place::{Place, StoreKind};
 use fluvial_raft::Consistency;
@@ -37,6 +38,31 @@ pub(super) async fn around(
     registry.occupants.extend(beside.filter(|it| !loaded.contains(&(it.namespace.as_str(), it.name.as_str()))));
     registry.occupants.extend(informer.repositories.values().filter_map(|at| backup::occupant(&at.value)));
     Ok(registry)
+}
+
+/// Tells a dataset whose mirror its source is. That is looked up when its sources are first listed, and at each scan while it is so.
+pub(super) async fn note_mirrored_source(
+    context: &PlannerContext,
+    informer: &InformerCache,
+    dataset: &Dataset,
+    next: &mut DatasetStatus,
+) -> Result<(), ObjectError> {
+    let known = dataset.status.as_ref();
+    let is_new = known.map(|known| known.observed_generation) != Some(next.observed_generation);
+    let is_noted = next.conditions.iter().any(|condition| condition.kind == SOURCE_IS_MIRROR);
+    let was_scanned = known.and_then(|known| known.scanned_time) != next.scanned_time;
+    if !(was_scanned && (is_new || is_noted)) {
+        return Ok(());
+    }
+    let mut nearby = Vec::new();
+    for place in neighbours::source_places(dataset, next) {
+        for name in informer.datasets.places().copies_around(&place) {
+            let stored = context.objects.get::<Dataset>(name.namespace(), name.name(), Consistency::Stale).await?;
+            nearby.extend(stored.map(|stored| stored.object));
+        }
+    }
+    neighbours::note_mirrored_source(dataset, next, &nearby, context.clock.now());
+    Ok(())
 }
 
 /// A folder as each cluster on its machine would name it, and as a dataset does whose cluster is open.

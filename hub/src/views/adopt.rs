@@ -83,7 +83,7 @@ pub(super) async fn adopt(
     Ok(Json(json!({ "copies": copies, "continue": next })))
 }
 
-async fn survey(
+pub(super) async fn survey(
     state: &ViewsState,
     storage: &Storage,
     clusters: &BTreeMap<String, Cluster>,

@@ -1,4 +1,4 @@
-//! ① Resolves the dataset, version and path that a request names.
+//! ① Resolves the dataset, version and path that a request names, and updates an object that is found by its name.
 //!
 //! Invariant: knowing a root grants nothing. All datasets share one block store, so a root is resolved only through a
 //! dataset that has that version.
@@ -7,9 +7,11 @@ use axum::http::Extensions;
 use fluvial_model::access::ActionTarget;
 use fluvial_model::kinds::{DATA_GROUP, Dataset};
 use fluvial_model::manifest::{RelativePath, Root};
-use fluvial_model::resource::Resource as _;
+use fluvial_model::resource::Resource;
+use fluvial_model::store::{Txn, TxnOutcome};
 use fluvial_raft::Consistency;
 
+use super::state::ViewsState;
 use crate::access::Verb;
 use crate::api::allowed;
 use crate::objects::{Objects, visit_all};
@@ -62,4 +64,25 @@ pub(super) fn path(text: Option<&str>) -> Result<RelativePath, ApiError> {
         "" => Ok(RelativePath::root()),
         text => RelativePath::parse(text).map_err(|error| ApiError::BadRequest(format!("path: {error}"))),
     }
+}
+
+/// Applies `change`, which says whether it has changed anything. Returns whether that was stored; if not, the caller tries again later.
+pub(super) async fn update<R: Resource>(
+    state: &ViewsState,
+    (namespace, name): (&str, &str),
+    change: impl Fn(&mut R) -> bool,
+) -> Result<bool, ApiError> {
+    const ATTEMPTS: usize = 4;
+    for _ in 0..ATTEMPTS {
+        let Some(held) = state.objects.get::<R>(namespace, name, Consistency::Linearizable).await? else { break };
+        let mut object = Box::new(held.object);
+        if !change(&mut object) {
+            break;
+        }
+        let txn = Txn::replace(object.key(), held.revision, state.objects.encode(&*object)?);
+        if let TxnOutcome::Committed { .. } = state.objects.txn(txn).await? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }

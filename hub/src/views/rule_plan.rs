@@ -97,5 +97,6 @@ pub(super) async fn create(
     let total = |of: fn(&PlannedCopy) -> Option<f64>| copies().try_fold(0.0, |sum, copy| Some(sum + of(copy)?));
     let totals = (copies().map(|copy| copy.bytes).sum(), total(|copy| copy.cost), total(|copy| copy.cost_per_month));
     (plan.bytes, plan.cost, plan.cost_per_month) = totals;
+    plan.keep_seconds = rule.spec.keep_seconds();
     Ok(Json(plan))
 }

@@ -4,7 +4,7 @@
 //! Invariants: a look that finds nothing new writes nothing to the store; one failed look is no outage; an agent that this hub cannot
 //! ask says nothing about a Storage.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use fluvial_model::availability::{self, Witness};
@@ -13,9 +13,7 @@ use fluvial_model::kinds::{Absence, Cluster, ClusterState, Dataset, Storage};
 use fluvial_model::meta::ConditionStatus;
 use fluvial_model::readiness::{Health, READY, Readiness};
 use fluvial_model::residency::caretakers;
-use fluvial_model::resource::Resource;
 use fluvial_model::storage_check::LookedAt;
-use fluvial_model::store::{Txn, TxnOutcome};
 use fluvial_model::uri::Uri;
 use fluvial_model::{lending, route};
 use fluvial_proto::v1::CheckStorage;
@@ -31,6 +29,8 @@ use tokio::time::Instant;
 use tracing::{debug, warn};
 
 use super::agents::{AgentRequestError, ask};
+use super::catch_up;
+use super::lookup::update;
 use super::state::ViewsState;
 use super::storage_cache::StorageCache;
 use crate::catalog::{Format, RowFilter};
@@ -64,6 +64,8 @@ struct Watch {
     has_news: bool,
     /// A file of each copy, by its path.
     files: HashMap<String, String>,
+    /// The copies with a conflict whose descriptions have been read.
+    surveyed: BTreeSet<String>,
 }
 
 /// A row of the table `homes`.
@@ -218,7 +220,8 @@ async fn visit(state: &ViewsState, storage: &Storage, watch: &mut Watch) -> Resu
         watch.next = None;
         return Ok(());
     }
-    record_outage(state, storage, None).await
+    record_outage(state, storage, None).await?;
+    Box::pin(catch_up::run(state, storage, &clusters, &mut watch.surveyed)).await
 }
 
 /// The copies that are next in turn.
@@ -280,25 +283,4 @@ async fn record_outage(state: &ViewsState, looked_at: &Storage, outage: Option<A
         }
     }
     Ok(())
-}
-
-/// Applies `change`, which says whether it has changed anything. Returns whether that was stored; if not, a later look does it.
-async fn update<R: Resource>(
-    state: &ViewsState,
-    (namespace, name): (&str, &str),
-    change: impl Fn(&mut R) -> bool,
-) -> Result<bool, ApiError> {
-    const ATTEMPTS: usize = 4;
-    for _ in 0..ATTEMPTS {
-        let Some(held) = state.objects.get::<R>(namespace, name, Consistency::Linearizable).await? else { break };
-        let mut object = Box::new(held.object);
-        if !change(&mut object) {
-            break;
-        }
-        let txn = Txn::replace(object.key(), held.revision, state.objects.encode(&*object)?);
-        if let TxnOutcome::Committed { .. } = state.objects.txn(txn).await? {
-            return Ok(true);
-        }
-    }
-    Ok(false)
 }

@@ -1,5 +1,6 @@
 //! A dataset's history: its versions, their tags, and rollbacks. They are in the status, which users cannot write themselves.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::Json;
@@ -12,6 +13,7 @@ use fluvial_model::store::{Txn, TxnOutcome};
 use fluvial_model::versions::requests::{self, Refusal, describe};
 use fluvial_model::versions::start_history;
 use fluvial_raft::Consistency;
+use jiff::Timestamp;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -38,7 +40,7 @@ impl VersionQuery {
     /// The version that was asked for, if one was.
     pub(super) fn resolve(&self, dataset: &Dataset) -> Result<Option<Version>, ApiError> {
         let Some(reference) = &self.version else { return Ok(None) };
-        let found = dataset.status.clone().unwrap_or_default().resolve(reference).cloned();
+        let found = dataset.status.clone().unwrap_or_default().resolve_at(reference, Timestamp::now()).cloned();
         found.map(Some).map_err(|why| refused(&dataset.metadata.name, why.into()))
     }
 }
@@ -60,7 +62,7 @@ fn refused(name: &str, refusal: Refusal) -> ApiError {
     }
 }
 
-/// `GET versions`, oldest first.
+/// `GET versions`, oldest first. `keptBytes` has the space that earlier versions take in each Storage.
 pub(super) async fn list(
     State(state): State<ViewsState>,
     Path((namespace, name)): Name,
@@ -71,7 +73,12 @@ pub(super) async fn list(
     let asked = query.resolve(&dataset)?;
     let all = dataset.status.iter().flat_map(|status| &status.versions);
     let chosen = all.filter(|version| asked.as_ref().is_none_or(|asked| asked.number == version.number));
-    Ok(Json(json!({ "items": chosen.map(|version| describe(&dataset, version)).collect::<Vec<_>>() })))
+    let items: Vec<VersionInfo> = chosen.map(|version| describe(&dataset, version)).collect();
+    let mut kept_bytes = BTreeMap::<&str, u64>::new();
+    for home in dataset.status.iter().flat_map(|status| &status.homes).filter(|home| home.kept_bytes > 0) {
+        *kept_bytes.entry(&home.storage).or_default() += home.kept_bytes;
+    }
+    Ok(Json(json!({ "items": items, "keptBytes": kept_bytes })))
 }
 
 /// `PUT tags`.
@@ -81,7 +88,13 @@ pub(super) async fn tag(
     Query(TagQuery { tag, version, force }): Query<TagQuery>,
     caller: Extensions,
 ) -> Result<Json<VersionInfo>, ApiError> {
-    let edit = |it: &mut Dataset| requests::tag(it.status.get_or_insert_default(), &tag, version.as_deref(), force);
+    let edit = |it: &mut Dataset| {
+        let status = it.status.get_or_insert_default();
+        let named =
+            version.as_deref().map(|reference| status.resolve_at(reference, state.issuer.clock.now())).transpose()?;
+        let number = named.map(|version| version.number.to_string());
+        requests::tag(status, &tag, number.as_deref(), force)
+    };
     update(&state, name, &caller, ("update", "datasets/tags"), &edit).await
 }
 

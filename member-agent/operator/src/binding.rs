@@ -7,7 +7,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use fluvial_model::kinds::Dataset;
-use fluvial_model::kinds::dataset::history::split_reference;
+use fluvial_model::kinds::dataset::reference::split_reference;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams, Preconditions};
 use kube::runtime::reflector::ObjectRef;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use fluvial_model::dataset_controller::{cache_states, cache_status, derive_size_texts};
 use fluvial_model::desired::PinnedVersion;
-use fluvial_model::kinds::dataset::history::{reference_problem, split_reference};
+use fluvial_model::kinds::dataset::reference::{reference_problem, split_reference};
 use fluvial_model::kinds::{Dataset, DatasetPhase, DatasetStatus};
 use fluvial_model::meta::{ConditionStatus, set_condition};
 use fluvial_model::registration::{SHARED_WITH, is_shared_with};

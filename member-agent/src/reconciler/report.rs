@@ -235,6 +235,7 @@ pub fn copied(copied: &CopyReport, target: &Endpoint) -> MigrateReport {
             listed_as: copied.listed_root.map(|root| root.to_string()),
             has_rewrites: copied.has_rewrites,
             foreign: copied.foreign.clone(),
+            different: copied.different.clone(),
             iceberg_tables: copied.iceberg_tables.clone(),
             has_delta_tables: copied.has_delta_tables,
             tables: None,

@@ -226,6 +226,7 @@ impl WorkContext {
             Work::Cache(cache) => self.cache(id, generation, cache, &secrets).await,
             Work::Engine(engine) => Box::pin(self.run_engine(id, generation, engine, &secrets)).await,
             Work::Migrate(migrate) if migrate.cancel => self.discard(migrate, &secrets).await.map(Report::Migrate),
+            Work::Migrate(migrate) if migrate.imports_kept() => Box::pin(self.import_kept(migrate, &secrets)).await,
             Work::Migrate(migrate) => {
                 let pass = Box::pin(self.migrate_with_restores(id, generation, migrate, &secrets, cancel));
                 Box::pin(self.with_tables(pass, migrate, &secrets, cancel)).await
@@ -305,7 +306,7 @@ impl WorkContext {
                 ..RepositoryReport::default()
             }),
             Work::Remove(_) => Report::Remove(RemoveReport { removed: false, problem: Some(problem) }),
-            Work::Keep(_) => Report::Keep(KeepReport { inventory: None, problem: Some(problem) }),
+            Work::Keep(_) => Report::Keep(KeepReport { problem: Some(problem), ..KeepReport::default() }),
             Work::Claim(_) => {
                 let problem = Problem { retrying: !problem.is_refusal(), ..problem };
                 Report::Claim(ClaimReport { problem: Some(problem), ..ClaimReport::default() })
@@ -383,7 +384,12 @@ impl WorkContext {
                 Ok::<_, WorkError>(scan.await?)
             };
             // If both fail, the scan's error says more.
-            tokio::try_join!(scan, async { Ok(fluvial_transfer::listing::top_mode(&mounts).await) })?
+            let both =
+                async { tokio::try_join!(scan, async { Ok(fluvial_transfer::listing::top_mode(&mounts).await) }) };
+            tokio::select! {
+                found = Box::pin(both) => found?,
+                error = Box::pin(failover::silence(&mounts)) => return Err(error.into()),
+            }
         };
         blocks::push(&self.link, &self.blocks, found.root).await?;
         blocks::push_report(&self.link, &self.blocks, &found.skipped).await?;

@@ -6,15 +6,17 @@
 //! durable in the area before it replaces, renames or removes it, so this also holds after a crash. Empty files, links and
 //! directories need only the manifest.
 //!
-//! The hub never lets [`maintain`] and a pass work on one area together.
+//! The hub never lets [`maintain`] and a pass or an [`import()`] work on one area together.
 
 mod area;
+mod import;
 mod index;
 mod keeper;
 mod maintenance;
 mod reader;
 
 pub(crate) use self::area::Method;
+pub use self::import::{covered_by, import};
 pub(crate) use self::keeper::Keeper;
 pub use self::keeper::{Inventory, Keep};
 pub use self::maintenance::maintain;

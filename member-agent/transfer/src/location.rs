@@ -49,6 +49,9 @@ pub struct Selection {
     /// A version that the home keeps, and the URI of its area. The agent opens it as a [`crate::kept::KeptVersion`].
     #[serde(skip)]
     pub version: Option<(Root, String)>,
+    /// That home has bad files.
+    #[serde(skip)]
+    pub is_damaged: bool,
 }
 
 impl fmt::Debug for Location {

@@ -11,6 +11,7 @@ use tokio::sync::mpsc;
 
 use crate::TransferError;
 use crate::backend::{Detail, Found, Reader};
+use crate::gate::claims::UNMOUNTED;
 use crate::location::{Access, Location};
 
 /// How long one request may take. A store's own retries take longer, and would only delay the news.
@@ -84,7 +85,7 @@ pub async fn look(storage: &Location, copies: Vec<LookedAt>) -> Result<Vec<Looke
         && found.iter().all(|copy| copy.file.is_none())
         && in_time(root.name(), any_file(&*root)).await?.is_none()
     {
-        return Err(storage.bad("it is empty or gone; mount its volume, or if that is lost, sync a dataset to it"));
+        return Err(storage.bad(UNMOUNTED));
     }
     Ok(found)
 }

@@ -149,7 +149,15 @@ impl Token {
         let unknown = found.tags.iter().filter(|it| found.namespace == own.namespace && !own.tags.contains(it));
         let tags: Vec<String> = unknown.take(5).map(|it| it.tag.escape_debug().to_string()).collect();
         let loss = if tags.is_empty() { String::new() } else { format!(" and give up the tags {}", tags.join(", ")) };
-        format!("{place} {whose}; to overwrite it{loss}, sync to it with --take-over; otherwise use another --path")
+        let adoption = match conflict {
+            Conflict::Ahead if is_same_fleet => {
+                "; to go on from what it has, run `fluvial storage adopt` for its Storage"
+            }
+            _ => "",
+        };
+        format!(
+            "{place} {whose}{adoption}; to overwrite it{loss}, sync to it with --take-over; otherwise use another --path"
+        )
     }
 }
 

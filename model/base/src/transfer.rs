@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 pub const DEFAULT_STREAMS: u32 = 16;
 /// The default size of a part of a file.
 pub const DEFAULT_PART_SIZE: u64 = 8 << 20;
+/// No limit on a number of files, in a value that JSON's readers keep exact.
+pub const UNLIMITED: u64 = (1 << 53) - 1;
 
 /// What limits the rate of a copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

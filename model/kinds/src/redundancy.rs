@@ -3,6 +3,8 @@
 //!
 //! Invariants: one place is one copy, whatever it is called; a place counts only while it is neither absent nor damaged.
 
+use jiff::Timestamp;
+
 use crate::kinds::dataset::history::Version;
 use crate::kinds::dataset::scanned;
 use crate::kinds::{Dataset, DatasetStatus, Home, HomeState};
@@ -23,7 +25,22 @@ pub struct Redundancy {
     pub tags_at_risk: Vec<String>,
 }
 
+/// Orders the versions of a dataset from the past to the present.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Recency {
+    is_current: bool,
+    /// When the sources last had it, as far as the history says.
+    last_seen: Timestamp,
+    number: u64,
+}
+
 impl DatasetStatus {
+    #[must_use]
+    pub fn recency(&self, version: &Version) -> Recency {
+        let last_seen = version.replaced_time.map_or(version.time, |replaced| replaced.max(version.time));
+        Recency { is_current: version.number == self.version, last_seen, number: version.number }
+    }
+
     /// Why the sources cannot be read, if that is known.
     #[must_use]
     pub fn source_problem(&self) -> Option<&str> {
@@ -58,13 +75,18 @@ impl Dataset {
     #[must_use]
     pub fn successors(&self) -> Vec<(&Home, &Version)> {
         let Some(status) = &self.status else { return Vec::new() };
-        let present =
-            self.distinct_copies().into_iter().filter(|home| home.absence.is_none() && home.claim.conflict.is_none());
-        let mut found: Vec<_> = present.filter_map(|home| Some((home, status.version_of(&home.root)?))).collect();
+        let is_usable =
+            |home: &&Home| home.absence.is_none() && (home.claim.conflict.is_none() || home.claim.caught_up);
+        // The files that a failed pass has left are no version, but the copy may have kept the one before.
+        let latest = |home: &Home| {
+            let kept = status.versions.iter().filter(|version| home.has_files_of(version));
+            status.version_of(&home.root).or_else(|| kept.max_by_key(|version| status.recency(version)))
+        };
+        let usable = self.distinct_copies().into_iter().filter(is_usable);
+        let mut found: Vec<_> = usable.filter_map(|home| Some((home, latest(home)?))).collect();
         found.sort_by_key(|(home, version)| {
             let is_sound = home.state == HomeState::Ready && home.keeping.pass.is_none();
-            let recency = (version.number == status.version, version.replaced_time.max(Some(version.time)));
-            std::cmp::Reverse((recency, is_sound, home.kept.len()))
+            std::cmp::Reverse((status.recency(version), is_sound, home.kept.len()))
         });
         found
     }
@@ -80,7 +102,7 @@ impl Dataset {
         let is_source_sound = !self.sources().is_empty() && status.source_problem().is_none();
         let at_source = status.version_at_sources().map_or(status.version, |version| version.number);
         let has_current = |home: &&&Home| {
-            status.has_current(home) || status.current_version().is_some_and(|version| counts_for(home, version))
+            status.has_current(home) || status.current_version().is_some_and(|version| home.supplies(version))
         };
         let copies = count(homes.iter().filter(has_current));
         let places = copies + u32::from(is_source_sound && at_source == status.version);
@@ -88,12 +110,11 @@ impl Dataset {
 
         // The copy that has become the source still has the files that were set aside in it.
         let in_source = |version: &Version| {
-            let keeps =
-                |home: &Home| home.root != version.root && counts_for(home, version) && self.has_source_in(home);
+            let keeps = |home: &Home| home.root != version.root && home.supplies(version) && self.has_source_in(home);
             (is_source_sound && at_source == version.number) || status.homes.iter().any(keeps)
         };
         let is_at_risk = |version: &&Version| {
-            let keepers = count(homes.iter().filter(|home| counts_for(home, version)));
+            let keepers = count(homes.iter().filter(|home| home.supplies(version)));
             let had = count(homes.iter().filter(|home| home.root == version.root || home.kept.contains(&version.root)));
             let places = keepers + u32::from(in_source(version));
             places == 0 || (keepers < had && places == 1 && wanted.is_none()) || wanted.is_some_and(|it| keepers < it)
@@ -124,10 +145,6 @@ impl Dataset {
 
 fn count<T>(items: impl Iterator<Item = T>) -> u32 {
     u32::try_from(items.count()).unwrap_or(u32::MAX)
-}
-
-fn counts_for(home: &Home, version: &Version) -> bool {
-    home.absence.is_none() && version.roots().any(|root| home.holds_whole(root))
 }
 
 fn unmet_rule(status: &DatasetStatus) -> Option<String> {

@@ -7,7 +7,8 @@ use jiff::Timestamp;
 use crate::claim::Claim;
 use crate::description::Description;
 use crate::kinds::DatasetStatus;
-use crate::kinds::dataset::history::{Version, reference_problem};
+use crate::kinds::dataset::history::Version;
+use crate::kinds::dataset::reference::tag_problem;
 
 /// How many numbers are skipped, because a lost hub may have given them out after its last description.
 const NUMBER_JUMP: u64 = 1000;
@@ -17,8 +18,7 @@ pub(super) fn add_claimed_tags(description: &mut Description, claim: &Claim, not
     const MAX_TAGS: usize = 1000;
     let mut lost = Vec::new();
     for claimed in claim.tags.iter().take(MAX_TAGS) {
-        let is_valid =
-            reference_problem(&claimed.tag).is_none() && !claimed.tag.bytes().all(|byte| byte.is_ascii_digit());
+        let is_valid = tag_problem(&claimed.tag).is_none() && !claimed.tag.bytes().all(|byte| byte.is_ascii_digit());
         if !is_valid || description.versions.iter().any(|it| it.tags.contains(&claimed.tag)) {
             continue;
         }
@@ -79,6 +79,7 @@ fn enter(status: &mut DatasetStatus, described: &Version, has_manifest: bool, is
         }
         if is_newer {
             known.replaced_time = described.replaced_time;
+            known.restore_point = described.restore_point.or(known.restore_point);
         }
         return known.number;
     }

@@ -2,7 +2,7 @@
 //! of a replaced home to its successor before it is removed.
 
 use super::context::{Inputs, Plan, WorkById, condition, key, report};
-use super::ownership;
+use super::{candidates, ownership};
 use crate::claims::Hold;
 use crate::desired::{Endpoint, KeepWork, Work};
 use crate::guard::Guard;
@@ -77,6 +77,10 @@ fn maintain(inputs: &Inputs<'_>, next: &mut Plan, home: &mut Home, storage: &Sto
         let reported = if let Some(Report::Keep(it)) = report(inputs, &task.cluster, &work) { it } else { &nothing };
         let problem = reported.problem.as_ref().map(|it| (it.retrying, format!("{}: {}", it.reason, it.message)));
         let failure = match (&reported.inventory, problem) {
+            (Some(_), _) | (None, Some((false, _))) if !task.candidates.is_empty() => {
+                candidates::record(&mut next.status.versions, home, &task.candidates, &reported.covered);
+                None
+            }
             (Some(inventory), _) => finish(&next.status, home, &task, inventory),
             (None, Some((false, message))) => Some(message),
             (None, problem) => {
@@ -87,6 +91,11 @@ fn maintain(inputs: &Inputs<'_>, next: &mut Plan, home: &mut Home, storage: &Sto
         };
         let attempt = fingerprint(home, storage, &task);
         home.keeping.failure = failure.map(|message| MaintenanceFailure { attempt, message });
+    }
+    if inputs.clusters.get(&home.cluster).is_some_and(|it| !features::supports(it, features::KEPT_IMPORTS)) {
+        // An older agent cannot compare, and a tag must not wait for that.
+        let candidates = candidates::due(inputs.dataset, &next.status, home);
+        candidates::record(&mut next.status.versions, home, &candidates, &[]);
     }
     let Some(task) = due(inputs, &next.status, home) else {
         home.keeping.failure = None;
@@ -100,7 +109,9 @@ fn maintain(inputs: &Inputs<'_>, next: &mut Plan, home: &mut Home, storage: &Sto
     let cluster = cluster.ok_or_else(|| format!("cluster {} is not connected", task.cluster))?;
     features::cluster_too_old(cluster, &[features::KEPT_VERSIONS.to_owned()]).map_or(Ok(()), Err)?;
     if let Some(work) = work(inputs, &next.status, home, storage, &task) {
-        kept::retain(home, &task.roots);
+        if task.candidates.is_empty() {
+            kept::retain(home, &task.roots);
+        }
         task.imports.iter().for_each(|root| kept::add(&mut home.keeping.written_for, root));
         next.assignments.insert((task.cluster.clone(), WorkById(work)));
         home.keeping.maintenance = Some(task);
@@ -144,10 +155,22 @@ fn due(inputs: &Inputs<'_>, status: &DatasetStatus, home: &Home) -> Option<Maint
         is_due.then_some((executor(inputs, old, home)?, old.id(), imports))
     });
     let collection = || (roots != home.keeping.written_for).then(|| (home.cluster.clone(), String::new(), Vec::new()));
-    let (cluster, from, imports) = handover.or_else(collection)?;
+    let Some((cluster, from, imports)) = handover.or_else(collection) else { return comparison(inputs, status, home) };
     imports.iter().for_each(|root| kept::add(&mut roots, root));
     let id = short_hash(&format!("{} {roots:?} {from} {}", home.id(), inputs.now), 16);
-    Some(Maintenance { id, cluster, roots, from, imports })
+    Some(Maintenance { id, cluster, roots, from, imports, candidates: Vec::new() })
+}
+
+/// The search for tagged versions among a home's files. It leaves the area as it is.
+fn comparison(inputs: &Inputs<'_>, status: &DatasetStatus, home: &Home) -> Option<Maintenance> {
+    let candidates = candidates::due(inputs.dataset, status, home);
+    let cluster = inputs.clusters.get(&home.cluster)?;
+    if candidates.is_empty() || !route::is_available(cluster) {
+        return None;
+    }
+    let id = short_hash(&format!("{} {candidates:?} {}", home.id(), inputs.now), 16);
+    let (cluster, roots) = (home.cluster.clone(), home.keeping.written_for.clone());
+    Some(Maintenance { id, cluster, roots, candidates, ..Maintenance::default() })
 }
 
 /// The versions for which a replaced home stays. One that was migrated to the successor's Storage on its own has arrived too.
@@ -194,6 +217,7 @@ fn work(
         root: home.root.clone(),
         roots: task.roots.clone(),
         imports: task.imports.iter().map(import).collect::<Option<Vec<Endpoint>>>()?,
+        candidates: task.candidates.clone(),
         guard: Some(Box::new(ownership::guard(inputs, status, home, Guard::default()))),
     }))
 }

@@ -20,6 +20,9 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
         let mut home = next.status.homes[at].clone();
         let waits_for = if home.claim.unconfirmed {
             compare(inputs, next, &mut home)
+        } else if home.claim.has_returned {
+            compare_after_return(inputs, next, &mut home);
+            None
         } else {
             record(inputs, next, &mut home);
             None
@@ -98,12 +101,38 @@ fn compare(inputs: &Inputs<'_>, next: &mut Plan, home: &mut Home) -> Option<Stri
         Some(problem) => return Some(format!("{waiting}: {}: {}", problem.reason, problem.message)),
         None => {
             home.claim.unconfirmed = false;
-            if reported.is_missing && home.files > 0 && home.state != HomeState::Incomplete {
+            if reported.is_behind || (reported.is_missing && home.files > 0 && home.state != HomeState::Incomplete) {
                 home_state::distrusted(home);
             }
         }
     }
     None
+}
+
+/// Has the claim of a copy compared whose Storage is back. One that has come back older is damaged, until it is repaired.
+fn compare_after_return(inputs: &Inputs<'_>, next: &mut Plan, home: &mut Home) {
+    let cluster = executor(inputs, home, features::CLAIMS);
+    // A pass lists the copy itself, and writes the claim.
+    let is_needless = home.keeping.pass.is_some() || home.claim.conflict.is_some() || home.state != HomeState::Ready;
+    if is_needless || home.absence.is_some() || !knows_claims(inputs, &cluster) {
+        home.claim.has_returned = false;
+        return;
+    }
+    let returned = inputs.storages.get(&home.storage).and_then(|storage| storage.status.as_ref()?.recovered_time);
+    let (request, guard) = (format!("return {returned:?}"), guard(inputs, &next.status, home, Guard::default()));
+    let Some(reported) = ask(inputs, next, &cluster, home, (&request, false), guard) else { return };
+    match &reported.problem {
+        Some(problem) if problem.reason == Problem::NOT_OWNER => {
+            claims::lose(home, &problem.message, reported.has_known_files);
+        }
+        Some(_) => return,
+        None if reported.is_behind => {
+            home_state::distrusted(home);
+            claims::outdate(home);
+        }
+        None => {}
+    }
+    home.claim.has_returned = false;
 }
 
 /// Has a new role or new tags written into the claim. A pass that begins meanwhile takes the place of that work.

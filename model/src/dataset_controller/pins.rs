@@ -112,7 +112,8 @@ impl Resolver<'_> {
         if self.plan.status.versions.is_empty() {
             return Err(Refusal::Waits("waiting until the dataset's sources are listed".to_owned()));
         }
-        let found = self.plan.status.resolve(&known.map_or_else(|| reference.to_owned(), |number| number.to_string()));
+        let reference = known.map_or_else(|| reference.to_owned(), |number| number.to_string());
+        let found = self.plan.status.resolve_at(&reference, self.inputs.now);
         let name = &self.inputs.dataset.metadata.name;
         found.map_err(|unknown| Refusal::Fails(format!("{NO_SUCH_VERSION}: dataset \"{name}\" {unknown}")))
     }

@@ -21,6 +21,11 @@ pub fn leaving(status: &DatasetStatus) -> impl Iterator<Item = &Home> {
     status.homes.iter().filter(move |home| home.state == HomeState::Removing || is_requested(home))
 }
 
+/// Why retired copies could not be removed so far.
+pub(crate) fn removal_problem(status: &DatasetStatus) -> Option<&str> {
+    status.conditions.iter().find(|condition| condition.kind == CONDITION).map(|condition| condition.message.as_str())
+}
+
 /// The guard for removing a copy, or the refusal.
 fn guard(inputs: &Inputs<'_>, status: &DatasetStatus, home: &Home) -> Result<Guard, String> {
     let (meta, storage) = (&inputs.dataset.metadata, inputs.storages.get(&home.storage));

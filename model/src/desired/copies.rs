@@ -84,6 +84,11 @@ impl MigrateWork {
     }
 
     #[must_use]
+    pub fn imports_kept(&self) -> bool {
+        self.pass.as_ref().is_some_and(|pass| pass.imports_kept)
+    }
+
+    #[must_use]
     pub fn reads_source(&self) -> bool {
         self.pass.as_ref().is_some_and(|pass| pass.reads_source)
     }
@@ -139,6 +144,15 @@ pub struct Pass {
     /// The root that the sources are known to have, and in how many of the mirror's files that may differ.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replace_limit: Option<(String, u64)>,
+    /// The root that is compared with them in place of the mirror's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replace_base: Option<String>,
+    /// With `replace_limit`: the room for the files that are set aside.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spare_bytes: Option<u64>,
+    /// In place of a check: write into the area the files in which the version of `keep` differs from the work's root.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub imports_kept: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub comparison: Option<Comparison>,
     /// Restore archived objects, and go on until they are copied.
@@ -182,6 +196,9 @@ pub struct KeepWork {
     /// The versions whose files stay, the imports among them.
     pub roots: Vec<String>,
     pub imports: Vec<Endpoint>,
+    /// In place of all that: find out of which of these versions the home has every file.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub candidates: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub guard: Option<Box<Guard>>,
 }

@@ -196,6 +196,10 @@ fn repair_route(
     let homes = dataset.status.iter().flat_map(|status| &status.homes);
     let others = homes.filter(|other| *other != home && other.state != HomeState::Removing);
     let mut sources: Vec<Source> = others.filter_map(|other| route::home_source(other, inputs.storages)).collect();
+    if inputs.operation.spec.source_lost && home.kept.contains(&home.root) {
+        // An interrupted pass has set aside the files that it replaced.
+        sources.extend(route::version_source(home, inputs.storages, &home.root));
+    }
     sources.extend(route::own_sources(dataset, inputs.storages));
     if let Ok(uri) = Uri::parse(&home.uri) {
         route::prefer_objects(&mut sources, &uri);
@@ -212,7 +216,7 @@ fn repair_route(
 pub(super) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Next {
     let source_lost = state.inputs.operation.spec.source_lost;
     if let Some(result) = report.result.as_ref().filter(|_| source_lost) {
-        state.status.excluded = Some(result.foreign.clone());
+        state.status.excluded = Some([&result.foreign[..], &result.different].concat());
     }
     let Some(copy) = state.status.copies.last_mut() else { return Next::Continue };
     if let Some(plan) = state.status.plan.as_ref().filter(|_| !work.sources.is_empty()) {

@@ -130,7 +130,9 @@ impl<'a> State<'a> {
         for home in &mut self.known.homes {
             home.keeping.pass.take_if(|operation| operation == name);
         }
-        if let Some(home) = work.filter(|work| work.updates_mirror()).and_then(|work| self.home_of(work)) {
+        if let Some(home) =
+            work.filter(|work| work.updates_mirror() || work.imports_kept()).and_then(|work| self.home_of(work))
+        {
             home.keeping.pass = Some(name.clone());
         }
     }
@@ -152,9 +154,11 @@ impl<'a> State<'a> {
         self.inputs.dataset.map(|dataset| Dataset { status: Some(self.known.clone()), ..dataset.clone() })
     }
 
-    /// The Storage that the operation names.
+    /// The Storage that the operation names, or that a cutover from a lost source has chosen.
     pub(super) fn storage(&self) -> Option<&'a Storage> {
-        self.inputs.storages.get(self.inputs.operation.target()?)
+        let operation = self.inputs.operation;
+        let chosen = self.status.copies.first().filter(|_| operation.spec.source_lost).map(|copy| &*copy.storage);
+        self.inputs.storages.get(operation.target().or(chosen)?)
     }
 
     /// The home at the target of a pass.

@@ -14,19 +14,21 @@ use crate::cutover::{end, exclude_reserved, is_mirror, reserved_in};
 use crate::dataset_controller::{hold, rescan};
 use crate::desired::{MigrateWork, Task};
 use crate::file_report::Reason;
-use crate::home_state;
 use crate::kinds::dataset::{Cutover, OldSources, Patterns, WriteHold};
 use crate::kinds::{Dataset, DatasetStatus, Mount, OperationPhase, Storage};
 use crate::place::is_within;
 use crate::report::{MigrateReport, PassResult};
 use crate::source_filter::literal_pattern;
 use crate::uri::Uri;
+use crate::{home_state, versions};
 
 /// The pause before the pass that may be the proof, in which a writer that is still running shows itself.
 const QUIET_PERIOD: SignedDuration = SignedDuration::from_secs(3);
 const DEFAULT_DEADLINE_SECONDS: u32 = 30;
 /// Paths that a result names.
 const NAMED: usize = 5;
+const NOT_COPIED_BACK: &str = "; changes made in the copy since the cutover were not copied back: the next sync overwrites the \
+                               files that both have, and new files stay there for the next cutover";
 
 pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     if let Some(engine) = state.known.engines.iter().find(|engine| engine.source) {
@@ -34,6 +36,13 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         return state.fail("Unsupported", &message);
     }
     let operation = state.inputs.operation;
+    if let Some(alarm) = state.known.protection.as_ref().and_then(|protection| protection.alarm.clone())
+        && operation.spec.max_delete.is_none()
+        && state.status.passes.ended == 0
+    {
+        return state
+            .fail("HeldByRule", &format!("a cutover would copy a change that the dataset's rule holds back: {alarm}"));
+    }
     if let Some((cutover, storage)) = dataset.cutover().zip(state.storage())
         && operation.spec.relocate_tables
         && !operation.spec.dry_run
@@ -388,10 +397,18 @@ pub(super) fn undo(state: &mut State<'_>, dataset: &Dataset) -> Next {
         if state.status.passes.ended == 0 {
             return old_sources::begin(state, dataset);
         }
+        let kept = keep_written_version(state, &mut status, cutover);
+        if inputs.operation.spec.dry_run {
+            let message = format!(
+                "planned only: the dataset would read from the sources in its spec again{NOT_COPIED_BACK}{kept}"
+            );
+            return state.finish(OperationPhase::Complete, "DryRun", &message);
+        }
         start_deadline(state);
         if let Err(next) = hold_writers(state, dataset) {
             return next;
         }
+        state.status.passes.remark = kept;
         let had_writers =
             own_hold(state).is_some_and(|hold| hold.has_writers) || rescan::has_pending_change(&state.known);
         state.known = status;
@@ -408,10 +425,29 @@ pub(super) fn undo(state: &mut State<'_>, dataset: &Dataset) -> Next {
     if let Some(why) = rescan::scan_first(&mut state.status.operation, &mut state.known, inputs.clusters, inputs.now) {
         return state.wait(why);
     }
-    let message = format!(
-        "the dataset reads from the sources in its spec again{}; changes made in the copy since the cutover were not \
-         copied back: the next sync overwrites the files that both have, and new files stay there for the next cutover",
-        state.remarks(true)
-    );
+    let (remarks, kept) = (state.remarks(true), &state.status.passes.remark);
+    let message = format!("the dataset reads from the sources in its spec again{remarks}{NOT_COPIED_BACK}{kept}");
     state.finish(OperationPhase::Complete, "Undone", &message)
+}
+
+/// Under a rule, tags the version that was written to the mirror, and keeps the rule from removing that place. Returns what a result
+/// says of that.
+fn keep_written_version(state: &State<'_>, status: &mut DatasetStatus, cutover: &Cutover) -> String {
+    let has_rule = status.protection.as_ref().is_some_and(|protection| protection.wanted().is_some());
+    let mut text = String::new();
+    for home in status.homes.iter_mut().filter(|home| is_mirror(cutover, home) && !home.rule.is_empty()) {
+        home.rule.clear();
+        text = format!("; {} stays, and no rule removes it", home.uri);
+    }
+    let Some(current) = state.known.current_version().filter(|_| has_rule) else { return text };
+    if cutover.old_sources.as_ref().is_some_and(|old| current.has_root(&old.root)) {
+        return text;
+    }
+    let (number, tag) = (current.number, format!("before-undo-{}", current.number));
+    let is_copied = status.homes.iter().any(|home| !is_mirror(cutover, home) && home.supplies(current));
+    text + &match versions::requests::tag(status, &tag, Some(&number.to_string()), false) {
+        Ok(_) if is_copied => format!("; version {number} is kept with the tag {tag}"),
+        Ok(_) => format!("; version {number} has the tag {tag}, but no other copy has it yet"),
+        Err(why) => format!("; version {number} could not be tagged: {why}"),
+    }
 }

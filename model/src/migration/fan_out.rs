@@ -79,8 +79,9 @@ impl Round<'_> {
     fn advance(&mut self) -> Next {
         self.observe();
         let Some(dataset) = self.state.dataset().filter(|_| !self.state.is_stopping()) else { return self.stop() };
-        let Inputs { operation, storages, .. } = self.state.inputs;
-        let chosen = chosen_version::choose(&dataset, storages, &operation.spec.version, self.state.status.version);
+        let Inputs { operation, storages, now, .. } = self.state.inputs;
+        let chosen =
+            chosen_version::choose(&dataset, storages, &operation.spec.version, self.state.status.version, now);
         if self.state.status.passes.round_time.is_none()
             && let Err(next) = self.begin(chosen.as_ref().err())
         {

@@ -29,17 +29,20 @@ fn guard(state: &State<'_>, dataset: &Dataset, endpoint: &Endpoint, cluster: &st
         let is_same_kind = only_checks || home.mirror != spec.mode.makes_new_copy();
         is_same_kind && home.uri == endpoint.uri.to_string() && storage.is_some_and(|storage| home.is_in(storage))
     };
-    let itself = state.known.homes.iter().find(is_itself).map(Home::id);
+    let home = state.known.homes.iter().find(is_itself);
+    let itself = home.map(Home::id);
     let own = neighbours::of_dataset(dataset, inputs.storages);
     let others = inputs.registry.occupants.iter().filter(|it| !it.is_of(&meta.namespace, &meta.name));
-    let occupants = own.iter().filter(|it: &&Occupant| Some(&it.copy) != itself.as_ref()).chain(others);
     let target = Target { endpoint, cluster, dataset: (&meta.namespace, &meta.name), advice };
+    let came_first = home.is_some_and(neighbours::is_established_mirror);
+    let others = others.filter(|it| !(came_first && it.is_source_on(target, inputs.clusters)));
+    let occupants = own.iter().filter(|it: &&Occupant| Some(&it.copy) != itself.as_ref()).chain(others);
     neighbours::guard(target, occupants, inputs.clusters)
 }
 
-/// The Storage of the copy that a verification is at.
+/// The Storage of the copy that a verification is at, or else the operation's.
 fn checked_storage<'a>(state: &State<'a>) -> Option<&'a Storage> {
-    state.inputs.storages.get(&state.status.copies.last()?.storage)
+    state.status.copies.last().map_or_else(|| state.storage(), |copy| state.inputs.storages.get(&copy.storage))
 }
 
 /// A follower outlasts a claim that is not its own, even in its first pass.

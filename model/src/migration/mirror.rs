@@ -94,15 +94,21 @@ fn may_read_copies(state: &State<'_>) -> bool {
     spec.mode == MigrateMode::Sync && spec.follow.is_none()
 }
 
+/// Orders the sources of a chosen version. The mirror at `uri` comes last if it should have the version already, or is damaged: it
+/// cannot supply what it lacks.
+pub(super) fn others_first(sources: &[Source], uri: &Uri) -> Vec<Source> {
+    let is_itself =
+        |it: &Endpoint| it.uri == *uri && it.version.as_ref().is_none_or(|it| it.is_present || it.is_damaged);
+    let mut sources = sources.to_vec();
+    sources.sort_by_key(|source| source.endpoints.iter().any(is_itself));
+    sources
+}
+
 /// What the pass reads: the sources, or a copy if they are out of reach or more expensive. A copy stands for them only if a
 /// scan has just confirmed it, or with `allowStale`.
 fn sources(state: &mut State<'_>, dataset: &Dataset, target: &Storage, uri: &Uri) -> Result<Vec<Source>, Next> {
     if let Some(chosen) = &state.chosen {
-        // A mirror that should have the version already cannot supply what it lacks of it.
-        let is_itself = |it: &Endpoint| it.uri == *uri && it.version.as_ref().is_none_or(|version| version.is_present);
-        let mut sources = chosen.sources.clone();
-        sources.sort_by_key(|source| source.endpoints.iter().any(is_itself));
-        return Ok(sources);
+        return Ok(others_first(&chosen.sources, uri));
     }
     let (inputs, (own, copies)) = (state.inputs, candidates(state, dataset, uri));
     let may_fall_back = inputs.operation.spec.allow_stale && !copies.is_empty();
@@ -192,6 +198,9 @@ pub(super) fn ended(
     let (is_complete, remarks) = (report.phase == MigratePhase::Done, state.record_result(work, report));
     let result = report.result.as_deref().cloned().unwrap_or_default();
     let mut done = start::describe(&result.changes) + &rules::remarks(&result.changes);
+    if result.has_rewrites && work.root.is_none() {
+        done += "; warning: files had other bytes than in the copy, but the same size and time";
+    }
     if result.changes.replaced_foreign + result.changes.taken_over > 0 && !remarks.contains("op report") {
         done += &format!("; see `fluvial op report {}`", state.inputs.operation.metadata.name);
     }

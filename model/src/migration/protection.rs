@@ -4,8 +4,8 @@ use super::context::State;
 use crate::desired::{Keep, MigrateWork};
 use crate::kinds::HomeState;
 use crate::report::{MigratePhase, MigrateReport};
-use crate::versions::{Keeping, keeping};
-use crate::{features, kept};
+use crate::versions::{Keeping, keeping, may_have_files_of};
+use crate::{features, kept, last_copy};
 
 /// Gives a pass that begins the versions to keep. The mirror stops offering all others.
 pub(super) fn begin(state: &mut State<'_>, work: &mut MigrateWork) {
@@ -13,7 +13,12 @@ pub(super) fn begin(state: &mut State<'_>, work: &mut MigrateWork) {
     let (known, mut roots) = (&state.known, home.kept.clone());
     roots.retain(|root| kept::is_wanted(known, &home, root));
     let goes_back = state.status.version.is_some() && work.root.as_ref() != Some(&home.root);
-    if kept::is_requested(known, &home.root) || (goes_back && kept::is_latest(known, &home.root)) {
+    // A follower may begin its next pass before the rule has made a restore point of the last one's version.
+    let is_last_complete = home.state == HomeState::Ready && last_copy::serves_rule(known, &home);
+    if kept::is_requested(known, &home, &home.root)
+        || is_last_complete
+        || (goes_back && kept::is_latest(known, &home.root))
+    {
         kept::add(&mut roots, &home.root);
     }
     assign(state, work, roots);
@@ -34,10 +39,10 @@ pub(super) fn extend(state: &mut State<'_>, cluster: &str, work: &mut MigrateWor
     if !work.updates_mirror() || !is_able || state.is_stopping() || state.inputs.report.is_some_and(has_ended) {
         return;
     }
-    let Some(root) = state.home_of(work).map(|home| home.root.clone()) else { return };
+    let Some(home) = state.home_of(work).cloned() else { return };
     let mut roots = work.keep().map(|keep| keep.roots.clone()).unwrap_or_default();
-    if kept::is_requested(&state.known, &root) && !roots.contains(&root) {
-        roots.push(root);
+    if kept::is_requested(&state.known, &home, &home.root) && !roots.contains(&home.root) {
+        roots.push(home.root);
         assign(state, work, roots);
         work.pass.iter_mut().filter(|pass| pass.keep.is_some()).for_each(|pass| pass.number += 1);
     }
@@ -73,6 +78,9 @@ pub(super) fn warning(state: &State<'_>, work: &MigrateWork) -> String {
     let mut had = tagged.filter(|it| mirror.root == it.root || mirror.kept.contains(&it.root));
     let warning = had.find_map(|version| match keeping(&dataset, version) {
         Keeping::NotKept(why) => Some(format!("; {} is not kept, because {why}", kept::label(version))),
+        Keeping::Pending(why) if state.known.homes.iter().any(|it| may_have_files_of(&state.known, it, version)) => {
+            Some(format!("; {} is not kept so far: {why}", kept::label(version)))
+        }
         _ => None,
     });
     warning.unwrap_or_default()

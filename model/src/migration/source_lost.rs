@@ -1,18 +1,19 @@
-//! ③ A cutover whose source is gone: a copy is read in full, and becomes the source with the version that it has.
+//! ③ A cutover whose source is gone or damaged: a copy is read in full, and becomes the source. It has its own version then, or the
+//! one that the operation names.
 //!
-//! Invariants: the old source is never written, so it loses nothing if it returns; a later version that some copy has is tagged, so
+//! Invariants: the old source is never written, so it loses nothing if it returns; a later version that some copy has stays kept, so
 //! no sync from the new source destroys it.
 
 use super::context::{Next, State};
-use super::{check, cutover, guards};
+use super::{check, cutover, going_back, guards};
 use crate::dataset_controller::{derive_size_texts, rescan};
 use crate::file_report::Reason;
-use crate::kinds::datamigrate::CheckResult;
+use crate::kinds::datamigrate::{CheckResult, CheckedCopy};
 use crate::kinds::dataset::history::Version;
 use crate::kinds::dataset::scanned;
-use crate::kinds::{Dataset, Home, HomeState, MigrateVerify, OperationPhase};
+use crate::kinds::{Dataset, DatasetStatus, Home, HomeState, MigrateVerify, OperationPhase, Storage};
 use crate::uri::Uri;
-use crate::{claims, kept, versions};
+use crate::{claims, kept, reads, versions};
 
 pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     let (inputs, spec) = (state.inputs, &state.inputs.operation.spec);
@@ -24,66 +25,121 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         let message = format!("it is rolled back to version {}: release that first", rollback.version);
         return state.fail("RolledBack", &message);
     }
-    let (home, version) = match chosen(state, dataset) {
+    let (home, version) = match choose(state, dataset) {
         Ok(chosen) => chosen,
-        Err(why) => return state.fail("NoCopy", &why),
+        Err(next) => return next,
     };
-    if state.status.copies.is_empty() && state.known.source_problem().is_none() && !dataset.sources().is_empty() {
-        if let Some(why) =
-            rescan::scan_first(&mut state.status.operation, &mut state.known, inputs.clusters, inputs.now)
-        {
-            return state.wait(why);
-        }
-        if rescan::problem(&state.known, inputs.clusters).is_none() && state.known.files > 0 {
-            let message = format!(
-                "its source can be listed, and has {} files; cut over without --source-lost, which copies the latest changes first",
-                state.known.files
-            );
-            return state.fail("SourceNotLost", &message);
-        }
+    if let Err(next) = check_source_is_lost(state, dataset, &home, &version) {
+        return next;
     }
     let Some((storage, uri)) = inputs.storages.get(&home.storage).zip(Uri::parse(&home.uri).ok()) else {
         return state.fail("StorageNotFound", &format!("there is no Storage {}", home.storage));
     };
     state.status.version = Some(version.number);
-    let files = format!("{} {}", version.files, if version.files == 1 { "file" } else { "files" });
-    let described = format!("{} of {:.0} ({files})", kept::label(&version), known_at(&home, &version));
     if spec.dry_run {
-        let message = format!(
-            "planned only: {uri} in {} would be verified, and become the source with {described}",
-            home.storage
-        );
+        let back = if version.has_root(&home.root) { "" } else { "go back, " };
+        let (storage, version) = (&home.storage, describe(&home, &version));
+        let message =
+            format!("planned only: {uri} in {storage} would {back}be verified, and become the source with {version}");
         return state.finish(OperationPhase::Complete, "DryRun", &message);
     }
-    if let Some(pass) = &home.keeping.pass {
+    if let Some(pass) = home.keeping.pass.as_ref().filter(|name| **name != inputs.operation.metadata.name) {
         return state.wait(format!("waiting until {pass} has stopped its pass over the copy in {}", home.storage));
+    }
+    if state.known.homes.iter().any(|home| home.claim.caught_up) {
+        // The hub knows all that these copies have, and the user has chosen this hub to go on with.
+        let homes = state.known.homes.iter_mut();
+        homes.filter(|home| home.claim.caught_up).for_each(|home| claims::take_over(home, inputs.now));
+        return state.wait("taking over the copies that were ahead of the restored hub".to_owned());
     }
     if let Err(next) = guards::check_claim(state, &home) {
         return next;
     }
-    let checked = match check::check(state, dataset, &home, MigrateVerify::ReadBack, true) {
-        Ok(checked) => checked,
+    if state.status.copies.is_empty() {
+        let (storage, uri) = (home.storage.clone(), home.uri.clone());
+        state.status.copies.push(CheckedCopy { storage, uri, ..CheckedCopy::default() });
+    }
+    if !version.has_root(&home.root) {
+        return going_back::begin(state, dataset, &home, storage, &version);
+    }
+    let lost_files = match verify(state, dataset, &home) {
+        Ok(lost_files) => lost_files,
         Err(next) => return next,
     };
-    if checked.result != CheckResult::Intact {
-        let message = format!(
-            "{}; the dataset's source is unchanged, so choose another copy with --to",
-            check::describe(&checked)
-        );
-        return state.fail(&format!("{:?}", checked.result), &message);
+    switch(state, dataset, (&home, storage, &uri), &version, &lost_files)
+}
+
+/// Refuses to leave a source that answers, unless the user has named the version to go back to.
+fn check_source_is_lost(state: &mut State<'_>, dataset: &Dataset, home: &Home, version: &Version) -> Result<(), Next> {
+    let inputs = state.inputs;
+    let is_settled = !inputs.operation.spec.version.is_empty() || !state.status.copies.is_empty();
+    if is_settled || state.known.source_problem().is_some() || dataset.sources().is_empty() {
+        return Ok(());
     }
-    let foreign = state.status.excluded.clone().unwrap_or_default();
-    if checked.report.is_some_and(|report| report.count(Reason::Foreign) > foreign.len() as u64) {
-        return state
-            .fail("ForeignFiles", "the copy has too many other files to leave out of the dataset; move them away");
+    if let Some(why) = rescan::scan_first(&mut state.status.operation, &mut state.known, inputs.clusters, inputs.now) {
+        return Err(state.wait(why));
     }
+    if rescan::problem(&state.known, inputs.clusters).is_some() || state.known.files == 0 {
+        return Ok(());
+    }
+    let advice = match state.known.protection.as_ref().and_then(|protection| protection.alarm.clone()) {
+        Some(alarm) => alarm,
+        None => format!(
+            "if they are damaged, name the version to go back to, as in `fluvial cutover {}@{} --to {} --source-lost`; if they \
+             are good, cut over without --source-lost, which copies the latest changes first",
+            dataset.metadata.name, version.number, home.storage
+        ),
+    };
+    let message = format!("its source can be listed, and has {} files; {advice}", state.known.files);
+    Err(state.fail("SourceNotLost", &message))
+}
+
+/// Has the copy read and repaired. Returns what the result says of the files that are lost all the same, if the user accepts that.
+fn verify(state: &mut State<'_>, dataset: &Dataset, home: &Home) -> Result<String, Next> {
+    let operation = state.inputs.operation;
+    let checked = check::check(state, dataset, home, MigrateVerify::ReadBack, true)?;
+    let (name, report) = (&operation.metadata.name, checked.report.clone().unwrap_or_default());
+    state.status.operation.report = checked.report.clone().filter(|report| report.failed > 0);
+    let advice = match checked.result {
+        CheckResult::Intact => None,
+        CheckResult::Damaged if operation.spec.allow_left_out => None,
+        CheckResult::Damaged => Some(format!(
+            "`fluvial op report {name}` lists the lost files; go on without them with --allow-left-out, or choose another copy \
+             with --to"
+        )),
+        CheckResult::NotChecked => Some("choose another copy with --to".to_owned()),
+    };
+    if let Some(advice) = advice {
+        let message = format!("{}; the dataset's source is unchanged: {advice}", check::describe(&checked));
+        return Err(state.fail(&format!("{:?}", checked.result), &message));
+    }
+    let excluded = state.status.excluded.as_ref().map_or(0, Vec::len) as u64;
+    if report.count(Reason::Foreign) + report.count(Reason::Different) > excluded {
+        let message = "the copy has too many other or damaged files to leave out of the dataset; move them away";
+        return Err(state.fail("ForeignFiles", message));
+    }
+    Ok(match report.failed {
+        0 => String::new(),
+        _ => format!("; lost and left out: {}; `fluvial op report {name}` lists them", report.line()),
+    })
+}
+
+/// Makes the verified copy the source.
+fn switch(
+    state: &mut State<'_>,
+    dataset: &Dataset,
+    (home, storage, uri): (&Home, &Storage, &Uri),
+    version: &Version,
+    lost_files: &str,
+) -> Next {
+    let excluded = state.status.excluded.clone().unwrap_or_default();
     state.status.root = Some(home.root.clone());
-    let mut status = cutover::switched(state, dataset, storage, &uri, &foreign);
+    let mut status = cutover::switched(state, dataset, storage, uri, &excluded);
     if let Err(next) = cutover::check_mounts(state, dataset, &status) {
         return next;
     }
-    let loss = keep_later_version(&mut status, &version);
-    versions::switch_to(&mut status, version.number, inputs.now);
+    let later = keep_later_version(&mut status, version);
+    versions::switch_to(&mut status, version.number, state.inputs.now);
     derive_size_texts(&mut status);
     // What the scans of the old source have found no longer holds.
     status
@@ -92,70 +148,104 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     (status.scanned_root, status.source_absence, status.report) = (Some(home.root.clone()), None, None);
     status.observed_generation = dataset.metadata.generation;
     status.homes.iter_mut().filter(|it| it.id() == home.id()).for_each(claims::outdate);
+    if let Some(protection) = &mut status.protection {
+        // The user has chosen this version, so the other copies follow without an alarm.
+        (protection.version, protection.files) = (version.number, version.files);
+        (protection.previous, protection.peak, protection.alarm) = (0, None, None);
+        protection.tasks.retain(|task| task.running);
+    }
     state.known = status;
-    let name = &dataset.metadata.name;
     let message = format!(
-        "the dataset now reads from {uri}, which was verified and has {described}{loss}; later changes at the old source are not \
-         in it; if that returns, `fluvial verify {name} --old-source` lists them"
+        "the dataset now reads from {uri}, which was verified and has {}{lost_files}{later}; later changes at the old source are \
+         not in it; if that returns, `fluvial verify {} --old-source` lists them",
+        describe(home, version),
+        dataset.metadata.name
     );
     (state.status.passes.result, state.status.operation.scan) = (Some(message), None);
     cutover::await_scan(state)
 }
 
-/// When the sources were last known to have a copy's version.
-fn known_at(home: &Home, version: &Version) -> jiff::Timestamp {
-    version.replaced_time.map_or(version.time, |replaced| replaced.min(home.verified_time).max(version.time))
+/// A version with the time at which the sources were last known to have it.
+fn describe(home: &Home, version: &Version) -> String {
+    let time =
+        version.replaced_time.map_or(version.time, |replaced| replaced.min(home.verified_time).max(version.time));
+    let files = if version.files == 1 { "file" } else { "files" };
+    format!("{} of {time:.0} ({} {files})", kept::label(version), version.files)
 }
 
-/// The copy that the operation names, is checking, or else the best one.
-fn chosen(state: &State<'_>, dataset: &Dataset) -> Result<(Home, Version), String> {
-    let (operation, checked) = (state.inputs.operation, state.status.copies.first());
+/// The copy that the operation names, is working on, or else the best one; and the version that it is to have.
+fn choose(state: &mut State<'_>, dataset: &Dataset) -> Result<(Home, Version), Next> {
+    let (inputs, begun) = (state.inputs, state.status.copies.first().cloned());
+    let (operation, name) = (inputs.operation, &dataset.metadata.name);
+    let reference = match state.status.version {
+        Some(number) if begun.is_some() || !operation.spec.version.is_empty() => number.to_string(),
+        _ => operation.spec.version.clone(),
+    };
+    let named = match state.known.resolve_at(&reference, inputs.now).cloned() {
+        _ if reference.is_empty() => None,
+        Ok(version) => Some(version),
+        Err(why) => return Err(state.fail(reads::NO_SUCH_VERSION, &format!("dataset \"{name}\" {why}"))),
+    };
     let path = operation.spec.to.storage.as_ref().map_or("", |to| to.path.trim_matches('/'));
     let is_named = |home: &Home| {
         operation.target().is_none_or(|storage| storage == home.storage)
             && (path.is_empty() || home.uri.ends_with(&format!("/{path}")))
-            && checked.is_none_or(|copy| (&copy.storage, &copy.uri) == (&home.storage, &home.uri))
+            && begun.as_ref().is_none_or(|copy| (&copy.storage, &copy.uri) == (&home.storage, &home.uri))
     };
-    if let Some((home, version)) = dataset.successors().into_iter().find(|(home, _)| is_named(home)) {
-        return Ok((home.clone(), version.clone()));
+    let mut successors = dataset.successors();
+    successors.retain(|(home, _)| is_named(home));
+    if let Some(version) = &named {
+        if !state.known.homes.iter().any(|home| home.has_files_of(version)) {
+            let message = format!(
+                "no copy has kept {}: `fluvial dataset versions {name}` lists the restore points",
+                kept::label(version)
+            );
+            return Err(state.fail(reads::VERSION_GONE, &message));
+        }
+        successors.sort_by_key(|(home, _)| (!home.supplies(version), !version.has_root(&home.root), !home.mirror));
+    }
+    if let Some((home, own)) = successors.first() {
+        if named.is_none() && !own.has_root(&home.root) {
+            let (storage, number) = (&home.storage, own.number);
+            let message = format!(
+                "a failed pass has left the copy in {storage} between two versions; to go back to the last whole one, and lose \
+                 what that pass wrote, run `fluvial cutover {name}@{number} --to {storage} --source-lost`"
+            );
+            return Err(state.fail("NoCopy", &message));
+        }
+        return Ok((Home::clone(home), named.unwrap_or_else(|| Version::clone(own))));
     }
     let others = state.known.homes.iter().filter(|home| is_named(home) && home.state != HomeState::Removing);
-    let why = |home: &Home| {
-        let state = if dataset.has_source_in(home) {
-            "the source already".to_owned()
-        } else {
-            home.state_name().to_lowercase()
-        };
-        format!("the copy in {} is {state}", home.storage)
+    let why = |home: &Home| match &home.claim.conflict {
+        _ if dataset.has_source_in(home) => format!("the copy in {} is the source already", home.storage),
+        Some(conflict) if home.absence.is_none() => conflict.clone(),
+        _ => format!("the copy in {} is {}", home.storage, home.state_name().to_lowercase()),
     };
     let reasons: Vec<String> = others.map(why).collect();
     let place = operation.target().map_or("any Storage".to_owned(), |name| format!("Storage {name}"));
-    Err(if reasons.is_empty() { format!("the dataset has no copy in {place}") } else { reasons.join("; ") })
+    let message = if reasons.is_empty() { format!("the dataset has no copy in {place}") } else { reasons.join("; ") };
+    Err(state.fail("NoCopy", &message))
 }
 
-/// Tags the dataset's version if it is later than the new source's and a copy has it. Returns what a result says of that.
-fn keep_later_version(status: &mut crate::kinds::DatasetStatus, taken: &Version) -> String {
+/// Keeps the latest version that a copy has, if it is later than the new source's. Returns what a result says of that.
+fn keep_later_version(status: &mut DatasetStatus, taken: &Version) -> String {
     let is_later = |version: &&Version| {
         version.number != taken.number && (version.number == status.version || version.time > taken.time)
     };
     let holders = |version: &Version| -> Vec<&str> {
-        let homes = status.homes.iter().filter(|home| home.state == HomeState::Ready && version.has_root(&home.root));
+        let homes = status.homes.iter().filter(|home| version.roots().any(|root| home.holds_whole(root)));
         homes.map(|home| home.storage.as_str()).collect()
     };
     let held = status.versions.iter().rev().filter(is_later).find(|version| !holders(version).is_empty());
-    let Some((number, storages)) = held.map(|version| (version.number, holders(version).join(", "))) else {
-        let is_behind = status.version != taken.number;
-        return if is_behind {
-            format!("; version {} was only at the old source", status.version)
-        } else {
-            String::new()
-        };
-    };
-    let tag = format!("before-cutover-{number}");
-    match versions::requests::tag(status, &tag, Some(&number.to_string()), false) {
-        Ok(_) => format!("; the copy in {storages} has the later version {number}, which is kept with the tag {tag}"),
-        Err(why) => {
-            format!("; the copy in {storages} has the later version {number}, which could not be tagged: {why}")
+    let Some((later, storages)) = held.map(|version| (version.clone(), holders(version).join(", "))) else {
+        if status.version == taken.number {
+            return String::new();
         }
-    }
+        return format!("; version {} was only at the old source", status.version);
+    };
+    let outcome = match going_back::keep(status, &later, "before-cutover") {
+        Ok(how) => format!("is kept {how}"),
+        Err(why) => format!("could not be tagged: {why}"),
+    };
+    format!("; the copy in {storages} has the later version {}, which {outcome}", later.number)
 }

@@ -20,12 +20,12 @@ pub(super) fn should_restart(state: &mut State<'_>, work: &MigrateWork, report: 
 
 /// The versions that a pass would be told to keep now, if it keeps others too.
 fn fewer_roots(state: &mut State<'_>, work: &MigrateWork) -> Option<Vec<String>> {
-    let (keep, replaced) = (work.keep()?, state.home_of(work)?.root.clone());
+    let (keep, home) = (work.keep()?, state.home_of(work)?.clone());
     // The version that a pass replaces is still the latest, but stays for that reason only if the mirror goes back from it.
-    let is_superseded = |root: &str| root == replaced && state.status.version.is_none();
+    let is_superseded = |root: &str| root == home.root && state.status.version.is_none();
     let mut roots = keep.roots.clone();
     roots.retain(|root| {
-        kept::is_requested(&state.known, root) || (kept::is_latest(&state.known, root) && !is_superseded(root))
+        kept::is_requested(&state.known, &home, root) || (kept::is_latest(&state.known, root) && !is_superseded(root))
     });
     (roots != keep.roots).then_some(roots)
 }

@@ -8,6 +8,7 @@ use crate::desired::{DatasetKey, MigrateWork, Pass, Relocation, Task};
 use crate::display::human_bytes;
 use crate::grants::NOT_GRANTED;
 use crate::guard::FolderCheck;
+use crate::kinds::copyrule::FOR_RULE;
 use crate::kinds::datamigrate::MigratePlan;
 use crate::kinds::{Dataset, MigrateMode, MigrateVerify, OperationPhase, Progress, Storage};
 use crate::pricing::Prices;
@@ -216,14 +217,30 @@ fn lacks_room(state: &State<'_>, Request { target, uri, .. }: &Request<'_>) -> O
     })
 }
 
+/// What a rule's pass may set aside before its Storage exceeds its capacity.
+fn spare_bytes(state: &State<'_>, Request { target, uri, .. }: &Request<'_>) -> Option<u64> {
+    state.inputs.operation.spec.max_replace?;
+    let own = state.known.homes.iter().find(|home| home.is_in(target) && home.uri == uri.to_string())?;
+    let others = target.status.as_ref()?.used_bytes.saturating_sub(own.bytes);
+    Some(target.spec.capacity_bytes?.saturating_sub(others).saturating_sub(state.totals().0))
+}
+
+/// For a rule's pass: the version that its copies are to have, with which a change of the sources is compared.
+fn accepted_root(state: &State<'_>) -> Option<String> {
+    state.inputs.operation.metadata.annotations.get(FOR_RULE)?;
+    let accepted = state.known.version_numbered(state.known.protection.as_ref()?.version)?;
+    (!accepted.lacks_manifest).then(|| accepted.root.clone())
+}
+
 /// Without `relocateTables`, only the first pass of a cutover reads Delta logs: the later ones must fit its deadline.
 fn relocation_step(state: &State<'_>) -> Option<Relocation> {
     let spec = &state.inputs.operation.spec;
     if spec.relocate_tables {
         return Some(Relocation::Check { checked: state.status.root.clone() });
     }
-    (spec.mode == MigrateMode::Cutover && !spec.dry_run && state.status.passes.deadline.is_none())
-        .then_some(Relocation::Warn)
+    let is_first_pass =
+        spec.mode == MigrateMode::Cutover && !spec.source_lost && state.status.passes.deadline.is_none();
+    (is_first_pass && !spec.dry_run).then_some(Relocation::Warn)
 }
 
 pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> MigrateWork {
@@ -240,6 +257,9 @@ pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> M
         reads_source: operation.spec.read_source && state.status.passes.deadline.is_none(),
         has_fallback: false,
         replace_limit: route.source.root.clone().or_else(|| state.known.root.clone()).zip(operation.spec.max_replace),
+        replace_base: accepted_root(state).filter(|_| route.source.root.is_none()),
+        spare_bytes: spare_bytes(state, request),
+        imports_kept: false,
         comparison: None,
         restore: operation.spec.restore_archived.filter(|_| request.task != Task::Check),
         describes_buckets: operation.spec.dry_run && route.source.root.is_none(),

@@ -44,7 +44,7 @@ fn volume(inputs: &Inputs<'_>, cluster: &Cluster, claim: &ClaimedDataset) -> Res
     versions::start_history(&mut status, inputs.now);
     if let Some(reference) = &claim.version {
         let version = status
-            .resolve(reference)
+            .resolve_at(reference, inputs.now)
             .map_err(|why| Unresolved::Fails(NO_SUCH_VERSION, format!("dataset {name} {why}")))?;
         if let Some(why) = features::cluster_too_old(cluster, &[features::VERSIONS.to_owned()]) {
             return Err(Unresolved::Waits(why));
@@ -81,7 +81,7 @@ fn volume(inputs: &Inputs<'_>, cluster: &Cluster, claim: &ClaimedDataset) -> Res
 pub(super) fn reaches_named_versions(inputs: &Inputs<'_>, cluster: &str) -> bool {
     let reaches = |(claim, reference): (ClaimedDataset, String)| {
         let dataset = inputs.datasets.get(&claim.dataset)?;
-        let root = dataset.status.as_ref()?.resolve(&reference).ok()?.root.parse().ok()?;
+        let root = dataset.status.as_ref()?.resolve_at(&reference, inputs.now).ok()?.root.parse().ok()?;
         let holders = reads::sources(dataset, inputs.storages, root);
         Some(route::nearest(&route::lent_to(&holders, inputs.clusters.get(cluster)), cluster).is_some())
     };

@@ -5,25 +5,21 @@ use std::collections::BTreeMap;
 
 use jiff::{SignedDuration, Timestamp};
 
-use super::context::{Request, State};
+use super::context::{Request, State, Unmet};
+use super::tasks::is_faulty;
 use crate::claims::Hold;
 use crate::display::human_bytes;
 use crate::grants::{NOT_GRANTED, Need};
 use crate::kinds::cluster::ZONE_LABEL;
-use crate::kinds::dataset::CopyTask;
 use crate::kinds::{Site, Storage};
 use crate::meta::ConditionStatus;
 use crate::readiness::STALLED;
-use crate::report::Problem;
 use crate::sites::Sites;
 use crate::{route, sites};
 
 /// The longest that a Storage must have been back before it replaces another.
 const SETTLE: SignedDuration = SignedDuration::from_mins(10);
-/// The failures that say something about the Storage, and not about the dataset.
-const STORAGE_FAULTS: [&str; 7] =
-    [Problem::OVERLAP, Problem::NOT_OWNER, "ForeignFiles", "NoSpace", "NoRoute", "ReadOnly", "AccessDenied"];
-/// After this many of them a complete copy is given up.
+/// After this many faults of its Storage, a complete copy is given up.
 const MAX_FAULTS: u32 = 5;
 /// How many Storages a shortage names.
 const NAMED: usize = 5;
@@ -34,8 +30,8 @@ pub(super) struct Choice {
     pub(super) storages: Vec<String>,
     /// Why each other is not chosen.
     pub(super) reasons: BTreeMap<String, String>,
-    /// What becomes of the chosen ones that are away, and whether that needs a user.
-    pub(super) absences: Vec<(String, bool)>,
+    /// What becomes of the chosen ones that are away.
+    pub(super) absences: Vec<Unmet>,
 }
 
 impl Choice {
@@ -115,16 +111,14 @@ pub(super) fn choose(state: &mut State<'_>, request: &Request) -> Choice {
             continue;
         }
         if let Some(outage) = held.storage.outage() {
-            let (outlook, is_stalled) = match deadline {
-                None => ("most Storages are out of the hub's reach, so none is replaced".to_owned(), false),
-                Some(_) if !candidates.iter().any(is_fit) => ("no other can take its place".to_owned(), true),
-                Some(_) if is_due => {
-                    ("the others have not been back for long enough to take its place".to_owned(), false)
-                }
-                Some(deadline) => (format!("it is replaced at {deadline:.0}"), false),
+            let mut outlook = match deadline {
+                None => Unmet::for_now("most Storages are out of the hub's reach, so none is replaced"),
+                Some(_) if !candidates.iter().any(is_fit) => Unmet::stalled("no other can take its place"),
+                Some(_) if is_due => Unmet::for_now("the others have not been back for long enough to take its place"),
+                Some(deadline) => Unmet::for_now(format!("it is replaced at {deadline:.0}")),
             };
-            absences
-                .push((format!("Storage {} is unreachable ({}); {outlook}", held.name(), outage.message), is_stalled));
+            outlook.message.insert_str(0, &format!("Storage {} is unreachable ({}); ", held.name(), outage.message));
+            absences.push(outlook);
         }
         chosen.insert(at, held);
     }
@@ -149,10 +143,6 @@ fn replace_time(state: &State<'_>, request: &Request, held: &Candidate<'_>) -> O
         Some(outage) => outage.since.max(state.inputs.steady_since?).checked_add(request.spec.replace_after()).ok(),
         None => (faults >= if held.has_copy { MAX_FAULTS } else { 1 }).then_some(Timestamp::MIN),
     }
-}
-
-pub(super) fn is_faulty(task: &CopyTask) -> bool {
-    task.failures > 0 && STORAGE_FAULTS.contains(&task.reason.as_str())
 }
 
 /// The Storages that the rule allows, the best first, and why it does not allow the others.
@@ -274,7 +264,7 @@ fn obstacle(state: &State<'_>, storage: &Storage, has_copy: bool) -> Option<Stri
     let name = &storage.metadata.name;
     let mut conditions = storage.status.iter().flat_map(|status| &status.conditions);
     let room = storage.spec.capacity_bytes.map(|capacity| capacity.saturating_sub((state.inputs.used_bytes)(name)));
-    let needed = state.status().total_bytes;
+    let needed = state.status().total_bytes.saturating_add(state.kept_bytes());
     if let Some(outage) = storage.outage() {
         Some(format!("it is unreachable ({})", outage.message))
     } else if !state.inputs.clusters.get(&storage.spec.cluster).is_some_and(route::is_available) {

@@ -7,7 +7,9 @@ use jiff::Timestamp;
 use crate::grants::Grants;
 use crate::kinds::dataset::history::Version;
 use crate::kinds::dataset::{CopyTask, Protection};
-use crate::kinds::{Cluster, CopyRule, CopyRuleSpec, DataMigrate, Dataset, DatasetStatus, Home, HomeState, Storage};
+use crate::kinds::{
+    Cluster, CopyRule, CopyRuleSpec, DataMigrate, Dataset, DatasetStatus, Home, HomeState, Operation as _, Storage,
+};
 use crate::residency::Scope;
 
 /// The inputs for protecting one dataset.
@@ -57,6 +59,36 @@ pub struct Actions {
     pub cancel: Vec<String>,
     /// The bytes that the chosen Storages are yet to get.
     pub promised: Vec<(String, u64)>,
+}
+
+/// The operation that a copy needs next.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Need {
+    /// A sync of whatever the sources have now.
+    Source,
+    /// A sync that makes this version the mirror's own files.
+    Version(u64),
+    /// The files in which this version differs, in the mirror's area.
+    Import(u64),
+    Verification,
+}
+
+/// Why a rule is not met, or a copy cannot leave yet.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Unmet {
+    pub(super) message: String,
+    /// It will not change by itself.
+    pub(super) needs_user: bool,
+}
+
+impl Unmet {
+    pub(super) fn for_now(message: impl Into<String>) -> Self {
+        Self { message: message.into(), needs_user: false }
+    }
+
+    pub(super) fn stalled(message: impl Into<String>) -> Self {
+        Self { message: message.into(), needs_user: true }
+    }
 }
 
 /// A CopyRule, or the drain that stands in for one.
@@ -156,6 +188,35 @@ impl<'a> State<'a> {
         self.inputs.storages.get(&home.storage).is_some_and(|storage| scope.copy_refusal(storage, false).is_some())
     }
 
+    /// The space that a copy needs for restore points and tagged versions, as far as the existing copies show.
+    pub(super) fn kept_bytes(&self) -> u64 {
+        self.status().homes.iter().map(|home| home.kept_bytes).max().unwrap_or_default()
+    }
+
+    pub(super) fn is_away(&self, storage: &str) -> bool {
+        self.inputs.storages.get(storage).is_none_or(|storage| storage.outage().is_some())
+    }
+
+    pub(super) fn can_read_sources(&self) -> bool {
+        let status = self.status();
+        !self.dataset.sources().is_empty() && status.source_problem().is_none() && status.rollback.is_none()
+    }
+
+    /// Whether some copy can supply all of a version now.
+    pub(super) fn is_readable(&self, version: &Version) -> bool {
+        self.status().homes.iter().any(|home| home.supplies(version))
+    }
+
+    pub(super) fn active_operations(&self) -> impl Iterator<Item = &'a DataMigrate> {
+        let all = self.inputs.operations.iter().copied();
+        all.filter(|operation| !operation.phase().is_final() && !operation.spec.dry_run)
+    }
+
+    /// Whether a user's follower writes to the dataset's mirror in a Storage.
+    pub(super) fn has_follower(&self, storage: &str) -> bool {
+        self.active_operations().any(|it| it.spec.follow.is_some() && it.targets().any(|target| target == storage))
+    }
+
     pub(super) fn task(&self, storage: &str) -> Option<&CopyTask> {
         self.protection.tasks.iter().find(|task| task.storage == storage)
     }
@@ -168,14 +229,4 @@ impl<'a> State<'a> {
         }
         has_passed
     }
-}
-
-/// When the sources last had a version, as far as the history says.
-pub(super) fn recency(version: &Version) -> Timestamp {
-    version.replaced_time.map_or(version.time, |replaced| replaced.max(version.time))
-}
-
-/// Whether a version can be read from a copy now.
-pub(super) fn supplies(home: &Home, version: &Version) -> bool {
-    home.absence.is_none() && version.roots().any(|root| home.holds_whole(root))
 }

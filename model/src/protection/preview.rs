@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use super::choice;
 use super::context::{Inputs, Request, State};
+use super::{choice, surplus};
 use crate::kinds::copyrule::{DatasetPlan, PlannedCopy};
 use crate::kinds::datamigrate::MigratePlan;
+use crate::kinds::dataset::history::RestorePoint;
 use crate::kinds::{CopyRule, Link, MigrateVerify, Storage};
 use crate::pricing::Prices;
 use crate::route;
@@ -20,7 +21,19 @@ pub fn preview(inputs: &Inputs<'_>, rule: &CopyRule, links: &BTreeMap<String, Li
     let sites = Sites::new(&state.dataset, inputs.storages, inputs.clusters);
     let prices = Prices { sites, links, verify: MigrateVerify::default() };
     let storages = choice.storages.iter().filter_map(|name| inputs.storages.get(name));
+    let (status, name) = (state.status(), &request.name);
+    let of_others =
+        state.protection.rules.iter().filter(|other| other.rule != *name).flat_map(|it| it.storages.clone());
+    let chosen: Vec<String> = of_others.chain(choice.storages.clone()).collect();
+    let copies = state.dataset.distinct_copies().into_iter();
+    let surplus = copies.filter(|home| surplus::is_given_up_by(&state, home, name, &chosen));
+    let keep_seconds = request.spec.keep_seconds();
+    let points = status.restore_points().filter_map(|version| version.restore_point);
+    let expiries: Vec<_> = points.filter_map(|point| RestorePoint { keep_seconds, ..point }.expiry()).collect();
     DatasetPlan {
+        removes: surplus.map(|home| home.storage.clone()).collect(),
+        restore_points: expiries.len() as u64,
+        expiring_restore_points: expiries.iter().filter(|expiry| **expiry <= inputs.now).count() as u64,
         dataset: inputs.dataset.metadata.name.clone(),
         problem: choice.shortage(&request),
         copies: storages.map(|storage| planned(&state, &request, &prices, storage)).collect(),
@@ -39,12 +52,13 @@ fn planned(state: &State<'_>, request: &Request, prices: &Prices<'_>, storage: &
         prices.fill(&mut plan, &route, storage, &prices.through_agent(&route, payload, payload), status.files);
         plan.cost
     };
-    let kept_bytes = status.homes.iter().map(|home| home.kept_bytes).max().unwrap_or_default();
+    let kept_bytes = state.kept_bytes();
     PlannedCopy {
         storage: storage.metadata.name.clone(),
         cloud: prices.sites.of_target(storage, &storage.spec.cluster).cloud,
         exists: mirror.is_some(),
         bytes,
+        kept_bytes,
         cost: if bytes == 0 { Some(0.0) } else { cost() },
         cost_per_month: storage
             .spec

@@ -2,11 +2,12 @@
 
 use jiff::SignedDuration;
 
-use super::context::{State, supplies};
-use super::tasks::{self, Need};
+use super::context::{Need, State, Unmet};
+use super::tasks;
 use crate::claims::Hold;
+use crate::dataset_controller::removal_problem;
 use crate::kinds::{DataMigrate, Home, HomeState, Operation as _, OperationPhase};
-use crate::{home_state, kept};
+use crate::{home_state, kept, last_copy};
 
 /// How long a removal may rest on the verification of the copy that takes its place.
 const VERIFICATION_VALIDITY: SignedDuration = SignedDuration::from_mins(10);
@@ -16,27 +17,43 @@ pub(super) fn plan(state: &mut State<'_>, is_complete: bool) {
     let rules = &state.protection.rules;
     let chosen: Vec<String> = rules.iter().flat_map(|rule| rule.storages.clone()).collect();
     let is_surplus = |home: &&Home| {
-        // A grant that was narrowed by mistake must cost no copy.
-        let is_own =
-            !home.rule.is_empty() && !state.is_outside(home) && rules.iter().any(|rule| rule.rule == home.rule);
-        home.state != HomeState::Removing && (state.is_draining(home) || (is_own && !chosen.contains(&home.storage)))
+        let is_given_up = rules.iter().any(|rule| is_given_up_by(state, home, &rule.rule, &chosen));
+        home.state != HomeState::Removing && (state.is_draining(home) || is_given_up)
     };
     let ids: Vec<String> = state.status().homes.iter().filter(is_surplus).map(Home::id).collect();
-    let unmet =
-        rules.iter().filter_map(|rule| Some((rule.problem.clone()?, rule.stalled))).max_by_key(|(_, stalled)| *stalled);
+    let unmet = rules.iter().filter_map(|it| Some(Unmet { message: it.problem.clone()?, needs_user: it.stalled }));
+    let unmet = unmet.max_by_key(|unmet| unmet.needs_user).unwrap_or_else(|| Unmet::for_now("copying"));
     for home in mark(state, &ids) {
         let blocked = match obstacle(state, &home) {
-            Some(why) => Some((why, true)),
-            None if !is_complete => Some(unmet.clone().unwrap_or_else(|| ("copying".to_owned(), false))),
+            Some(why) => Some(Unmet::stalled(why)),
+            None if !is_complete => Some(unmet.clone()),
             None => not_replaced(state, &home, &chosen),
         };
         match blocked {
             None => state.status_mut().homes.iter_mut().filter(|it| it.id() == home.id()).for_each(home_state::retired),
-            Some((why, is_stalled)) if state.is_draining(&home) && state.protection.drain_problem.is_none() => {
-                (state.protection.drain_problem, state.protection.drain_stalled) = (Some(why), is_stalled);
-            }
+            Some(unmet) if state.is_draining(&home) => hold_up_drain(state, unmet),
             Some(_) => {}
         }
+    }
+    let is_leaving = |home: &Home| home.state == HomeState::Removing && state.is_draining(home);
+    let status = state.status();
+    if status.homes.iter().any(is_leaving)
+        && let Some(why) = removal_problem(status)
+    {
+        let unmet = Unmet::stalled(format!("its copy has been replaced, and cannot be removed: {why}"));
+        hold_up_drain(state, unmet);
+    }
+}
+
+/// Whether a rule has made a copy, and no rule needs it any more. A grant that was narrowed by mistake must cost no copy.
+pub(super) fn is_given_up_by(state: &State<'_>, home: &Home, rule: &str, chosen: &[String]) -> bool {
+    !rule.is_empty() && home.rule == rule && !chosen.contains(&home.storage) && !state.is_outside(home)
+}
+
+/// Records the first reason.
+fn hold_up_drain(state: &mut State<'_>, unmet: Unmet) {
+    if state.protection.drain_problem.is_none() {
+        (state.protection.drain_problem, state.protection.drain_stalled) = (Some(unmet.message), unmet.needs_user);
     }
 }
 
@@ -59,28 +76,26 @@ fn obstacle(state: &State<'_>, home: &Home) -> Option<String> {
     Hold::of(home).map(Hold::into_message)
 }
 
-/// Why the chosen Storages cannot stand in for a copy yet, and whether that needs a user. Has the newest of their copies verified.
-fn not_replaced(state: &mut State<'_>, home: &Home, chosen: &[String]) -> Option<(String, bool)> {
+/// Why the chosen Storages cannot stand in for a copy yet. Has the newest of their copies verified.
+fn not_replaced(state: &mut State<'_>, home: &Home, chosen: &[String]) -> Option<Unmet> {
     let (status, now) = (state.status(), state.inputs.now);
     let staying = || chosen.iter().filter_map(|name| state.mirror(name));
     let Some(newest) = staying().max_by_key(|it| it.keeping.protected_time) else {
-        return Some(("copying".to_owned(), false));
+        return Some(Unmet::for_now("copying"));
     };
-    let only_here = status
-        .kept_versions()
-        .filter(|version| version.roots().any(|root| home.root == root || home.kept.iter().any(|it| it == root)))
-        .find(|version| !supplies(newest, version));
-    if let Some(version) = only_here {
-        let why =
-            format!("no other copy has {}, and it cannot be read here: repair it, or untag it", kept::label(version));
-        return Some((why, true));
+    if let Err(loss) = last_copy::check_removal(status, home, newest) {
+        return Some(Unmet::stalled(format!(
+            "no other copy has {}, and not all of it can be read here: repair it, or {}",
+            kept::label(loss.version),
+            loss.way_out()
+        )));
     }
     if let Some(outage) = state.inputs.storages.get(&home.storage).and_then(|storage| storage.outage()) {
         let why = format!(
             "it has been replaced, and cannot be removed while the Storage is unreachable ({}); `fluvial storage delete {}` gives it up",
             outage.message, home.storage
         );
-        return Some((why, true));
+        return Some(Unmet::stalled(why));
     }
     let verified = newest.keeping.verified_time.filter(|time| Some(*time) >= home.keeping.surplus_time);
     if verified.is_none_or(|time| now.duration_since(time).abs() > VERIFICATION_VALIDITY) {
@@ -89,7 +104,7 @@ fn not_replaced(state: &mut State<'_>, home: &Home, chosen: &[String]) -> Option
             state.protection.rules.iter().find(|rule| rule.storages.contains(&storage)).map(|it| it.rule.clone());
         tasks::start(state, &storage, &rule.unwrap_or_default(), Need::Verification);
         let failure = state.task(&storage).filter(|task| task.failures > 0).map(|task| format!(": {}", task.message));
-        return Some((format!("verifying the copy in {storage}{}", failure.unwrap_or_default()), false));
+        return Some(Unmet::for_now(format!("verifying the copy in {storage}{}", failure.unwrap_or_default())));
     }
     // A pass may be reading it.
     let is_busy = |operation: &&&DataMigrate| {
@@ -104,5 +119,5 @@ fn not_replaced(state: &mut State<'_>, home: &Home, chosen: &[String]) -> Option
         .map(|operation| format!("waiting for {}", operation.metadata.name));
     let maintenance =
         || home.keeping.maintenance.is_some().then(|| "waiting for the maintenance of its kept files".to_owned());
-    busy.or_else(maintenance).map(|why| (why, false))
+    busy.or_else(maintenance).map(Unmet::for_now)
 }

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::availability::{self, NO_AGENT};
+use crate::kinds::copyrule::KEEP_ONLY;
 use crate::kinds::{Absence, Cluster, CopyRule, DataMigrate, Home, HomeState, MigrateMode, OperationPhase, Storage};
 use crate::resource::Resource as _;
 use crate::uri::Uri;
@@ -45,7 +46,10 @@ impl World {
             storages: ["one", "two", "three", "four"].into_iter().enumerate().map(storage).collect(),
             clusters: BTreeMap::from([(
                 "a".into(),
-                Cluster::from_value(&json!({ "status": { "state": "Ready" } })).unwrap(),
+                Cluster::from_value(
+                    &json!({ "status": { "state": "Ready", "features": crate::features::supported() } }),
+                )
+                .unwrap(),
             )]),
             operations: Vec::new(),
             grants: Default::default(),
@@ -68,28 +72,33 @@ impl World {
         self.status().protection.as_ref().unwrap().rules[0].problem.clone().unwrap_or_default()
     }
 
-    /// Reconciles once, and returns the operations that begin.
-    fn step(&mut self) -> Vec<String> {
-        let mut status = self.status().clone();
-        availability::reconcile(&self.dataset, &mut status, &self.storages, &self.clusters, self.now);
-        let inputs = Inputs {
+    fn inputs<'a>(&'a self, rules: &'a [&'a CopyRule], operations: &'a [&'a DataMigrate]) -> Inputs<'a> {
+        Inputs {
             grants: &self.grants,
             dataset: &self.dataset,
-            rules: &[&self.rule],
+            rules,
             storages: &self.storages,
             clusters: &self.clusters,
-            operations: &self.operations.iter().collect::<Vec<_>>(),
+            operations,
             used_bytes: &|_| 0,
             protected: 1,
             steady_since: self.steady_since,
             now: self.now,
-        };
-        let actions = plan(&inputs, &mut status);
+        }
+    }
+
+    /// Reconciles once, and returns the operations that begin.
+    fn step(&mut self) -> Vec<String> {
+        let mut status = self.status().clone();
+        availability::reconcile(&self.dataset, &mut status, &self.storages, &self.clusters, self.now);
+        let actions = plan(&self.inputs(&[&self.rule], &self.operations.iter().collect::<Vec<_>>()), &mut status);
         let begin = |start: Start| {
             started(&mut status, &start);
             let spec = &start.operation.spec;
             let version = if spec.version.is_empty() { String::new() } else { format!("@{}", spec.version) };
-            let shown = format!("{}{version} {}", json!(spec.mode).as_str().unwrap(), start.storage);
+            let is_import = start.operation.metadata.annotations.contains_key(KEEP_ONLY);
+            let what = if is_import { json!("import") } else { json!(spec.mode) };
+            let shown = format!("{}{version} {}", what.as_str().unwrap(), start.storage);
             self.operations.push(start.operation);
             shown
         };
@@ -115,10 +124,16 @@ impl World {
             }
             let version =
                 status.version_numbered(operation.spec.version.parse().unwrap_or(status.version)).unwrap().clone();
+            let before = status.clone();
             let home = status.homes.iter_mut().find(|home| home.is_in(storage)).unwrap();
             if operation.spec.mode == MigrateMode::Verify {
                 home.keeping.verified_time = Some(now);
+            } else if operation.metadata.annotations.contains_key(KEEP_ONLY) {
+                home.kept.push(version.root);
             } else {
+                let mut kept = [&home.kept[..], std::slice::from_ref(&home.root)].concat();
+                kept.retain(|root| crate::kept::is_requested(&before, home, root));
+                home.kept = kept;
                 (home.root, home.files, home.state, home.verified_time) =
                     (version.root, version.files, HomeState::Ready, now);
             }
@@ -162,6 +177,19 @@ impl World {
         status.versions.push(serde_json::from_value(version).unwrap());
         crate::versions::switch_to(status, number, time);
         status.scanned_root.clone_from(&status.root);
+    }
+
+    fn lose_source(&mut self) {
+        let failed = json!({
+            "type": "Scanned", "status": "False", "reason": "SourceUnreadable", "message": "gone",
+            "lastTransitionTime": self.now,
+        });
+        self.status().conditions = vec![serde_json::from_value(failed).unwrap()];
+        assert!(self.status().source_problem().is_some());
+    }
+
+    fn restore_points(&mut self) -> Vec<u64> {
+        self.status().restore_points().map(|version| version.number).collect()
     }
 
     fn homes(&mut self) -> Vec<String> {
@@ -244,7 +272,9 @@ fn a_replacement_gets_the_accepted_version_and_not_a_damaged_source() {
     assert_eq!(world.step(), ["sync one"]);
     world.finish(Some("TooManyDeletions"));
     world.step();
-    assert!(world.problem().ends_with("run `fluvial sync d --to one --max-delete 10`"), "{}", world.problem());
+    for way in ["run `fluvial sync d --to one --max-delete 10`", "`fluvial cutover d@1 --to one --source-lost`"] {
+        assert!(world.problem().contains(way), "{}", world.problem());
+    }
     world.rule.spec.copies = 3;
     assert_eq!(world.step(), ["sync@1 three"]);
 }
@@ -279,4 +309,119 @@ fn a_copy_outside_the_grant_is_replaced_and_stays() {
     world.step();
     let problem = world.problem();
     assert!(problem.contains("Storage one (its AccessGrants: europe)") && !problem.contains("four"), "{problem}");
+}
+
+#[test]
+fn a_new_copy_gets_the_accepted_version_first_and_earlier_ones_beside_it() {
+    let mut world = World::protected();
+    world.status().versions[0].tags.push("v1".into());
+    for _ in 0..2 {
+        world.change_source(10);
+        world.after(1);
+    }
+    world.rule.spec.copies = 3;
+    assert_eq!(world.settle(), ["sync@3 three", "import@1 three", "import@2 three"]);
+    assert_eq!((world.restore_points(), world.problem()), (vec![1, 2, 3], String::new()));
+    world.after(7 * 24 * 60 - 2);
+    assert_eq!(world.restore_points(), [1, 2, 3]);
+    world.after(3);
+    assert_eq!(world.restore_points(), [3]);
+}
+
+#[test]
+fn a_rule_from_before_restore_points_gets_one_and_copies_nothing() {
+    let mut world = World::protected();
+    world.status().versions.iter_mut().for_each(|version| version.restore_point = None);
+    assert_eq!((world.after(1), world.restore_points(), world.problem()), (vec![], vec![1], String::new()));
+}
+
+#[test]
+fn an_older_agent_takes_tags_in_order_and_never_goes_back_for_one() {
+    let mut world = World::protected();
+    world.status().versions[0].tags.push("v1".into());
+    world.change_source(10);
+    world.after(1);
+    world.clusters.get_mut("a").unwrap().status.as_mut().unwrap().features.clear();
+    world.rule.spec.copies = 3;
+    assert_eq!(world.settle(), ["sync@1 three", "sync@2 three"]);
+    world.status().homes[2].kept.clear();
+    assert_eq!(world.step(), ["import@1 three"]);
+}
+
+#[test]
+fn a_copy_whose_pass_lost_the_source_is_left_alone() {
+    // A hub from before restore points has not had the last complete version kept.
+    for kept in [&["r1", "r2"][..], &["r1"]] {
+        let mut world = World::new(&json!({ "copies": 1 }));
+        world.settle();
+        world.status().versions[0].tags.push("old".into());
+        world.change_source(20);
+        world.after(1);
+        world.change_source(5000);
+        assert_eq!(world.step(), ["sync one"]);
+        world.finish(Some("SourceUnreadable"));
+        let home = &mut world.status().homes[0];
+        (home.state, home.kept) = (HomeState::Incomplete, kept.iter().map(ToString::to_string).collect());
+        world.lose_source();
+        assert_eq!(world.after(30 * 24 * 60), [""; 0]);
+        assert!(world.problem().contains("stays as it is"), "{}", world.problem());
+        assert!(world.restore_points().contains(&2));
+    }
+}
+
+#[test]
+fn copies_that_were_away_during_damage_stay_until_their_version_is_elsewhere() {
+    let mut world = World::protected();
+    ["one", "two"].into_iter().for_each(|name| world.set_outage(name, Some("Unreachable")));
+    world.step();
+    world.change_source(10);
+    assert_eq!(world.after(61), ["sync four", "sync@2 three"]);
+    assert_eq!(world.operations[2].spec.max_replace, Some(5), "a new copy has the limit too");
+    ["one", "two"].into_iter().for_each(|name| world.set_outage(name, None));
+    assert_eq!(world.step(), ["import@1 four", "import@1 three"]);
+    world.finish(Some("Damaged"));
+    world.step();
+    assert_eq!(world.homes()[..2], ["one Ready", "two Ready"]);
+    world.after(1);
+    assert_eq!(world.homes()[..2], ["one Removing", "two Removing"]);
+    assert!(world.status().homes[2..].iter().all(|home| home.holds_whole("r1")));
+}
+
+#[test]
+fn restore_points_outlast_their_time_while_the_alarm_stands() {
+    let mut world = World::protected();
+    world.change_source(10);
+    world.after(1);
+    world.change_source(1);
+    for _ in 0..3 {
+        assert_eq!(world.step(), ["sync one"]);
+        world.finish(Some("TooManyDeletions"));
+        world.step();
+        world.now += SignedDuration::from_hours(5 * 24);
+        world.status().homes.iter_mut().for_each(|home| home.keeping.verified_time = Some(Timestamp::MAX));
+    }
+    assert_eq!(world.restore_points(), [1, 2]);
+}
+
+#[test]
+fn a_take_over_ends_the_pause_after_a_foreign_claim() {
+    let mut world = World::protected();
+    world.change_source(10);
+    assert_eq!(world.step(), ["sync one"]);
+    world.finish(Some("NotOwner"));
+    world.rule.spec.storages.names = vec!["one".into(), "two".into()];
+    world.status().homes[0].claim.conflict = Some("it is another fleet's".into());
+    world.settle();
+    world.status().homes[0].claim.conflict = None;
+    assert_eq!((world.settle(), world.problem()), (vec!["sync@2 one".to_owned()], String::new()));
+}
+
+#[test]
+fn the_plan_names_the_copies_and_restore_points_that_a_change_gives_up() {
+    let mut world = World::protected();
+    world.change_source(10);
+    world.after(1);
+    (world.rule.spec.copies, world.rule.spec.keep) = (1, Some("0".into()));
+    let plan = preview(&world.inputs(&[], &[]), &world.rule, &BTreeMap::new());
+    assert_eq!((plan.removes, plan.restore_points, plan.expiring_restore_points), (vec!["two".to_owned()], 1, 1));
 }

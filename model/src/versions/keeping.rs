@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 
 use crate::kinds::dataset::history::Version;
-use crate::kinds::{Dataset, Home, HomeState};
+use crate::kinds::{Dataset, DatasetStatus, Home, HomeState};
+
+/// How often a copy is compared with a tagged version. Its first pass afterwards may have listed the sources too early.
+const COMPARISONS: usize = 2;
 
 /// What a tag can promise.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,7 +36,16 @@ pub fn keeping(dataset: &Dataset, version: &Version) -> Keeping {
         return Keeping::Kept(storages.into_iter().collect());
     }
     let is_at_sources = status.version_at_sources().is_some_and(|it| it.number == version.number);
-    pending.or(obstacle).unwrap_or_else(|| match status.operation_ref.values().next() {
+    let mut homes = status.homes.iter().filter(|home| home.state == HomeState::Ready && !dataset.has_source_in(home));
+    if let Some(home) = homes.find(|home| may_have_files_of(status, home, version)).filter(|_| !version.tags.is_empty())
+    {
+        return Keeping::Pending(format!("the copy in {} is being searched for its files", home.storage));
+    }
+    let rules = status.protection.iter().flat_map(|protection| &protection.rules);
+    let working_rule =
+        rules.filter(|state| !state.rule.is_empty() && !state.stalled).map(|it| format!("rule {}", it.rule));
+    let mut copiers = status.operation_ref.values().cloned().chain(working_rule);
+    pending.or(obstacle).unwrap_or_else(|| match copiers.next() {
         Some(names) if is_at_sources => {
             Keeping::Pending(format!("{NO_COPY} yet; it is kept if {names} copies it before the source changes"))
         }
@@ -43,6 +55,21 @@ pub fn keeping(dataset: &Dataset, version: &Version) -> Keeping {
         )),
         _ => Keeping::NotKept(format!("{NO_COPY}, and the source has changed since: only a backup can bring it back")),
     })
+}
+
+/// Whether a copy has a later version that may have only added files to this one, and has not been compared with it yet.
+pub(crate) fn may_have_files_of(status: &DatasetStatus, home: &Home, version: &Version) -> bool {
+    let has_grown =
+        |own: &Version| own.number > version.number && own.files >= version.files && own.bytes >= version.bytes;
+    let compared = home.keeping.lacking.get(&version.root).map_or(&[][..], Vec::as_slice);
+    status.version_of(&home.root).is_some_and(has_grown)
+        && !home.has_files_of(version)
+        && !version.lacks_manifest
+        && !home.keeping.fills_storage
+        && home.absence.is_none()
+        && home.claim.conflict.is_none()
+        && compared.len() < COMPARISONS
+        && !compared.contains(&home.root)
 }
 
 /// [`keeping`] for one home; `None` if it has nothing of the version.

@@ -5,9 +5,11 @@ use thiserror::Error;
 
 use super::keeping::{Keeping, keeping};
 use super::record::switch_to;
+use super::restore_points::silently_changed_in;
 use crate::claims;
 use crate::display::human_bytes;
-use crate::kinds::dataset::history::{Rollback, UnknownVersion, Version, VersionInfo, reference_problem};
+use crate::kinds::dataset::history::{Rollback, Version, VersionInfo};
+use crate::kinds::dataset::reference::{UnknownVersion, tag_problem};
 use crate::kinds::{Dataset, DatasetMount, DatasetStatus};
 use crate::manifest::Root;
 use crate::names::printable;
@@ -44,6 +46,7 @@ pub fn describe(dataset: &Dataset, version: &Version) -> VersionInfo {
         version: version.clone(),
         current: status.is_some_and(|status| status.version == version.number),
         held: status.and_then(|status| status.rollback.as_ref()).is_some_and(|it| it.version == version.number),
+        kept_until: version.restore_point.and_then(|point| point.expiry()),
         readable: status.is_some_and(is_readable),
         ..VersionInfo::default()
     };
@@ -58,6 +61,12 @@ pub fn describe(dataset: &Dataset, version: &Version) -> VersionInfo {
         Keeping::NotKept(why) => {
             info.warning = Some(format!("the tag cannot keep the bytes of version {number}: {why}"))
         }
+    }
+    if let Some(next) = status.and_then(|status| silently_changed_in(status, version)) {
+        info.warning.get_or_insert(format!(
+            "files have other bytes in version {} than in version {number}, but the same size and time: check the source's disk",
+            next.number
+        ));
     }
     if let Some(status) = status.filter(|_| !version.tags.is_empty()) {
         let keepers =
@@ -74,7 +83,7 @@ pub fn describe(dataset: &Dataset, version: &Version) -> VersionInfo {
 /// If the tag could be mistaken for a number or a root, or names another version and `force` is not set.
 pub fn tag(status: &mut DatasetStatus, tag: &str, reference: Option<&str>, force: bool) -> Result<u64, Refusal> {
     let invalid = |why| Err(Refusal::InvalidTag { tag: tag.to_owned(), why });
-    if let Some(why) = reference_problem(tag) {
+    if let Some(why) = tag_problem(tag) {
         return invalid(why);
     }
     if tag.bytes().all(|byte| byte.is_ascii_digit()) {
@@ -125,7 +134,7 @@ pub fn roll_back(
     now: Timestamp,
 ) -> Result<u64, Refusal> {
     let status = dataset.status.as_ref().ok_or(Refusal::NotScanned)?;
-    let version = status.resolve(reference)?;
+    let version = status.resolve_at(reference, now)?;
     let number = version.number;
     let refuse = |why| Err(Refusal::CannotRollBack { number, why });
     if let Keeping::Pending(why) | Keeping::NotKept(why) = keeping(dataset, version) {

@@ -16,7 +16,8 @@ const DEFAULT_AGE: SignedDuration = SignedDuration::from_hours(90 * 24);
 fn removable(status: &DatasetStatus) -> impl Iterator<Item = &Version> {
     let in_homes = status.homes.iter().filter_map(|home| status.version_of(&home.root));
     let latest = [status.current_version(), status.version_at_sources(), status.versions.last()].into_iter().flatten();
-    let needed: BTreeSet<u64> = status.kept_versions().chain(in_homes).chain(latest).map(|it| it.number).collect();
+    let kept = status.kept_versions().chain(status.restore_points());
+    let needed: BTreeSet<u64> = kept.chain(in_homes).chain(latest).map(|it| it.number).collect();
     status.versions.iter().filter(move |version| !needed.contains(&version.number))
 }
 

@@ -476,7 +476,8 @@ exempt:
   It is a label, a size, a time or a setting, and names no place: >-
     Dataset.spec.accessModes Dataset.spec.mounts.include Dataset.spec.mounts.exclude *.spec.schedule *.trigger.timeZone
     *.trigger.events.type *.spreadBy Placement.spec.failoverAfter Placement.spec.expiresAt Placement.spec.expireAfterIdle
-    CopyRule.spec.replaceAfter CopyRule.spec.verifyEvery CopyRule.spec.interval DataFlow.spec.steps.name DataFlow.spec.steps.dependsOn
+    CopyRule.spec.replaceAfter CopyRule.spec.verifyEvery CopyRule.spec.interval CopyRule.spec.keep
+    DataFlow.spec.steps.name DataFlow.spec.steps.dependsOn
     DataFlow.spec.steps.conditions.value DataFlow.spec.steps.conditions.values *ncryptOptions.name *.secretKeyRef.key *.tokenSecretRef.key
     *.quota *.quotas *.quotaList *.levels.high *.levels.low *.resources *.podMetadata.labels *.podMetadata.annotations Secret.type
     DataMigrate.spec.storageClass

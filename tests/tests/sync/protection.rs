@@ -13,17 +13,17 @@ use fluvial_tests::wait::wait_for;
 use super::{run, small_dataset, until_file};
 
 /// The first column of each row.
-fn column(api: &Api, sql: &str) -> Vec<String> {
+pub(super) fn column(api: &Api, sql: &str) -> Vec<String> {
     let text = api.fluvial(&["query", "-o", "csv", sql]).unwrap();
     text.lines().skip(1).map(|line| line.trim().to_owned()).collect()
 }
 
 #[track_caller]
-fn until_rows(api: &Api, sql: &str, expected: &[&str]) {
+pub(super) fn until_rows(api: &Api, sql: &str, expected: &[&str]) {
     wait_for(2 * DEADLINE, sql, || Some(column(api, sql)).filter(|rows| rows != expected).map_or(Ok(()), Err));
 }
 
-const HOMES: &str = "select dataset || ' ' || storage || ' ' || state from homes order by 1";
+pub(super) const HOMES: &str = "select dataset || ' ' || storage || ' ' || state from homes order by 1";
 const AT_RISK: &str = "select name from datasets where at_risk order by 1";
 
 fn priced_storage(api: &Api, folder: &Path, name: &str, more: &str) {

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
-use fluvial_kinds::kinds::dataset::history::split_reference;
+use fluvial_kinds::kinds::dataset::reference::split_reference;
 use fluvial_kinds::kinds::{DataBackup, DataBackupSpec, DataRestore, DataRestoreSpec, MemberDirectory};
 use fluvial_kinds::resource::Resource;
 use kube::Client;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::{Args, ValueEnum};
 use fluvial_base::archive::RestoreTier;
-use fluvial_kinds::kinds::dataset::history::{reference_problem, split_reference};
+use fluvial_kinds::kinds::dataset::reference::{reference_problem, split_reference};
 use fluvial_kinds::kinds::{
     DataEnd, DataMigrate, DataMigrateSpec, DataMigrateStatus, DatasetRef, MigrateMode, MigrateVerify, OperationStatus,
     StorageRef,

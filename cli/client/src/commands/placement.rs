@@ -181,7 +181,7 @@ async fn check_version(client: &Client, namespace: &str, spec: &PlacementSpec) -
     for name in spec.datasets.names.iter().filter(|_| !spec.version.is_empty()) {
         if let Ok(Some(Dataset { status: Some(status), .. })) = objects::get(client, namespace, name).await
             && !status.versions.is_empty()
-            && let Err(unknown) = status.resolve(&spec.version)
+            && let Err(unknown) = status.resolve_at(&spec.version, Timestamp::now())
         {
             bail!("dataset \"{name}\" {unknown}");
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use fluvial_kinds::display::amount;
-use fluvial_kinds::kinds::copyrule::RulePlan;
+use fluvial_kinds::kinds::copyrule::{DatasetPlan, RulePlan};
 use fluvial_kinds::kinds::{CopyRule, CopyRuleSpec, Dataset, DatasetChoice, Storage, StorageChoice};
 use fluvial_kinds::meta::ConditionStatus;
 use fluvial_kinds::readiness::{READY, STALLED};
@@ -27,6 +27,7 @@ use crate::{objects, output};
 const STALLED_FOR: Duration = Duration::from_secs(5);
 /// The datasets whose reasons a plan shows.
 const EXPLAINED: usize = 3;
+const NAMED_LOSSES: usize = 10;
 
 #[derive(Debug, Args)]
 pub struct Arguments {
@@ -57,6 +58,9 @@ pub struct Arguments {
     /// The pause between two listings of a source. Default: from 10s to 10m, longer while nothing changes.
     #[arg(long, value_name = "DURATION")]
     interval: Option<String>,
+    /// Keep earlier versions for this long, thinned to about ten restore points; 0 keeps none. Default: 7d.
+    #[arg(long, value_name = "DURATION")]
+    keep: Option<String>,
     /// The rule's name; one that exists is replaced. Default: that of the dataset, or of the labels.
     #[arg(long)]
     name: Option<String>,
@@ -101,6 +105,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         replace_after: arguments.replace_after,
         verify_every: arguments.verify_every,
         interval: arguments.interval,
+        keep: arguments.keep,
     };
     for dataset in spec.datasets.names.iter().filter(|name| !name.contains('@')) {
         objects::check_exists::<Dataset>(&client, namespace, dataset).await?;
@@ -113,8 +118,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     let path =
         objects::path(&CopyRule::INFO, namespace, Some(in_path("rule", name.split('@').next().unwrap_or_default())?));
     if arguments.dry_run {
-        let plan =
-            client::write(&client, Method::POST, &format!("{path}/plan"), Some((JSON, &rule.to_value()?))).await?;
+        let plan = plan(&client, &path, &rule).await?;
         return match arguments.output {
             output::Form::Table => show_plan(&objects::decode_answer(&plan)?),
             form => output::value(&plan, form),
@@ -137,6 +141,29 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     }
 }
 
+async fn plan(client: &Client, path: &str, rule: &CopyRule) -> Result<Value> {
+    Ok(client::write(client, Method::POST, &format!("{path}/plan"), Some((JSON, &rule.to_value()?))).await?)
+}
+
+/// Says which copies and restore points a rule gives up.
+fn losses(plan: &RulePlan) -> Vec<String> {
+    let mut lines = Vec::new();
+    for DatasetPlan { dataset, removes, expiring_restore_points: expiring, .. } in &plan.items {
+        if !removes.is_empty() {
+            let storages = removes.join(", ");
+            lines.push(format!("{dataset}: the rule removes its copy in {storages}, once the others are verified"));
+        }
+        if *expiring > 0 {
+            let points = output::count(*expiring, "restore point", "restore points");
+            lines.push(format!("{dataset}: the rule gives up {points}"));
+        }
+    }
+    let more = lines.len().saturating_sub(NAMED_LOSSES);
+    lines.truncate(NAMED_LOSSES);
+    lines.extend((more > 0).then(|| format!("and {more} more; --dry-run -o json lists them")));
+    lines.iter().map(|line| output::plain(line)).collect()
+}
+
 /// Creates the rule, or replaces the spec of the one that exists.
 async fn store(client: &Client, path: &str, rule: &mut CopyRule) -> Result<(Value, &'static str)> {
     const ATTEMPTS: usize = 8;
@@ -148,6 +175,11 @@ async fn store(client: &Client, path: &str, rule: &mut CopyRule) -> Result<(Valu
             Some(_) => (Method::PUT, path.to_owned(), "configured"),
             None => (Method::POST, objects::path(&CopyRule::INFO, &namespace, None), "created"),
         };
+        if known.is_some() && attempt == 1 {
+            // The change is made also for a user who may not see its plan.
+            let planned = plan(client, &path, rule).await.and_then(|plan| objects::decode_answer(&plan));
+            planned.iter().flat_map(losses).for_each(|line| eprintln!("warning: {line}"));
+        }
         known.into_iter().for_each(|known| rule.metadata = known.metadata);
         match client::write(client, method, &path, Some((JSON, &rule.to_value()?))).await {
             // The hub has written its status meanwhile.
@@ -193,17 +225,32 @@ async fn summary(client: &Client, rule: &CopyRule) -> String {
     format!("{}: {copies} each", output::count(datasets, "dataset", "datasets"))
 }
 
+fn keep_text(seconds: u32) -> String {
+    const DAY_SECONDS: u32 = 24 * 3600;
+    if seconds.is_multiple_of(DAY_SECONDS) {
+        output::count((seconds / DAY_SECONDS).into(), "day", "days")
+    } else {
+        format!("{:#}", jiff::SignedDuration::from_secs(seconds.into()))
+    }
+}
+
 fn show_plan(plan: &RulePlan) -> Result<()> {
     let cost = |cost: Option<f64>| cost.map_or_else(|| "unknown".to_owned(), amount);
     let rows =
         plan.items.iter().flat_map(|item| item.copies.iter().map(move |copy| (item, copy))).map(|(item, copy)| {
             let (names, state) =
                 ([&item.dataset, &copy.storage, &copy.cloud], if copy.exists { "exists" } else { "new" });
-            let figures = [state.to_owned(), output::bytes(copy.bytes), cost(copy.cost), cost(copy.cost_per_month)];
+            let figures = [
+                state.to_owned(),
+                output::bytes(copy.bytes),
+                output::bytes(copy.kept_bytes),
+                cost(copy.cost),
+                cost(copy.cost_per_month),
+            ];
             names.map(|name| output::plain(name)).into_iter().chain(figures).collect()
         });
-    let headings = ["DATASET", "STORAGE", "CLOUD", "COPY", "TO COPY", "COST", "A MONTH"].map(str::to_owned);
-    let mut lines = vec![output::table(&headings, rows.collect(), &[4, 5, 6]).trim_end().to_owned(), String::new()];
+    let headings = ["DATASET", "STORAGE", "CLOUD", "COPY", "TO COPY", "KEPT", "COST", "A MONTH"].map(str::to_owned);
+    let mut lines = vec![output::table(&headings, rows.collect(), &[4, 5, 6, 7]).trim_end().to_owned(), String::new()];
     let unmet = plan
         .items
         .iter()
@@ -212,6 +259,15 @@ fn show_plan(plan: &RulePlan) -> Result<()> {
     if let [only] = &plan.items[..] {
         lines.extend(only.reasons.iter().map(|(storage, why)| output::plain(&format!("not chosen: {storage}: {why}"))));
     }
+    lines.extend(losses(plan));
+    let points: u64 = plan.items.iter().map(|item| item.restore_points).sum();
+    lines.push(match plan.keep_seconds {
+        0 => "no restore points are kept".to_owned(),
+        seconds => format!(
+            "restore points are kept for {}, at the cost of the files that change; there are {points} now",
+            keep_text(seconds)
+        ),
+    });
     let shown = if plan.items.len() as u64 == plan.datasets {
         String::new()
     } else {

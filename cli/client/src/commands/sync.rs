@@ -7,8 +7,10 @@ use anyhow::Result;
 use clap::builder::Resettable;
 use clap::{Args, Id};
 use fluvial_kinds::kinds::datamigrate::Follow;
+use fluvial_kinds::kinds::dataset::reference::split_reference;
 use fluvial_kinds::kinds::{DataMigrateSpec, MigrateMode};
 
+use super::going_back;
 use super::lost_sources::{self, Place};
 use super::migrate::{self, CopyArgs};
 use super::operation::{ScheduleArgs, StartArgs};
@@ -79,13 +81,14 @@ pub struct Verify {
 
 #[derive(Debug, Args)]
 pub struct Cutover {
-    #[arg(required_unless_present_any = ["cluster", "cloud"])]
+    /// The dataset. With --source-lost, NAME@REF goes back to that version, such as photos@yesterday, even if the source answers.
+    #[arg(value_name = "DATASET[@REF]", required_unless_present_any = ["cluster", "cloud"], value_parser = migrate::dataset_or_version)]
     dataset: Option<String>,
     /// The Storage of the copy. With --source-lost the default is the one with the latest version.
     #[arg(long, value_name = "STORAGE", required_unless_present_any = ["undo", "source_lost"])]
     to: Option<String>,
     /// The source is gone: verify a copy, and make it the source with the version that it has.
-    #[arg(long, conflicts_with_all = ["undo", "read_source", "allow_left_out", "deadline"])]
+    #[arg(long, conflicts_with_all = ["undo", "read_source", "deadline"])]
     source_lost: bool,
     #[command(flatten)]
     place: Place,
@@ -94,15 +97,15 @@ pub struct Cutover {
     path: Option<String>,
     /// Read from the original sources again. Fails if they cannot be listed, are empty, or have lost more files than
     /// --max-delete allows.
-    #[arg(long, conflicts_with = "dry_run")]
+    #[arg(long)]
     undo: bool,
     /// Read every file at both ends in the first pass, and compare the objects' metadata and tags. This finds changes that
     /// sizes, times and ETags do not show.
     #[arg(long, conflicts_with = "undo")]
     read_source: bool,
     /// Switch although the source has entries that the dataset cannot hold, such as an object `a` beside `a/b`, or tables that
-    /// cannot be relocated.
-    #[arg(long, conflicts_with = "undo")]
+    /// cannot be relocated. With --source-lost: switch without the files that are lost in the copy.
+    #[arg(long, conflicts_with_all = ["undo", "cluster", "cloud"])]
     allow_left_out: bool,
     /// Write new metadata for Iceberg tables, so that they read and write their new place, and name the files to register.
     /// This also works after the cutover.
@@ -189,7 +192,14 @@ pub(crate) async fn cutover(kubeconfig: Option<PathBuf>, arguments: Cutover) -> 
             (crate::client::connect(kubeconfig).await?, copy.apply(DataMigrateSpec::default()).dry_run);
         return lost_sources::run(&client, &place, to.as_deref(), dry_run, &start).await;
     };
-    let spec = copy.apply(migrate::spec(&dataset, to.as_deref(), path.as_deref(), MigrateMode::Cutover));
+    let mut spec = copy.apply(migrate::spec(&dataset, to.as_deref(), path.as_deref(), MigrateMode::Cutover));
+    if let (name, Some(reference)) = split_reference(&dataset)
+        && source_lost
+    {
+        let client = crate::client::connect(kubeconfig.clone()).await?;
+        let number = going_back::show_loss(&client, start.namespace.of(&client), name, reference).await?;
+        spec.version = number.map_or(spec.version, |number| number.to_string());
+    }
     let spec = DataMigrateSpec {
         undo,
         source_lost,

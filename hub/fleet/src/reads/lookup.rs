@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use fluvial_hub_core::objects::Objects;
 use fluvial_hub_core::status::ApiError;
 use fluvial_model::desired::Endpoint;
-use fluvial_model::kinds::dataset::history::UnknownVersion;
+use fluvial_model::kinds::dataset::reference::UnknownVersion;
 use fluvial_model::kinds::{BackupRepository, CacheLocation, Dataset, Storage};
 use fluvial_model::manifest::Root;
 use fluvial_model::reads;
@@ -23,7 +23,10 @@ pub async fn resolve(objects: &Objects, dataset: &Dataset, reference: Option<&st
         });
     };
     let not_found = || UnknownVersion::NotFound(reference.to_owned());
-    let why = match status.ok_or_else(not_found).and_then(|status| reads::manifest(status, reference)) {
+    let why = match status
+        .ok_or_else(not_found)
+        .and_then(|status| reads::manifest(status, reference, jiff::Timestamp::now()))
+    {
         Ok(root) if status.and_then(|it| it.version_of(&root.to_string())).is_some_and(|it| it.lacks_manifest) => {
             let message = format!(
                 "no copy of version {reference} of dataset \"{name}\" is known, nor its list of files: none of the adopted \

@@ -12,7 +12,7 @@ use fluvial_hub_core::objects::{Objects, PAGE};
 use fluvial_hub_core::rights::AuthorizationCache;
 use fluvial_hub_core::status::ApiError;
 use fluvial_model::access::ActionTarget;
-use fluvial_model::kinds::dataset::history::split_reference;
+use fluvial_model::kinds::dataset::reference::split_reference;
 use fluvial_model::kinds::{Cluster, DATA_GROUP, Dataset};
 use fluvial_model::names::printable;
 use fluvial_model::reads::{self, DatasetVersion};

@@ -76,6 +76,15 @@ impl Places {
         above.chain(below).map(|((_, name, _), _)| name).collect()
     }
 
+    /// The datasets with a copy that is spelt as lying above or at `place`.
+    pub(crate) fn copies_around(&self, place: &Place) -> BTreeSet<&DatasetName> {
+        let (scope, path) = (scope(place), format!("{}/", place.path));
+        let keys = path.match_indices('/').map(|(end, _)| format!("{scope}{}", &path[..=end]));
+        let entries =
+            keys.flat_map(|key| self.from(&key).take_while(move |((at, ..), _)| **at == *key).take(MAX_NEIGHBOURS));
+        entries.filter(|((.., role), _)| *role == Role::Copy).map(|((_, name, _), _)| name).collect()
+    }
+
     /// The directories in the scope of `place`, without options or filters.
     pub(crate) fn directories_beside(&self, place: &Place) -> impl Iterator<Item = Occupant> + use<'_> {
         let scope = scope(place);

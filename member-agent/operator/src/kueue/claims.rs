@@ -6,7 +6,7 @@ use std::time::Duration;
 use fluvial_model::dataset_controller::writes::{self, WriteAccess};
 use fluvial_model::engines::holds_objects;
 use fluvial_model::kinds::datamigrate::DatasetRef;
-use fluvial_model::kinds::dataset::history::split_reference;
+use fluvial_model::kinds::dataset::reference::split_reference;
 use fluvial_model::kinds::{DataLoadSpec, Dataset, DatasetPhase};
 use fluvial_model::kueue::admission::{self, Finding};
 use fluvial_model::kueue::workload::Claim;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use fluvial_model::kinds::DataProcess;
-use fluvial_model::kinds::dataset::history::split_reference;
+use fluvial_model::kinds::dataset::reference::split_reference;
 use kube::ResourceExt as _;
 use kube::runtime::reflector::ObjectRef;
 use serde_json::{Value, json};

@@ -7,7 +7,7 @@
 
 use fluvial_model::causes::chain;
 use fluvial_model::desired::DatasetKey;
-use fluvial_model::kinds::dataset::history::split_reference;
+use fluvial_model::kinds::dataset::reference::split_reference;
 use fluvial_proto::v1;
 use fluvial_proto::v1::join_service_server::JoinService;
 use k8s_openapi::api::authentication::v1::{TokenReview, TokenReviewSpec, UserInfo};

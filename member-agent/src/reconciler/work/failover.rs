@@ -1,4 +1,4 @@
-//! Ends a pass whose source does not answer, so that the hub can give it another.
+//! Ends a pass or a scan whose source does not answer, so that the hub can give it another or show the outage.
 
 use std::time::Duration;
 
@@ -16,6 +16,9 @@ use super::super::report::WorkError;
 /// After this long without progress, the sources are probed. While they answer, the pauses grow.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(4);
+/// How often the sources of a long scan are probed, and how many probes in a row must fail.
+const SCAN_PROBE_PAUSE: Duration = Duration::from_secs(10);
+const SILENT_PROBES: usize = 3;
 
 async fn probe(sources: &[OpenMount]) -> Result<(), TransferError> {
     for OpenMount { backend, .. } in sources {
@@ -27,6 +30,22 @@ async fn probe(sources: &[OpenMount]) -> Result<(), TransferError> {
 /// Fails within seconds if a server is down.
 pub(super) async fn check_reachable(sources: &[OpenMount]) -> Result<(), TransferError> {
     probe(sources).await.or_else(|error| if error.is_transient() { Err(error) } else { Ok(()) })
+}
+
+/// Returns once the servers of a scan have been silent for most of a minute. Their stores' own retries would take several.
+pub(super) async fn silence(sources: &[OpenMount]) -> TransferError {
+    // A busy disk is slow to answer too.
+    let servers: Vec<OpenMount> =
+        sources.iter().filter(|it| !it.backend.capabilities().has_directories()).cloned().collect();
+    let mut failures = 0;
+    loop {
+        tokio::time::sleep(SCAN_PROBE_PAUSE).await;
+        match check_reachable(&servers).await {
+            Ok(()) => failures = 0,
+            Err(error) if failures + 1 == SILENT_PROBES => return error,
+            Err(_) => failures += 1,
+        }
+    }
 }
 
 /// Returns once a pass stands still and its sources fail.
@@ -85,14 +104,25 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test(start_paused = true)]
-    async fn a_pass_gives_up_on_a_silent_source_long_before_its_requests_time_out() {
-        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    fn bucket_on(silent: &std::net::TcpListener) -> [OpenMount; 1] {
         let mut bucket = Location::new("s3://bucket/set");
         bucket.options.insert("endpoint".into(), format!("http://{}", silent.local_addr().unwrap()));
         bucket.options.insert("region".into(), "us-east-1".into());
         bucket.secrets.extend(["access_key_id", "secret_access_key"].map(|name| (name.into(), "test".into())));
-        let sources = [OpenMount { path: RelativePath::root(), backend: bucket.open_reader().unwrap() }];
+        [OpenMount { path: RelativePath::root(), backend: bucket.open_reader().unwrap() }]
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_scan_gives_up_on_a_silent_source_within_a_minute() {
+        let (silent, started) = (std::net::TcpListener::bind("127.0.0.1:0").unwrap(), Instant::now());
+        assert!(silence(&bucket_on(&silent)).await.is_transient());
+        assert_eq!(started.elapsed().as_secs(), 45);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pass_gives_up_on_a_silent_source_long_before_its_requests_time_out() {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let sources = bucket_on(&silent);
         let (_sender, progress) = watch::channel(Progress { phase: Phase::Copying, ..Progress::default() });
         let (stop, started) = (CancellationToken::new(), Instant::now());
 

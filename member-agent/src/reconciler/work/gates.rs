@@ -76,9 +76,10 @@ impl WorkContext {
         Ok(Report::Claim(match comparison {
             Comparison::Agrees => ClaimReport::default(),
             Comparison::Missing => ClaimReport { is_missing: true, ..ClaimReport::default() },
+            Comparison::Behind => ClaimReport { is_behind: true, ..ClaimReport::default() },
             Comparison::Conflicts { message, has_known_files } => {
                 let problem = Problem { reason: Problem::NOT_OWNER.to_owned(), message, retrying: false };
-                ClaimReport { is_missing: false, has_known_files, problem: Some(problem) }
+                ClaimReport { has_known_files, problem: Some(problem), ..ClaimReport::default() }
             }
         }))
     }

@@ -58,6 +58,9 @@ fn apply_options(pass: &Pass, job: &mut CopyJob) {
         reads_source: _,
         has_fallback: _,
         replace_limit: _,
+        replace_base: _,
+        spare_bytes: _,
+        imports_kept: _,
         comparison: _,
         describes_buckets: _,
         relocation: _,
@@ -113,7 +116,7 @@ pub(super) async fn await_allowance<T>(
 
 impl WorkContext {
     /// Throttles sources to the operation's Link rate allocation. A relay counts its own bytes, after compression.
-    async fn limited(&self, operation: &str, sources: Vec<OpenMount>) -> (Vec<OpenMount>, Arc<Limit>) {
+    pub(super) async fn limited(&self, operation: &str, sources: Vec<OpenMount>) -> (Vec<OpenMount>, Arc<Limit>) {
         let rate = self.env.rates.of(operation).await;
         let rate: Rate = Arc::new(move || rate.now());
         let limit = Arc::new(Limit::new(rate.clone()));

@@ -38,7 +38,8 @@ impl WorkContext {
         let area = SourceMount { path: home.path.clone(), location: Location { uri, ..home.location.clone() } };
         let (copy, area) = (self.open_files(dataset, home)?.backend, self.open_files(dataset, &area)?.backend);
         let fetcher = blocks::Fetcher(self.link.clone(), self.blocks.clone());
-        Ok(Some(KeptVersion::new(root, copy, area, self.blocks.clone(), fetcher)))
+        let version = KeptVersion::new(root, copy, area, self.blocks.clone(), fetcher);
+        Ok(Some(version.of_damaged_copy(home.location.selection.is_damaged)))
     }
 
     fn open_files(&self, dataset: &DatasetKey, mount: &SourceMount) -> Result<OpenMount, WorkError> {

@@ -1,47 +1,151 @@
-//! Refuses a pass if the version that it is expected to copy replaces too many of its mirror's files.
+//! Refuses a pass if the version that it is expected to copy replaces too many of its mirror's files, or more bytes than there is
+//! room to set aside.
 //!
 //! It compares manifests. The plan of a pass would also count every file that was last copied from another place.
 
+use std::collections::HashMap;
+use std::hash::{BuildHasher as _, RandomState};
+use std::ops::ControlFlow;
+
 use fluvial_model::desired::{MigrateWork, Task};
-use fluvial_model::manifest::{Aspect, Change, Difference, diff};
+use fluvial_model::display::human_bytes;
+use fluvial_model::manifest::{Aspect, Change, Difference, Entry, ReadError, RelativePath, Root, diff};
 use fluvial_model::report::Problem;
+use fluvial_transfer::BlockStore;
 
 use super::super::report::WorkError;
 use super::context::WorkContext;
 
-/// Whether a file's bytes may be lost by a difference.
-fn is_loss(difference: &Difference) -> bool {
-    match &difference.change {
-        Change::Added(_) => false,
-        Change::Removed(entry) => !entry.is_directory(),
-        Change::Changed { before, what, .. } => !before.is_directory() && what.iter().any(|it| *it != Aspect::Mode),
+/// What a change takes from a version.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Loss {
+    /// The files that are replaced or removed, and not just renamed.
+    files: u64,
+    /// The size of the files that leave their paths, renamed ones included.
+    bytes: u64,
+}
+
+/// The files that a change adds, as far as they may be renamed ones. A renamed file keeps its size, and its name or its time.
+#[derive(Default)]
+struct Additions {
+    hasher: RandomState,
+    counts: HashMap<u64, u32>,
+}
+
+impl Additions {
+    fn keys(&self, path: &RelativePath, entry: &Entry) -> Vec<u64> {
+        let Entry::File(file) = entry else { return Vec::new() };
+        vec![self.hasher.hash_one((file.size, path.name())), self.hasher.hash_one((file.size, file.mtime_ns))]
     }
+
+    fn add(&mut self, path: &RelativePath, entry: &Entry) {
+        self.keys(path, entry).into_iter().for_each(|key| *self.counts.entry(key).or_default() += 1);
+    }
+
+    /// Whether an added file may be this removed one. Each stands for one only.
+    fn take(&mut self, path: &RelativePath, entry: &Entry) -> bool {
+        for key in self.keys(path, entry) {
+            if let Some(count @ 1..) = self.counts.get_mut(&key) {
+                *count -= 1;
+                return true;
+            }
+        }
+        false
+    }
+}
+
+/// The second comparison, which looks for renames, is made only if more than `max` files seem to be lost.
+fn loss(before: Root, after: Root, max: u64, blocks: &BlockStore) -> Result<Loss, ReadError> {
+    let count = |additions: &mut Additions| {
+        let mut loss = Loss::default();
+        let mut visit = |difference: Difference| {
+            let Some(Difference { path, change }) = difference.ignoring_unknown_digests() else {
+                return ControlFlow::Continue(());
+            };
+            let (entry, is_renamed) = match change {
+                Change::Removed(entry) => (entry.clone(), additions.take(&path, &entry)),
+                Change::Changed { before, what, .. } if what != [Aspect::Mode] => (before, false),
+                _ => return ControlFlow::Continue(()),
+            };
+            loss.files += u64::from(!entry.is_directory() && !is_renamed);
+            loss.bytes += entry.totals().bytes;
+            ControlFlow::Continue(())
+        };
+        let compared = diff(before, after, &blocks.getter(), &mut visit);
+        compared.map(|_| loss)
+    };
+    let mut additions = Additions::default();
+    let seeming = count(&mut additions)?;
+    if seeming.files <= max {
+        return Ok(seeming);
+    }
+    let mut gather = |Difference { path, change }| {
+        if let Change::Added(entry) = change {
+            additions.add(&path, &entry);
+        }
+        ControlFlow::Continue(())
+    };
+    let _ = diff(before, after, &blocks.getter(), &mut gather)?;
+    count(&mut additions)
 }
 
 impl WorkContext {
     pub(super) async fn check_replacements(&self, work: &MigrateWork) -> Result<(), WorkError> {
-        let limit = work.pass.as_ref().and_then(|pass| pass.replace_limit.as_ref());
-        let (Task::Mirror { previous_root, .. }, Some((expected, max))) = (work.task(), limit) else { return Ok(()) };
-        let roots = (self.pulled(previous_root.as_deref()).await?, self.pulled(Some(expected)).await?);
-        let ((Some(before), Some(after)), blocks) = (roots, self.blocks.getter()) else { return Ok(()) };
-        let counted = fluvial_runtime::spawn_blocking(move || {
-            let mut lost = 0_u64;
-            let mut count = |difference: Difference| {
-                lost += u64::from(difference.ignoring_unknown_digests().is_some_and(|it| is_loss(&it)));
-                std::ops::ControlFlow::Continue(())
-            };
-            diff(before, after, &blocks, &mut count).map(|_| lost)
-        });
-        let lost = counted
-            .await
-            .map_err(|_| WorkError::Cancelled)?
-            .map_err(|error| WorkError::new("Internal", &error, false))?;
-        if lost <= *max {
-            return Ok(());
+        let (Task::Mirror { previous_root, .. }, Some(pass)) = (work.task(), &work.pass) else { return Ok(()) };
+        let Some((expected, max)) = pass.replace_limit.clone() else { return Ok(()) };
+        let base = pass.replace_base.as_ref().or(previous_root.as_ref());
+        let roots = (self.pulled(base.map(String::as_str)).await?, self.pulled(Some(&expected)).await?);
+        let ((Some(before), Some(after)), blocks) = (roots, self.blocks.clone()) else { return Ok(()) };
+        let counted = fluvial_runtime::spawn_blocking(move || loss(before, after, max, &blocks)).await;
+        let Loss { files, bytes } =
+            counted.map_err(|_| WorkError::Cancelled)?.map_err(|error| WorkError::new("Internal", &error, false))?;
+        let (reason, fact) = match pass.spare_bytes {
+            _ if files > max => (
+                Problem::TOO_MANY_REPLACEMENTS,
+                format!("{files} files have changed at the source or left it, which is more than the {max} allowed"),
+            ),
+            Some(spare) if bytes > spare && work.keep().is_some() => (
+                "NoSpace",
+                format!(
+                    "the files that it replaces take {}, and the Storage has room to keep {}",
+                    human_bytes(bytes),
+                    human_bytes(spare)
+                ),
+            ),
+            _ => return Ok(()),
+        };
+        let message = format!("{fact}; nothing was changed");
+        Err(WorkError::Problem(Problem { reason: reason.to_owned(), message, retrying: false }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fluvial_model::manifest::{File, TreeBuilder};
+
+    use super::*;
+
+    #[test]
+    fn renamed_files_are_no_loss_but_encrypted_ones_are() {
+        let directory = tempfile::tempdir().unwrap();
+        let blocks = BlockStore::open(directory.path()).unwrap();
+        let tree = |files: [(&str, i64); 2]| {
+            let mut tree = TreeBuilder::new(|_, bytes: Vec<u8>| blocks.put(&bytes).map(drop));
+            for (path, mtime_ns) in files {
+                let file = File { size: 5, mtime_ns, mode: 0o644, digest: None };
+                tree.push(&RelativePath::parse(path).unwrap(), Entry::File(file)).unwrap();
+            }
+            tree.finish().unwrap().root
+        };
+        let before = tree([("old/a", 1), ("old/b", 2)]);
+        for (what, after, files) in [
+            ("a directory is renamed in a bucket", [("new/a", 8), ("new/b", 9)], 0),
+            ("files are renamed in a folder", [("old/x", 1), ("old/y", 2)], 0),
+            ("files are encrypted", [("old/a.locked", 8), ("old/b.locked", 9)], 2),
+            ("files are overwritten", [("old/a", 8), ("old/b", 9)], 2),
+            ("one is renamed, and one lost", [("x/a", 1), ("y/a", 1)], 1),
+        ] {
+            assert_eq!(loss(before, tree(after), 0, &blocks).unwrap(), Loss { files, bytes: 10 }, "{what}");
         }
-        let message = format!(
-            "{lost} files have changed at the source or left it, which is more than the {max} allowed; nothing was changed"
-        );
-        Err(WorkError::Problem(Problem { reason: Problem::TOO_MANY_REPLACEMENTS.to_owned(), message, retrying: false }))
     }
 }

@@ -278,6 +278,9 @@ pub struct CopyReport {
     /// The first few paths of other people's files and directories at the target.
     #[serde(default)]
     pub foreign: Vec<String>,
+    /// The first few paths at which a check has found other contents.
+    #[serde(default)]
+    pub different: Vec<String>,
     /// The first few directories of Iceberg tables, whose metadata name files by absolute paths. `.` is the top.
     #[serde(default)]
     pub iceberg_tables: Vec<String>,

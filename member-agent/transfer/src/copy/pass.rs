@@ -351,6 +351,7 @@ fn report(
     };
     let meter = &shared.meter;
     let foreign = shared.listing.reported_as(Reason::Foreign, NAMED_PATHS as u32)?;
+    let different = shared.listing.reported_as(Reason::Different, NAMED_PATHS as u32)?;
     let tables = shared.listing.tables()?;
     let iceberg = tables.iter().filter(|(_, format)| format == ICEBERG).take(NAMED_PATHS);
     Ok(CopyReport {
@@ -374,6 +375,7 @@ fn report(
         stopped_by,
         files: shared.listing.store_report(&shared.blocks)?,
         foreign: foreign.into_iter().map(|file| file.path).collect(),
+        different: different.into_iter().map(|file| file.path).collect(),
         inventory: None,
     })
 }

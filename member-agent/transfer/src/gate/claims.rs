@@ -29,6 +29,9 @@ const MAX_BYTES: u64 = 1 << 20;
 const MAX_NESTED: usize = 32;
 /// How often a claim is read again because somebody has written it meanwhile.
 const ATTEMPTS: usize = 3;
+/// What is wrong with a folder that had copies and has no file.
+pub(crate) const UNMOUNTED: &str =
+    "it is empty or gone; mount its volume, or if that is lost, sync a dataset to it with --take-over";
 
 /// How a claim compares with what the hub knows.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,6 +39,8 @@ pub enum Comparison {
     Agrees,
     /// Neither a claim nor a file is there.
     Missing,
+    /// The claim is the copy's own, but lacks a pass that the hub knows of.
+    Behind,
     Conflicts {
         message: String,
         /// The copy is still what the hub thinks it is.
@@ -214,6 +219,9 @@ impl Records {
             if let Some((conflict, found)) = self.first_conflict(&seen.claims) {
                 return Err(self.refusal(target, conflict, found));
             }
+            if intent != Intent::Remove && self.is_unmounted(&seen).await? {
+                return Err(self.storage.bad(UNMOUNTED));
+            }
             if intent == Intent::Plan || !self.token.writes() {
                 return Ok(());
             }
@@ -222,6 +230,13 @@ impl Records {
                 written => return written,
             }
         }
+    }
+
+    /// Whether a folder that had this copy's claim has no file at all now. Writing would fill the disk below a mount point.
+    async fn is_unmounted(&self, seen: &Seen) -> Result<bool, TransferError> {
+        let had_claim = seen.claims.iter().any(|claim| self.token.is_own(claim));
+        let is_gone = had_claim && matches!(seen.stored, Stored::Absent) && self.storage.uri.starts_with("file://");
+        Ok(is_gone && !self.token.take_over && !has_files(&self.storage).await?)
     }
 
     pub(super) async fn compare(&self, target: &Location) -> Result<Comparison, TransferError> {
@@ -237,14 +252,18 @@ impl Records {
         if self.token.writes() {
             self.write(target, &seen, false).await?;
         }
-        Ok(Comparison::Agrees)
+        let is_behind = |found: &Claim| self.token.is_own(found) && found.changed_at < self.token.claim.changed_at;
+        Ok(match &seen.stored {
+            Stored::Present(Some(found), _) if is_behind(found) => Comparison::Behind,
+            _ => Comparison::Agrees,
+        })
     }
 
     /// Fails with [`TransferError::Changed`] if the store can tell that the stored claim is no longer the one that was seen.
     async fn write(&self, target: &Location, seen: &Seen, changes_files: bool) -> Result<(), TransferError> {
         let own = seen.claims.iter().filter(|found| self.token.is_own(found));
-        let earlier = own.map(|found| found.changed_at).max().unwrap_or_default();
         let claim = &self.token.claim;
+        let earlier = own.map(|found| found.changed_at).fold(claim.changed_at, u64::max);
         let claim = Claim { changed_at: if changes_files { claim.counter } else { earlier }, ..claim.clone() };
         let json =
             serde_json::to_vec_pretty(&claim).map_err(|error| TransferError::Build { why: error.to_string() })?;
@@ -307,7 +326,7 @@ impl Records {
     ) -> Result<Comparison, TransferError> {
         let _lock = self.journal.lock(&format!("description {}", journal_key(target))).lock_owned().await;
         let comparison = if update.number == 0 { self.compare(target).await? } else { Comparison::Agrees };
-        if comparison == Comparison::Agrees {
+        if matches!(comparison, Comparison::Agrees | Comparison::Behind) {
             description::write(&self.storage, &self.token.claim, update, blocks, fetch).await?;
         }
         Ok(comparison)

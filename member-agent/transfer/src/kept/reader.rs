@@ -43,6 +43,7 @@ pub struct KeptVersion {
     pub(super) copy: Arc<dyn Reader>,
     pub(super) area: Arc<dyn Reader>,
     name: String,
+    is_damaged: bool,
     blocks: BlockStore,
     fetcher: Box<dyn BlockFetcher>,
     entries: Cache<RelativePath, Entry>,
@@ -80,6 +81,7 @@ impl KeptVersion {
     ) -> Self {
         Self {
             name: format!("version {:.12} of {}", root.to_string(), copy.name()),
+            is_damaged: false,
             root,
             copy,
             area,
@@ -89,6 +91,12 @@ impl KeptVersion {
             places: Cache::new(KNOWN_FILES),
             hashers: Cache::new(KNOWN_FILES),
         }
+    }
+
+    /// For a copy with bad files: every file is checked by its digest before any part of it is returned.
+    #[must_use]
+    pub fn of_damaged_copy(self, is_damaged: bool) -> Self {
+        Self { is_damaged, ..self }
     }
 
     fn missing(&self, path: &RelativePath) -> TransferError {
@@ -132,19 +140,21 @@ impl KeptVersion {
         let (file, digest) = self.file(path).await?;
         let fits = |found: &Found| found.entry.totals().bytes == file.size;
         let in_copy = file_at(&*self.copy, path).await;
-        if let Some(found) = file_at(&*self.area, &name_of(digest)).await?.filter(fits) {
+        if let Some(found) = file_at(&*self.area, &name_of(digest)).await?.filter(fits)
+            && (!self.is_damaged || self.digest_of(&*self.area, &found).await? == digest)
+        {
             return Ok((self.area.clone(), found));
         }
         let found = in_copy?.filter(fits).ok_or_else(|| self.lost(path))?;
         let stored_time = self.copy.capabilities().stored_time(file.mtime_ns);
         let has_time = matches!(found.entry, Entry::File(there) if there.mtime_ns == stored_time);
-        if has_time || self.digest_in_copy(&found).await? == digest {
+        if (has_time && !self.is_damaged) || self.digest_of(&*self.copy, &found).await? == digest {
             return Ok((self.copy.clone(), found));
         }
         Err(self.lost(path))
     }
 
-    async fn digest_in_copy(&self, Found { path, tag, entry }: &Found) -> Result<Digest, TransferError> {
+    async fn digest_of(&self, place: &dyn Reader, Found { path, tag, entry }: &Found) -> Result<Digest, TransferError> {
         let (key, size) = ((path.clone(), tag.clone()), entry.totals().bytes);
         let hasher = self.hashers.get_or_insert_with(&key, || Ok::<_, TransferError>(Arc::default()))?;
         loop {
@@ -153,7 +163,7 @@ impl KeptVersion {
             if offset >= size {
                 return Ok(Digest::from_bytes(*hasher.finalize().as_bytes()));
             }
-            let data = self.copy.read(path, Some(tag), offset, HASH_STEP.min(size - offset)).await;
+            let data = place.read(path, Some(tag), offset, HASH_STEP.min(size - offset)).await;
             let data = data.map_err(|error| if has_moved(&error) { self.changed(path) } else { error })?;
             if blocking(move || Ok(hasher.update(&data).count())).await? == offset {
                 return Err(self.lost(path));

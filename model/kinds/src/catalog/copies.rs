@@ -91,6 +91,7 @@ table! {
         verified_at: Time "When it was last verified." = home.verified_time;
         kind: Text "`mirror` if it is updated in place, otherwise `copy`." = if home.mirror { "mirror" } else { "copy" };
         seen_at: Time "When it was last known to be there." = home.seen_time.max(Some(home.verified_time));
+        kept_bytes: Integer "The space that its restore points and tagged versions take, beyond `bytes`." = home.kept_bytes;
     }
 }
 
@@ -108,6 +109,7 @@ table! {
         reason: Text "`Protected`, `Copying`, or why it cannot be met." = ready.map(|it| &it.reason);
         message: Text "The details for the first datasets." = ready.map(|it| &it.message);
         creator: Text "The user who created it." = rule.metadata.creator();
+        keep_seconds: Integer "For how long it keeps restore points." = rule.spec.keep_seconds();
     }
 }
 

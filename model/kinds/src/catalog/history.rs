@@ -28,6 +28,9 @@ table! {
         aliases: Text "Its other roots, as a JSON array." = json(&version.aliases);
         digested: Integer "1 if every file's digest is known." = version.digested;
         in_use: Integer "1 if a mount, Placement or job has pinned it." = version.in_use;
+        restore_point: Integer "1 if the copies of a CopyRule keep it." = version.restore_point.is_some();
+        kept_until: Time "When the time of that restore point is over; null until the copies have moved on."
+            = version.restore_point.and_then(|point| point.expiry());
     }
 }
 

@@ -19,12 +19,15 @@ use crate::selector::LabelSelector;
 pub const MAX_COPIES: u32 = 16;
 /// The annotation of an operation of a rule or a drain: the name of the rule, which is empty for a drain.
 pub const FOR_RULE: &str = "fluvial.io/copy-rule";
+/// The annotation of such a sync that adds its version to those that the mirror keeps, and changes none of the mirror's own files.
+pub const KEEP_ONLY: &str = "fluvial.io/keep-only";
 
+const DEFAULT_KEEP: SignedDuration = SignedDuration::from_hours(7 * 24);
 const DEFAULT_REPLACE_AFTER: SignedDuration = SignedDuration::from_hours(1);
 const DEFAULT_VERIFY_EVERY: SignedDuration = SignedDuration::from_hours(7 * 24);
 
 object!(
-    /// A request to keep verified, current copies of datasets, with their tagged versions.
+    /// A request to keep verified, current copies of datasets, with their tagged versions and restore points.
     CopyRule,
     CopyRuleSpec,
     CopyRuleStatus
@@ -53,6 +56,17 @@ pub struct CopyRuleSpec {
     /// The pause between two listings of a source. By default it grows from 10 s to 10 min while nothing changes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub interval: Option<String>,
+    /// How long the copies keep earlier versions, thinned to about ten restore points. Defaults to `7d`; `0` keeps none.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "text_or_number")]
+    pub keep: Option<String>,
+}
+
+/// YAML makes a number of `keep: 0`.
+fn text_or_number<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
+    Ok(Option::<serde_json::Value>::deserialize(deserializer)?.map(|value| match value {
+        serde_json::Value::String(text) => text,
+        other => other.to_string(),
+    }))
 }
 
 /// Selects Storages by name or label. Selects all if empty.
@@ -101,6 +115,8 @@ pub struct RulePlan {
     pub bytes: u64,
     pub cost: Option<f64>,
     pub cost_per_month: Option<f64>,
+    /// For how long restore points are kept.
+    pub keep_seconds: u32,
     /// The first datasets.
     pub items: Vec<DatasetPlan>,
 }
@@ -113,6 +129,11 @@ pub struct DatasetPlan {
     /// Why there are too few copies.
     pub problem: Option<String>,
     pub copies: Vec<PlannedCopy>,
+    /// The Storages from which the rule would remove the copies that it has made.
+    pub removes: Vec<String>,
+    /// How many earlier versions are restore points now, and how many of them the rule would give up at once.
+    pub restore_points: u64,
+    pub expiring_restore_points: u64,
     /// Why each other Storage is not chosen.
     pub reasons: BTreeMap<String, String>,
 }
@@ -128,6 +149,8 @@ pub struct PlannedCopy {
     /// What is transferred at most, and its cost.
     pub bytes: u64,
     pub cost: Option<f64>,
+    /// The space for restore points and tagged versions, beyond the current one.
+    pub kept_bytes: u64,
     pub cost_per_month: Option<f64>,
 }
 
@@ -140,6 +163,17 @@ impl CopyRuleSpec {
     #[must_use]
     pub fn verify_every(&self) -> SignedDuration {
         duration(self.verify_every.as_ref()).unwrap_or(DEFAULT_VERIFY_EVERY)
+    }
+
+    /// For how long restore points are kept.
+    #[must_use]
+    pub fn keep_seconds(&self) -> u32 {
+        let keep = duration(self.keep.as_ref()).unwrap_or(DEFAULT_KEEP);
+        if self.keeps_none() { 0 } else { u32::try_from(keep.as_secs()).unwrap_or(u32::MAX) }
+    }
+
+    fn keeps_none(&self) -> bool {
+        self.keep.as_ref().is_some_and(|text| ["0", "0s", "0m", "0h", "0d"].contains(&text.trim()))
     }
 
     #[must_use]
@@ -211,6 +245,9 @@ impl Resource for CopyRule {
         {
             validate_duration(text.as_ref(), &at.key(field), errors);
         }
+        if !spec.keeps_none() {
+            validate_duration(spec.keep.as_ref(), &at.key("keep"), errors);
+        }
     }
 }
 
@@ -227,9 +264,12 @@ mod tests {
             CopyRule::from_value(&json!({ "spec": spec })).unwrap().validate(None, &mut errors);
             errors.0.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
         };
-        assert_eq!(problems(json!({ "datasets": { "names": ["d"] }, "copies": 2, "verifyEvery": "30d" })), "");
-        let found = problems(json!({ "spreadBy": "a b", "replaceAfter": "soon", "interval": "0s" }));
-        for field in ["datasets", "copies", "spreadBy", "replaceAfter", "interval"] {
+        assert_eq!(
+            problems(json!({ "datasets": { "names": ["d"] }, "copies": 2, "verifyEvery": "30d", "keep": 0 })),
+            ""
+        );
+        let found = problems(json!({ "spreadBy": "a b", "replaceAfter": "soon", "interval": "0s", "keep": 7 }));
+        for field in ["datasets", "copies", "spreadBy", "replaceAfter", "interval", "keep"] {
             assert!(found.contains(&format!("spec.{field}")), "{field}: {found}");
         }
     }

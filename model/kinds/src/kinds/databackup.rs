@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::backuprepository::SnapshotInfo;
-use super::dataset::history::validate_reference;
+use super::dataset::reference::validate_reference;
 use super::operation::{self, Operation, OperationKind, OperationStatus, Policy, RunAfter};
 use super::runtime::RunAs;
 use super::trigger::{self, Trigger};

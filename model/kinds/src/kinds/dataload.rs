@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::cachetiers::LoadTier;
 use super::datamigrate::DatasetRef;
-use super::dataset::history::validate_reference;
+use super::dataset::reference::validate_reference;
 use super::embedded::{Affinity, ResourceRequirements, Toleration};
 use super::operation::{self, Operation, OperationKind, OperationPhase, OperationStatus, Policy, Progress, RunAfter};
 use super::runtime::PodMetadata;

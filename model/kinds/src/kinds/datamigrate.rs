@@ -17,7 +17,7 @@ pub use self::plan::{ArchivedObjects, IdleMonth, Leg, LegKind, MigratePlan, Requ
 pub use self::sync::{
     CheckResult, CheckedCopy, Follow, FollowStatus, PassStatus, Polls, RecentRemovals, RelocatedTable, Removed,
 };
-use super::dataset::history::validate_reference;
+use super::dataset::reference::validate_reference;
 use super::embedded::{Affinity, ResourceRequirements, Toleration};
 use super::operation::{Operation, OperationKind, OperationStatus, Policy, RunAfter};
 use super::runtime::PodMetadata;
@@ -103,7 +103,7 @@ pub struct DataMigrateSpec {
     pub from: DataEnd,
     pub to: DataEnd,
     pub mode: MigrateMode,
-    /// The number, tag or root of the version to copy. By default it is what the sources have, or the version that the
+    /// The number, tag, root or time of the version to copy. By default it is what the sources have, or the version that the
     /// dataset is rolled back to.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub version: String,
@@ -141,13 +141,14 @@ pub struct DataMigrateSpec {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub undo: bool,
     /// With mode `cutover`: the source is gone, so a copy is verified and becomes the source as it is. Without `to.storage`, that is
-    /// the copy with the latest version.
+    /// the copy with the latest version. With `version`, the copy goes back to that one first, even if the source still answers.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub source_lost: bool,
     /// With mode `cutover`: how long the source may keep changing after the first pass. Defaults to 30.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deadline_seconds: Option<u32>,
     /// With mode `cutover`: switch although the source has entries that the dataset cannot hold, or tables that cannot be relocated.
+    /// With `sourceLost`: switch without the files that are lost in the copy.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub allow_left_out: bool,
     /// With mode `cutover`: write metadata that makes Iceberg tables read and write their new place.
@@ -502,11 +503,11 @@ impl DataMigrate {
         }
         validate_reference(&spec.version, &at.key("version"), errors);
         let copies_once = spec.mode.makes_new_copy() || (spec.mode == MigrateMode::Sync && spec.follow.is_none());
-        if !spec.version.is_empty() && (!copies_once || spec.from.dataset.is_none()) {
+        if !spec.version.is_empty() && (!(copies_once || spec.source_lost) || spec.from.dataset.is_none()) {
             errors.invalid(
                 &at.key("version"),
                 &spec.version,
-                "only a migration or a single sync of a dataset can name a version",
+                "only a migration or a single sync of a dataset can name a version, or a cutover with sourceLost (--source-lost)",
             );
         }
         for (StorageRef { path, .. }, at) in self.storage_fields() {
@@ -531,8 +532,8 @@ impl DataMigrate {
         {
             errors.push(&at.key("takeOver"), "needs mode sync or verify, and no schedule: it is consent for one time");
         }
-        if spec.dry_run && (spec.undo || spec.mode == MigrateMode::Verify) {
-            errors.push(&at.key("dryRun"), "must not be set for a verification or an undo");
+        if spec.dry_run && spec.mode == MigrateMode::Verify {
+            errors.push(&at.key("dryRun"), "must not be set for a verification");
         }
     }
 

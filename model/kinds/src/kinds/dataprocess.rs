@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use serde_with::skip_serializing_none;
 
-use super::dataset::history::{VersionId, reference_problem, split_reference};
+use super::dataset::history::VersionId;
+use super::dataset::reference::{reference_problem, split_reference};
 use super::embedded::{EnvVar, PodSpec, ResourceRequirements, Volume, VolumeMount};
 use super::operation::{self, Operation as _, OperationKind, OperationStatus, Policy, RunAfter};
 use super::runtime::PodMetadata;

@@ -8,6 +8,7 @@ pub mod history;
 mod home;
 mod outside;
 mod protection;
+pub mod reference;
 pub mod scanned;
 
 use std::collections::BTreeMap;
@@ -21,13 +22,14 @@ use serde_with::skip_serializing_none;
 
 pub use self::cutover::{Cutover, OldSources, Patterns};
 pub use self::description::{DescriptionEntry, DescriptionFailure, DescriptionStatus, DescriptionWrite};
-use self::history::{Rollback, UnknownVersion, Version, VersionId};
+use self::history::{Rollback, Version, VersionId};
 pub use self::home::{
-    ClaimStatus, ClaimWrite, Home, HomeState, IN_USE, KeepStatus, Maintenance, MaintenanceFailure, Removal, UNTRACKED,
-    WriteHold,
+    ClaimStatus, ClaimWrite, Home, HomeState, IN_USE, KeepStatus, Maintenance, MaintenanceFailure, Removal,
+    SOURCE_IS_MIRROR, UNTRACKED, WriteHold,
 };
 pub use self::outside::OutsidePlace;
 pub use self::protection::{CopyTask, Peak, Protection, RuleState};
+use self::reference::UnknownVersion;
 use super::absence::Absence;
 use super::embedded::{NodeSelector, Toleration};
 use super::runtime::RunAs;
@@ -345,7 +347,21 @@ impl DatasetStatus {
     /// # Errors
     /// If none does, or several.
     pub fn resolve(&self, reference: &str) -> Result<&Version, UnknownVersion> {
-        history::resolve(&self.versions, reference)
+        reference::by_name(&self.versions, reference)
+    }
+
+    /// [`Self::resolve`] for a reference that may also be a time. A tag goes before a time that is spelt the same.
+    ///
+    /// # Errors
+    /// If it names no version, or several.
+    pub fn resolve_at(&self, reference: &str, now: Timestamp) -> Result<&Version, UnknownVersion> {
+        let is_stored = |version: &Version| {
+            version.number == self.version || self.homes.iter().any(|home| home.has_files_of(version))
+        };
+        self.resolve(reference).or_else(|unknown| match reference::time(reference, now) {
+            Some(time) => reference::by_time(&self.versions, time, is_stored),
+            None => Err(unknown),
+        })
     }
 
     #[must_use]
@@ -383,6 +399,11 @@ impl DatasetStatus {
     pub fn kept_versions(&self) -> impl Iterator<Item = &Version> {
         let held = self.rollback.as_ref().map(|rollback| rollback.version);
         self.versions.iter().filter(move |it| !it.tags.is_empty() || it.in_use || Some(it.number) == held)
+    }
+
+    /// The versions whose bytes the copies of a CopyRule keep.
+    pub fn restore_points(&self) -> impl Iterator<Item = &Version> {
+        self.versions.iter().filter(|version| version.restore_point.is_some())
     }
 
     /// Whether `root` is the current version, an earlier one, or that of the last scan or of a home.

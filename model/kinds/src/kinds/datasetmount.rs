@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::dataset::history::validate_reference;
+use super::dataset::reference::validate_reference;
 use super::{FLUVIAL_GROUP, VERSION};
 use crate::field::{FieldErrors, Path};
 use crate::names::NameRule;

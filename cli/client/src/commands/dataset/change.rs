@@ -8,9 +8,9 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use fluvial_kinds::kinds::dataset::annotations;
-use fluvial_kinds::kinds::{Dataset, DatasetMount, Mount, OPERATIONS, Placement};
-use fluvial_kinds::meta::LAST_APPLIED;
-use fluvial_kinds::resource::Resource as _;
+use fluvial_kinds::kinds::{CopyRule, Dataset, DatasetMount, Mount, OPERATIONS, Placement};
+use fluvial_kinds::meta::{LAST_APPLIED, ObjectMeta};
+use fluvial_kinds::resource::{KindInfo, Resource as _};
 use http::Method;
 use kube::Client;
 use serde_json::json;
@@ -182,7 +182,34 @@ async fn check_unused(client: &Client, dataset: &Dataset) -> Result<()> {
     Ok(())
 }
 
-/// Moves shares, placements and copies to the new dataset, and deletes the old one.
+/// Replaces the old name among the datasets of a Placement or CopyRule.
+async fn rename_in(
+    client: &Client,
+    info: &KindInfo,
+    object: &ObjectMeta,
+    mut names: Vec<String>,
+    (old, new): (&Dataset, &Dataset),
+) -> Result<()> {
+    let (old, new) = (&old.metadata.name, &new.metadata.name);
+    if names.contains(old) {
+        names.retain(|other| other != old && other != new);
+        names.push(new.clone());
+        let path = objects::path(info, &object.namespace, Some(&object.name));
+        let patch = json!({ "spec": { "datasets": { "names": names } } });
+        client::write(client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await?;
+    }
+    Ok(())
+}
+
+/// Has the rules that name a dataset protect it under its new name. It must have its copies first, or they would make others.
+async fn rename_in_rules(client: &Client, old: &Dataset, new: &Dataset) -> Result<()> {
+    for rule in objects::list::<CopyRule>(client, &old.metadata.namespace).await? {
+        rename_in(client, &CopyRule::INFO, &rule.metadata, rule.spec.datasets.names, (old, new)).await?;
+    }
+    Ok(())
+}
+
+/// Moves shares, placements, copies and rules to the new dataset, and deletes the old one.
 async fn replace(client: &Client, old: &Dataset, new: &Dataset) -> Result<()> {
     let (namespace, name) = (&old.metadata.namespace, &old.metadata.name);
     match Shares::read(client, old).await {
@@ -198,14 +225,7 @@ async fn replace(client: &Client, old: &Dataset, new: &Dataset) -> Result<()> {
         Err(error) => return Err(error),
     }
     for placement in objects::list::<Placement>(client, namespace).await? {
-        let mut names = placement.spec.datasets.names;
-        if names.contains(name) {
-            names.retain(|other| other != name && *other != new.metadata.name);
-            names.push(new.metadata.name.clone());
-            let path = objects::path(&Placement::INFO, namespace, Some(&placement.metadata.name));
-            let patch = json!({ "spec": { "datasets": { "names": names } } });
-            client::write(client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await?;
-        }
+        rename_in(client, &Placement::INFO, &placement.metadata, placement.spec.datasets.names, (old, new)).await?;
     }
     if let Some(status) = old.status.as_ref().filter(|it| !it.homes.is_empty() || !it.versions.is_empty()) {
         let copies = format!("{}/copies", path(namespace, name)?);
@@ -216,6 +236,11 @@ async fn replace(client: &Client, old: &Dataset, new: &Dataset) -> Result<()> {
             }
             outcome => _ = outcome.context("transferring its copies and history")?,
         }
+    }
+    match rename_in_rules(client, old, new).await {
+        Err(error) if client::is_forbidden(&error) && old.status.as_ref().is_none_or(|it| it.protection.is_none()) => {}
+        Err(error) => eprintln!("warning: rules that name \"{name}\" no longer protect it: {error:#}"),
+        Ok(()) => {}
     }
     delete::remove(client, &path(namespace, name)?).await.map(drop)
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use fluvial_kinds::kinds::dataset::history::split_reference;
-use fluvial_kinds::kinds::dataset::{annotations, scanned};
+use fluvial_kinds::kinds::dataset::reference::split_reference;
+use fluvial_kinds::kinds::dataset::{SOURCE_IS_MIRROR, annotations, scanned};
 use fluvial_kinds::kinds::{Dataset, DatasetStatus};
 use fluvial_kinds::meta::ConditionStatus;
 use fluvial_kinds::resource::Resource as _;
@@ -42,7 +42,11 @@ pub(super) async fn wait_for_scan(
     request: &str,
 ) -> Result<DatasetStatus> {
     let scan = Box::pin(scanned(client, namespace, name, within, request));
-    interruptible(&format!("dataset {name} -n {namespace}"), scan).await
+    let status = interruptible(&format!("dataset {name} -n {namespace}"), scan).await?;
+    for condition in status.conditions.iter().filter(|condition| condition.kind == SOURCE_IS_MIRROR) {
+        eprintln!("warning: {}", output::plain(&condition.message));
+    }
+    Ok(status)
 }
 
 /// Waits until a dataset is scanned; for the given `request`, unless that is empty. Tolerates brief hub outages.

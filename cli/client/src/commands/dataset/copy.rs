@@ -10,13 +10,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail, ensure};
 use clap::Args;
-use fluvial_kinds::kinds::dataset::history::split_reference;
+use fluvial_kinds::kinds::dataset::reference::{split_path, split_reference};
 use kube::Client;
 
 use self::download::Download;
 use self::upload::Upload;
 use super::common;
-use super::tree::split_dataset_path;
 use crate::args::Namespace;
 use crate::output;
 
@@ -38,7 +37,7 @@ pub struct Arguments {
 
 /// The `NAME[@REF]` and the path, if the text can be `NAME[@REF][:PATH]`.
 fn in_dataset(text: &str) -> Option<(&str, &str)> {
-    let (dataset, path) = split_dataset_path(text);
+    let (dataset, path) = split_path(text);
     let (name, _) = split_reference(dataset);
     (!name.is_empty() && !name.contains(['/', '.'])).then_some((dataset, path))
 }

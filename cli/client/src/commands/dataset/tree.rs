@@ -3,6 +3,7 @@
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use fluvial_base::manifest::Root;
+use fluvial_kinds::kinds::dataset::reference::split_path;
 use http::Method;
 use kube::Client;
 use kube::client::Body;
@@ -19,7 +20,7 @@ pub(super) const PAGE: &str = "10000";
 
 #[derive(Debug, Args)]
 pub struct Ls {
-    /// A dataset, a version's number, tag or root, and a directory.
+    /// A dataset, a version's number, tag, root or time, and a directory.
     #[arg(value_name = "NAME[@REF][:PATH]")]
     place: String,
     /// Show mode, size and modification time.
@@ -39,7 +40,7 @@ pub struct Ls {
 
 #[derive(Debug, Args)]
 pub struct Cat {
-    /// A dataset, a version's number, tag or root, and a file.
+    /// A dataset, a version's number, tag, root or time, and a file.
     #[arg(value_name = "NAME[@REF][:PATH]")]
     name: String,
     /// A file in it.
@@ -74,12 +75,8 @@ pub struct Diff {
     output: Listing,
 }
 
-pub(super) fn split_dataset_path(text: &str) -> (&str, &str) {
-    text.split_once(':').unwrap_or((text, ""))
-}
-
 pub(super) async fn ls(client: &Client, arguments: Ls) -> Result<()> {
-    let (name, directory) = split_dataset_path(&arguments.place);
+    let (name, directory) = split_path(&arguments.place);
     let (name, reference) = name_and_version(name, arguments.root.as_deref())?;
     let url = format!("{}/tree", path(arguments.namespace.of(client), name)?);
     let mut version = reference.map(str::to_owned);
@@ -158,7 +155,7 @@ fn line(item: &Value, long: bool) -> String {
 pub(super) async fn cat(client: &Client, arguments: Cat) -> Result<()> {
     let (name, file) = match &arguments.path {
         Some(path) => (arguments.name.as_str(), path.as_str()),
-        None => split_dataset_path(&arguments.name),
+        None => split_path(&arguments.name),
     };
     if file.is_empty() {
         bail!("a file is required: fluvial dataset cat {name} PATH");
@@ -283,8 +280,8 @@ mod tests {
 
     #[test]
     fn argument_splits_into_dataset_and_path() {
-        assert_eq!(split_dataset_path("d"), ("d", ""));
-        assert_eq!(split_dataset_path("d:a:b/c"), ("d", "a:b/c"));
+        assert_eq!(split_path("d"), ("d", ""));
+        assert_eq!(split_path("d:a:b/c"), ("d", "a:b/c"));
         assert_eq!(joined("", "a"), "a");
         assert_eq!(joined("a", "b"), "a/b");
         assert_eq!(joined("a", ""), "a");

@@ -61,7 +61,7 @@ pub enum Command {
 
 #[derive(Debug, Args)]
 pub struct Target {
-    /// A dataset, and a version's number, tag or root.
+    /// A dataset, and a version's number, tag, root or time.
     #[arg(value_name = "NAME[@REF]")]
     dataset: String,
     #[command(flatten)]
@@ -88,8 +88,8 @@ pub(super) async fn run(client: &Client, command: &Command) -> Result<()> {
     let history = History { client, name, path: path(target.namespace.of(client), name)?, output: target.output };
     match command {
         Command::Versions(_) => {
-            let versions = history.get("versions", version).await?["items"].take();
-            history.print(&version_table(&versions)?, &versions)
+            let answer = history.get("versions", version).await?;
+            history.print(&(version_table(&answer["items"])? + &kept_space(&answer["keptBytes"])), &answer["items"])
         }
         Command::Tag { tag, force, timeout, .. } => history.tag(tag, version, *force, *timeout).await,
         Command::Untag { tag, .. } => {
@@ -191,7 +191,16 @@ fn version_table(answer: &Value) -> Result<String> {
             ([], false) => "none".to_owned(),
             (storages, _) => storages.join(","),
         };
-        let states = [(info.current, "current"), (info.held, "rolled back"), (version.in_use, "in use")];
+        let restore_point = match info.kept_until {
+            Some(expiry) => format!("restore point until {expiry:.0}"),
+            None => "restore point".to_owned(),
+        };
+        let states = [
+            (info.current, "current"),
+            (info.held, "rolled back"),
+            (version.in_use, "in use"),
+            (version.restore_point.is_some(), &restore_point),
+        ];
         vec![
             version.number.to_string(),
             format!("{:.0}", version.time),
@@ -205,7 +214,18 @@ fn version_table(answer: &Value) -> Result<String> {
         ]
     };
     let headings = ["VERSION", "TIME", "ROOT", "FILES", "SIZE", "CAUSE", "TAGS", "COPIES", "NOTE"];
+    let untagged = versions.iter().filter(|info| info.version.tags.is_empty());
+    untagged.filter_map(|info| info.warning.as_ref()).for_each(|why| eprintln!("warning: {}", output::plain(why)));
     Ok(output::table(&headings.map(str::to_owned), versions.iter().enumerate().map(row).collect(), &[3, 4]))
+}
+
+/// The line below the table, if earlier versions take any space.
+fn kept_space(by_storage: &Value) -> String {
+    let in_storage = |(storage, bytes): (&String, &Value)| {
+        Some(format!("{} in {}", output::bytes(bytes.as_u64()?), output::plain(storage)))
+    };
+    let all: Vec<String> = by_storage.as_object().into_iter().flatten().filter_map(in_storage).collect();
+    if all.is_empty() { String::new() } else { format!("\nrestore points and tagged versions take {}", all.join(", ")) }
 }
 
 fn lineage_text(name: &str, lineage: &Lineage) -> String {

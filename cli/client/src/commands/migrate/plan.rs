@@ -22,7 +22,7 @@ pub(super) async fn show(
     status: &DataMigrateStatus,
     form: output::Form,
 ) -> Result<()> {
-    if request.spec.source_lost {
+    if request.spec.source_lost || request.spec.undo {
         if status.operation.phase != OperationPhase::Complete {
             bail!("the dataset cannot be cut over: {}: {}", status.operation.reason, status.operation.message);
         }

@@ -60,6 +60,12 @@ pub(super) async fn run(client: &Client, Adopt { name, dry_run, output: form }: 
     ended?;
     let count = |outcome: &str| copies.iter().filter(|copy| copy.outcome == outcome).count() as u64;
     let (adopted, known) = (count(ADOPTED), count(KNOWN));
+    if adopted > 0 {
+        eprintln!(
+            "warning: adopted copies pass to this fleet; if the fleet that made them still runs, it can no longer update or \
+             repair them"
+        );
+    }
     if form == Form::Table {
         let (adopted_copies, verb) = (output::count(adopted, "copy", "copies"), if dry_run { "would be " } else { "" });
         let advice =

@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use fluvial_kinds::kinds::DatasetStatus;
-use fluvial_kinds::kinds::dataset::history::{UnknownVersion, Version};
+use fluvial_kinds::kinds::dataset::history::Version;
+use fluvial_kinds::kinds::dataset::reference::UnknownVersion;
 use fluvial_kinds::names::printable;
 
 use super::heads::{self, DatasetName, Head};
@@ -107,7 +108,7 @@ impl Scope {
                 continue;
             }
             let message = |error| format!("dataset {}/{} {error}", head.name.0, head.name.1);
-            match status.resolve(value) {
+            match status.resolve_at(value, jiff::Timestamp::now()) {
                 Ok(found) => {
                     self.references.insert(value.clone(), None);
                     versions.retain(|version| version.number == found.number);
@@ -144,7 +145,7 @@ impl Scope {
         let literal = self.conditions.0.iter().filter(|condition| condition.is_literal).cloned().collect();
         let mut all = Self::new(&self.reading, Conditions(literal), None)?;
         while let Some(head) = all.next_dataset()? {
-            if self.reading.status(&head.name)?.resolve(&reference).is_ok() {
+            if self.reading.status(&head.name)?.resolve_at(&reference, jiff::Timestamp::now()).is_ok() {
                 lock(&self.reading.known_references).insert(reference);
                 return Ok(true);
             }

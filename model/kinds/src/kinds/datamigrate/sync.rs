@@ -174,6 +174,9 @@ pub struct PassStatus {
     pub deadline: Option<Timestamp>,
     /// The result of a cutover that has switched, and waits for the scan of its new source.
     pub result: Option<String>,
+    /// What the result of an undo says of the place and the version that it has left.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub remark: String,
     /// It has relocated its tables since.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub relocated: bool,

@@ -1,16 +1,8 @@
-//! ⑧ A dataset's versions, and the references that name them.
+//! ⑧ A dataset's versions, with their restore points and their lineage.
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use thiserror::Error;
-
-use crate::field::{FieldErrors, Path};
-use crate::names::printable;
-
-/// The fewest digits that are taken for the beginning of a root.
-pub const MIN_ROOT_PREFIX: usize = 6;
-const MAX_REFERENCE_BYTES: usize = 128;
 
 /// One content that a dataset has had.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -50,9 +42,36 @@ pub struct Version {
     /// A mount, Placement or job has pinned it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub in_use: bool,
+    /// Set while the copies of a CopyRule keep its bytes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restore_point: Option<RestorePoint>,
     /// The jobs that wrote it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub made_by: Vec<Producer>,
+}
+
+/// When the copies of a CopyRule had a version, and for how long they keep it afterwards.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct RestorePoint {
+    /// When the first copy had it.
+    #[schemars(with = "crate::schema::Time")]
+    pub protected_time: Timestamp,
+    /// When the copies moved on to another version.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<crate::schema::Time>")]
+    pub superseded_time: Option<Timestamp>,
+    /// The rule's `keep`, which counts from then.
+    pub keep_seconds: u32,
+}
+
+impl RestorePoint {
+    /// When its time is over. That of the version which the copies have now has not begun.
+    #[must_use]
+    pub fn expiry(&self) -> Option<Timestamp> {
+        let keep = SignedDuration::from_secs(self.keep_seconds.into());
+        Some(self.superseded_time?.checked_add(keep).unwrap_or(Timestamp::MAX))
+    }
 }
 
 /// [`Version::listing`] for the root of a manifest without digests.
@@ -156,9 +175,13 @@ pub struct VersionInfo {
     pub held: bool,
     /// The Storages that have its bytes.
     pub kept_in: Vec<String>,
+    /// For a restore point: when its time is over.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<crate::schema::Time>")]
+    pub kept_until: Option<Timestamp>,
     /// By the catalog, a copy or the sources have its bytes.
     pub readable: bool,
-    /// Why its tags do not keep its bytes, or are not yet known to.
+    /// Why its tags do not keep its bytes, or are not yet known to; or that its files may have been corrupted since.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
     /// The warning will be settled by an operation that is running.
@@ -192,85 +215,4 @@ pub struct Rollback {
     pub version: u64,
     #[schemars(with = "crate::schema::Time")]
     pub time: Timestamp,
-}
-
-/// Why a reference names no version. The text continues a sentence that begins with the dataset.
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
-pub enum UnknownVersion {
-    #[error("has no version \"{}\": `fluvial dataset versions` lists the numbers, tags and roots", printable(.0))]
-    NotFound(String),
-    #[error("has no tag \"{}\": `fluvial dataset versions` lists its tags", printable(.0))]
-    NoTag(String),
-    #[error("has no version {0} any more: it had no tag, and has left the history")]
-    Expired(u64),
-    #[error("has several versions whose roots begin with {0}: give more digits")]
-    Ambiguous(String),
-}
-
-/// The version with this number or tag, or with a root that begins so.
-pub(super) fn resolve<'a>(versions: &'a [Version], reference: &str) -> Result<&'a Version, UnknownVersion> {
-    // A root may begin with zeros, and a number does not.
-    let number = reference.parse::<u64>().ok().filter(|_| !reference.starts_with(['0', '+']));
-    let is_named = |it: &&Version| Some(it.number) == number || it.tags.iter().any(|tag| tag == reference);
-    if let Some(version) = versions.iter().find(is_named) {
-        return Ok(version);
-    }
-    if let Some(number) = number.filter(|number| versions.last().is_some_and(|last| *number < last.number)) {
-        return Err(UnknownVersion::Expired(number));
-    }
-    let prefix = reference.to_ascii_lowercase();
-    let has_prefix =
-        |it: &&Version| prefix.len() >= MIN_ROOT_PREFIX && it.roots().any(|root| root.starts_with(&prefix));
-    let mut found = versions.iter().filter(has_prefix);
-    match (found.next(), found.next()) {
-        (Some(version), None) => Ok(version),
-        (Some(_), Some(_)) => Err(UnknownVersion::Ambiguous(prefix)),
-        (None, _) => Err(UnknownVersion::NotFound(reference.to_owned())),
-    }
-}
-
-/// Splits `NAME` or `NAME@REF`. After a bare `@` the reference is empty, and so invalid.
-#[must_use]
-pub fn split_reference(text: &str) -> (&str, Option<&str>) {
-    text.split_once('@').map_or((text, None), |(name, reference)| (name, Some(reference)))
-}
-
-/// Why no version can have this name.
-#[must_use]
-pub fn reference_problem(reference: &str) -> Option<&'static str> {
-    let is_valid = reference.len() <= MAX_REFERENCE_BYTES
-        && reference.starts_with(|c: char| c.is_ascii_alphanumeric())
-        && reference.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
-    (!is_valid).then_some("must be up to 128 letters, digits, '.', '_' and '-', and begin with a letter or digit")
-}
-
-/// Checks a spec's `version`, which may be empty.
-pub fn validate_reference(reference: &str, at: &Path, errors: &mut FieldErrors) {
-    if let Some(problem) = reference_problem(reference).filter(|_| !reference.is_empty()) {
-        errors.invalid(at, reference, format!("a version's number, tag or root {problem}"));
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_reference_names_one_version_or_none() {
-        let version = |number, root: &str| Version { number, root: root.into(), ..Version::default() };
-        let versions = [
-            Version { tags: vec!["v1".into()], aliases: vec!["0000039f".into()], ..version(1, "abcdef01") },
-            version(3, "abcdef23"),
-            version(4, "12345678"),
-        ];
-        let number = |reference| resolve(&versions, reference).map(|version| version.number);
-        for (reference, expected) in [("3", 3), ("v1", 1), ("ABCDEF2", 3), ("000003", 1), ("123456", 4)] {
-            assert_eq!(number(reference), Ok(expected), "{reference}");
-        }
-        assert_eq!(number("2"), Err(UnknownVersion::Expired(2)));
-        assert_eq!(number("abcdef"), Err(UnknownVersion::Ambiguous("abcdef".into())));
-        for unknown in ["", "0", "5", "+3", "v3", "V1", "12345", "latest"] {
-            assert_eq!(number(unknown), Err(UnknownVersion::NotFound(unknown.into())));
-        }
-    }
 }

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
 use super::description::DescriptionStatus;
+use super::history::Version;
 use crate::kinds::absence::Absence;
 use crate::kinds::storage::Storage;
 use crate::uri::Uri;
@@ -17,6 +18,8 @@ use crate::uri::Uri;
 pub const UNTRACKED: &str = "UntrackedCopies";
 /// Its reason if the last of them was not removed because the place is somebody else's.
 pub const IN_USE: &str = "InUse";
+/// The condition of a Dataset whose source lies in another dataset's mirror.
+pub const SOURCE_IS_MIRROR: &str = "SourceIsMirror";
 
 /// Whether a home may be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -145,6 +148,19 @@ impl Home {
         self.holds(root) && !self.keeping.damaged.contains_key(root)
     }
 
+    /// Whether it has or keeps a version, in whatever state. Some of its files may be lost or cannot be reached.
+    #[must_use]
+    pub fn has_files_of(&self, version: &Version) -> bool {
+        let has = |root: &str| self.root == root || self.kept.iter().any(|kept| kept == root);
+        self.state != HomeState::Removing && version.roots().any(has)
+    }
+
+    /// Whether all of a version can be read from it now.
+    #[must_use]
+    pub fn supplies(&self, version: &Version) -> bool {
+        self.absence.is_none() && version.roots().any(|root| self.holds_whole(root))
+    }
+
     /// Whether its own files are this version.
     #[must_use]
     pub fn is_ready_with(&self, root: &str) -> bool {
@@ -182,6 +198,9 @@ pub struct KeepStatus {
     /// The kept roots that lack files, each with the path of one.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub damaged: BTreeMap<String, String>,
+    /// The tagged versions of which it was found to lack files, each with the roots that it had then.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub lacking: BTreeMap<String, Vec<String>>,
     /// The mirror is the whole Storage, so nothing can be set aside.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub fills_storage: bool,
@@ -223,6 +242,12 @@ pub struct ClaimStatus {
     pub unconfirmed: bool,
     /// Why the copy is no longer this dataset's. Nothing is written to it until it is taken over.
     pub conflict: Option<String>,
+    /// The conflict is that the copy was ahead of a restored hub, which has taken its newer description since.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub caught_up: bool,
+    /// Its Storage has been away, and may have come back with older contents. The record is yet to be compared.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_returned: bool,
     /// A user has taken it over, which the record does not say yet.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub taken_over: bool,
@@ -264,6 +289,9 @@ pub struct Maintenance {
     /// The home, as `STORAGE=URI`, from which the versions in `imports` are taken over.
     pub from: String,
     pub imports: Vec<String>,
+    /// In place of all that: the versions to compare with the home's manifest, to see whether it has their files.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub candidates: Vec<String>,
 }
 
 /// Why the last maintenance failed.

@@ -13,11 +13,13 @@ pub struct Protection {
     pub rules: Vec<RuleState>,
     /// The version that all copies are brought to. A later one is taken on once one of them has it.
     pub version: u64,
-    /// The version before it, unless a user's own sync has brought this one.
+    /// The version before it, unless a user has accepted this one with a sync or a cutover.
     pub previous: u64,
     /// The number of its files.
     pub files: u64,
     pub peak: Option<Peak>,
+    /// Set while the copies do not follow a change that looks like damage: what it is, and how to accept it or to go back.
+    pub alarm: Option<String>,
     /// The value of `scansAnswered` from which a new rule can be met.
     pub awaited_scan: u64,
     /// The latest operation for each Storage.
@@ -92,6 +94,12 @@ pub struct CopyTask {
 }
 
 impl Protection {
+    /// Whether a CopyRule has chosen this Storage.
+    #[must_use]
+    pub fn has_chosen(&self, storage: &str) -> bool {
+        self.rules.iter().any(|state| !state.rule.is_empty() && state.storages.iter().any(|name| name == storage))
+    }
+
     /// The most copies that a CopyRule asks for.
     #[must_use]
     pub fn wanted(&self) -> Option<u32> {

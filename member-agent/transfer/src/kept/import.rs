@@ -1,0 +1,111 @@
+//! Adds versions to those that a copy keeps: from another place, or from the files that the copy has already.
+
+use std::cmp::Ordering;
+use std::sync::OnceLock;
+
+use fluvial_base::manifest::{Built, Digest, Entry, File, RelativePath, Root, TreeBuilder, walk};
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+
+use super::area::Method;
+use super::keeper::{Inventory, Keep, Keeper};
+use crate::backend::Reader;
+use crate::gate::Permit;
+use crate::listing::{Listed, built};
+use crate::{BlockStore, TransferError};
+
+/// Writes into the permitted area the files in which the version `root` differs from `base`, the manifest of the area's copy. They are
+/// read at their paths in `source`. A file that is lost there does not stop the others.
+///
+/// # Errors
+/// Backend errors, or a missing block. The same call resumes.
+pub fn import<'a>(
+    permit: &'a Permit,
+    root: Root,
+    base: Root,
+    source: &'a dyn Reader,
+    blocks: &'a BlockStore,
+) -> BoxFuture<'a, Result<Inventory, TransferError>> {
+    async move {
+        let keeper = &Keeper::open(&Keep { area: permit.target().clone(), roots: vec![root] }, blocks)?;
+        let lost = &OnceLock::new();
+        let fetch = |row: Listed, digest| {
+            async move {
+                if !import_file(keeper, source, &row.path, digest).await? {
+                    lost.get_or_init(|| row.path.to_string());
+                }
+                Ok(true)
+            }
+            .boxed()
+        };
+        let missing = keeper.first_missing(root, base, fetch).await?.or_else(|| lost.get().cloned());
+        Ok(Inventory { bytes: keeper.list().await?.sums()?.bytes, versions: vec![(root, missing)] })
+    }
+    .boxed()
+}
+
+/// Returns whether the area has the file afterwards. It is read for its digest first, so that no name in the area has other bytes.
+async fn import_file(
+    keeper: &Keeper,
+    source: &dyn Reader,
+    path: &RelativePath,
+    digest: Digest,
+) -> Result<bool, TransferError> {
+    let _lock = keeper.lock(digest).await;
+    if keeper.has_verified(digest).await? {
+        return Ok(true);
+    }
+    let found = match keeper.area.verified(source, path, digest).await {
+        Ok(Some(found)) => found,
+        Err(error) if !is_lost(&error) => return Err(error),
+        _ => return Ok(false),
+    };
+    keeper.area.store(source, &found, digest, Method::Copy).await?;
+    keeper.index.set_stored(digest).map(|()| true)
+}
+
+/// Whether a read has failed because the source no longer has the file's bytes. A relay passes that on as a change or a refusal.
+const fn is_lost(error: &TransferError) -> bool {
+    use TransferError::{Changed, DigestMismatch, NotFound, NotKept, Server};
+    matches!(
+        error,
+        NotKept { .. } | DigestMismatch { .. } | NotFound { .. } | Changed { .. } | Server { status: 400, .. }
+    )
+}
+
+/// The manifest `root` with all digests, if `base` has each of its files at the same path. Where `root` lacks a digest, the size and
+/// the time must be the same, as for a scan. Blocks the thread.
+///
+/// # Errors
+/// If a block is missing or cannot be stored.
+pub fn covered_by(root: Root, base: Root, blocks: &BlockStore) -> Result<Option<Built>, TransferError> {
+    let unreadable = |source| TransferError::Manifest { op: "compare a version with a copy", source };
+    let mut tree = TreeBuilder::new(|_, bytes: Vec<u8>| blocks.put(&bytes).map(drop));
+    let mut present = walk(base, blocks.getter());
+    for entry in walk(root, blocks.getter()) {
+        let (path, mut entry) = entry.map_err(unreadable)?;
+        if let Entry::File(file) = &mut entry {
+            let there = loop {
+                let Some((at, there)) = present.next().transpose().map_err(unreadable)? else { break None };
+                match at.cmp(&path) {
+                    Ordering::Less => {}
+                    Ordering::Equal => break Some(there),
+                    Ordering::Greater => break None,
+                }
+            };
+            match there {
+                Some(Entry::File(there)) if is_same(file, &there) => file.digest = there.digest,
+                _ => return Ok(None),
+            }
+        }
+        tree.push(&path, entry).map_err(built)?;
+    }
+    tree.finish().map(Some).map_err(built)
+}
+
+fn is_same(wanted: &File, there: &File) -> bool {
+    match wanted.digest {
+        Some(digest) => there.digest == Some(digest),
+        None => there.digest.is_some() && (wanted.size, wanted.mtime_ns) == (there.size, there.mtime_ns),
+    }
+}

@@ -1,0 +1,219 @@
+//! ① The references that name a version: a number, a tag, a root or a time.
+
+use jiff::tz::TimeZone;
+use jiff::{SignedDuration, Timestamp, civil};
+use thiserror::Error;
+
+use super::history::Version;
+use crate::display::parse_duration;
+use crate::field::{FieldErrors, Path};
+use crate::names::printable;
+
+/// The fewest digits that are taken for the beginning of a root.
+pub const MIN_ROOT_PREFIX: usize = 6;
+const MAX_REFERENCE_BYTES: usize = 128;
+
+/// Why a reference names no version. The text continues a sentence that begins with the dataset.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub enum UnknownVersion {
+    #[error("has no version \"{}\": `fluvial dataset versions` lists the numbers, tags and roots", printable(.0))]
+    NotFound(String),
+    #[error("has no tag \"{}\": `fluvial dataset versions` lists its tags", printable(.0))]
+    NoTag(String),
+    #[error("has no version {0} any more: it had no tag, and has left the history")]
+    Expired(u64),
+    #[error("has several versions whose roots begin with {0}: give more digits")]
+    Ambiguous(String),
+    #[error("has no version from {asked:.0} or before: its oldest is from {oldest:.0}")]
+    TooEarly { asked: Timestamp, oldest: Timestamp },
+}
+
+/// The version with this number or tag, or with a root that begins so.
+pub(super) fn by_name<'a>(versions: &'a [Version], reference: &str) -> Result<&'a Version, UnknownVersion> {
+    // A root may begin with zeros, and a number does not.
+    let number = reference.parse::<u64>().ok().filter(|_| !reference.starts_with(['0', '+']));
+    let is_named = |it: &&Version| Some(it.number) == number || it.tags.iter().any(|tag| tag == reference);
+    if let Some(version) = versions.iter().find(is_named) {
+        return Ok(version);
+    }
+    if let Some(number) = number.filter(|number| versions.last().is_some_and(|last| *number < last.number)) {
+        return Err(UnknownVersion::Expired(number));
+    }
+    let prefix = reference.to_ascii_lowercase();
+    let has_prefix =
+        |it: &&Version| prefix.len() >= MIN_ROOT_PREFIX && it.roots().any(|root| root.starts_with(&prefix));
+    let mut found = versions.iter().filter(has_prefix);
+    match (found.next(), found.next()) {
+        (Some(version), None) => Ok(version),
+        (Some(_), Some(_)) => Err(UnknownVersion::Ambiguous(prefix)),
+        (None, _) => Err(UnknownVersion::NotFound(reference.to_owned())),
+    }
+}
+
+/// The newest version from `time` or before whose bytes are stored. If there is none, it is the one that was current then.
+pub(super) fn by_time(
+    versions: &[Version],
+    time: Timestamp,
+    is_stored: impl Fn(&Version) -> bool,
+) -> Result<&Version, UnknownVersion> {
+    // Lists show whole seconds, and a time that is taken from one must name its version.
+    let existed = |it: &&Version| match time.subsec_nanosecond() {
+        0 => it.time.as_second() <= time.as_second(),
+        _ => it.time <= time,
+    };
+    let rank = |it: &&Version| {
+        let last_current = it.replaced_time.map_or(time, |replaced| replaced.min(time));
+        (is_stored(it), last_current, it.time, it.number)
+    };
+    versions.iter().filter(existed).max_by_key(rank).ok_or_else(|| match versions.iter().map(|it| it.time).min() {
+        Some(oldest) => UnknownVersion::TooEarly { asked: time, oldest },
+        None => UnknownVersion::NotFound(format!("{time:.0}")),
+    })
+}
+
+/// The time that `2026-12-30`, `2026-12-30T08:00` or `2026-12-30T08:00:00+01:00` names. Without an offset it is in UTC.
+fn absolute_time(reference: &str) -> Option<Timestamp> {
+    // A date without dashes would be a version's number.
+    if reference.as_bytes().get(4) != Some(&b'-') {
+        return None;
+    }
+    let in_utc = || TimeZone::UTC.to_timestamp(reference.parse::<civil::DateTime>().ok()?).ok();
+    reference.parse().ok().or_else(in_utc)
+}
+
+/// The time that a reference names: an absolute one, `yesterday`, or a duration such as `2h-ago`.
+pub(super) fn time(reference: &str, now: Timestamp) -> Option<Timestamp> {
+    let age = match reference {
+        "yesterday" => Some(SignedDuration::from_hours(24)),
+        _ => reference.strip_suffix("-ago").and_then(parse_duration),
+    };
+    age.and_then(|age| now.checked_sub(age).ok()).or_else(|| absolute_time(reference))
+}
+
+/// Splits `NAME` or `NAME@REF`. After a bare `@` the reference is empty, and so invalid.
+#[must_use]
+pub fn split_reference(text: &str) -> (&str, Option<&str>) {
+    text.split_once('@').map_or((text, None), |(name, reference)| (name, Some(reference)))
+}
+
+/// Splits `NAME[@REF][:PATH]` before the path. The colons of a time of day belong to the reference.
+#[must_use]
+pub fn split_path(text: &str) -> (&str, &str) {
+    let Some(first) = text.find(':') else { return (text, "") };
+    let ends_time = |end: &usize| match split_reference(&text[..*end]) {
+        (name, Some(reference)) => name.len() < first && absolute_time(reference).is_some(),
+        (_, None) => false,
+    };
+    let ends = text.match_indices(':').map(|(at, _)| at).chain([text.len()]);
+    let end = ends.filter(ends_time).max().unwrap_or(first);
+    (&text[..end], text.get(end + 1..).unwrap_or_default())
+}
+
+/// Why no version can have this tag.
+#[must_use]
+pub fn tag_problem(tag: &str) -> Option<&'static str> {
+    let is_valid = tag.len() <= MAX_REFERENCE_BYTES
+        && tag.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && tag.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
+    (!is_valid).then_some("must be up to 128 letters, digits, '.', '_' and '-', and begin with a letter or digit")
+}
+
+/// Why this text can name no version.
+#[must_use]
+pub fn reference_problem(reference: &str) -> Option<&'static str> {
+    if absolute_time(reference).is_some() {
+        None
+    } else if reference.starts_with(|c: char| c.is_ascii_digit()) && reference.contains(':') {
+        Some("must be a time such as 2026-12-30T08:00, if it has a colon")
+    } else {
+        tag_problem(reference)
+    }
+}
+
+/// Checks a spec's `version`, which may be empty.
+pub fn validate_reference(reference: &str, at: &Path, errors: &mut FieldErrors) {
+    if let Some(problem) = reference_problem(reference).filter(|_| !reference.is_empty()) {
+        errors.invalid(at, reference, format!("a version's number, tag or root {problem}"));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reference_names_one_version_or_none() {
+        let version = |number, root: &str| Version { number, root: root.into(), ..Version::default() };
+        let versions = [
+            Version { tags: vec!["v1".into()], aliases: vec!["0000039f".into()], ..version(1, "abcdef01") },
+            version(3, "abcdef23"),
+            version(4, "12345678"),
+        ];
+        let number = |reference| by_name(&versions, reference).map(|version| version.number);
+        for (reference, expected) in [("3", 3), ("v1", 1), ("ABCDEF2", 3), ("000003", 1), ("123456", 4)] {
+            assert_eq!(number(reference), Ok(expected), "{reference}");
+        }
+        assert_eq!(number("2"), Err(UnknownVersion::Expired(2)));
+        assert_eq!(number("abcdef"), Err(UnknownVersion::Ambiguous("abcdef".into())));
+        for unknown in ["", "0", "5", "+3", "v3", "V1", "12345", "latest"] {
+            assert_eq!(number(unknown), Err(UnknownVersion::NotFound(unknown.into())));
+        }
+    }
+
+    #[test]
+    fn times_are_read_as_people_write_them() {
+        let now: Timestamp = "2026-12-31T12:00:00Z".parse().unwrap();
+        for (reference, expected) in [
+            ("yesterday", Some("2026-12-30T12:00:00Z")),
+            ("90m-ago", Some("2026-12-31T10:30:00Z")),
+            ("2026-12-30", Some("2026-12-30T00:00:00Z")),
+            ("2026-12-30T08:00", Some("2026-12-30T08:00:00Z")),
+            ("2026-12-30 08:00:05", Some("2026-12-30T08:00:05Z")),
+            ("2026-12-30T08:00:05Z", Some("2026-12-30T08:00:05Z")),
+            ("2026-12-30T08:00+01:00", Some("2026-12-30T07:00:00Z")),
+            ("20261230", None),
+            ("2026-02-30", None),
+            ("long-ago", None),
+        ] {
+            assert_eq!(time(reference, now).map(|time| time.to_string()).as_deref(), expected, "{reference}");
+            assert_eq!(reference_problem(reference), None, "{reference}");
+        }
+        assert!(reference_problem("2026-12-30T25:00").is_some_and(|why| why.contains("a time such as")));
+        assert!(tag_problem("2026-12-30T08:00").is_some());
+    }
+
+    #[test]
+    fn a_time_names_the_newest_stored_version_that_is_not_later() {
+        let at = |millisecond| Timestamp::from_millisecond(millisecond).unwrap();
+        let version = |number, time, replaced: Option<i64>| Version {
+            number,
+            time: at(time),
+            replaced_time: replaced.map(at),
+            ..Version::default()
+        };
+        // Version 1 is current again from the 40th second on.
+        let versions = [version(1, 10_000, None), version(2, 20_500, Some(30_000)), version(3, 30_000, Some(40_000))];
+        let number = |time, unstored: &[u64]| {
+            by_time(&versions, at(time), |it| !unstored.contains(&it.number)).map(|version| version.number)
+        };
+        for (time, expected) in [(10_000, 1), (20_000, 2), (20_400, 1), (29_000, 2), (35_000, 3), (45_000, 1)] {
+            assert_eq!(number(time, &[]), Ok(expected), "{time}");
+        }
+        assert_eq!((number(35_000, &[1, 3]), number(35_000, &[1, 2, 3])), (Ok(2), Ok(3)));
+        assert_eq!(number(9_000, &[]), Err(UnknownVersion::TooEarly { asked: at(9_000), oldest: at(10_000) }));
+    }
+
+    #[test]
+    fn a_path_follows_the_colons_of_a_time() {
+        for (text, expected) in [
+            ("d", ("d", "")),
+            ("d@v1:a:b", ("d@v1", "a:b")),
+            ("d@2026-12-30T08:00", ("d@2026-12-30T08:00", "")),
+            ("d@2026-12-30T08:00:05Z:a/b", ("d@2026-12-30T08:00:05Z", "a/b")),
+            ("d@2026-12-30:10", ("d@2026-12-30", "10")),
+            ("d:log@2026-12-30T08:00", ("d", "log@2026-12-30T08:00")),
+        ] {
+            assert_eq!(split_path(text), expected);
+        }
+    }
+}
