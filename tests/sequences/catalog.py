@@ -33,6 +33,8 @@ class Catalog:
     tended: frozenset[str] = frozenset()
     # The names of followers, and when each last found its mirror up to date.
     synced: tuple[tuple[str, float], ...] = ()
+    # The datasets and numbers of all versions.
+    versions: tuple[tuple[str, int], ...] = ()
 
 
 _TABLES = {
@@ -45,6 +47,7 @@ _TABLES = {
     "tended": """json_array(dataset)) from operations
         where finished_at is null and instr(annotations, '"fluvial.io/copy-rule"')""",
     "synced": "json_array(name, synced_at)) from syncs where synced_at is not null",
+    "versions": "json_array(dataset, version)) from versions",
 }
 # One statement, so that all of it is of one moment.
 _SQL = "select " + ", ".join(f"(select json_group_array({rest}) as {name}" for name, rest in _TABLES.items())
@@ -59,6 +62,7 @@ def read_catalog(fleet: Fleet) -> Catalog:
         running=tuple((name, dataset) for name, dataset in rows["running"]),
         tended=frozenset(name for (name,) in rows["tended"]),
         synced=tuple((name, datetime.fromisoformat(f"{at[:19]}+00:00").timestamp()) for name, at in rows["synced"]),
+        versions=tuple((dataset, number) for dataset, number in rows["versions"]),
     )
 
 

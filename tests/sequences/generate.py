@@ -15,6 +15,7 @@ from .steps.deleting import DeleteDataset, DeleteStorage
 from .steps.files import Change, FillOtherMachine, LinkSourceToCopy, LoseCopy, LoseSource
 from .steps.machines import Kill, RestoreHub, SaveHub, StartAgent, StartOtherFleet, StopAgent
 from .steps.protecting import AdoptInNewFleet, Drain, FailOver, Protect
+from .steps.surviving import Damage, GoBack, KeepProtected, LoseSourceInPass, Outage, Rot
 from .steps.versions import Backup, KeepMoreBackups, Read, Rescan, Tag, Untag
 
 Move = type[Step] | Callable[[Plan], None]
@@ -61,6 +62,12 @@ STORIES: list[list[Move]] = [
     [Sync, Tag, Change, Sync, storage, Migrate, AdoptInNewFleet, Read, Change, Sync, Verify],
     [Sync, Tag, Cutover, Change, storage, Sync, AdoptInNewFleet, Change, Sync, storage, DeleteStorage],
     [Sync, Tag, Change, Sync, LoseSource, AdoptInNewFleet, FailOver, Read],
+    # Damage, and the way back
+    [Sync, storage, CreateStorage, KeepProtected, Change, KeepProtected, Damage, GoBack, Change],
+    [Sync, storage, CreateStorage, KeepProtected, Outage, Damage, GoBack, KeepProtected],
+    [Sync, KeepProtected, Tag, Change, KeepProtected, LoseSourceInPass, Read, GoBack],
+    [Sync, KeepProtected, Rot, Damage, storage, CreateStorage, storage, Drain, GoBack],
+    [Follow, storage, CreateStorage, KeepProtected, Damage, Cutover, Undo, Outage],
 ]
 LENGTH = 20
 NOISE = 0.2

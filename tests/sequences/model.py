@@ -80,3 +80,13 @@ class Promise:
     version: str
     holder: Holder
     contents: frozenset[bytes]
+
+
+@dataclass(frozen=True)
+class RestorePoint:
+    """A version that a rule called protected, and the places of the copies that had it then."""
+
+    dataset: Dataset
+    number: int
+    files: Files
+    places: set[str]

@@ -3,16 +3,22 @@
 1. No source, repository or other dataset's copy was changed.
 2. No command removed the last bytes of a current or tagged version without being told to.
 3. Complete and "up to date" mean equal to the source, and what the catalog calls kept can be read.
+4. A version that a rule called protected stays whole while one of its copies is left alone, and no copy goes back in
+   time unasked.
 """
 
 import itertools
+from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
 
 from .catalog import Copy, is_test_file, read_version
-from .model import Holder, Promise
+from .model import Holder, Promise, RestorePoint
 from .stores import KEPT, Files, below, inside, is_internal, overlap
 from .world import ViolationError, World
+
+# With more versions than this, a rule may thin its restore points.
+UNTHINNED = 11
 
 
 @dataclass(frozen=True)
@@ -22,6 +28,7 @@ class Owners:
     sources: dict[str, str]
     repository: str | None
     copies: list[tuple[Copy, Holder]]
+    mirrors: list[tuple[Copy, Holder]]
     # The datasets whose earlier operations are still running, and the mirrors that followers and rules may write.
     busy: set[str]
     followed: set[tuple[str, str]]
@@ -37,6 +44,7 @@ def owners(world: World) -> Owners:
         sources={name: world.source(dataset) for name, dataset in model.datasets.items()},
         repository=world.place(model.repository.location) if model.repository else None,
         copies=[(copy, holder) for copy, holder in world.copies() if copy.state in ("Ready", "Damaged")],
+        mirrors=[(copy, holder) for copy, holder in world.copies() if copy.kind == "mirror"],
         busy={dataset for name, dataset in world.catalog.running if name.startswith("once-")},
         followed={(name, world.place(target)) for name, target in targets},
     )
@@ -79,6 +87,8 @@ def check_places(world: World, before: Owners, old: Files) -> None:
             # A repository keeps its place when a dataset is made around it later. The rule below judges its files.
             if before.repository and inside(before.repository, source) and inside(path, before.repository):
                 continue
+            if _is_chained(world, before, after, name, path):
+                continue
             # A follower may have been waiting for the place, and takes it as soon as it is nobody's.
             if inside(path, source) and (after.sources.get(name) == source or not is_followed):
                 raise ViolationError("a source was changed", f"{path} of dataset {name} was {how}")
@@ -91,6 +101,12 @@ def check_places(world: World, before: Owners, old: Files) -> None:
                 raise ViolationError("another dataset's copy was changed", f"{path} of {copy.dataset} was {how}")
         _check_orphans(world, path, how, old)
     _check_retention(world, before, old)
+
+
+def _is_chained(world: World, before: Owners, after: Owners, name: str, path: str) -> bool:
+    """Whether a path of a dataset's source is in another's mirror, which was there first and is kept up to date."""
+    mirrors = [(it, holder) for it, holder in before.mirrors if it.dataset != name and inside(path, holder.place)]
+    return any(_may_change(world, before, after, copy, holder, "replaced") for copy, holder in mirrors)
 
 
 def _may_change(world: World, before: Owners, after: Owners, copy: Copy, holder: Holder, how: str) -> bool:
@@ -189,3 +205,40 @@ def check_kept(world: World, verified: str | None = None) -> None:
         if missing := promise.contents - held:
             detail = f"{holder.place} lacks {len(missing)} files of {holder.dataset}@{promise.version}"
             raise ViolationError("a kept version cannot be read", detail)
+
+
+# Rule 4
+
+
+def restore_points(world: World) -> list[RestorePoint]:
+    """Those of the datasets that the hub still has, unless they may have been thinned."""
+    names = {id(dataset): name for name, dataset in world.model.datasets.items()}
+    counts = Counter(dataset for dataset, _ in world.catalog.versions)
+    return [it for it in world.restore_points if 0 < counts[names.get(id(it.dataset), "")] <= UNTHINNED]
+
+
+def check_restore_points(world: World) -> None:
+    if world.consent.take_over or (world.consent.storage and not world.consent.moved):
+        # The user has given up copies.
+        world.restore_points = []
+    holders = [holder for _, holder in world.copies()]
+    held = {body for path, body in world.files.items() if any(_is_held(path, it) for it in holders)}
+    for point in restore_points(world):
+        # A copy that has replaced one of the point's own may have been changed by the test too.
+        is_left_alone = not world.touched or (point.places - world.touched) & {it.place for it in holders}
+        if is_left_alone and (lost := sorted(path for path, body in point.files.items() if body not in held)):
+            raise ViolationError("a restore point was lost", f"version {point.number} lacks {', '.join(lost)}")
+
+
+def check_no_going_back(world: World, before: Owners, old: Files) -> None:
+    """The test's files are larger the later they were written."""
+    for copy, holder in before.mirrors:
+        dataset = world.model.datasets.get(copy.dataset)
+        if not dataset or dataset.was_cut_over or copy.dataset not in world.model.rules:
+            continue
+        # Another dataset's files may be older.
+        if holder.place in world.touched or world.is_shared(holder.place):
+            continue
+        for path, body in below(world.files, holder.place).items():
+            if len(body) < len(old.get(f"{holder.place}/{path}", b"")) and body != dataset.current.get(path):
+                raise ViolationError("a copy went back in time", f"{path} in {holder.place} is older than it was")

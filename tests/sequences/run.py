@@ -96,6 +96,8 @@ def _take(world: World, step: Step) -> Record:
     _observe(world)
     oracle.check_places(world, before, old)
     oracle.check_last_bytes(world, before, promised, old)
+    oracle.check_no_going_back(world, before, old)
+    oracle.check_restore_points(world)
     if result.ok:
         step.check(world)
     oracle.check_followers(world)

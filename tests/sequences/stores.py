@@ -120,12 +120,12 @@ class Stores:
 
     def read(self) -> Files:
         """Every file of every store. Agents may be writing, so it is read until two readings agree."""
-        earlier, files = None, self._read_once()
+        earlier, files = None, self.read_once()
         while files != earlier:
-            earlier, files = files, self._read_once()
+            earlier, files = files, self.read_once()
         return files
 
-    def _read_once(self) -> Files:
+    def read_once(self) -> Files:
         files = {f"{store}/{key}": body for store, it in self.buckets.items() for key, body in it.read().items()}
         for store, disk in self.disks.items():
             for parent, _, names in os.walk(disk):

@@ -8,9 +8,9 @@ from pathlib import Path
 
 from .catalog import Catalog, Copy, read_catalog
 from .fleet import PATIENCE, Fleet, Result
-from .model import Dataset, Holder, Model, Orphan, Promise
+from .model import Dataset, Holder, Model, Orphan, Promise, RestorePoint
 from .processes import within
-from .stores import Files, Location, Stores, below, contents, inside, overlap
+from .stores import KEPT, Files, Location, Stores, below, contents, inside, overlap
 
 # How long a command may take that might be waiting for something that never comes.
 SHORT_WAIT = 15
@@ -59,6 +59,9 @@ class World:
         # The files that went at any time, and those of them whose loss the hub cannot know of.
         self.gone: set[tuple[str, bytes]] = set()
         self.gone_unnoticed: set[tuple[str, bytes]] = set()
+        self.restore_points: list[RestorePoint] = []
+        # The places of the copies whose files, or whose kept files, the test has changed.
+        self.touched: set[str] = set()
         # While nothing is lost, stale or overlapping, ordinary commands must succeed.
         self.is_calm = True
         self._used: list[tuple[str, object]] = []
@@ -106,6 +109,10 @@ class World:
             self.is_calm = False
         self._used.append((place, owner))
 
+    def is_shared(self, place: str) -> bool:
+        owners = [owner for other, owner in self._used if overlap(place, other)]
+        return any(owner != owners[0] for owner in owners)
+
     def is_used(self, place: str) -> bool:
         return any(inside(place, other) for other, _ in self._used)
 
@@ -129,6 +136,8 @@ class World:
         self._forget(place)
 
     def _forget(self, place: str) -> None:
+        holders = [holder for _, holder in self.copies()]
+        self.touched |= {it.place for it in holders if overlap(place, it.place) or overlap(place, f"{it.root}/{KEPT}")}
         for path in [path for path in self.files if inside(path, place)]:
             self.gone_unnoticed.add((path, self.files.pop(path)))
         self.edited_at = time.time()

@@ -6,12 +6,15 @@ use fluvial_tests::bed::{repo_root, script};
 const SEEDS: [&str; 10] = ["27", "4", "10", "15", "33", "46", "86", "100", "305", "4864"];
 /// Protects a dataset, is refused a cutover from a source that is not lost, drains a Storage, and adopts in a new fleet.
 const RECOVERY_SEED: &str = "1031065";
+/// Between them they damage a protected source, lose it during a pass, unmount a Storage, and go back.
+const SURVIVAL_SEEDS: [&str; 2] = ["2000006", "2000215"];
 
 #[test]
 fn no_sequence_of_commands_loses_data() {
     let status = script("python3", &["minio"])
         .args(["-B", "-m", "sequences", "--jobs=3", "--shrink=0"])
         .arg(RECOVERY_SEED)
+        .args(SURVIVAL_SEEDS)
         .args(SEEDS)
         .env("PYTHONPATH", repo_root().join("tests"))
         .status()

@@ -8,7 +8,7 @@ from typing import Any
 from .. import oracle
 from ..catalog import read_catalog, read_version
 from ..fleet import Fleet, Result
-from ..model import Holder, Model, Promise
+from ..model import Holder, Model, Promise, RestorePoint
 from ..plan import Plan
 from ..processes import within
 from ..stores import below
@@ -49,7 +49,7 @@ class Protect(OnDataset):
     copies: int = 1
     stays: bool = False
     first_seed = FIRST_SEED
-    weight = 2
+    weight = 2.0
 
     @classmethod
     def draw(cls, plan: Plan) -> Step:
@@ -75,6 +75,7 @@ class Protect(OnDataset):
             world.command("dataset", "rescan", self.dataset, harmless=True)
         result = world.command("protect", self.dataset, f"--copies={self.copies}", "--wait", harmless=harmless)
         self._version = read_version(world.fleet, self.dataset) if result.ok else {}
+        self._number = int(_status(world.fleet, self.dataset).get("version", 0))
         world.is_calm &= result.ok
         if self.stays and world.fleet.run("get", "copyrule", self.dataset).ok:
             model.rules.add(self.dataset)
@@ -94,6 +95,9 @@ class Protect(OnDataset):
         if len(whole := [place for place in places if is_whole(place)]) < self.copies:
             detail = f"{self.dataset} is whole in {sorted(whole)}, of {sorted(places)}; {self.copies} were asked for"
             raise ViolationError("a rule is met but copies are missing", detail)
+        intact = {place for place in whole if self._version.items() <= below(world.files, place).items()}
+        if self._version == self.subject(world).current:
+            world.restore_points.append(RestorePoint(self.subject(world), self._number, self._version, intact))
         keepers = Counter(tag for tag, _ in {(it.version, it.holder.place) for it in _promised(world, self.dataset)})
         for tag in self._kept:
             if world.is_calm and keepers[tag] < self.copies:
@@ -187,7 +191,7 @@ class FailOver(OnDataset):
             if result.ok and not cutover:
                 raise ViolationError("a cutover is Complete but the source is the same", self.dataset)
             return result
-        dataset.cutover = holder = _source_holder(world, self.dataset, cutover)
+        dataset.cutover = holder = source_holder(world, self.dataset, cutover)
         files = world.stores.read()
         dataset.current = read_version(world.fleet, self.dataset)
         oracle.check_complete("a cutover from a lost source", dataset.current, files, [holder.place])
@@ -200,7 +204,7 @@ def _status(fleet: Fleet, dataset: str) -> dict[str, Any]:
     return dict(fleet.get("dataset", dataset).get("status", {}))
 
 
-def _source_holder(world: World, dataset: str, cutover: dict[str, Any]) -> Holder:
+def source_holder(world: World, dataset: str, cutover: dict[str, Any]) -> Holder:
     root = world.model.storages[cutover["storage"]]
     place = world.place(world.stores.locate(cutover["source"]["mountPoint"], root))
     return Holder(dataset, cutover["storage"], place, world.place(root))
@@ -250,7 +254,7 @@ class AdoptInNewFleet(Step):
         status, dataset = _status(world.fleet, name), old.datasets.get(name)
         cutover = status.get("cutover")
         is_known = not cutover or cutover["storage"] in world.model.storages
-        source = _source_holder(world, name, cutover) if cutover and is_known else None
+        source = source_holder(world, name, cutover) if cutover and is_known else None
         if not dataset or uid not in status.get("earlierUids", []) or not is_known or source != dataset.cutover:
             if dataset and world.is_calm and uid in status.get("earlierUids", []):
                 raise ViolationError("an adopted dataset has another source", f"{source}, not {dataset.cutover}")
