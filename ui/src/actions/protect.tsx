@@ -14,12 +14,23 @@ import { NewStorage } from './storage.tsx';
 const price = (value?: number | null) => (value == null ? 'unknown' : amount(value));
 
 function Plan({ plan }: { plan: RulePlan }) {
-  const { problem, copies = [], reasons = {} } = plan.items[0] ?? {};
+  const { problem, copies = [], reasons = {}, removes = [] } = plan.items[0] ?? {};
+  const { restorePoints = 0, expiringRestorePoints = 0 } = plan.items[0] ?? {};
   return (
     <>
       {problem && (
         <Notice tone="warn" title="The rule cannot be met now">
           {withControls(problem)}
+        </Notice>
+      )}
+      {removes.length > 0 && (
+        <Notice tone="warn" title="The rule removes copies">
+          Those in {removes.join(', ')} go once the others are verified.
+        </Notice>
+      )}
+      {expiringRestorePoints > 0 && (
+        <Notice tone="warn" title="The rule gives up restore points">
+          {expiringRestorePoints} of {restorePoints} are older than it keeps them.
         </Notice>
       )}
       <section class="panel plan" aria-label="Plan" aria-live="polite">
@@ -28,6 +39,7 @@ function Plan({ plan }: { plan: RulePlan }) {
             'Transfer cost': price(plan.cost),
             'Storage a month': price(plan.costPerMonth),
             'To copy at most': bytes(plan.bytes),
+            'Earlier versions': bytes(copies.reduce((sum, it) => sum + (it.keptBytes ?? 0), 0)),
           }}
         />
         <Table
@@ -68,6 +80,7 @@ function Form({ namespace, name, old, close }: DatasetName & Closable & { old: C
   const [copies, setCopies] = useState(String(old?.spec.copies ?? 2));
   const [spreadBy, setSpreadBy] = useState(old?.spec.spreadBy ?? '');
   const [replaceAfter, setReplaceAfter] = useState(old?.spec.replaceAfter ?? '');
+  const [keep, setKeep] = useState(old?.spec.keep ?? '');
   const [storages, setStorages] = useState(old?.spec.storages?.names?.join(', ') ?? '');
   const [newStorage, setNewStorage] = useState('');
 
@@ -81,6 +94,7 @@ function Form({ namespace, name, old, close }: DatasetName & Closable & { old: C
       copies: Number(copies) || 0,
       spreadBy,
       replaceAfter: replaceAfter || undefined,
+      keep: keep || undefined,
       storages: { ...old?.spec.storages, names },
     },
   };
@@ -96,10 +110,12 @@ function Form({ namespace, name, old, close }: DatasetName & Closable & { old: C
   const options = [
     ...(spreadBy ? ['--spread-by', spreadBy] : []),
     ...(replaceAfter ? ['--replace-after', replaceAfter] : []),
+    ...(keep ? ['--keep', keep] : []),
     ...names.flatMap((storage) => ['--to', storage]),
   ];
   const run = async () => {
-    const patch = { metadata: { uid: old?.metadata.uid }, spec: { ...rule.spec, replaceAfter: replaceAfter || null } };
+    const spec = { ...rule.spec, replaceAfter: replaceAfter || null, keep: keep || null };
+    const patch = { metadata: { uid: old?.metadata.uid }, spec };
     await (old ? write('PATCH', path, patch) : write('POST', pathOf('CopyRule', namespace), rule));
     go(datasetHref(namespace, name, 'copies'));
   };
@@ -123,6 +139,7 @@ function Form({ namespace, name, old, close }: DatasetName & Closable & { old: C
         />
         <Field label="Storages to choose from" placeholder="All" value={storages} change={setStorages} />
         <Field label="Replace a lost copy after" placeholder="1h" value={replaceAfter} change={setReplaceAfter} />
+        <Field label="Keep restore points for" placeholder="7d" value={keep} change={setKeep} />
       </div>
       <div class="line">
         <span class="dim">Each copy needs a Storage of its own.</span>

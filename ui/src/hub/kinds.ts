@@ -76,6 +76,7 @@ export interface CopyRule {
     storages?: { names?: string[]; selector?: unknown };
     spreadBy?: string;
     replaceAfter?: string;
+    keep?: string;
   };
 }
 
@@ -89,7 +90,10 @@ interface Costs {
 export interface RulePlan extends Costs {
   items: {
     problem?: string | null;
-    copies: (Costs & { storage: string; cloud: string; exists: boolean })[];
+    copies: (Costs & { storage: string; cloud: string; exists: boolean; keptBytes?: number })[];
+    removes?: string[];
+    restorePoints?: number;
+    expiringRestorePoints?: number;
     reasons: Record<string, string>;
   }[];
 }
@@ -103,6 +107,7 @@ export interface Version {
   tags?: string[];
   current?: boolean;
   keptIn?: string[];
+  keptUntil?: string;
   readable?: boolean;
   warning?: string;
 }

@@ -2,7 +2,7 @@
 
 import time
 from dataclasses import dataclass
-from typing import TypedDict
+from typing import Literal, TypedDict
 
 from ._specs import Choice, choice
 from ._util import Json, compact
@@ -20,6 +20,7 @@ class RuleOptions(TypedDict, total=False):
         replace_after: How long a copy may be unreachable before another replaces it. Default: `1h`.
         verify_every: How often each copy is read, compared and repaired. Default: `7d`.
         interval: The pause between two listings of a source. Default: from 10 s to 10 min, by how often it changes.
+        keep: How long earlier versions are kept as restore points. Default: `7d`; `0` keeps none.
 
     """
 
@@ -28,6 +29,7 @@ class RuleOptions(TypedDict, total=False):
     replace_after: str | None
     verify_every: str | None
     interval: str | None
+    keep: str | Literal[0] | None
 
 
 def rule_spec(datasets: Choice, copies: int, options: RuleOptions) -> Json:
@@ -45,6 +47,7 @@ def rule_spec(datasets: Choice, copies: int, options: RuleOptions) -> Json:
         replaceAfter=options.get("replace_after"),
         verifyEvery=options.get("verify_every"),
         interval=options.get("interval"),
+        keep=None if (keep := options.get("keep")) is None else str(keep),
     )
 
 

@@ -24,6 +24,8 @@ class Version:
         readable: Whether its files are still stored.
         kept_in: The storages that keep them.
         root: Its root hash.
+        restore_point: Whether the copies of a rule keep it.
+        kept_until: When its time as a restore point is over, once the copies have moved on.
 
     """
 
@@ -37,6 +39,8 @@ class Version:
     readable: bool
     kept_in: list[str]
     root: str = field(repr=False)
+    restore_point: bool = False
+    kept_until: datetime | None = None
 
     @classmethod
     def _parse(cls, item: Json) -> Version:
@@ -51,6 +55,8 @@ class Version:
             readable=item.get("readable", False),
             kept_in=item.get("keptIn", []),
             root=item["root"],
+            restore_point="restorePoint" in item,
+            kept_until=parse_time(item["keptUntil"]) if "keptUntil" in item else None,
         )
 
 

@@ -21,6 +21,20 @@ interface Change {
   old_size: number | null;
 }
 
+/** The space that earlier versions take in each Storage, beyond the copy itself. */
+function KeptBytes({ namespace, name }: DatasetName) {
+  const rows = useSql<{ storage: string; kept_bytes: number }>(
+    `select storage, kept_bytes from homes where ${ofDataset(namespace, name)} and kept_bytes > 0 order by 1`,
+    ONCE,
+  ).data;
+  if (!rows?.length) return null;
+  return (
+    <p class="padded dim">
+      Restore points and tagged versions take {rows.map((it) => `${bytes(it.kept_bytes)} in ${it.storage}`).join(', ')}.
+    </p>
+  );
+}
+
 function Differences({ namespace, name, from, to }: DatasetName & { from: number; to: number }) {
   const changes = `from file_changes where ${ofDataset(namespace, name)} and from_version = ${from} and to_version = ${to}`;
   const totals = useSql<{ change: string; files: number; growth: number }>(
@@ -132,7 +146,8 @@ function History({ versions, ...dataset }: DatasetName & { versions: Version[] }
               class: 'fill prose',
               cell: (it) => (
                 <span title={it.warning}>
-                  {it.current && <Badge state="current" tone="busy" />} <Tags values={it.tags} />
+                  {it.current && <Badge state="current" tone="busy" />} <Tags values={it.tags} />{' '}
+                  {it.keptUntil && <span class="dim">restore point until {it.keptUntil.slice(0, 16)} UTC</span>}
                 </span>
               ),
             },
@@ -164,6 +179,7 @@ function History({ versions, ...dataset }: DatasetName & { versions: Version[] }
           ]}
         />
         <Pager page={page} hasMore={versions.length > (page + 1) * PAGE} turn={setPage} />
+        <KeptBytes {...dataset} />
       </div>
       <Panel title="What changed" aside={versions.length > 1 && choices}>
         {from && to && versions.length > 1 ? (
