@@ -222,8 +222,12 @@ def check_restore_points(world: World) -> None:
         # The user has given up copies.
         world.restore_points = []
     holders = [holder for _, holder in world.copies()]
-    held = {body for path, body in world.files.items() if any(_is_held(path, it) for it in holders)}
     for point in restore_points(world):
+        # Its own copies count even if the hub has forgotten them, as after `delete storage --keep-copies`.
+        places = point.places | {it.place for it in holders}
+        held = {
+            body for path, body in world.files.items() if f"/{KEPT}/" in path or any(inside(path, it) for it in places)
+        }
         # A copy that has replaced one of the point's own may have been changed by the test too.
         is_left_alone = not world.touched or (point.places - world.touched) & {it.place for it in holders}
         if is_left_alone and (lost := sorted(path for path, body in point.files.items() if body not in held)):
