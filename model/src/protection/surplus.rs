@@ -45,9 +45,11 @@ pub(super) fn plan(state: &mut State<'_>, is_complete: bool) {
     }
 }
 
-/// Whether a rule has made a copy, and no rule needs it any more. A grant that was narrowed by mistake must cost no copy.
+/// Whether a rule has made a copy, and neither a rule nor a user's follower needs it any more. A grant that was narrowed by mistake
+/// must cost no copy.
 pub(super) fn is_given_up_by(state: &State<'_>, home: &Home, rule: &str, chosen: &[String]) -> bool {
-    !rule.is_empty() && home.rule == rule && !chosen.contains(&home.storage) && !state.is_outside(home)
+    let is_needed = chosen.contains(&home.storage) || state.has_follower(&home.storage);
+    !rule.is_empty() && home.rule == rule && !is_needed && !state.is_outside(home)
 }
 
 /// Records the first reason.

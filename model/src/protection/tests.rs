@@ -230,6 +230,18 @@ fn a_removal_does_not_rest_on_a_verification_from_before_it_was_asked_for() {
 }
 
 #[test]
+fn a_surplus_copy_stays_while_a_follower_writes_to_it() {
+    let mut world = World::protected();
+    let spec = json!({ "to": { "storage": { "name": "two" } }, "mode": "sync", "follow": {} });
+    world.operations.push(DataMigrate::from_value(&json!({ "spec": spec, "status": {} })).unwrap());
+    (world.rule.spec.copies, world.rule.spec.storages) =
+        (1, serde_json::from_value(json!({ "names": ["one"] })).unwrap());
+    assert_eq!((world.settle(), world.homes()), (vec![], vec!["one Ready".to_owned(), "two Ready".to_owned()]));
+    world.operations.pop();
+    assert_eq!((world.after(1), world.homes()[1].clone()), (vec!["verify one".to_owned()], "two Removing".to_owned()));
+}
+
+#[test]
 fn a_flapping_storage_starts_no_copy() {
     let mut world = World::protected();
     for reason in [Some("Unreachable"), None].repeat(20) {
