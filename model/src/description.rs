@@ -11,13 +11,13 @@ use serde::{Deserialize, Serialize};
 use crate::claim::Claim;
 use crate::kinds::dataset::annotations::{EVERY, KEEP_VERSIONS, KEEP_VERSIONS_FOR, LOAD_FIRST, SOURCE_CLUSTERS};
 use crate::kinds::dataset::history::{Rollback, Version};
-use crate::kinds::dataset::reference::tag_problem;
 use crate::kinds::dataset::{Cutover, MAX_MOUNTS};
 use crate::kinds::{Dataset, DatasetSpec, DatasetStatus, Home, HomeState, Mount};
 use crate::manifest::{RelativePath, Root, Totals, short_hash};
 use crate::names::{NameRule, printable};
 use crate::report::Inventory;
 use crate::uri::{Uri, redacted};
+use crate::versions::requests::new_tag_problem;
 use crate::{cutover, dialect, kept};
 
 /// The options of a source that say where it is and how it is listed. None of them signs in.
@@ -297,8 +297,7 @@ impl Description {
                 require(roots.insert(root), || format!("two versions have the root {root}"))?;
             }
             for tag in &version.tags {
-                let is_valid = tag_problem(tag).is_none() && !tag.bytes().all(|byte| byte.is_ascii_digit());
-                require(is_valid && tags.insert(tag), || {
+                require(new_tag_problem(tag).is_none() && tags.insert(tag), || {
                     format!("\"{}\" is not a valid tag, or names two versions", printable(tag))
                 })?;
             }

@@ -8,7 +8,7 @@ use crate::claim::Claim;
 use crate::description::Description;
 use crate::kinds::DatasetStatus;
 use crate::kinds::dataset::history::Version;
-use crate::kinds::dataset::reference::tag_problem;
+use crate::versions::requests::new_tag_problem;
 
 /// How many numbers are skipped, because a lost hub may have given them out after its last description.
 const NUMBER_JUMP: u64 = 1000;
@@ -18,7 +18,7 @@ pub(super) fn add_claimed_tags(description: &mut Description, claim: &Claim, not
     const MAX_TAGS: usize = 1000;
     let mut lost = Vec::new();
     for claimed in claim.tags.iter().take(MAX_TAGS) {
-        let is_valid = tag_problem(&claimed.tag).is_none() && !claimed.tag.bytes().all(|byte| byte.is_ascii_digit());
+        let is_valid = new_tag_problem(&claimed.tag).is_none();
         if !is_valid || description.versions.iter().any(|it| it.tags.contains(&claimed.tag)) {
             continue;
         }

@@ -1,12 +1,12 @@
-//! ③ Brings the chosen copies to the accepted version: starts what each needs, and says how each stands.
+//! ③ Brings the chosen copies to the accepted version: starts what each needs, and reports the state of each.
 
 use super::choice::Choice;
 use super::context::{Need, Request, State, Unmet};
-use super::needs::{self, Standing};
+use super::needs::{self, SyncState};
 use super::{accepted, alarm, tasks};
 use crate::versions::restore_points::{self, Policy};
 
-/// How a chosen Storage stands.
+/// The state of the copy in a chosen Storage.
 pub(super) struct CopyState {
     pub(super) storage: String,
     /// It has the accepted version and all that are kept, and can be read.
@@ -23,14 +23,14 @@ pub(super) fn plan(state: &mut State<'_>, requests: &[Request], choices: &[Choic
     let accepted = accepted::update(state, &chosen);
     update_restore_points(state, requests);
     let kept = needs::kept_versions(state);
-    let standings: Vec<Standing> =
-        chosen.iter().map(|storage| needs::standing(state, storage, accepted.as_ref(), &kept)).collect();
+    let sync_states: Vec<SyncState> =
+        chosen.iter().map(|storage| needs::sync_state(state, storage, accepted.as_ref(), &kept)).collect();
 
     let status = state.status();
-    let wants_changes = requests.iter().any(Request::follows) || standings.contains(&Standing::AwaitsSources);
+    let wants_changes = requests.iter().any(Request::follows) || sync_states.contains(&SyncState::AwaitsSources);
     let is_behind = accepted.as_ref().is_none_or(|version| version.number != status.version && wants_changes);
     let readers = if is_behind && status.root.is_some() && state.can_read_sources() {
-        needs::readers(state, &chosen, &standings, accepted.is_some())
+        needs::readers(state, &chosen, &sync_states, accepted.is_some())
     } else {
         Vec::new()
     };
@@ -38,20 +38,21 @@ pub(super) fn plan(state: &mut State<'_>, requests: &[Request], choices: &[Choic
 
     state.protection.alarm = None;
     let mut copies = Vec::new();
-    for (at, (storage, standing)) in chosen.iter().zip(standings).enumerate() {
+    for (at, (storage, sync_state)) in chosen.iter().zip(sync_states).enumerate() {
         let all = requests.iter().zip(choices).filter(|(_, choice)| choice.storages.contains(storage));
         let rules: Vec<&Request> = all.map(|(request, _)| request).collect();
-        if standing == Standing::Complete {
+        if sync_state == SyncState::Complete {
             needs::note_complete(state, storage);
         } else {
             let has = state.mirror(storage).map_or(0, |home| home.bytes);
             state.actions.promised.push((storage.clone(), bytes.saturating_sub(has)));
         }
-        let need = if readers.contains(&at) { Some(Need::Source) } else { own_need(state, storage, standing, &rules) };
+        let need =
+            if readers.contains(&at) { Some(Need::Source) } else { own_need(state, storage, sync_state, &rules) };
         if let Some(need) = need {
             tasks::start(state, storage, rules.first().map_or("", |rule| &rule.name), need);
         }
-        let (is_complete, is_away) = (standing == Standing::Complete, state.is_away(storage));
+        let (is_complete, is_away) = (sync_state == SyncState::Complete, state.is_away(storage));
         let is_routine = is_complete && need != Some(Need::Source);
         let unmet = (!is_routine && !is_away).then(|| describe(state, storage, need));
         copies.push(CopyState { storage: storage.clone(), is_complete: is_complete && !is_away, unmet });
@@ -76,11 +77,11 @@ fn update_restore_points(state: &mut State<'_>, requests: &[Request]) {
 }
 
 /// What a copy that does not read the sources needs.
-fn own_need(state: &mut State<'_>, storage: &str, standing: Standing, rules: &[&Request]) -> Option<Need> {
-    match standing {
-        Standing::Needs(need) => Some(need),
-        Standing::AwaitsSources => None,
-        Standing::Complete => {
+fn own_need(state: &mut State<'_>, storage: &str, sync_state: SyncState, rules: &[&Request]) -> Option<Need> {
+    match sync_state {
+        SyncState::Needs(need) => Some(need),
+        SyncState::AwaitsSources => None,
+        SyncState::Complete => {
             let every = rules.iter().filter(|rule| rule.follows()).map(|rule| rule.spec.verify_every()).min()?;
             needs::is_verification_due(state, storage, every).then_some(Need::Verification)
         }

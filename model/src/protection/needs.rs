@@ -12,9 +12,9 @@ use crate::kinds::dataset::history::Version;
 use crate::kinds::{Home, HomeState};
 use crate::report::Problem;
 
-/// How a chosen copy stands.
+/// Whether a chosen copy is up to date, and what it needs if it is not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum SyncState {
     /// It has the accepted version, and all kept versions and restore points that can be read.
     Complete,
     Needs(Need),
@@ -31,13 +31,13 @@ pub(super) fn kept_versions(state: &State<'_>) -> Vec<Version> {
     all.filter(|version| state.is_readable(version)).cloned().collect()
 }
 
-pub(super) fn standing(state: &State<'_>, storage: &str, accepted: Option<&Version>, kept: &[Version]) -> Standing {
+pub(super) fn sync_state(state: &State<'_>, storage: &str, accepted: Option<&Version>, kept: &[Version]) -> SyncState {
     let home = state.mirror(storage);
     let has_failed = state.task(storage).is_some_and(|task| task.failures > 0);
-    let Some(accepted) = accepted else { return Standing::AwaitsSources };
+    let Some(accepted) = accepted else { return SyncState::AwaitsSources };
     // If a repair fails, a sync writes the files again.
     if home.is_some_and(|home| home.state == HomeState::Damaged && home.claim.conflict.is_none()) && !has_failed {
-        return Standing::Needs(Need::Verification);
+        return SyncState::Needs(Need::Verification);
     }
     let lacks = |version: &&Version| version.number != accepted.number && !home.is_some_and(|it| it.supplies(version));
     let mut lacking: Vec<&Version> = kept.iter().filter(lacks).collect();
@@ -47,15 +47,15 @@ pub(super) fn standing(state: &State<'_>, storage: &str, accepted: Option<&Versi
         lacking.retain(|version| !version.tags.is_empty());
         let on_the_way = lacking.iter().find(|version| !is_ahead_of(version));
         if let Some(version) = on_the_way.filter(|_| !has_failed) {
-            return Standing::Needs(Need::Version(version.number));
+            return SyncState::Needs(Need::Version(version.number));
         }
     }
     if home.is_some_and(|home| home.absence.is_none() && accepted.roots().any(|root| home.is_ready_with(root))) {
-        lacking.first().map_or(Standing::Complete, |version| Standing::Needs(Need::Import(version.number)))
+        lacking.first().map_or(SyncState::Complete, |version| SyncState::Needs(Need::Import(version.number)))
     } else if is_ahead_of(accepted) {
-        Standing::AwaitsSources
+        SyncState::AwaitsSources
     } else {
-        Standing::Needs(Need::Version(accepted.number))
+        SyncState::Needs(Need::Version(accepted.number))
     }
 }
 
@@ -80,25 +80,30 @@ fn is_ahead(state: &State<'_>, home: &Home, target: &Version) -> bool {
 
 /// The positions of the copies that may read the sources now. That is one, and only while the others need nothing of the accepted
 /// version, so that they are whole whatever becomes of its pass.
-pub(super) fn readers(state: &State<'_>, chosen: &[String], standings: &[Standing], has_accepted: bool) -> Vec<usize> {
+pub(super) fn readers(
+    state: &State<'_>,
+    chosen: &[String],
+    sync_states: &[SyncState],
+    has_accepted: bool,
+) -> Vec<usize> {
     let task = |at: usize| state.task(&chosen[at]);
     let present: Vec<usize> = (0..chosen.len()).filter(|at| !state.is_away(&chosen[*at])).collect();
     let is_failing = |at: usize| task(at).is_some_and(|task| task.failures > 0);
     let is_reading = |at: &&usize| task(**at).is_some_and(|task| task.reads_source && !tasks::is_faulty(task));
     // A new copy that has refused the sources takes the accepted version as soon as another copy can supply it.
     let has_better = |at: &usize| {
-        matches!(standings[*at], Standing::Needs(Need::Version(_))) && task(*at).is_some_and(alarm::has_refused)
+        matches!(sync_states[*at], SyncState::Needs(Need::Version(_))) && task(*at).is_some_and(alarm::has_refused)
     };
     if let Some(&reader) = present.iter().filter(|at| !has_better(at)).find(is_reading) {
         // A few bad files must not leave the others without any copy.
         let has_bad_files = !has_accepted && task(reader).is_some_and(|task| task.reason == Problem::INCOMPLETE);
         return if has_bad_files { present } else { vec![reader] };
     }
-    if present.iter().any(|at| matches!(standings[*at], Standing::Needs(_)) && !is_failing(*at)) {
+    if present.iter().any(|at| matches!(sync_states[*at], SyncState::Needs(_)) && !is_failing(*at)) {
         return Vec::new();
     }
     // An earlier version that cannot be imported must not stop new ones.
-    let is_free = |at: &usize| !matches!(standings[*at], Standing::Needs(Need::Version(_) | Need::Verification));
+    let is_free = |at: &usize| !matches!(sync_states[*at], SyncState::Needs(Need::Version(_) | Need::Verification));
     // It is always the oldest, since one that was filled from a copy would write every file again.
     let since = |at: usize| state.mirror(&chosen[at]).and_then(|home| home.keeping.protected_time);
     let rank = |at: &usize| (is_failing(*at), since(*at).unwrap_or(Timestamp::MAX));

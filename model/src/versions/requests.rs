@@ -77,17 +77,20 @@ pub fn describe(dataset: &Dataset, version: &Version) -> VersionInfo {
     info
 }
 
+/// Why no version can be given this tag.
+pub(crate) fn new_tag_problem(tag: &str) -> Option<&'static str> {
+    let is_number = tag.bytes().all(|byte| byte.is_ascii_digit());
+    tag_problem(tag).or(is_number.then_some("would be taken for a version's number: put a letter before it, as in v1"))
+}
+
 /// Gives a tag to a version, by default the current one, and returns its number.
 ///
 /// # Errors
 /// If the tag could be mistaken for a number or a root, or names another version and `force` is not set.
 pub fn tag(status: &mut DatasetStatus, tag: &str, reference: Option<&str>, force: bool) -> Result<u64, Refusal> {
     let invalid = |why| Err(Refusal::InvalidTag { tag: tag.to_owned(), why });
-    if let Some(why) = tag_problem(tag) {
+    if let Some(why) = new_tag_problem(tag) {
         return invalid(why);
-    }
-    if tag.bytes().all(|byte| byte.is_ascii_digit()) {
-        return invalid("would be taken for a version's number: put a letter before it, as in v1");
     }
     let number = match reference {
         Some(reference) => status.resolve(reference)?.number,
