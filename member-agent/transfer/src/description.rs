@@ -83,6 +83,11 @@ pub(crate) fn below(storage: &Location, path: &str) -> Location {
     Location { uri: format!("{}/{path}", storage.uri.trim_end_matches('/')), ..storage.clone() }
 }
 
+/// Where the backup of the journal of the copy at a path is. It is removed with the descriptions.
+pub(crate) fn journal_of(storage: &Location, path: &str) -> Location {
+    below(storage, &format!("{}/journal", directory(&key(path))))
+}
+
 fn directory(key: &str) -> String {
     format!("{DIRECTORY}/{CATALOG}/{key}")
 }

@@ -102,6 +102,28 @@ impl Gate {
         }
     }
 
+    /// Saves the rows of a job in the copy's Storage, if that has the copy's claim. No file of the copy changes.
+    ///
+    /// # Errors
+    /// If the store or the journal fails.
+    pub async fn save_journal(&self, job: &str) -> Result<(), TransferError> {
+        match &self.records {
+            Some(records) => Box::pin(records.save_journal(&self.target, job)).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Restores what [`Self::save_journal`] has saved, unless the journal knows the job. Returns whether it did.
+    ///
+    /// # Errors
+    /// If the store fails for now, or the journal. A damaged backup is passed over with a warning.
+    pub async fn restore_journal(&self, job: &str) -> Result<bool, TransferError> {
+        match &self.records {
+            Some(records) => Box::pin(records.restore_journal(job)).await,
+            None => Ok(false),
+        }
+    }
+
     /// Writes an entry of the copy's description, unless the claim disagrees. No file of the copy changes.
     ///
     /// # Errors

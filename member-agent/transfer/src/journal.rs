@@ -3,6 +3,7 @@
 //! A row is written only after its data is durable at the target; target data without a row is compared or copied
 //! again. One file holds all of an agent's jobs. A mirror is one job that never ends: its rows say which files are Fluvial's.
 
+mod backup;
 mod claims;
 mod ownership;
 

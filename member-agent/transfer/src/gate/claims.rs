@@ -332,6 +332,37 @@ impl Records {
         Ok(comparison)
     }
 
+    pub(super) async fn save_journal(&self, target: &Location, job: &str) -> Result<(), TransferError> {
+        let _lock = self.journal.lock(&format!("description {}", journal_key(target))).lock_owned().await;
+        // The copy may have been removed since, or be somebody else's.
+        match self.read(&self.token.claim.path).await? {
+            Stored::Present(Some(claim), _) if self.token.is_own(&claim) => {
+                self.journal.save(job, &description::journal_of(&self.storage, &self.token.claim.path)).await
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) async fn restore_journal(&self, job: &str) -> Result<bool, TransferError> {
+        let _running = self.journal.lock(job).lock_owned().await;
+        if self.directory().is_none() || self.journal.has_started(job)? {
+            return Ok(false);
+        }
+        let restored = self.journal.restore(job, &description::journal_of(&self.storage, &self.token.claim.path)).await;
+        match restored {
+            Err(error) if error.is_transient() => self.journal.forget(job, false).and(Err(error)),
+            Err(error) => {
+                let error = &error as &dyn std::error::Error;
+                tracing::warn!(
+                    error,
+                    "cannot restore a copy's journal from its Storage, so its files are compared again"
+                );
+                self.journal.forget(job, false).map(|()| false)
+            }
+            restored => restored,
+        }
+    }
+
     pub(super) async fn release(&self, target: &Location) -> Result<(), TransferError> {
         let _lock = self.journal.lock(&format!("description {}", journal_key(target))).lock_owned().await;
         if self.directory().is_some()
