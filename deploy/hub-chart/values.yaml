@@ -15,6 +15,8 @@ separateTeams: false
 # Further arguments of `fluvial hub run`, such as [--certificate-lifetime=48h], and environment variables.
 extraArgs: []
 env: []
+# Adds a NetworkPolicy that admits the hubs' port and nothing else, and lets them connect anywhere.
+networkPolicy: false
 
 service:
   # A load balancer in front of it must pass TLS through.
@@ -38,10 +40,15 @@ snapshots:
   keep: 28
   # A file on the claim from which a first pod with an empty volume creates the fleet. Needs `replicas: 1`.
   restore: ""
+  resources:
+    requests: { cpu: 100m, memory: 256Mi }
 
 resources:
   requests: { cpu: 250m, memory: 256Mi }
+# The first value wins.
+priorityClassName: ""
 priorityClass: ""
+# Linux is always required. On nodes of several architectures, add the image's: {kubernetes.io/arch: amd64}.
 nodeSelector: {}
 tolerations: []
 podAnnotations: {}

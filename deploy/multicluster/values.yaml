@@ -23,3 +23,10 @@ profiles:
   manager: fluvial
 resources:
   requests: { cpu: 20m, memory: 64Mi }
+# Further environment variables, such as HTTPS_PROXY.
+env: []
+# Linux is always required. On nodes of several architectures, add the image's: {kubernetes.io/arch: amd64}.
+nodeSelector: {}
+tolerations: []
+affinity: {}
+priorityClassName: ""

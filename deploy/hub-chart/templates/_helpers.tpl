@@ -16,9 +16,9 @@ labels:
 {{- define "hub.pod" -}}
 imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
 securityContext: {{ toJson .Values.podSecurityContext }}
-nodeSelector: {{ toJson .Values.nodeSelector }}
+nodeSelector: {{ merge (deepCopy (.Values.nodeSelector | default dict)) (dict "kubernetes.io/os" "linux") | toJson }}
 tolerations: {{ toJson .Values.tolerations }}
-{{- with .Values.priorityClass }}
+{{- with .Values.priorityClassName | default .Values.priorityClass }}
 priorityClassName: {{ quote . }}
 {{- end }}
 {{- end }}

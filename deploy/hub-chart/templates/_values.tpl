@@ -11,11 +11,11 @@
 {{/* Warns of values that no template reads. The schema allows them, because releases that have some must still upgrade. */}}
 {{- define "hub.unknownValues" -}}
 {{- $known := dict
-  "" "image imagePullSecrets replicas publicAddresses names trustDomain separateTeams extraArgs env service storage snapshots resources priorityClass nodeSelector tolerations podAnnotations affinity podSecurityContext"
+  "" "image imagePullSecrets replicas publicAddresses names trustDomain separateTeams extraArgs env service storage snapshots resources priorityClass nodeSelector tolerations podAnnotations affinity podSecurityContext priorityClassName networkPolicy"
   "image" "repository tag"
   "service" "type port nodePort annotations"
   "storage" "size className"
-  "snapshots" "claim passwordSecret schedule keep restore" -}}
+  "snapshots" "claim passwordSecret schedule keep restore resources" -}}
 {{- range $section, $names := $known }}
 {{- $values := ternary $.Values (get $.Values $section) (eq $section "") }}
 {{- if or (eq $section "") (kindIs "map" $values) }}

@@ -19,6 +19,7 @@ spec:
           restartPolicy: Never
           automountServiceAccountToken: false
           {{- include "hub.pod" . | nindent 10 }}
+          affinity: {{ pick (.Values.affinity | default dict) "nodeAffinity" | toJson }}
           containers:
             - name: snapshot
               {{- include "hub.container" . | nindent 14 }}
@@ -31,7 +32,8 @@ spec:
                 - --keep={{ int .Values.snapshots.keep }}
                 - --password=file:/password/password
               # Deriving the key takes most of the memory.
-              resources: { requests: { cpu: 100m, memory: 256Mi } }
+              resources: {{ .Values.snapshots.resources | default (dict "requests" (dict "cpu" "100m" "memory" "256Mi")) | toJson }}
+              env: {{ toJson .Values.env }}
               volumeMounts:
                 - { name: admin, mountPath: /admin, readOnly: true }
                 - { name: snapshots, mountPath: /snapshots }

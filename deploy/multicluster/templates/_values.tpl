@@ -11,7 +11,7 @@
 {{/* Warns of values that no template reads. The schema allows them, because releases that have some must still upgrade. */}}
 {{- define "multicluster.unknownValues" -}}
 {{- $known := dict
-  "" "image imagePullSecrets hubSecret interval dispatcher profiles resources"
+  "" "image imagePullSecrets hubSecret interval dispatcher profiles resources env nodeSelector tolerations affinity priorityClassName"
   "image" "repository tag"
   "dispatcher" "enabled widenAfter place"
   "profiles" "publish import importSelector manager" -}}

@@ -14,6 +14,10 @@ spec:
     spec:
       serviceAccountName: {{ .Release.Name | quote }}
       imagePullSecrets: {{ .Values.imagePullSecrets | toJson }}
+      nodeSelector: {{ merge (deepCopy (.Values.nodeSelector | default dict)) (dict "kubernetes.io/os" "linux") | toJson }}
+      tolerations: {{ .Values.tolerations | toJson }}
+      affinity: {{ .Values.affinity | toJson }}
+      priorityClassName: {{ .Values.priorityClassName | default "" | quote }}
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -44,7 +48,12 @@ spec:
             {{- end }}
             {{- end }}
           env:
+            {{- if not (contains "\"RUST_LOG\"" (toJson .Values.env)) }}
             - { name: RUST_LOG, value: "warn,kube_client=off,fluvial_cli_member=info" }
+            {{- end }}
+            {{- range .Values.env }}
+            - {{ toJson . }}
+            {{- end }}
           resources: {{ .Values.resources | toJson }}
           securityContext:
             allowPrivilegeEscalation: false
