@@ -1,4 +1,4 @@
-# `fluvial member manifest` sets the same values from its flags.
+# `fluvial member manifest` sets most of these values from its flags.
 
 # A hub, https://HOST:PORT.
 hub: ""
@@ -11,6 +11,8 @@ hubPin: ""
 clusterName: ""
 # The image with the program `fluvial` as its entrypoint: a reference, or {repository, tag} in place of all of it.
 image: fluvial:0.1.0
+# The architectures that the image is built for. An image from `fluvial member image` has one.
+architectures: [amd64, arm64]
 # Secrets in the agent's namespace for pulling the images of the agent and the engines, such as [{ name: registry }].
 imagePullSecrets: []
 # Whether the agent may read the Secrets and pod logs of all namespaces, or only those that `fluvial member grants` names.
@@ -37,15 +39,57 @@ s3Url: ""
 #   vineyard: { image: IMAGE }    # built from deploy/engines/images/vineyard
 #   profiles: true    # ThinRuntimeProfiles and CacheRuntimeClasses
 engines: {}
-# The priority class of the agent's and engines' pods. Only this one makes the kubelet shield them, and their mount processes, from the OOM killer.
+# The proxy for hubs, other clusters and https:// sources, such as http://USER:PASSWORD@proxy.example.com:3128.
+httpsProxy: ""
+# Further hosts and networks to reach without it, separated by commas. Services and clouds' metadata servers always are.
+noProxy: ""
+# Adds a NetworkPolicy that admits the agents' ports and nothing else, and lets them connect anywhere.
+networkPolicy: false
+
+# These apply to the cluster's agent and the node agents.
+#
+# Their priority class, and that of engines. Only system-node-critical makes the kubelet shield them, and their mount processes, from
+# the OOM killer. The first value wins.
+priorityClassName: ""
 priorityClass: system-node-critical
-# The resource requests of each of the agent's pods.
+# Such as {limits: {cpu: "2", memory: 1Gi}}. An agent plans for 640Mi; mount processes are not counted. It wins over the next three.
+resources: {}
 cpuRequest: 100m
 memoryRequest: 256Mi
-# The limits of each pod, such as {cpu: "2", memory: 1Gi}. An agent plans for 640Mi; mount processes are not counted.
 limits: {}
+# Further environment variables, such as [{name: RUST_LOG, value: debug}].
+env: []
 serviceAccount:
   # For both service accounts, fluvial-member and fluvial-node, such as eks.amazonaws.com/role-arn.
   annotations: {}
 # Further labels of their pods, such as azure.workload.identity/use: "true".
 podLabels: {}
+
+# Where the cluster's agent runs.
+nodeSelector: {}
+tolerations: []
+affinity: {}
+
+# The node agents. Pods on nodes without one get a sidecar.
+node:
+  nodeSelector: {}
+  # Default: all taints.
+  tolerations: []
+  affinity: {}
+  # Wins over `resources`.
+  resources: {}
+
+# What the agent adds to users' namespaces: the exporters of pvc:// sources, sidecars, and the init containers that download.
+helperPods:
+  resources:
+    requests: { cpu: 50m, memory: 64Mi }
+    limits: { cpu: "1", memory: 512Mi }
+  # Variables with plain values. Engines get them too.
+  env: []
+  # Secrets that each of those namespaces has.
+  imagePullSecrets: []
+  # Only for exporters, since the others run in users' pods.
+  nodeSelector: {}
+  tolerations: []
+  affinity: {}
+  priorityClassName: ""

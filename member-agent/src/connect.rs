@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fluvial_proto::transport::Connector;
+use fluvial_runtime::Stream;
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
 use tokio_rustls::TlsConnector;
@@ -43,11 +44,39 @@ pub fn address(text: &str) -> Result<String, Error> {
     if bad_host || port.parse::<u16>().is_err() { Err(wrong()) } else { Ok(bare.to_owned()) }
 }
 
-/// Connects, and returns once TLS is done.
+/// Where the other end of a connection is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Destination {
+    OwnCluster,
+    /// A hub, or another cluster. The connection takes the environment's proxy.
+    Outside,
+}
+
+impl Destination {
+    pub(crate) async fn connect(self, address: &str) -> io::Result<Stream> {
+        let tcp = match self {
+            Self::OwnCluster => fluvial_runtime::connect(address).await?,
+            Self::Outside => crate::outbound::connect(address).await?,
+        };
+        tcp.set_nodelay(true)?;
+        Ok(tcp)
+    }
+}
+
+/// Connects to a hub, and returns once TLS is done.
 ///
 /// # Errors
 /// What the network or TLS report.
 pub async fn connect(address: &str, tls: Arc<ClientConfig>) -> Result<Channel, Error> {
+    connect_to(Destination::Outside, address, tls).await
+}
+
+/// As [`connect`], also for the agent of a pod's own cluster.
+pub(crate) async fn connect_to(
+    destination: Destination,
+    address: &str,
+    tls: Arc<ClientConfig>,
+) -> Result<Channel, Error> {
     let wrong = || Error::Address { address: address.to_owned() };
     let (host, _) = address.rsplit_once(':').ok_or_else(wrong)?;
     let bare = host.trim_start_matches('[').trim_end_matches(']').to_owned();
@@ -58,8 +87,7 @@ pub async fn connect(address: &str, tls: Arc<ClientConfig>) -> Result<Channel, E
             let (address, name, tls) = (address.clone(), name.clone(), tls.clone());
             async move {
                 let connect = async {
-                    let tcp = fluvial_runtime::connect(&address).await?;
-                    tcp.set_nodelay(true)?;
+                    let tcp = destination.connect(&address).await?;
                     TlsConnector::from(tls).connect(name, tcp).await
                 };
                 let connected = tokio::time::timeout(CONNECT_TIMEOUT, connect).await;

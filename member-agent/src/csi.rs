@@ -42,6 +42,8 @@ pub struct Sockets {
     endpoint: PathBuf,
     /// The kubelet plugin registration socket.
     registration: Option<PathBuf>,
+    /// The kubelet's directory.
+    kubelet: Option<PathBuf>,
 }
 
 impl Sockets {
@@ -50,8 +52,9 @@ impl Sockets {
     #[must_use]
     pub fn new(endpoint: Option<PathBuf>, kubelet: Option<PathBuf>) -> Option<Self> {
         let usual = kubelet.as_ref().map(|folder| folder.join("plugins").join(DRIVER).join("csi.sock"));
-        let registration = kubelet.map(|folder| folder.join("plugins_registry").join(format!("{DRIVER}-reg.sock")));
-        Some(Self { endpoint: endpoint.or(usual)?, registration })
+        let registration =
+            kubelet.as_ref().map(|folder| folder.join("plugins_registry").join(format!("{DRIVER}-reg.sock")));
+        Some(Self { endpoint: endpoint.or(usual)?, registration, kubelet })
     }
 }
 
@@ -63,16 +66,17 @@ pub struct Driver {
 }
 
 impl Driver {
-    /// Binds the sockets. `node` is the Kubernetes node name.
+    /// Binds the sockets. `node` is the Kubernetes node name, and `in_pod` whether the agent runs in a pod.
     ///
     /// # Errors
     /// If a socket cannot be bound.
-    pub fn open(sockets: &Sockets, node: &str, volumes: Volumes) -> Result<Self, Error> {
+    pub fn open(sockets: &Sockets, node: &str, volumes: Volumes, in_pod: bool) -> Result<Self, Error> {
+        let shared = if in_pod { sockets.kubelet.clone() } else { None };
         let writable = sockets.endpoint.with_file_name(WRITABLE);
         let services = GrpcServices::default()
             .identity(Box::new(IdentityService))
             .controller(Box::new(controller::Controller { volumes: volumes.clone() }))
-            .node(Box::new(node::Node { name: node.to_owned(), volumes, writable }));
+            .node(Box::new(node::Node { name: node.to_owned(), volumes, writable, shared }));
         let listener = listen(&sockets.endpoint)?;
         // Register last: the kubelet calls the driver as soon as it discovers it.
         let registration = sockets.registration.as_ref().map(|socket| Registration::open(socket, &sockets.endpoint));

@@ -15,7 +15,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::connect::{self, CONNECT_TIMEOUT};
+use crate::connect::{self, CONNECT_TIMEOUT, Destination};
 use crate::denied::Denials;
 
 /// HTTP/2 windows: a whole part on a stream, and 1 Gbit/s at 250 ms on a connection, so that TCP's window is the limit.
@@ -34,13 +34,20 @@ pub struct Dialler {
     credentials: Arc<Reloadable>,
     trust_domain: TrustDomain,
     denied: Denials,
+    destination: Destination,
 }
 
 impl Dialler {
     /// Creates a dialler with this agent's credentials.
     #[must_use]
     pub fn new(credentials: Arc<Reloadable>, trust_domain: TrustDomain, denied: Denials) -> Self {
-        Self { credentials, trust_domain, denied }
+        Self { credentials, trust_domain, denied, destination: Destination::OwnCluster }
+    }
+
+    /// The same dialler for the agents of other clusters.
+    #[must_use]
+    pub fn for_other_clusters(&self) -> Self {
+        Self { destination: Destination::Outside, ..self.clone() }
     }
 
     /// Returns a channel to `expected` at `address` (`HOST:PORT`).
@@ -69,8 +76,7 @@ impl Dialler {
             tls::peer_client_config(&bundle, domain, expected.clone(), denied, alpn).map_err(io::Error::other)?;
         let name = ServerName::try_from(NO_HOST).map_err(io::Error::other)?;
         let connect = async {
-            let tcp = fluvial_runtime::connect(address).await?;
-            tcp.set_nodelay(true)?;
+            let tcp = self.destination.connect(address).await?;
             TlsConnector::from(Arc::new(config)).connect(name, tcp).await
         };
         tokio::time::timeout(CONNECT_TIMEOUT, connect).await?

@@ -12,6 +12,7 @@ use jiff::Timestamp;
 
 use crate::identity::{self, AgentFile};
 use crate::nodes::Nodes;
+use crate::outbound;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -28,21 +29,31 @@ pub struct Inspector {
 impl Inspector {
     pub async fn describe(&self, agent: &AgentFile) -> Machine {
         // A node has shown that it reaches the cluster's agent by getting the question.
-        let hubs = agent.hubs.iter().filter(|_| agent.node.is_none()).map(|hub| ("the hub at", hub.clone()));
-        let listening = self.nodes.addresses().into_iter().map(|address| ("the node at", address));
-        let failures = join_all(hubs.chain(listening).map(|(what, address)| probe(what, address)));
-        let (failures, (nodes, silent_nodes)) = tokio::join!(failures, self.nodes.describe_machines());
+        let hubs = join_all(agent.hubs.iter().filter(|_| agent.node.is_none()).map(|hub| probe_hub(hub)));
+        let listening = join_all(self.nodes.addresses().into_iter().map(|address| probe("the node at", address)));
+        let (hubs, listening, (nodes, silent_nodes)) = tokio::join!(hubs, listening, self.nodes.describe_machines());
+        let (hubs, proxies): (Vec<_>, Vec<_>) = hubs.into_iter().unzip();
         let own = machine::measure(&self.node, &self.directories, self.caches).await;
         let leaf = identity::verified(&self.credentials.current().bundle, &agent.trust_domain);
         Machine {
             certificate: leaf.ok().map(|leaf| (leaf.issued_at, leaf.not_after)),
-            unreachable: failures.into_iter().flatten().collect(),
+            unreachable: hubs.into_iter().chain(listening).flatten().collect(),
+            proxy_failures: proxies.into_iter().flatten().collect(),
             nodes,
             silent_nodes,
             disconnected_nodes: self.nodes.disconnected(),
             time: Timestamp::now(),
             ..own
         }
+    }
+}
+
+/// Says why a hub takes no direct connection if that is the way to it, and why the proxy does not lead to it if that is.
+async fn probe_hub(address: &str) -> (Option<String>, Option<String>) {
+    match tokio::time::timeout(CONNECT_TIMEOUT, outbound::probe_proxy(address)).await {
+        Ok(None) => (probe("the hub at", address.to_owned()).await, None),
+        Ok(Some(proxied)) => (None, proxied.err().map(|error| format!("the hub at {address} through {error}"))),
+        Err(_) => (None, Some(format!("the hub at {address} through its proxy: no answer within {CONNECT_TIMEOUT:?}"))),
     }
 }
 

@@ -1,6 +1,6 @@
 //! ④ The ledger: assignments and their reports, persisted before they are acted on or sent.
 //!
-//! One SQLite file, `ledger.db`, mode 0600 (it contains secret values), WAL with `synchronous=FULL`: a completed write
+//! One SQLite file, `ledger.db`, mode 0600 (it may contain [`secrets`]), WAL with `synchronous=FULL`: a completed write
 //! survives power loss. A lock file excludes other agents from the directory while any clone of the ledger lives.
 //!
 //! The full state is also kept in memory ([`state`]), so reads never wait for disk and consumers can fetch just the
@@ -13,6 +13,7 @@
 //! [`Ledger::report_changes`] the uplink.
 
 mod rows;
+mod secrets;
 mod state;
 mod types;
 
@@ -32,6 +33,7 @@ use tokio::sync::watch;
 use state::{Change, LedgerState};
 pub use state::{Changed, Entry};
 
+pub use self::secrets::SecretStorage;
 pub use self::types::{Assignment, Error, Position, Secrets};
 
 /// A larger ledger is rebuilt only when it is opened, since writes wait meanwhile.
@@ -63,6 +65,7 @@ struct Inner {
     held: Mutex<LedgerState>,
     changes: watch::Sender<()>,
     report_changes: watch::Sender<()>,
+    secrets: SecretStorage,
     /// Kept open for its file lock.
     _lock: File,
 }
@@ -79,6 +82,14 @@ impl Ledger {
     /// # Errors
     /// [`Error::Locked`] if another agent has it open; otherwise I/O and decoding errors.
     pub fn open(dir: &Path) -> Result<Self, Error> {
+        Self::open_with(dir, &SecretStorage::Disk)
+    }
+
+    /// As [`Self::open`], with a choice of where secret values are kept.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    pub fn open_with(dir: &Path, secrets: &SecretStorage) -> Result<Self, Error> {
         let private = |name: &str, op: &'static str| {
             let file = dir.join(name);
             OpenOptions::new()
@@ -101,12 +112,17 @@ impl Ledger {
         }
         // Create the file before SQLite does: the WAL and SHM files inherit its mode.
         drop(private("ledger.db", "make")?);
-        let (connection, held) = rows::open(&dir.join("ledger.db")).map_err(|fault| fault.during("open"))?;
+        if let SecretStorage::Memory(Some(file)) = secrets {
+            // An absolute path replaces `dir`.
+            drop(private(&file.to_string_lossy(), "make")?);
+        }
+        let (connection, held) = rows::open(&dir.join("ledger.db"), secrets).map_err(|fault| fault.during("open"))?;
         let inner = Inner {
             connection: Mutex::new(connection),
             held: Mutex::new(held),
             changes: watch::Sender::new(()),
             report_changes: watch::Sender::new(()),
+            secrets: secrets.clone(),
             _lock: lock,
         };
         Ok(Self { inner: Arc::new(inner) })
@@ -157,7 +173,7 @@ impl Ledger {
         if changes.is_empty() {
             return Ok(answer);
         }
-        rows::write(&mut connection, &changes).map_err(|fault| fault.during(op))?;
+        rows::write(&mut connection, &changes, &self.inner.secrets).map_err(|fault| fault.during(op))?;
         let is_assigned = |change: &Change| matches!(change, Change::Assign(_) | Change::Forget(_));
         let is_reported = |change: &Change| matches!(change, Change::StoreReport(..) | Change::Resend);
         let (assigned, reported) = (changes.iter().any(is_assigned), changes.iter().any(is_reported));
@@ -283,6 +299,13 @@ impl Ledger {
     #[must_use]
     pub fn assignment(&self, id: &str) -> Option<Assignment> {
         self.state().get(id).map(|entry| Assignment::clone(&entry.assignment))
+    }
+
+    /// Waits until an assignment no longer lacks the secret values that an earlier process had only in memory.
+    pub async fn until_secrets_arrive(&self, id: &str) {
+        let mut changes = self.changes();
+        let are_lost = || self.entry(id).is_some_and(|entry| entry.assignment.secrets.are_lost());
+        while are_lost() && changes.changed().await.is_ok() {}
     }
 
     /// Returns the dataset of this name that has a cache assignment; the most recently assigned if there are several.

@@ -18,6 +18,7 @@
 //! | `copies` | lets the nodes take part in the copies of the cluster's agent | 1 for each node and copy |
 //! | [`relay`] | sources served to, and read through, other agents | |
 //! | [`uplink`] | keeps a session with some hub: desired state into the ledger, reports out of it | 1 |
+//! | `outbound` | connects to hubs and other clusters, through the environment's proxy | |
 //! | [`ledger`] | durable assignments and reports | |
 //! | [`blocks`] | moves manifest blocks to and from the hub | |
 //! | `garbage` | deletes manifest blocks that are no longer used | 1 |
@@ -30,6 +31,7 @@
 //! | [`volumes`] | datasets that pods of this machine read | 1 for each |
 //! | [`csi`] | the CSI driver | 1 |
 //! | [`reconciler`] | starts, stops and cleans up tasks to match the ledger | 1 and one for each work |
+//! | `journal_backups` | saves the journals of copies in their Storages, for an agent without a disk | 1 |
 //! | [`reads`] | serves files without a mount: to the hub, over S3 and over a local socket | 1 and one for each connection |
 //! | [`usage`] | sums reads and reports them | 1 |
 //! | [`metrics`] | serves Prometheus metrics | 1 and one for each scrape |
@@ -52,6 +54,7 @@ mod garbage;
 pub mod health;
 pub mod identity;
 pub mod join;
+mod journal_backups;
 pub mod ledger;
 pub mod listener;
 pub mod locate;
@@ -59,6 +62,7 @@ mod memory;
 pub mod metrics;
 pub mod mounts;
 pub mod nodes;
+mod outbound;
 pub mod own_files;
 pub mod peer_cache;
 pub mod platform;

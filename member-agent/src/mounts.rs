@@ -7,11 +7,12 @@
 //! Invariants: at most one process serves a mount; a non-empty directory is never mounted over; a mount is gone when
 //! [`Mounts::remove_mount`] returns.
 
+mod launcher;
+
 use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -22,25 +23,22 @@ use fluvial_model::manifest::Root;
 use fluvial_model::usage::Consumer;
 use fluvial_mount::device::{self, FS_TYPE, MountLine};
 use fluvial_mount::serve::{self, MountContent, Slot, SlotState};
+use fluvial_mount::wire::PodVolume;
 use fluvial_mount::write::spec::StagingSpec;
 use fluvial_mount::{guard, lock_file};
-use tokio::process::Command;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_seqpacket::{UnixSeqpacket, UnixSeqpacketListener};
 use tokio_util::sync::CancellationToken;
 
-use crate::control_group::{self, Limits};
+pub use self::launcher::MountLauncher;
 
-/// The control group of mount processes.
-const GROUP: &str = "fluvial-mounts";
 /// Where writable mounts stage files, in the data directory: a folder for each.
 const STAGING: &str = "staging";
 /// The socket, in the data directory.
 const SOCKET: &str = "mounts.sock";
-/// glibc tuning for processes that upload: return freed part buffers to the OS instead of keeping them in per-thread
-/// arenas (`mallopt(3)`).
-const LARGE_BUFFERS: [(&str, &str); 2] = [("MALLOC_MMAP_THRESHOLD_", "2097152"), ("MALLOC_ARENA_MAX", "4")];
 /// How long a live process may take to reconnect to a restarted agent before a problem is reported.
 const RECONNECT_GRACE: Duration = Duration::from_secs(2);
 /// Interval between liveness checks.
@@ -53,15 +51,6 @@ const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
 /// Unmount timeout.
 const UNMOUNT_TIMEOUT: Duration = Duration::from_secs(15);
-
-/// How to launch mount processes.
-#[derive(Debug, Clone)]
-pub struct MountLauncher {
-    /// The program, with the arguments `serve-mount --data-dir DIR --mount ID`.
-    pub program: PathBuf,
-    /// The cgroup root, if the processes must outlive the agent's container.
-    pub control_groups: Option<PathBuf>,
-}
 
 /// The desired state of a mount.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -80,6 +69,8 @@ pub struct DesiredMount {
     pub guarded: bool,
     /// The consumer that its usage is attributed to.
     pub consumer: Consumer,
+    /// Set if pods use it.
+    pub volume: Option<PodVolume>,
 }
 
 /// A mount's status, for reports.
@@ -178,6 +169,9 @@ impl Mounts {
             _ => {}
         }
         lock_file::remove_stale(data_dir);
+        if let Err(error) = starter.link_tokens(data_dir) {
+            tracing::warn!(%error, "writable mounts cannot reach the tokens of this agent's cloud identity");
+        }
         let (_directory, path) = socket_in(data_dir).map_err(failed)?;
         let listener = UnixSeqpacketListener::bind(path).map_err(failed)?;
         let shared = Shared {
@@ -303,11 +297,13 @@ impl Mounts {
             entry.cancel.cancel();
         }
         let blocks = self.shared.data_dir.join("blocks");
-        let DesiredMount { id, uid, source, directory, content, guarded, consumer } = desired.clone();
+        let DesiredMount { id, uid, source, directory, content, guarded, consumer, volume } = desired.clone();
         if guarded {
             self.guards().insert(id.clone(), (directory.clone(), source.clone()));
         }
-        let slot = Arc::new(Slot::new(id, uid, directory, source, blocks, content, guarded).counted_for(consumer));
+        let slot = Arc::new(
+            Slot::new(id, uid, directory, source, blocks, content, guarded).counted_for(consumer).for_pods(volume),
+        );
         let (sender, state) = watch::channel(MountState::default());
         let cancel = CancellationToken::new();
         let supervisor = MountSupervisor { shared: self.shared.clone(), slot: slot.clone(), state: sender };
@@ -472,9 +468,10 @@ impl MountSupervisor {
         loop {
             self.await_reconnect(&mut slot).await;
             let now = slot.borrow_and_update().clone();
-            if now.process.is_some() {
+            if let Some(process) = now.process {
                 if now.serving {
                     backoff.reset();
+                    self.replace_if_cut_off(process);
                 }
                 self.publish(now, None);
                 if slot.changed().await.is_err() {
@@ -491,6 +488,18 @@ impl MountSupervisor {
             let problem = ended.err().map(|error| error.to_string());
             self.publish(slot.borrow().clone(), problem);
             tokio::time::sleep(backoff.next_delay()).await;
+        }
+    }
+
+    /// Kills a process that cannot reach its bucket any more, once a successor can take over from it.
+    fn replace_if_cut_off(&self, process: u32) {
+        if self.slot.has_device() && self.shared.starter.has_lost_network(&self.slot, process) {
+            tracing::warn!(
+                mount = self.slot.source,
+                "restarting a writable mount that lost its network; its open files are lost"
+            );
+            // It may have ended meanwhile.
+            let _ = kill(Pid::from_raw(process.cast_signed()), Signal::SIGKILL);
         }
     }
 
@@ -527,29 +536,7 @@ impl MountSupervisor {
             .await
             .map_err(|_| io::Error::other("the program is shutting down"))??;
         self.slot.begin();
-        let MountLauncher { program, control_groups } = &self.shared.starter;
-        let mut command = Command::new(program);
-        if self.slot.is_writable() {
-            command.envs(LARGE_BUFFERS);
-        }
-        if control_groups.is_some() {
-            // A container does not terminate while any process holds its log open.
-            command.stderr(Stdio::null());
-        }
-        let mut child = command
-            .arg("serve-mount")
-            .arg("--data-dir")
-            .arg(&self.shared.data_dir)
-            .arg("--mount")
-            .arg(&self.slot.id)
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            // Use a separate process group, so that signals to the agent's group do not stop the mount.
-            .process_group(0)
-            .spawn()?;
-        if let (Some(groups), Some(process)) = (control_groups, child.id()) {
-            control_group::join(groups, GROUP, process, Limits::default())?;
-        }
+        let mut child = self.shared.starter.spawn(&self.shared.data_dir, &self.slot)?;
         let hello = tokio::time::sleep(HELLO);
         tokio::pin!(hello);
         let mut connected = false;

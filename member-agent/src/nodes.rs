@@ -16,7 +16,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use fluvial_model::desired::Work;
+use fluvial_model::desired::{ScanWork, Work};
 use fluvial_model::engines::NodeReport;
 use fluvial_model::features;
 use fluvial_model::health::Machine;
@@ -25,6 +25,7 @@ use fluvial_model::peer_cache::Node;
 use fluvial_model::report::{
     AgentReport, CachePhase, CacheReport, LoadReport, Problem, Report, StoredReport, VolumeWriters, merge, merge_loads,
 };
+use fluvial_operator::machines::UNTAINTED;
 use fluvial_transfer::BlockStore;
 use jiff::Timestamp;
 use tokio::sync::{broadcast, mpsc, watch};
@@ -39,7 +40,7 @@ use crate::mounts::VolumeHolds;
 use crate::platform::kubernetes::Kubernetes;
 use crate::stores::Stores;
 use crate::usage::Meter;
-use crate::workers::Workers;
+use crate::workers::{Workers, folder_rules};
 
 /// Time after startup within which all previous sessions have reconnected: maximum backoff plus session setup.
 const RECONNECT_WINDOW: Duration = Duration::from_secs(25);
@@ -219,10 +220,19 @@ impl Nodes {
         Some(self.table().nodes.get(node)?.report.clone())
     }
 
-    /// The node chosen for work that only one node needs to do.
+    /// The connected node that scans a dataset's folders for this agent: one that has them, and if possible without taints.
     #[must_use]
-    pub fn first(&self) -> Option<String> {
-        self.table().nodes.keys().next().cloned()
+    pub fn scanner(&self, work: &ScanWork) -> Option<String> {
+        let workers = self.shared.workers.as_ref().filter(|_| !self.shared.caches)?;
+        let has_operator = self.shared.kubernetes.as_ref().is_some_and(Kubernetes::serves_datasets);
+        let unmet = workers.subscribe_unmet().borrow().clone();
+        if has_operator && unmet.is_none() {
+            return None;
+        }
+        let (unmet, rules) = (unmet.unwrap_or_default(), folder_rules(&work.dataset, &work.sources));
+        let fails = |node: &String, rule: &str| unmet.get(node).is_some_and(|failed| failed.contains(rule));
+        let eligible = self.names().into_iter().filter(|node| !rules.iter().any(|rule| fails(node, rule)));
+        eligible.min_by_key(|node| fails(node, UNTAINTED))
     }
 
     /// Waits until the dataset has no reader pods.

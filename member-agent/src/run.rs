@@ -3,6 +3,7 @@
 //! All state is in the data directory: `agent.json` and the other identity files, `ledger.db`, `journal.db`, `blocks/`,
 //! `cache.db`, `usage.db`, `usage/`, `mounts.sock` and, by default, `cache/`.
 
+mod download;
 mod pod;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +28,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+pub use self::download::{Downloaded, Downloader};
 use crate::blocks::HubLink;
 use crate::copies::CopyServer;
 use crate::csi::{self, Driver};
@@ -36,7 +38,8 @@ use crate::engines::{self, Engines};
 use crate::garbage;
 use crate::identity::{self, AgentFile, DataDir};
 use crate::join::PodConfig;
-use crate::ledger::{self, Ledger};
+use crate::journal_backups::JournalBackups;
+use crate::ledger::{self, Ledger, SecretStorage};
 use crate::listener::{self, AgentHandler, Port, Rules};
 use crate::memory::MemoryLimit;
 use crate::metrics::{self, endpoint};
@@ -115,6 +118,8 @@ pub struct AgentConfig {
     pub claims: Option<Claims>,
     /// The join configuration of a reader or PVC exporter pod.
     pub pod: Option<PodConfig>,
+    /// Whether the agent runs in a pod, so that all its disks are a node's.
+    pub in_pod: bool,
     /// Whether a graceful shutdown unmounts everything and interrupts all jobs. Otherwise they keep running for the
     /// next agent.
     pub mounts_end: bool,
@@ -184,6 +189,7 @@ pub struct RunningAgent {
     nodes: Nodes,
     server: Option<RunningServer>,
     meter: Arc<Meter>,
+    downloader: Option<Downloader>,
 }
 
 /// The agent's opened stores and credentials.
@@ -216,7 +222,9 @@ impl Agent {
             let staging_bytes = config.staging_bytes.unwrap_or(STAGING_BYTES);
             let (caches, control_groups, pod) =
                 (!config.without_cache, config.control_groups.clone(), config.pod.clone());
-            let metrics = config.metrics.clone();
+            let (metrics, in_pod) = (config.metrics.clone(), config.in_pod);
+            let is_installed = platform.as_ref().is_some_and(|platform| platform.installed);
+            let journal_backups = is_installed.then(Arc::<JournalBackups>::default);
             let tiers = config.tiers.iter().map(|tier| tier.dir.clone());
             let directories: Vec<_> = std::iter::once(data_dir.clone()).chain(tiers).collect();
             crate::own_files::close_to_users(&directories, folder.as_deref());
@@ -277,7 +285,7 @@ impl Agent {
                 let (ledger, volumes) = (ledger.clone(), volumes.clone());
                 move |mount: &str| ledger.has_mount(mount) || volumes.has_mount(mount)
             };
-            let driver = csi.map(|sockets| Driver::open(&sockets, &node.node, volumes.clone())).transpose();
+            let driver = csi.map(|sockets| Driver::open(&sockets, &node.node, volumes.clone(), in_pod)).transpose();
             let driver = driver.map_err(StartError::Csi)?;
             let kubernetes = match &platform {
                 Some(platform) => Some(
@@ -331,7 +339,13 @@ impl Agent {
                 services,
                 awaited: ReverseConnections::new(port.is_some()),
             };
+            let downloader = agent.reads.clone().map(|dataset| Downloader {
+                dataset,
+                stores: stores.clone(),
+                sharing: share.clone(),
+            });
             let peers = work::TaskEnvironment {
+                journal_backups: journal_backups.clone(),
                 dialler: dialler.clone(),
                 relays,
                 handler: handler.clone(),
@@ -441,10 +455,16 @@ impl Agent {
                         .boxed(),
                 );
             }
-            let reconcile = cancel.clone();
+            // The last backups follow the last passes.
+            let (reconcile, reconciled) = (cancel.clone(), CancellationToken::new());
+            if let Some(backups) = journal_backups {
+                let reconciled = reconciled.clone();
+                tasks.spawn(async move { backups.run(reconciled).await }.boxed());
+            }
             tasks.spawn(
                 async move {
                     reconciler::run(ledger, runner, reconcile).await;
+                    reconciled.cancel();
                     engine.stop().await;
                 }
                 .boxed(),
@@ -462,6 +482,7 @@ impl Agent {
                 nodes,
                 server,
                 meter,
+                downloader,
             })
         }
         .boxed()
@@ -470,14 +491,16 @@ impl Agent {
 
 /// Opens everything that is on disk.
 fn open(config: AgentConfig, sharing: watch::Receiver<Vec<Node>>) -> Result<Opened, StartError> {
-    let AgentConfig { data_dir, hubs, memory, tiers, without_cache, node_name, labels, .. } = config;
+    let AgentConfig { data_dir, hubs, memory, tiers, without_cache, node_name, labels, in_pod, kubernetes, .. } =
+        config;
     let dir = DataDir::open(&data_dir).map_err(StartError::Identity)?;
     let agent = dir.agent().map_err(StartError::Identity)?;
     let mut agent = agent.ok_or_else(|| StartError::NotJoined { dir: data_dir.display().to_string() })?;
     agent.hubs.retain(|known| !hubs.contains(known));
     agent.hubs = [hubs, agent.hubs].concat();
     crate::own_files::protect_data_dir(&data_dir);
-    let ledger = open_ledger(&dir)?;
+    let in_pod = in_pod || kubernetes.is_some_and(|platform| platform.installed);
+    let ledger = open_ledger(&dir, &if in_pod { SecretStorage::of_pod() } else { SecretStorage::Disk })?;
     dir.take_join(|| ledger.forget_epoch()).map_err(StartError::Ledger)?;
     let bundle = dir.bundle().map_err(StartError::Identity)?;
     let credentials = Arc::new(Reloadable::new(bundle, &[ALPN_H2]).map_err(StartError::Tls)?);
@@ -512,10 +535,10 @@ fn open(config: AgentConfig, sharing: watch::Receiver<Vec<Node>>) -> Result<Open
 }
 
 /// Opens the ledger, waiting for its lock: a just-dropped agent holds it until its last call returns.
-fn open_ledger(dir: &DataDir) -> Result<Ledger, StartError> {
+fn open_ledger(dir: &DataDir, secrets: &SecretStorage) -> Result<Ledger, StartError> {
     let deadline = Instant::now() + LOCK_WAIT;
     loop {
-        match Ledger::open(dir.path()) {
+        match Ledger::open_with(dir.path(), secrets) {
             Err(ledger::Error::Locked { .. }) if Instant::now() < deadline => {
                 std::thread::sleep(Duration::from_millis(20));
             }
@@ -609,6 +632,12 @@ impl RunningAgent {
     #[must_use]
     pub fn cluster(&self) -> &str {
         &self.agent.cluster
+    }
+
+    /// Downloads the dataset of a reader pod. `None` for any other agent.
+    #[must_use]
+    pub const fn downloader(&self) -> Option<&Downloader> {
+        self.downloader.as_ref()
     }
 
     /// Watches the state of the hub connection.

@@ -2,7 +2,8 @@
 //!
 //! A volume is an ordinary mount that tracks the version assigned to the cluster's cache, or stays at one if it is
 //! named `NAME@REF`. It is persisted before mounting,
-//! so a restarted agent resumes it. Pods that write share a second mount, of the dataset's sources.
+//! so a restarted agent resumes it. Pods that write share a second mount, of the dataset's sources, and so do the pods
+//! of each `fsGroup`.
 //!
 //! Invariants: a directory holds one dataset; a cache is not evicted while a volume uses it
 //! ([`Volumes::until_unused`]). Deliberately absent: the hub. Pods start during a hub outage if their dataset is
@@ -28,6 +29,8 @@ use fluvial_model::manifest::Root;
 use fluvial_model::usage::Consumer;
 use fluvial_mount::device::MountLine;
 use fluvial_mount::serve::MountContent;
+use fluvial_mount::tree::ShownVersion;
+use fluvial_mount::wire::PodVolume;
 use fluvial_transfer::BlockStore;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -90,8 +93,25 @@ pub struct VolumeStatus {
     pub problem: String,
 }
 
-/// The extension of a directory in which [`Volumes::stage_successor`] mounts a dataset.
-const SUCCESSOR: &str = "read-only";
+/// The extension of a directory in which [`Volumes::stage_extra`] mounts a dataset.
+const EXTRA: &str = "read-only";
+
+/// A read-only mount that a new pod needs in place of the staged one. The kubelet stages a volume only once on a node.
+#[derive(Debug, Clone)]
+pub struct ExtraMount {
+    /// The staged dataset, or the one that has taken over its name.
+    dataset: DatasetKey,
+    /// `@REF`, or nothing.
+    suffix: String,
+    fs_group: Option<u32>,
+}
+
+/// How a volume differs from the plain read-only one.
+#[derive(Debug, Clone, Copy, Default)]
+struct Options {
+    writable: bool,
+    fs_group: Option<u32>,
+}
 
 /// A dataset at a directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -107,6 +127,9 @@ struct Volume {
     backing: Backing,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pin: Option<Pin>,
+    /// The `fsGroup` of the pods that use it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    fs_group: Option<u32>,
 }
 
 impl Volume {
@@ -121,7 +144,7 @@ impl Volume {
 
     /// Whether the driver made it beside a staged volume, so that the kubelet will not unstage it.
     fn is_extra(&self) -> bool {
-        self.writable || self.directory.extension().is_some_and(|extension| extension == SUCCESSOR)
+        self.writable || self.directory.extension().is_some_and(|extension| extension == EXTRA)
     }
 
     /// The source name in mount tables, which also identifies the volume's bind mounts.
@@ -227,33 +250,46 @@ impl Volumes {
     /// # Errors
     /// If the dataset is not assigned to the cluster, or on timeout, after which mounting continues in the background.
     pub async fn stage(&self, dataset: (&str, &str), directory: &Path) -> Result<(), Error> {
-        let until = Instant::now() + WAIT_TIMEOUT;
-        let volume = self.mount(dataset, directory, false, until).await?;
-        self.until_loaded(&volume.dataset, volume.pin.map(|pin| pin.root), until).await
+        self.stage_for_group(dataset, directory, None).await
     }
 
-    /// The dataset that has taken over the name of the deleted one staged at a directory, if any, and the volume's
-    /// `@REF`. Blocks on the file system.
-    #[must_use]
-    pub fn successor(&self, directory: &Path) -> Option<(DatasetKey, String)> {
-        let directory = fluvial_mount::device::mount_point(directory).ok()?;
-        let staged = self.shared.staged().get(&directory)?.volume.clone();
-        let current = self.shared.ledger.cached_dataset(&staged.dataset.namespace, &staged.dataset.name)?;
-        (current.uid != staged.dataset.uid).then(|| (current, staged.suffix()))
-    }
-
-    /// Mounts a [successor](Self::successor) read-only under `folder`, and returns the path. The kubelet does not stage a
-    /// volume again while pods on its node use it.
+    /// [`Self::stage`] for pods with this `fsGroup`.
     ///
     /// # Errors
     /// As [`Volumes::stage`].
-    pub async fn stage_successor(
+    pub async fn stage_for_group(
         &self,
-        (dataset, suffix): &(DatasetKey, String),
-        folder: &Path,
-    ) -> Result<PathBuf, Error> {
-        let directory = folder.join(format!("{}{suffix}.{SUCCESSOR}", dataset.uid));
-        self.stage((&dataset.namespace, &format!("{}{suffix}", dataset.name)), &directory).await?;
+        dataset: (&str, &str),
+        directory: &Path,
+        fs_group: Option<u32>,
+    ) -> Result<(), Error> {
+        let until = Instant::now() + WAIT_TIMEOUT;
+        let volume = self.mount(dataset, directory, Options { writable: false, fs_group }, until).await?;
+        self.until_loaded(&volume.dataset, volume.pin.map(|pin| pin.root), until).await
+    }
+
+    /// The mount for a new pod with this `fsGroup`, unless the one that is staged at `directory` will do. Blocks on the file system.
+    #[must_use]
+    pub fn extra_mount(&self, directory: &Path, fs_group: Option<u32>) -> Option<ExtraMount> {
+        let directory = fluvial_mount::device::mount_point(directory).ok()?;
+        let staged = self.shared.staged().get(&directory)?.volume.clone();
+        let dataset = self.shared.ledger.cached_dataset(&staged.dataset.namespace, &staged.dataset.name)?;
+        // The other kinds of volumes check no permissions.
+        let has_modes = !staged.writable && matches!(staged.backing, Backing::Native | Backing::Cached);
+        let fs_group = if has_modes { fs_group } else { None };
+        let is_needed = dataset.uid != staged.dataset.uid || fs_group.is_some();
+        is_needed.then(|| ExtraMount { dataset, suffix: staged.suffix(), fs_group })
+    }
+
+    /// Makes an [extra mount](Self::extra_mount) under `folder`, and returns its path.
+    ///
+    /// # Errors
+    /// As [`Volumes::stage`].
+    pub async fn stage_extra(&self, extra: &ExtraMount, folder: &Path) -> Result<PathBuf, Error> {
+        let ExtraMount { dataset, suffix, fs_group } = extra;
+        let group = fs_group.map(|group| format!("+{group}")).unwrap_or_default();
+        let directory = folder.join(format!("{}{suffix}{group}.{EXTRA}", dataset.uid));
+        self.stage_for_group((&dataset.namespace, &format!("{}{suffix}", dataset.name)), &directory, *fs_group).await?;
         Ok(directory)
     }
 
@@ -273,7 +309,8 @@ impl Volumes {
             return Ok(None);
         }
         let directory = folder.join(&key.uid);
-        self.mount(dataset, &directory, true, Instant::now() + WAIT_TIMEOUT).await?;
+        self.mount(dataset, &directory, Options { writable: true, fs_group: None }, Instant::now() + WAIT_TIMEOUT)
+            .await?;
         Ok(Some(directory))
     }
 
@@ -282,7 +319,7 @@ impl Volumes {
         &self,
         dataset: (&str, &str),
         directory: &Path,
-        writable: bool,
+        Options { writable, fs_group }: Options,
         until: Instant,
     ) -> Result<Volume, Error> {
         let directory = mounts::resolve(directory).await?;
@@ -306,7 +343,7 @@ impl Volumes {
                     let version = pin.as_ref().and_then(|pin| work.version(&pin.reference));
                     let backing = version.map_or_else(|| Backing::of(&work, writable), Backing::of_version);
                     let (mount, directory) = (uuid::Uuid::new_v4().to_string(), directory.clone());
-                    let volume = Volume { mount, dataset: work.dataset, directory, writable, backing, pin };
+                    let volume = Volume { mount, dataset: work.dataset, directory, writable, backing, pin, fs_group };
                     self.persist_staged(Some(&volume)).await?;
                     self.follow(volume)
                 }
@@ -422,7 +459,7 @@ impl Volumes {
     pub(crate) fn fixed_roots(&self, work: &CacheWork) -> Vec<Root> {
         let fixed = |volume: &Volume| match (&volume.pin, self.shared.mounts.shown(&volume.mount)) {
             (Some(pin), _) => Some(pin.root),
-            (None, Some(MountContent::Version(root, _))) if work.only_pinned => Some(root),
+            (None, Some(MountContent::Version(shown))) if work.only_pinned => Some(shown.root),
             _ => None,
         };
         let staged = self.shared.staged();
@@ -545,7 +582,7 @@ impl VolumeReconciler {
 
     /// Mounts the cache's current or most recent version. An unassigned dataset stays mounted while it is in use.
     async fn update(&self, view: &mut MountView, engine: Option<&mut Attachment>) -> Result<(), String> {
-        let Volume { dataset, mount, directory, writable, backing, pin } = &self.volume;
+        let Volume { dataset, mount, directory, writable, backing, pin, .. } = &self.volume;
         let serving = engine.map(|engine| engine.state.borrow_and_update().serving.clone());
         match (backing, serving) {
             (Backing::Forwarded | Backing::Socket, Some(Err(problem))) => {
@@ -565,16 +602,22 @@ impl VolumeReconciler {
             }
             _ => {}
         }
+        let assigned = self.shared.cache_work(dataset);
+        let owner = assigned.as_ref().and_then(|(work, _)| work.owner);
+        let version = |root| MountContent::Version(ShownVersion { root, top_mode: None, owner });
         if let Some(pin) = pin {
-            return self.apply(view, MountContent::Version(pin.root, None)).await;
+            return self.apply(view, version(pin.root)).await;
         }
-        let Some((work, secrets)) = self.shared.cache_work(dataset) else { return Ok(()) };
+        let Some((work, secrets)) = assigned else { return Ok(()) };
         let is_lent =
             work.write_targets.iter().all(|it| it.identity_refusal(it.mount_access(&work.read_only_paths)).is_none());
         let content = if *writable && is_lent && !work.write_targets.is_empty() {
             if Backing::of(&work, true) == Backing::Forwarded {
                 // An engine has taken over. Running pods keep writing to the sources.
                 return Ok(());
+            }
+            if secrets.are_lost() {
+                return Err("the node waits for the cluster's agent to send the dataset's keys again".to_owned());
             }
             let mut targets = locate::write_targets(&work.write_targets, &work.read_only_paths, &secrets)
                 .map_err(|error| chain(&error))?;
@@ -584,7 +627,7 @@ impl VolumeReconciler {
         } else if work.only_pinned {
             return Ok(());
         } else {
-            MountContent::Version(work.root.parse().map_err(|error| chain(&error))?, None)
+            version(work.root.parse().map_err(|error| chain(&error))?)
         };
         self.apply(view, content).await
     }
@@ -594,7 +637,7 @@ impl VolumeReconciler {
         if view.as_ref().is_some_and(|(now, _)| *now == content) {
             return Ok(());
         }
-        if let MountContent::Version(root, _) = content {
+        if let MountContent::Version(ShownVersion { root, .. }) = content {
             blocks::pull(&self.shared.link, &self.shared.blocks, root).await.map_err(|error| chain(&error))?;
         }
         let _staged = self.keep_staged().await;
@@ -606,6 +649,7 @@ impl VolumeReconciler {
             content: content.clone(),
             guarded: false,
             consumer: Consumer::new(dataset, ""),
+            volume: Some(PodVolume { fs_group: self.volume.fs_group }),
         });
         state.mark_changed();
         *view = Some((content, state));

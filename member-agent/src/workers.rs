@@ -7,13 +7,21 @@
 //! Invariant: a node without a node list assumes that it is a worker.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
 
-use fluvial_model::desired::CacheWork;
+use fluvial_model::desired::{CacheWork, DatasetKey, Endpoint};
 use fluvial_model::peer_cache::{self, Node, WorkerRequirements};
+use fluvial_operator::machines::folder_rule;
 use tokio::sync::watch;
 
 /// The dataset placement rules that each node fails, by node.
 pub type Unmet = HashMap<String, BTreeSet<String>>;
+
+/// The rules that a node must meet to have the folders among a dataset's sources.
+pub(crate) fn folder_rules(dataset: &DatasetKey, sources: &[Endpoint]) -> Vec<String> {
+    let folders = sources.iter().filter(|source| source.uri.is_folder());
+    folders.map(|source| folder_rule(&dataset.namespace, &dataset.name, &source.uri)).collect()
+}
 
 /// Maps datasets to their worker nodes.
 #[derive(Debug)]
@@ -24,7 +32,10 @@ pub struct Workers {
     /// Non-default placement constraints, by dataset uid.
     by_dataset: watch::Sender<BTreeMap<String, WorkerRequirements>>,
     /// Maintained by the cluster agent, which distributes it to the nodes.
-    unmet: watch::Sender<Unmet>,
+    /// It is `None` until the operator has looked at the nodes.
+    unmet: watch::Sender<Option<Arc<Unmet>>>,
+    /// The rules that a node must meet to have the folders among a dataset's sources, by dataset uid.
+    folders: watch::Sender<HashMap<String, Vec<String>>>,
     /// The first worker of each external engine, by dataset uid; also maintained by the cluster agent.
     masters: watch::Sender<HashMap<String, String>>,
     /// The number of nodes whose pods have mounted each dataset, by uid; also maintained by the cluster agent.
@@ -40,6 +51,7 @@ impl Workers {
             nodes,
             by_dataset: watch::Sender::default(),
             unmet: watch::Sender::default(),
+            folders: watch::Sender::default(),
             masters: watch::Sender::default(),
             mounts: watch::Sender::default(),
         }
@@ -61,11 +73,32 @@ impl Workers {
     /// Records a dataset's placement constraints.
     pub fn set_desired(&self, cache: &CacheWork) {
         self.requirements(&cache.dataset.uid, WorkerRequirements::of(cache));
+        let rules = folder_rules(&cache.dataset, &cache.sources);
+        self.folders.send_modify(|folders| {
+            folders.remove(&cache.dataset.uid);
+            folders.extend((!rules.is_empty()).then(|| (cache.dataset.uid.clone(), rules)));
+        });
+    }
+
+    /// Whether a node has the folders that a dataset's cache reads, if it reads any.
+    #[must_use]
+    pub fn has_folders(&self, node: &Node, uid: &str) -> bool {
+        self.folders.borrow().get(uid).is_none_or(|rules| !rules.iter().any(|rule| node.unmet.contains(rule)))
+    }
+
+    /// Whether this node is known to fail one of these rules.
+    #[must_use]
+    pub fn fails_any(&self, rules: &[String]) -> bool {
+        self.nodes
+            .borrow()
+            .iter()
+            .any(|node| node.name == self.own && rules.iter().any(|rule| node.unmet.contains(rule)))
     }
 
     /// Forgets the dataset with this uid.
     pub fn forget(&self, uid: &str) {
         self.requirements(uid, WorkerRequirements::default());
+        self.folders.send_modify(|folders| drop(folders.remove(uid)));
     }
 
     fn requirements(&self, uid: &str, requirements: WorkerRequirements) {
@@ -90,8 +123,8 @@ impl Workers {
     /// Records the placement rules that each node fails.
     pub fn set_unmet(&self, unmet: Unmet) {
         self.unmet.send_if_modified(|known| {
-            let changed = *known != unmet;
-            *known = unmet;
+            let changed = known.as_deref() != Some(&unmet);
+            *known = Some(Arc::new(unmet));
             changed
         });
     }
@@ -99,13 +132,12 @@ impl Workers {
     /// Whether Kubernetes is known not to have this node.
     #[must_use]
     pub fn is_deleted(&self, node: &str) -> bool {
-        let known = self.unmet.borrow();
-        !known.is_empty() && !known.contains_key(node)
+        self.unmet.borrow().as_ref().is_some_and(|known| !known.is_empty() && !known.contains_key(node))
     }
 
     /// Notifies when the node list needs republishing.
     #[must_use]
-    pub fn subscribe_unmet(&self) -> watch::Receiver<Unmet> {
+    pub fn subscribe_unmet(&self) -> watch::Receiver<Option<Arc<Unmet>>> {
         self.unmet.subscribe()
     }
 
@@ -114,7 +146,7 @@ impl Workers {
     pub fn mark(&self, nodes: &mut [Node], is_settled: bool) {
         let unmet = self.unmet.borrow();
         for node in nodes.iter_mut() {
-            node.unmet = unmet.get(&node.name).cloned().unwrap_or_default();
+            node.unmet = unmet.as_ref().and_then(|unmet| unmet.get(&node.name)).cloned().unwrap_or_default();
         }
         let before = self.nodes.borrow();
         peer_cache::assign_exclusive_nodes(nodes, if is_settled { &before } else { &[] }, &self.by_dataset.borrow());

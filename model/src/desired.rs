@@ -39,6 +39,7 @@ use crate::engines::EngineWork;
 use crate::guard::{FolderCheck, Guard};
 use crate::kinds::{LoadTier, Retention};
 use crate::manifest::{Digest, short_hash};
+use crate::owner::Owner;
 use crate::uri::Uri;
 
 /// The host directory for the mounts of processes.
@@ -144,6 +145,12 @@ pub struct CacheWork {
     /// Paths that stay read-only in writable volumes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub read_only_paths: Vec<String>,
+    /// Whom volumes show as the owner of the files.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<Owner>,
+    /// The files that the last scan could not read, for the status of the cluster's Dataset.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub unreadable: String,
     /// As [`MountWork::hold`], for writable volumes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<String>,

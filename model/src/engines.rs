@@ -59,7 +59,7 @@ pub const RUNTIMES: [&KindInfo; 9] = [
 
 /// The fields that the native cache of a Kubernetes member honours, whatever the runtime's kind.
 pub const NATIVE_FIELDS: &[&str] =
-    &["replicas", "worker.replicas", "worker.enabled", "*.quota", "*.quotaList", "*.quotas[]"];
+    &["replicas", "runAs.*", "worker.replicas", "worker.enabled", "*.quota", "*.quotaList", "*.quotas[]"];
 
 /// The state of an assigned engine, for the Dataset's status.
 #[must_use]

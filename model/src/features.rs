@@ -61,6 +61,9 @@ pub const TABLE_RELOCATION: &str = "table-relocation";
 /// Watched folders, polls, and the option `sqs_queue`. Followers do without the first two if an agent lacks them.
 pub const WATCHES: &str = "watches";
 
+/// A cache's `owner` and `unreadable`. The cluster of an agent without it is given neither.
+pub const VOLUME_OWNERS: &str = "volume-owners";
+
 /// The features of this build, besides those in the table of backends.
 const SUPPORTED: &[&str] = &[
     AGENT_IDENTITY,
@@ -84,6 +87,7 @@ const SUPPORTED: &[&str] = &[
     TABLE_RELOCATION,
     USAGE,
     VERSIONS,
+    VOLUME_OWNERS,
     WATCHES,
 ];
 
@@ -126,6 +130,7 @@ pub fn needed(work: &Work) -> Vec<String> {
         Work::Cache(cache) => cache.hold.is_some() || hides_files(&cache.write_targets),
         _ => false,
     };
+    features.extend(matches!(work, Work::Cache(it) if it.owner.is_some()).then(|| VOLUME_OWNERS.to_owned()));
     features.extend(matches!(work, Work::Watch(_)).then(|| WATCHES.to_owned()));
     features.extend(matches!(work, Work::Claim(_)).then(|| CLAIMS.to_owned()));
     features.extend(matches!(work, Work::Claim(it) if it.describe.is_some()).then(|| DESCRIPTIONS.to_owned()));

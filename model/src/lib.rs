@@ -69,8 +69,8 @@ mod watchers;
 pub mod writes;
 
 pub use fluvial_base::{
-    archive, audit, backends, backoff, causes, claim, file_report, health, incarnation, manifest, place, source_filter,
-    storage_check, store, transfer,
+    archive, audit, backends, backoff, causes, claim, file_report, health, incarnation, manifest, owner, place, proxy,
+    source_filter, storage_check, store, transfer,
 };
 use fluvial_kinds::substitution;
 pub use fluvial_kinds::{

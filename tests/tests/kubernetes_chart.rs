@@ -7,7 +7,7 @@ use fluvial_tests::bed::{bed_bin, fluvial_bin};
 use fluvial_tests::federation::stdout_of;
 use fluvial_tests::kubernetes::deployed;
 use serde::Deserialize as _;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 const NAMESPACE: &str = "--namespace=somewhere";
 
@@ -62,7 +62,7 @@ fn engines_and_their_permissions_are_rendered_only_when_enabled() {
         assert_eq!(object, enabled[&name], "{name}");
     }
     let may_create_pods =
-        |all: &BTreeMap<String, Value>| all[r#""Role" "fluvial-member""#].to_string().contains("pods");
+        |all: &BTreeMap<String, Value>| all[r#""Role" "fluvial-member""#].to_string().contains(r#""pods""#);
     assert!(may_create_pods(&enabled) && !may_create_pods(&manifest(&[])));
 }
 
@@ -85,9 +85,57 @@ fn workload_identity_reaches_both_service_accounts_and_their_pods() {
 }
 
 #[test]
+fn a_proxy_and_an_architecture_reach_both_workloads_and_the_password_only_a_secret() {
+    let values = "hub=h,token=t,httpsProxy=http://team:password@proxy:3128,noProxy=.example,architectures={arm64}";
+    let by_helm = run(Command::new(bed_bin("helm")).args(["template", &deployed("chart"), NAMESPACE, "--set", values]));
+    let flags = ["--https-proxy=http://team:password@proxy:3128", "--no-proxy=.example", "--architecture=arm64"];
+    let manifest = ["member", "manifest", "--hub=h", "--token=t", NAMESPACE];
+    let ours = objects(&run(Command::new(fluvial_bin()).args(manifest).args(flags)));
+    for (name, object) in objects(&by_helm) {
+        assert_eq!(object, ours[&name], "{name}");
+        assert_eq!(object.to_string().contains("team:password"), name == r#""Secret" "fluvial-proxy""#, "{name}");
+    }
+    for name in [r#""Deployment" "fluvial-member""#, r#""DaemonSet" "fluvial-node""#] {
+        let pod = ours[name]["spec"]["template"]["spec"].to_string();
+        assert!(["HTTPS_PROXY", ".example", r#"["arm64"]"#, r#"["linux"]"#].iter().all(|it| pod.contains(it)), "{pod}");
+    }
+}
+
+#[test]
+fn the_usual_values_reach_the_agents_pods() {
+    let term = json!({ "matchExpressions": [{ "key": "zone", "operator": "Exists" }] });
+    let placement = |pool: &str| {
+        json!({
+            "nodeSelector": { "pool": pool }, "tolerations": [{ "key": pool, "operator": "Exists" }],
+            "affinity": { "nodeAffinity": { "requiredDuringSchedulingIgnoredDuringExecution": { "nodeSelectorTerms": [term] } } },
+            "resources": { "limits": { "memory": format!("{}Gi", pool.len()) } },
+        })
+    };
+    let mut values = placement("system");
+    values["node"] = placement("gpu");
+    (values["env"], values["priorityClassName"]) = (json!([{ "name": "TEAM", "value": "ml" }]), json!("high"));
+    let template = ["template", &deployed("chart"), "--set=hub=h,token=t", &format!("--set-json={values}")];
+    let rendered = objects(&run(Command::new(bed_bin("helm")).args(template)));
+    for (name, pool) in [(r#""Deployment" "fluvial-member""#, "system"), (r#""DaemonSet" "fluvial-node""#, "gpu")] {
+        let (pod, wanted) = (&rendered[name]["spec"]["template"]["spec"], placement(pool));
+        let has = |list: &Value, item: &Value| list.as_array().unwrap().contains(item);
+        assert_eq!((&pod["nodeSelector"]["pool"], &pod["priorityClassName"]), (&json!(pool), &json!("high")));
+        assert!(
+            has(&pod["tolerations"], &wanted["tolerations"][0]) && has(&pod["containers"][0]["env"], &values["env"][0])
+        );
+        assert_eq!(pod["containers"][0]["resources"]["limits"], wanted["resources"]["limits"]);
+        // The user's term narrows the chart's own, and does not replace it.
+        let terms =
+            &pod["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]["nodeSelectorTerms"];
+        let rules = terms[0]["matchExpressions"].to_string();
+        assert!(rules.contains("zone") && rules.contains("kubernetes.io/arch"), "{terms}");
+    }
+}
+
+#[test]
 fn kueue_permissions_are_rendered_only_when_enabled() {
     let manifest = ["member", "manifest", "--hub=h", "--token=t", NAMESPACE];
-    assert!(!run(Command::new(fluvial_bin()).args(manifest)).contains("fluvial-kueue"));
+    assert!(!objects(&run(Command::new(fluvial_bin()).args(manifest))).keys().any(|name| name.contains("kueue")));
     let ours = objects(&run(Command::new(fluvial_bin()).args(manifest).arg("--kueue")));
     let template = ["template", &deployed("chart"), NAMESPACE, "--set=hub=h,token=t,kueue=true"];
     let by_helm = objects(&run(Command::new(bed_bin("helm")).args(template)));

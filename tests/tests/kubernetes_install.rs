@@ -214,10 +214,12 @@ fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
     bed.cluster.kubectl(&["delete", "pod", "reader"]).unwrap();
     bed.cluster.kubectl(&["delete", "secret", "store"]).unwrap();
     api.fluvial(&["cluster", "remove", "k"]).unwrap();
-    wait_for(LONG, "the installation to be removed", || match bed.cluster.get("namespace", "fluvial-system") {
-        None => Ok(()),
-        Some(there) => Err(there),
+    wait_for(LONG, "the installation to be removed", || {
+        let kinds = "pods,deployments,daemonsets,secrets,services,roles,rolebindings,resourcequotas";
+        let left = bed.cluster.kubectl(&["get", kinds, NAMESPACE, "--output=name"])?;
+        if left.is_empty() { Ok(()) } else { Err(left) }
     });
+    bed.cluster.kubectl(&["delete", "namespace", "fluvial-system", "--timeout=60s"]).unwrap();
     // User-created objects are left as their users wrote them.
     let left = bed.cluster.get("dataset", "set").unwrap();
     assert!(left["status"]["phase"].is_null() && left["metadata"]["labels"].is_null(), "{left}");

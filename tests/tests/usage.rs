@@ -220,7 +220,8 @@ async fn only_an_unused_placement_expires_when_idle() {
     place("pod");
     let mut node = crate::volumes::driver(folder.join("csi.sock")).await;
     let (volume_id, staging_target_path) = ("default/pod".to_owned(), folder.join("staged").display().to_string());
-    let capability = VolumeCapability { access_type: Some(AccessType::Mount(MountVolume {})), access_mode: None };
+    let capability =
+        VolumeCapability { access_type: Some(AccessType::Mount(MountVolume::default())), access_mode: None };
     let stage = NodeStageVolumeRequest {
         volume_id: volume_id.clone(),
         staging_target_path: staging_target_path.clone(),

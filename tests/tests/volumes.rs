@@ -107,7 +107,7 @@ async fn a_volume_outlives_its_mount_process_and_its_placement() {
         volume_id: id.to_owned(),
         staging_target_path: staged.display().to_string(),
         volume_capability: Some(VolumeCapability {
-            access_type: Some(AccessType::Mount(MountVolume {})),
+            access_type: Some(AccessType::Mount(MountVolume::default())),
             access_mode: None,
         }),
     };
@@ -192,7 +192,7 @@ async fn writable_volume_survives_source_changes_and_mount_process_restarts() {
     fs::set_permissions(pods.path(), fs::Permissions::from_mode(0o755)).unwrap();
     let mut node = driver(socket).await;
     let access_mode = Some(AccessMode { mode: Mode::MultiNodeMultiWriter.into() });
-    let access_type = Some(AccessType::Mount(MountVolume {}));
+    let access_type = Some(AccessType::Mount(MountVolume::default()));
     let request = NodeStageVolumeRequest {
         volume_id: "default/set".to_owned(),
         staging_target_path: federation.folder().join("staged").display().to_string(),
@@ -205,7 +205,7 @@ async fn writable_volume_survives_source_changes_and_mount_process_restarts() {
             volume_id: request.volume_id.clone(),
             staging_target_path: request.staging_target_path.clone(),
             target_path: target(name),
-            volume_capability: request.volume_capability,
+            volume_capability: request.volume_capability.clone(),
             readonly,
         };
         node.node_publish_volume(publish).await.unwrap();
@@ -267,7 +267,7 @@ async fn load_first_delays_the_volume_until_the_dataset_is_cached() {
     });
     let staged = federation.folder().join("staged");
     let mut node = driver(socket).await;
-    let access_type = Some(AccessType::Mount(MountVolume {}));
+    let access_type = Some(AccessType::Mount(MountVolume::default()));
     let volume = NodeStageVolumeRequest {
         volume_id: "default/set".to_owned(),
         staging_target_path: staged.display().to_string(),

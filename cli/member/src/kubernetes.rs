@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use anyhow::{Result, bail};
 use clap::{ArgAction, Args, ValueEnum};
 use fluvial_member_agent::platform::kubernetes::{ApiServer, Platform};
+use fluvial_operator::chart_settings::ChartSettings;
 use fluvial_operator::{Service, engines, webhook};
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
@@ -37,6 +38,9 @@ pub struct Options {
     /// The sidecar image for pods on nodes without an agent; its entrypoint must be this program.
     #[arg(long, value_name = "IMAGE", requires = "installed")]
     sidecar_image: Option<String>,
+    /// The chart's settings for pods. The chart sets the variable, which an earlier image passes over.
+    #[arg(long, env = "FLUVIAL_POD_SETTINGS", value_name = "JSON", hide = true)]
+    pod_settings: Option<ChartSettings>,
     /// The cache engines that may run as pods: the chart's value `engines`.
     #[arg(long, value_name = "JSON", requires = "installed")]
     engine_pods: Option<engines::Config>,
@@ -100,11 +104,13 @@ impl Options {
         let api_server = self.cluster_kubeconfig.map_or(ApiServer::InCluster, ApiServer::Kubeconfig);
         let service = if self.adopt { Service::Fluids } else { Service::Ours };
         let (installed, sidecar_image) = (self.installed, self.sidecar_image);
+        let chart_settings = self.pod_settings.unwrap_or_default();
         let pods = engines::PodSettings {
+            env: chart_settings.env(),
             priority_class: self.engine_priority_class.unwrap_or_default(),
             pull_secrets: self.engine_pull_secrets.and_then(|list| list.as_array().cloned()).unwrap_or_default(),
         };
         let engines = self.engine_pods.map(|config| engines::Config { pods, ..config });
-        Ok(Some(Platform { api_server, webhook, installed, sidecar_image, service, engines }))
+        Ok(Some(Platform { api_server, webhook, installed, sidecar_image, chart_settings, service, engines }))
     }
 }

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Context as _, Result, bail};
 use clap::Subcommand;
 use fluvial_client::args::join_token;
 use fluvial_client::client::{self, MERGE_PATCH};
@@ -15,7 +15,8 @@ use fluvial_member_agent::engines::Launcher;
 use fluvial_member_agent::join::{Joins, PodConfig, join_as_pod};
 use fluvial_member_agent::platform::host::TierConfig;
 use fluvial_member_agent::relay::Claims;
-use fluvial_member_agent::{Agent, AgentConfig, JoinConfig, MemoryLimit};
+use fluvial_member_agent::run::Downloaded;
+use fluvial_member_agent::{Agent, AgentConfig, JoinConfig, MemoryLimit, locate};
 use fluvial_model::kinds::Cluster;
 use fluvial_model::resource::Resource as _;
 use fluvial_mount::device::{FS_TYPE, mounted_at};
@@ -111,6 +112,26 @@ pub enum Command {
         /// The agent's memory limit, at least 192Mi.
         #[arg(long, value_name = "BYTES", value_parser = memory, default_value = "256Mi")]
         memory: MemoryLimit,
+        /// The pod's fsGroup, which may then read every file.
+        #[arg(long, value_name = "GID")]
+        fs_group: Option<u32>,
+    },
+    /// Run as an init container that downloads a claim's dataset for its pod.
+    Download {
+        /// The claim, in the pod's namespace.
+        #[arg(long)]
+        claim: String,
+        /// The directory to fill. Whatever it has is removed.
+        #[arg(long, value_name = "DIR")]
+        into: PathBuf,
+        /// Only this file or directory of the dataset.
+        #[arg(long = "path", value_name = "PATH")]
+        paths: Vec<String>,
+        /// A directory with the pod's token and the details of the cluster's agent.
+        #[arg(long, value_name = "DIR")]
+        pod_identity: PathBuf,
+        #[arg(long)]
+        data_dir: PathBuf,
     },
     /// Export this pod's PersistentVolumeClaims read-only to the cluster's nodes, until SIGTERM.
     Claims {
@@ -195,7 +216,7 @@ async fn joins(pod: &PodConfig, stop: impl Future<Output = ()>) -> Result<bool> 
 }
 
 /// Runs the sidecar: keeps the dataset mounted while the pod's other containers run.
-async fn run_sidecar(pod: PodConfig, folder: &Path, config: AgentConfig) -> Result<()> {
+async fn run_sidecar(pod: PodConfig, folder: &Path, fs_group: Option<u32>, config: AgentConfig) -> Result<()> {
     let mut stop = std::pin::pin!(shutdown_signal()?);
     if !joins(&pod, &mut stop).await? {
         return Ok(());
@@ -203,7 +224,7 @@ async fn run_sidecar(pod: PodConfig, folder: &Path, config: AgentConfig) -> Resu
     let agent = Agent::start(config).await?;
     let staged = pod.data_dir.join("staged");
     let show = async {
-        agent.show(&staged, folder).await?;
+        agent.show(&staged, folder, fs_group).await?;
         std::future::pending().await
     };
     let shown = tokio::select! {
@@ -213,6 +234,34 @@ async fn run_sidecar(pod: PodConfig, folder: &Path, config: AgentConfig) -> Resu
     let hidden = agent.hide(folder).await;
     agent.shutdown().await;
     Ok(shown.and(hidden)?)
+}
+
+/// Runs the init container: downloads the dataset, and says what the directory has then.
+async fn run_download(pod: PodConfig, folder: &Path, paths: &[String]) -> Result<()> {
+    let parse = |path: &String| {
+        let parts: Vec<&str> = path.split('/').filter(|part| !["", "."].contains(part)).collect();
+        locate::path(&parts.join("/")).with_context(|| format!("reading --path {path}"))
+    };
+    let paths = paths.iter().map(parse).collect::<Result<Vec<_>>>()?;
+    let download = async {
+        join_as_pod(&pod).await?;
+        let data_dir = pod.data_dir.clone();
+        let agent =
+            Agent::start(AgentConfig { data_dir, pod: Some(pod), without_cache: true, ..AgentConfig::default() })
+                .await?;
+        let downloaded =
+            agent.downloader().context("the pod has joined for no dataset")?.download(folder, &paths).await;
+        agent.shutdown().await;
+        anyhow::Ok(downloaded?)
+    };
+    let Downloaded { root, files, bytes, without_digest } = tokio::select! {
+        downloaded = download => downloaded?,
+        () = shutdown_signal()? => bail!("the download was stopped before it was complete"),
+    };
+    let (size, by_digest) = (output::size(bytes), files - without_digest);
+    output::print(&format!(
+        "downloaded {files} files ({size}) of version {root}: {by_digest} verified by digest, {without_digest} by size and time"
+    ))
 }
 
 pub fn run(kubeconfig: Option<PathBuf>, command: Command) -> LocalBoxFuture<'static, Result<()>> {
@@ -247,6 +296,7 @@ async fn dispatch(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
             volumes,
             metrics,
         } => {
+            let in_pod = pod_identity.is_some();
             if let Some((given, node)) = pod_identity.zip(node_name) {
                 let pod = PodConfig { given, data_dir: data_dir.clone(), joins: Joins::Node(node) };
                 if !joins(&pod, shutdown_signal()?).await? {
@@ -254,16 +304,19 @@ async fn dispatch(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
                 }
             }
             let labels = node_labels.into_iter().collect();
-            let mut rest = AgentConfig { hubs, metrics: metrics.config(), ..volumes.config()? };
+            let mut rest = AgentConfig { hubs, in_pod, metrics: metrics.config(), ..volumes.config()? };
             if let Some(host) = engine_pods_host {
                 (rest.engines.launcher, rest.engines.host) = (Launcher::Pods, Some(host.to_string()));
             }
             serve(AgentConfig { data_dir, tiers, memory, labels, listen, advertise, ..rest }).await
         }
-        Command::Sidecar { claim, show, pod_identity: given, data_dir, tiers, memory } => {
+        Command::Sidecar { claim, show, pod_identity: given, data_dir, tiers, memory, fs_group } => {
             let pod = PodConfig { given, data_dir: data_dir.clone(), joins: Joins::Reader { claim } };
             let mounts = AgentConfig { mounts_end: true, pod: Some(pod.clone()), ..AgentConfig::default() };
-            run_sidecar(pod, &show, AgentConfig { data_dir, tiers, memory, ..mounts }).await
+            run_sidecar(pod, &show, fs_group, AgentConfig { data_dir, tiers, memory, ..mounts }).await
+        }
+        Command::Download { claim, into, paths, pod_identity: given, data_dir } => {
+            run_download(PodConfig { given, data_dir, joins: Joins::Reader { claim } }, &into, &paths).await
         }
         Command::Claims { folder, give, pod_identity: given, data_dir, listen, advertise } => {
             let pod = PodConfig { given, data_dir: data_dir.clone(), joins: Joins::Claims };

@@ -11,7 +11,8 @@ rules:
   - apiGroups: [data.fluid.io]
     resources: [datasets]
     verbs: [create, patch, delete, watch]
-  # Runtimes and operations are patched to make their Dataset their owner, and to release Fluid's finalizers.
+  # Runtimes and operations are patched to make their Dataset their owner, and to release Fluid's finalizers. Some clusters, such as
+  # OpenShift, let only those set an owner who may delete the object.
   - apiGroups: [data.fluid.io]
     resources:
       - alluxioruntimes
@@ -22,10 +23,10 @@ rules:
       - juicefsruntimes
       - thinruntimes
       - vineyardruntimes
-    verbs: [watch, patch]
+    verbs: [watch, patch, delete]
   - apiGroups: [fluvial.io]
     resources: [nodecacheruntimes]
-    verbs: [watch, patch]
+    verbs: [watch, patch, delete]
   # Loads are deleted after their TTL. In an adopted cluster, the agent creates DataLoads for Fluid to run.
   - apiGroups: [data.fluid.io]
     resources: [dataloads]
@@ -73,9 +74,14 @@ rules:
   - apiGroups: [data.fluid.io, fluvial.io]
     resources: ["*"]
     verbs: [list]
+  # To record events, and to tell why the pod of a process or an exporter does not start.
   - apiGroups: [""]
     resources: [events]
-    verbs: [create]
+    verbs: [create, list]
+  # To give a script's pod the resources that its namespace demands.
+  - apiGroups: [""]
+    resources: [resourcequotas, limitranges]
+    verbs: [list]
   # The Datasets' volumes and claims; the last policy below excludes all others.
   - apiGroups: [""]
     resources: [persistentvolumes]
@@ -115,15 +121,15 @@ rules:
   - apiGroups: [storage.k8s.io]
     resources: [csidrivers]
     resourceNames: [csi.fluvial.io]
-    verbs: [patch]
+    verbs: [patch, delete]
   - apiGroups: [rbac.authorization.k8s.io]
-    resources: [clusterroles, clusterrolebindings]
-    resourceNames: [fluvial-operator, fluvial-member]
-    verbs: [patch]
-  - apiGroups: [""]
-    resources: [namespaces]
-    resourceNames: [{{ .Release.Namespace | quote }}]
-    verbs: [delete]
+    resources: [clusterroles]
+    resourceNames: [fluvial-operator, fluvial-member, fluvial-kueue, fluvial-view, fluvial-edit]
+    verbs: [get, patch, delete]
+  - apiGroups: [rbac.authorization.k8s.io]
+    resources: [clusterrolebindings]
+    resourceNames: [fluvial-operator, fluvial-member, fluvial-kueue]
+    verbs: [patch, delete]
   # The agent deletes only CRDs without objects. The last policy below also requires that Fluvial installed them.
   - apiGroups: [apiextensions.k8s.io]
     resources: [customresourcedefinitions]
@@ -197,6 +203,27 @@ rules:
     resources: [configmaps]
     resourceNames: [fluvial-member]
     verbs: [patch]
+  # To uninstall when the cluster is removed. What the agent needs to the end, it makes a dependent of its ClusterRole.
+  - apiGroups: [""]
+    resources: [secrets, configmaps, services, serviceaccounts, resourcequotas]
+    resourceNames: [fluvial-member, fluvial-node, fluvial-proxy, fluvial-critical-pods]
+    verbs: [delete]
+  - apiGroups: [apps]
+    resources: [daemonsets]
+    resourceNames: [fluvial-node]
+    verbs: [delete]
+  - apiGroups: [networking.k8s.io]
+    resources: [networkpolicies]
+    resourceNames: [fluvial-member]
+    verbs: [delete]
+  - apiGroups: [""]
+    resources: [serviceaccounts]
+    resourceNames: [fluvial-member]
+    verbs: [patch]
+  - apiGroups: [rbac.authorization.k8s.io]
+    resources: [roles, rolebindings]
+    resourceNames: [fluvial-member]
+    verbs: [patch, delete]
 {{- if .Values.engines }}
   # The pods of external engines, and the Services and ConfigMaps of CacheRuntimeClasses.
   - apiGroups: [""]
@@ -218,8 +245,8 @@ subjects:
   - { kind: ServiceAccount, name: fluvial-member, namespace: {{ .Release.Namespace | quote }} }
 ---
 # Restricts the agent's Deployments in other namespaces to one unprivileged program that reads claims and has no
-# Secrets. The agent cannot change this policy. After `fluvial member join` it is deleted with the agent's namespace;
-# otherwise delete it yourself.
+# Secrets. The agent cannot change this policy. After `fluvial member join` it is deleted with the agent's role;
+# otherwise by `helm uninstall`, or by you.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -234,6 +261,11 @@ spec:
     - name: by-the-agent
       expression: >-
         request.userInfo.username == "system:serviceaccount:" + {{ .Release.Namespace | quote }} + ":fluvial-member"
+    # When it uninstalls itself, the agent sets the owner of its own Deployment.
+    - name: not-an-owner
+      expression: >-
+        request.operation != "UPDATE" || request.namespace != {{ .Release.Namespace | quote }} || request.name != "fluvial-member"
+        || object.spec != oldObject.spec || object.metadata.labels != oldObject.metadata.labels
   variables:
     - { name: pod, expression: object.spec.template.spec }
   validations:
@@ -356,3 +388,31 @@ metadata:
   name: fluvial-ownership
   labels: { app.kubernetes.io/part-of: fluvial }
 spec: { policyName: fluvial-ownership, validationActions: [Deny] }
+---
+# The agent may set the owner of its service account, but not give itself another cloud identity or token.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: fluvial-account
+  labels: { app.kubernetes.io/part-of: fluvial }
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+      - { apiGroups: [""], apiVersions: [v1], resources: [serviceaccounts], operations: [UPDATE] }
+  matchConditions:
+    - name: by-the-agent
+      expression: >-
+        request.userInfo.username == "system:serviceaccount:" + {{ .Release.Namespace | quote }} + ":fluvial-member"
+  validations:
+    - message: the agent changes only the owner of its service account
+      expression: >-
+        object.metadata.?annotations == oldObject.metadata.?annotations && object.metadata.?labels == oldObject.metadata.?labels
+        && object.?secrets == oldObject.?secrets && object.?imagePullSecrets == oldObject.?imagePullSecrets
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: fluvial-account
+  labels: { app.kubernetes.io/part-of: fluvial }
+spec: { policyName: fluvial-account, validationActions: [Deny] }

@@ -1,6 +1,6 @@
 # Cluster-scoped objects. The agent makes its namespace their owner, so they are deleted with it.
 #
-# The CSI driver: volumes need no attach step, and the dataset determines file ownership.
+# The CSI driver: volumes need no attach step, and the driver itself applies a pod's fsGroup.
 apiVersion: storage.k8s.io/v1
 kind: CSIDriver
 metadata:

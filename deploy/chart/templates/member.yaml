@@ -52,11 +52,16 @@ spec:
         {{ $key | quote }}: {{ $value | quote }}
         {{- end }}
       # Clouds inject an identity when a pod is created, so a new one must replace the pods.
-      annotations: { fluvial.io/service-account: {{ toJson .Values.serviceAccount.annotations | quote }} }
+      annotations:
+        fluvial.io/service-account: {{ toJson .Values.serviceAccount.annotations | quote }}
+        fluvial.io/proxy: {{ include "fluvial.proxyChecksum" . | quote }}
     spec:
       serviceAccountName: fluvial-member
-      priorityClassName: {{ .Values.priorityClass | quote }}
+      priorityClassName: {{ include "fluvial.priorityClass" . | quote }}
       imagePullSecrets: {{ .Values.imagePullSecrets | toJson }}
+      nodeSelector: {{ .Values.nodeSelector | toJson }}
+      tolerations: {{ include "fluvial.memberTolerations" . }}
+      affinity: {{ include "fluvial.memberAffinity" . }}
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -91,13 +96,15 @@ spec:
             - --engine-pods
             - {{ toJson .Values.engines | quote }}
             - --engine-priority-class
-            - {{ .Values.priorityClass | quote }}
+            - {{ include "fluvial.priorityClass" . | quote }}
             - --engine-pull-secrets
             - {{ toJson .Values.imagePullSecrets | quote }}
 {{- end }}
           env:
             - { name: NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
             - { name: SERVICE, value: fluvial-member.$(NAMESPACE).svc }
+            - { name: FLUVIAL_POD_SETTINGS, value: {{ include "fluvial.podSettings" . | quote }} }
+            {{- include "fluvial.env" . }}
           ports:
             - { name: nodes, containerPort: 7462 }
             - { name: webhook, containerPort: 7463 }
@@ -106,9 +113,7 @@ spec:
           readinessProbe:
             tcpSocket: { port: nodes }
             periodSeconds: 2
-          resources:
-            requests: { cpu: {{ .Values.cpuRequest | quote }}, memory: {{ .Values.memoryRequest | quote }} }
-            limits: {{ .Values.limits | toJson }}
+          resources: {{ include "fluvial.memberResources" . }}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -118,6 +123,7 @@ spec:
             - { name: data, mountPath: /data }
             - { name: temporary, mountPath: /tmp }
             - { name: metrics, mountPath: /metrics, readOnly: true }
+            - { name: secrets, mountPath: /run/fluvial }
       volumes:
         # Scrapes are refused until this Secret exists.
         - { name: metrics, secret: { secretName: fluvial-metrics, optional: true } }
@@ -126,3 +132,5 @@ spec:
           projected: { sources: [serviceAccountToken: { audience: fluvial-hub, expirationSeconds: 600, path: token }] }
         - { name: data, emptyDir: {} }
         - { name: temporary, emptyDir: {} }
+        # The values of Secrets stay off the node's disk.
+        - { name: secrets, emptyDir: { medium: Memory } }

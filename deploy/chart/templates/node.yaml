@@ -26,23 +26,18 @@ spec:
         {{ $key | quote }}: {{ $value | quote }}
         {{- end }}
       # Clouds inject an identity when a pod is created, so a new one must replace the pods.
-      annotations: { fluvial.io/service-account: {{ toJson .Values.serviceAccount.annotations | quote }} }
+      annotations:
+        fluvial.io/service-account: {{ toJson .Values.serviceAccount.annotations | quote }}
+        fluvial.io/proxy: {{ include "fluvial.proxyChecksum" . | quote }}
     spec:
       serviceAccountName: fluvial-node
-      priorityClassName: {{ .Values.priorityClass | quote }}
+      priorityClassName: {{ include "fluvial.priorityClass" . | quote }}
       imagePullSecrets: {{ .Values.imagePullSecrets | toJson }}
       # Its only token is for the cluster's agent, not for the API server.
       automountServiceAccountToken: false
-      tolerations: [{ operator: Exists }]
-      # Skips nodes that are virtual or forbid privileged pods. Pods there use a sidecar.
-      affinity:
-        nodeAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            nodeSelectorTerms:
-              - matchExpressions:
-                  - { key: type, operator: NotIn, values: [virtual-kubelet] }
-                  - { key: eks.amazonaws.com/compute-type, operator: NotIn, values: [fargate] }
-                  - { key: fluvial.io/agent, operator: NotIn, values: [none] }
+      nodeSelector: {{ (.Values.node).nodeSelector | toJson }}
+      tolerations: {{ include "fluvial.nodeTolerations" . }}
+      affinity: {{ include "fluvial.nodeAffinity" . }}
       # Mount processes outlive the container, so a restart does not interrupt readers.
       hostPID: true
       containers:
@@ -75,15 +70,14 @@ spec:
             - { name: HOST, valueFrom: { fieldRef: { fieldPath: status.hostIP } } }
 {{- end }}
             - { name: ADDRESS, valueFrom: { fieldRef: { fieldPath: status.podIP } } }
+            {{- include "fluvial.env" . }}
           ports:
             - { name: nodes, containerPort: 7462 }
             - { name: metrics, containerPort: 7465 }
           readinessProbe:
             tcpSocket: { port: nodes }
             periodSeconds: 2
-          resources:
-            requests: { cpu: {{ .Values.cpuRequest | quote }}, memory: {{ .Values.memoryRequest | quote }} }
-            limits: {{ .Values.limits | toJson }}
+          resources: {{ include "fluvial.nodeResources" . }}
           securityContext:
             # Bidirectional mount propagation requires a privileged container.
             privileged: true
@@ -101,12 +95,15 @@ spec:
             - { name: given, mountPath: /given, readOnly: true }
             - { name: local, mountPath: {{ .Values.local | quote }}, readOnly: true, mountPropagation: HostToContainer }
             - { name: metrics, mountPath: /metrics, readOnly: true }
+            - { name: secrets, mountPath: /run/fluvial }
       volumes:
         # Scrapes are refused until this Secret exists.
         - { name: metrics, secret: { secretName: fluvial-metrics, optional: true } }
         - { name: folder, hostPath: { path: {{ .Values.folder | quote }}, type: DirectoryOrCreate } }
         - { name: kubelet, hostPath: { path: {{ .Values.kubelet | quote }}, type: Directory } }
         - { name: local, hostPath: { path: {{ .Values.local | quote }}, type: DirectoryOrCreate } }
+        # The values of Secrets stay in the node's memory, for the next pod.
+        - { name: secrets, hostPath: { path: /run/fluvial, type: DirectoryOrCreate } }
         - { name: groups, hostPath: { path: /sys/fs/cgroup, type: Directory } }
 {{- if .Values.engines }}
         - { name: engines, hostPath: { path: {{ print .Values.folder "/engines" | quote }}, type: DirectoryOrCreate } }

@@ -2,12 +2,12 @@
 //!
 //! An inode number is `version << 40 | rank`, where the rank is the entry's pre-order index; 1 is the current version's
 //! root. No inode table is needed, and the numbers stay valid after a takeover. An open directory of an older version
-//! keeps showing that version.
+//! keeps showing that version, except in a volume of pods, whose [`directories`] have other numbers.
 //!
 //! The kernel reads complete files directly from the cache file (passthrough), and others through this process. It
 //! forbids mixing the two on one inode, so further opens use the same mode until the inode is closed.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io;
@@ -17,7 +17,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{Duration, Instant, SystemTime};
 
 use fluvial_base::manifest::preorder::weight;
-use fluvial_base::manifest::{BlockRef, Item, ReadError};
+use fluvial_base::manifest::{BlockRef, Item, ReadError, RelativePath};
+use fluvial_base::owner::Owner;
 use fuser::{
     Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, InitFlags, IoctlFlags,
     KernelConfig, LockOwner, OpenFlags, ReplyAttr, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty,
@@ -27,6 +28,7 @@ use nix::sys::resource::{Resource, getrlimit};
 use tokio::runtime::Handle;
 use tokio::sync::OnceCell;
 
+use crate::directories::{self, Directories};
 use crate::files::{Contents, Files, Opened, ReadAt, read_file};
 use crate::interrupt::{Pending, Requests};
 use crate::opens::{Opens, Registered};
@@ -36,8 +38,9 @@ use crate::raw;
 use crate::siblings::SMALL_BYTES;
 use crate::small_files::{DirectOpen, SmallFiles};
 use crate::table::{self, Found, OpenFile, Table};
-use crate::tree::{Inode, Versions};
+use crate::tree::{Inode, Tree, Versions};
 use crate::usage::Counter;
+use crate::wire::PodVolume;
 
 /// Inode number bits for the pre-order index within a version.
 const PREORDER_BITS: u32 = 40;
@@ -52,6 +55,8 @@ const MAX_BACKGROUND: u16 = 64;
 /// The preferred I/O size reported to programs.
 const BLOCK_SIZE: u32 = 256 << 10;
 const LINK_MODE: u16 = 0o777;
+/// How many inodes are remembered as having been refused once.
+const MAX_REFUSED: usize = 4096;
 
 /// A file that a program has open.
 struct OpenHandle {
@@ -87,6 +92,8 @@ struct Shared {
     /// Handles inherited from the previous process, by the id of their open request.
     inherited: Mutex<HashMap<u64, u64>>,
     usage: Arc<Counter>,
+    /// Only in a volume of pods.
+    directories: Option<Directories>,
 }
 
 /// The file system.
@@ -94,7 +101,11 @@ pub struct DatasetFs {
     shared: Arc<Shared>,
     requests: Arc<Requests>,
     runtime: Handle,
-    owner: (u32, u32),
+    /// Who owns the entries of a version that names nobody.
+    owner: Owner,
+    fs_group: Option<u32>,
+    /// The files whose last open was refused because they are outdated.
+    refused: Mutex<HashSet<u64>>,
 }
 
 /// How many files are open, and how complete ones are read.
@@ -127,6 +138,28 @@ impl Probe {
         self.0.table().file().try_clone()
     }
 
+    /// Whether the kernel may hold an entry of the root as a directory that follows the dataset.
+    pub(crate) fn has_following_directory(&self, name: &str) -> bool {
+        let known = self.0.directories.as_ref().zip(RelativePath::parse(name).ok());
+        known.is_some_and(|(known, path)| known.contains(directories::number(&path)))
+    }
+
+    /// The directory and name of each open file of a volume. The kernel keeps such names when it drops the others.
+    pub(crate) fn open_names(&self) -> Vec<(INodeNo, String)> {
+        if self.0.directories.is_none() {
+            return Vec::new();
+        }
+        let handles = self.0.handles.read().unwrap_or_else(PoisonError::into_inner);
+        let inodes: HashSet<u64> = handles.values().map(|open| open.inode).collect();
+        drop(handles);
+        let named = |ino: u64| {
+            let path = self.0.inode(INodeNo(ino)).ok()?.place.path.clone();
+            let parent = path.parent().filter(|parent| !parent.is_root())?;
+            Some((INodeNo(directories::number(&parent)), path.name()?.to_owned()))
+        };
+        inodes.into_iter().filter_map(named).collect()
+    }
+
     /// Open files.
     #[must_use]
     pub fn open_files(&self) -> usize {
@@ -135,6 +168,32 @@ impl Probe {
 }
 
 impl Shared {
+    fn inode(&self, ino: INodeNo) -> Result<Inode, Errno> {
+        self.inode_in(ino, None)
+    }
+
+    /// Resolves an inode. One that follows the dataset is looked for in `version`, by default the current one.
+    fn inode_in(&self, ino: INodeNo, version: Option<u32>) -> Result<Inode, Errno> {
+        let version = if follows(ino) { version } else { Some(version_of(ino.0)) };
+        let (version, tree) = match version {
+            Some(version) => (version, self.versions.get(version).ok_or(Errno::ESTALE)?),
+            None => self.versions.current().ok_or(Errno::EIO)?,
+        };
+        let preorder = match &self.directories {
+            _ if ino.0 == ROOT => 0,
+            Some(known) if follows(ino) => {
+                known.find(ino.0, version, &tree).map_err(|error| unreadable(&error))?.ok_or(Errno::ENOENT)?
+            }
+            None if follows(ino) => return Err(Errno::ESTALE),
+            _ => preorder_of(ino.0),
+        };
+        match tree.entry_at(preorder) {
+            Ok(Some(place)) => Ok(Inode { version, preorder, tree, place }),
+            Ok(None) => Err(Errno::ESTALE),
+            Err(error) => Err(unreadable(&error)),
+        }
+    }
+
     fn passthrough(&self) -> MutexGuard<'_, Passthrough> {
         self.passthrough.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -239,13 +298,13 @@ impl Shared {
 }
 
 impl DatasetFs {
-    /// A file system over these versions, whose files belong to `owner` (user and group).
+    /// A file system over these versions.
     #[must_use]
     pub(crate) fn new(
         versions: Arc<Versions>,
         files: Arc<dyn Files>,
         runtime: Handle,
-        owner: (u32, u32),
+        volume: Option<PodVolume>,
         kernel: Kernel,
     ) -> Self {
         // If the limit is unreadable, assume the lowest common default.
@@ -265,9 +324,12 @@ impl DatasetFs {
             device: kernel.device,
             table: kernel.table,
             usage: Arc::default(),
+            directories: volume.map(|_| Directories::new()),
             inherited: Mutex::new(kernel.found.files.iter().map(|(handle, open)| (open.request, *handle)).collect()),
         };
-        let made = Self { shared: Arc::new(shared), requests, runtime, owner };
+        let owner = Owner { uid: nix::unistd::getuid().as_raw(), gid: nix::unistd::getgid().as_raw() };
+        let fs_group = volume.and_then(|volume| volume.fs_group);
+        let made = Self { shared: Arc::new(shared), requests, runtime, owner, fs_group, refused: Mutex::default() };
         made.inherit(&kernel.found);
         made
     }
@@ -285,7 +347,7 @@ impl DatasetFs {
             let registered = Registered::known(&self.shared.device, &self.shared.table, number);
             let Some(inode) = opens.known(ino).filter(|inode| inode.passthrough > 0) else { continue };
             inode.backing = Some(Arc::new(registered));
-            if let Ok(found) = self.inode(INodeNo(ino)) {
+            if let Ok(found) = self.shared.inode(INodeNo(ino)) {
                 inode.lease = Some(self.shared.files.keep(found.tree.root, found.place.path.clone()));
             }
         }
@@ -300,33 +362,47 @@ impl DatasetFs {
         Probe(self.shared.clone())
     }
 
-    fn inode(&self, ino: INodeNo) -> Result<Inode, Errno> {
-        let (version, preorder, tree) = if ino.0 == ROOT {
-            let (version, tree) = self.shared.versions.current().ok_or(Errno::EIO)?;
-            (version, 0, tree)
-        } else {
-            let version = u32::try_from(ino.0 >> PREORDER_BITS).map_err(|_| Errno::ESTALE)?;
-            let tree = self.shared.versions.get(version).ok_or(Errno::ESTALE)?;
-            (version, ino.0 & ((1 << PREORDER_BITS) - 1), tree)
-        };
-        match tree.entry_at(preorder) {
-            Ok(Some(place)) => Ok(Inode { version, preorder, tree, place }),
-            Ok(None) => Err(Errno::ESTALE),
-            Err(error) => Err(unreadable(&error)),
-        }
-    }
-
-    fn directory(&self, ino: INodeNo) -> Result<(Inode, BlockRef), Errno> {
-        let inode = self.inode(ino)?;
+    /// A directory as it is now or, if it follows the dataset, in the version `begun_in` of a listing.
+    fn directory(&self, ino: INodeNo, begun_in: Option<u32>) -> Result<(Inode, BlockRef), Errno> {
+        let inode = self.shared.inode_in(ino, begun_in)?;
         match inode.place.item {
             Item::Directory { block, .. } => Ok((inode, block)),
             Item::File(_) | Item::Symlink { .. } => Err(Errno::ENOTDIR),
         }
     }
 
+    /// The number of an entry of the directory `ino`, which is `parent`.
+    fn child_number(&self, ino: INodeNo, parent: &Inode, preorder: u64, name: &str, item: &Item) -> u64 {
+        if let (Some(directories), Item::Directory { .. }) = (&self.shared.directories, item)
+            && follows(ino)
+            && let Ok(path) = parent.place.path.join(name)
+        {
+            return directories.enter(path);
+        }
+        number(parent.version, preorder)
+    }
+
+    /// Whether to answer an open with `ESTALE`, on which the kernel looks the name up again. A name that was in use during a switch
+    /// still leads to the earlier file. If the kernel comes back with the same inode, a bind mount holds it, and it is served.
+    fn is_outdated(&self, ino: INodeNo, inode: &Inode) -> bool {
+        let Some((version, current)) = self.shared.directories.as_ref().and_then(|_| self.shared.versions.current())
+        else {
+            return false;
+        };
+        let is_same = || matches!(current.find(&inode.place.path), Ok(Some((_, item))) if item == inode.place.item);
+        if version == inode.version || is_same() {
+            return false;
+        }
+        let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+        if refused.len() >= MAX_REFUSED {
+            refused.clear();
+        }
+        refused.insert(ino.0)
+    }
+
     /// A regular file, and its size.
     fn file(&self, ino: INodeNo) -> Result<(Inode, u64), Errno> {
-        let inode = self.inode(ino)?;
+        let inode = self.shared.inode(ino)?;
         match inode.place.item {
             Item::File(file) => Ok((inode, file.size)),
             Item::Directory { .. } | Item::Symlink { .. } => Err(Errno::EISDIR),
@@ -371,7 +447,7 @@ impl DatasetFs {
         });
     }
 
-    fn attributes(&self, ino: u64, item: &Item) -> FileAttr {
+    fn attributes(&self, ino: u64, tree: &Tree, item: &Item) -> FileAttr {
         let (size, mtime_ns, kind, perm, nlink) = match item {
             Item::File(file) => {
                 let perm = u16::try_from(file.mode & 0o7777).unwrap_or_default();
@@ -379,6 +455,12 @@ impl DatasetFs {
             }
             Item::Directory { mode, .. } => (0, 0, FileType::Directory, u16::try_from(*mode).unwrap_or_default(), 2),
             Item::Symlink { target } => (target.len() as u64, 0, FileType::Symlink, LINK_MODE, 1),
+        };
+        let owner = tree.owner.unwrap_or(self.owner);
+        let for_group = match self.fs_group {
+            None => 0,
+            Some(_) if kind == FileType::Directory || perm & 0o100 != 0 => 0o050,
+            Some(_) => 0o040,
         };
         let since = Duration::from_nanos(mtime_ns.unsigned_abs());
         let time = if mtime_ns < 0 { SystemTime::UNIX_EPOCH - since } else { SystemTime::UNIX_EPOCH + since };
@@ -391,10 +473,10 @@ impl DatasetFs {
             ctime: time,
             crtime: time,
             kind,
-            perm,
+            perm: perm | for_group,
             nlink,
-            uid: self.owner.0,
-            gid: self.owner.1,
+            uid: owner.uid,
+            gid: self.fs_group.unwrap_or(owner.gid),
             rdev: 0,
             blksize: BLOCK_SIZE,
             flags: 0,
@@ -402,11 +484,13 @@ impl DatasetFs {
     }
 
     fn find(&self, parent: INodeNo, name: &OsStr) -> Result<FileAttr, Errno> {
-        let (inode, block) = self.directory(parent)?;
+        let (inode, block) = self.directory(parent, None)?;
         // A name that is not UTF-8 cannot be in a manifest.
         let name = name.to_str().ok_or(Errno::ENOENT)?;
         match inode.tree.child(&block, inode.preorder, name) {
-            Ok(Some((preorder, item))) => Ok(self.attributes(number(inode.version, preorder), &item)),
+            Ok(Some((preorder, item))) => {
+                Ok(self.attributes(self.child_number(parent, &inode, preorder, name, &item), &inode.tree, &item))
+            }
             Ok(None) => Err(Errno::ENOENT),
             Err(error) => Err(unreadable(&error)),
         }
@@ -414,22 +498,25 @@ impl DatasetFs {
 
     /// Passes directory entries from `offset` to `add` until it returns true (full). The offset after an entry is 1
     /// plus the next entry's pre-order index, relative to the directory's. Like an inode number it includes the version,
-    /// so that a listing of the root continues in the version that it began in.
+    /// so that a listing continues in the version that it began in.
     fn list(
         &self,
         ino: INodeNo,
         offset: u64,
         mut add: impl FnMut(u64, u64, &OsStr, &FileAttr) -> bool,
     ) -> Result<(), Errno> {
-        let (version, offset) = (offset >> PREORDER_BITS, offset & ((1 << PREORDER_BITS) - 1));
-        let is_continued_root = ino.0 == ROOT && version != 0;
-        let (inode, block) = self.directory(if is_continued_root { INodeNo(version << PREORDER_BITS) } else { ino })?;
-        let own = self.attributes(ino.0, &inode.place.item);
+        let (version, offset) = (version_of(offset), preorder_of(offset));
+        let (inode, block) = self.directory(ino, (version != 0).then_some(version))?;
+        let own = self.attributes(ino.0, &inode.tree, &inode.place.item);
         if offset == 0 && add(ino.0, 1, OsStr::new("."), &own) {
             return Ok(());
         }
         if offset <= 1 {
-            let parent = if inode.place.parent == 0 { ROOT } else { number(inode.version, inode.place.parent) };
+            let parent = match inode.place.path.parent() {
+                _ if inode.place.parent == 0 => ROOT,
+                Some(path) if follows(ino) => directories::number(&path),
+                _ => number(inode.version, inode.place.parent),
+            };
             if add(parent, 2, OsStr::new(".."), &FileAttr { ino: INodeNo(parent), ..own }) {
                 return Ok(());
             }
@@ -437,8 +524,8 @@ impl DatasetFs {
         let from = inode.preorder + offset.max(2) - 1;
         let listed = inode.tree.entries(&block, inode.preorder, from, &mut |preorder, entry| {
             let after = number(inode.version, preorder + weight(&entry.item) - inode.preorder + 1);
-            let child = number(inode.version, preorder);
-            let full = add(child, after, OsStr::new(&entry.name), &self.attributes(child, &entry.item));
+            let child = self.child_number(ino, &inode, preorder, &entry.name, &entry.item);
+            let full = add(child, after, OsStr::new(&entry.name), &self.attributes(child, &inode.tree, &entry.item));
             if full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
         listed.map_err(|error| unreadable(&error))
@@ -453,6 +540,20 @@ fn inherited(open: &OpenFile) -> Arc<OpenHandle> {
 /// The inode number of a non-root pre-order index.
 fn number(version: u32, preorder: u64) -> u64 {
     (u64::from(version) << PREORDER_BITS) | preorder
+}
+
+/// The version in an inode number or in the offset of a listing.
+fn version_of(number: u64) -> u32 {
+    u32::try_from(number >> PREORDER_BITS).unwrap_or(u32::MAX)
+}
+
+const fn preorder_of(number: u64) -> u64 {
+    number & ((1 << PREORDER_BITS) - 1)
+}
+
+/// Whether an inode shows whichever version is current.
+const fn follows(ino: INodeNo) -> bool {
+    ino.0 == ROOT || directories::follows(ino.0)
 }
 
 /// Logs a missing or corrupt manifest block and returns `EIO`.
@@ -511,14 +612,14 @@ impl Filesystem for DatasetFs {
     }
 
     fn getattr(&self, _req: &Request, ino: INodeNo, _fh: Option<FileHandle>, reply: ReplyAttr) {
-        match self.inode(ino) {
-            Ok(inode) => reply.attr(&TTL, &self.attributes(ino.0, &inode.place.item)),
+        match self.shared.inode(ino) {
+            Ok(inode) => reply.attr(&TTL, &self.attributes(ino.0, &inode.tree, &inode.place.item)),
             Err(error) => reply.error(error),
         }
     }
 
     fn readlink(&self, _req: &Request, ino: INodeNo, reply: ReplyData) {
-        match self.inode(ino).map(|inode| inode.place.item.clone()) {
+        match self.shared.inode(ino).map(|inode| inode.place.item.clone()) {
             Ok(Item::Symlink { target }) => reply.data(target.as_bytes()),
             Ok(_) => reply.error(Errno::EINVAL),
             Err(error) => reply.error(error),
@@ -529,6 +630,7 @@ impl Filesystem for DatasetFs {
         let request = req.unique().0;
         self.shared.release_resent_open(request);
         let (inode, size) = match self.file(ino) {
+            Ok((inode, _)) if self.is_outdated(ino, &inode) => return reply.error(Errno::ESTALE),
             Ok(found) => found,
             Err(error) => return reply.error(error),
         };
@@ -603,11 +705,15 @@ impl Filesystem for DatasetFs {
     }
 
     fn opendir(&self, _req: &Request, ino: INodeNo, _flags: OpenFlags, reply: ReplyOpen) {
-        // Caching the root is safe too: a version switch invalidates it.
-        match self.directory(ino) {
-            Ok(_) => reply.opened(FileHandle(0), FopenFlags::FOPEN_KEEP_CACHE | FopenFlags::FOPEN_CACHE_DIR),
-            Err(error) => reply.error(error),
-        }
+        let inode = match self.directory(ino, None) {
+            Ok((inode, _)) => inode,
+            Err(error) => return reply.error(error),
+        };
+        // The root's listing is invalidated by a version switch.
+        let following = self.shared.directories.as_ref().filter(|_| directories::follows(ino.0));
+        let mut flags = FopenFlags::FOPEN_CACHE_DIR;
+        flags.set(FopenFlags::FOPEN_KEEP_CACHE, following.is_none_or(|known| known.open(ino.0, inode.version)));
+        reply.opened(FileHandle(0), flags);
     }
 
     fn readdir(&self, _req: &Request, ino: INodeNo, _fh: FileHandle, offset: u64, mut reply: ReplyDirectory) {
@@ -621,10 +727,10 @@ impl Filesystem for DatasetFs {
     }
 
     fn readdirplus(&self, _req: &Request, ino: INodeNo, _fh: FileHandle, offset: u64, mut reply: ReplyDirectoryPlus) {
-        let current = self.shared.versions.current().map(|(version, _)| u64::from(version));
+        let current = self.shared.versions.current().map(|(version, _)| version);
         let listed = self.list(ino, offset, |child, after, name, attributes| {
-            // The root's names must lead to the current version.
-            let is_outdated = ino.0 == ROOT && Some(child >> PREORDER_BITS) != current;
+            // The names in a directory that follows the dataset must lead to the current version.
+            let is_outdated = follows(ino) && Some(version_of(after)) != current;
             let ttl = if is_outdated { Duration::ZERO } else { TTL };
             reply.add(INodeNo(child), after, name, &ttl, attributes, Generation(0))
         });

@@ -1,20 +1,17 @@
 //! The mount process's lifecycle: connect to the agent, mount or take over, serve, and exit cleanly.
 //!
 //! It exits when the mount is gone: on the agent's request, after an external unmount, or when no file is open and the
-//! agent has been absent for [`ORPHAN_TIMEOUT`].
+//! agent has been absent for [`ORPHAN_TIMEOUT`], unless it is a volume of pods.
 
-use std::ffi::OsStr;
 use std::fs::File;
 use std::io;
-use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use fluvial_base::causes::chain;
-use fluvial_base::manifest::Item;
 use fluvial_transfer::BlockStore;
-use fuser::{Filesystem, INodeNo, Notifier};
+use fuser::{Filesystem, Notifier};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::sync::{Notify, oneshot};
@@ -25,16 +22,17 @@ use tokio_seqpacket::UnixSeqpacket;
 use crate::client::{Client, RemoteFiles};
 use crate::device::{self, Access, Device};
 use crate::fs::{DatasetFs, Kernel, Mode, Probe};
-use crate::guard;
 use crate::lock_file::MountLock;
 use crate::table::{Found, Table};
 use crate::tree::{Nodes, Tree, Versions};
 use crate::usage::{Counter, Spool};
 use crate::wire::{self, FromAgent, FromMount, NumberedVersion, Received};
+use crate::write::bind_mounts;
 use crate::write::debounce::WriteNotifier;
 use crate::write::fs::{WritableFs, WritableFsProbe};
 use crate::write::spec::{self, Opener, StagingSpec, WriteTargetSpec};
 use crate::write::targets::WriteTargets;
+use crate::{guard, invalidation};
 
 /// How long a mount without an agent and without open files stays.
 pub const ORPHAN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -103,6 +101,8 @@ struct Process {
     is_assigned: bool,
     spool: Option<Arc<Spool>>,
     guarded: bool,
+    /// The kubelet does not ask again for a volume that pods use, so it must outlast any absence of the agent.
+    is_volume: bool,
     nodes: Nodes,
     versions: Arc<Versions>,
     numbered: Vec<NumberedVersion>,
@@ -182,6 +182,7 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
             guarded,
             consumer,
             locates,
+            volume,
         } = message
         else {
             return Err(ProcessError::NoWelcome);
@@ -197,7 +198,7 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
         let nodes = Nodes::new(BlockStore::open(blocks).map_err(ProcessError::Blocks)?);
         let versions = Arc::new(Versions::default());
         for version in &numbered {
-            versions.add(version.number, Arc::new(Tree::new(version.root, version.top_mode, nodes.clone())));
+            versions.add(version.number, Arc::new(Tree::new(version.shown, nodes.clone())));
         }
         let runtime = tokio::runtime::Handle::current();
         let client = Arc::new(Client::new(runtime.clone()));
@@ -217,18 +218,20 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
                     return Err(error);
                 }
             };
-            let is_successor = inherited.is_some();
+            let (is_successor, directory) = (inherited.is_some(), directory.clone());
             let serve = move |device: &Device| {
                 let write_notifier = Arc::new(WriteNotifier::default());
                 let device = opener.is_engine().then(|| device.file.try_clone()).transpose()?;
                 let fs = WritableFs::new(targets, write_notifier.clone(), runtime, device, is_successor);
+                if is_successor {
+                    fs.inherit(&bind_mounts::find(&directory)?);
+                }
                 fs.probe().gate().set_hold(opener.hold());
                 let served = Served::WriteTargets(fs.probe(), write_notifier, opener);
                 Ok((fs, served))
             };
             begin(at, inherited, serve).await
         } else {
-            let owner = (nix::unistd::getuid().as_raw(), nix::unistd::getgid().as_raw());
             let (versions, files) = (versions.clone(), Arc::new(RemoteFiles(client.clone())));
             let serve = move |device: &Device| {
                 let (table, found) = match table {
@@ -237,7 +240,7 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
                 };
                 let kernel =
                     Kernel { device: Arc::new(device.file.try_clone()?), table: Arc::new(Mutex::new(table)), found };
-                let fs = DatasetFs::new(versions, files, runtime, owner, kernel);
+                let fs = DatasetFs::new(versions, files, runtime, volume, kernel);
                 let served = Served::Versions(fs.probe());
                 Ok((fs, served))
             };
@@ -264,6 +267,7 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
             is_assigned: true,
             spool,
             guarded,
+            is_volume: volume.is_some(),
             nodes,
             versions,
             numbered,
@@ -426,7 +430,8 @@ impl Process {
             if connection.is_none() {
                 tokio::time::sleep(PAUSE).await;
             }
-            if connection.is_none() && alone_since.elapsed() > ORPHAN_TIMEOUT && self.served.open_files() == 0 {
+            let is_orphan = connection.is_none() && !self.is_volume && alone_since.elapsed() > ORPHAN_TIMEOUT;
+            if is_orphan && self.served.open_files() == 0 {
                 tracing::warn!(directory = %self.directory.display(), "no agent reconnected; unmounting");
                 self.remove_mount().await;
                 alone_since = Instant::now();
@@ -523,14 +528,11 @@ impl Process {
         }
         let before = self.versions.current();
         self.numbered.push(version);
-        self.versions.add(version.number, Arc::new(Tree::new(version.root, version.top_mode, self.nodes.clone())));
-        let notifier = self.notifier.clone();
+        self.versions.add(version.number, Arc::new(Tree::new(version.shown, self.nodes.clone())));
+        let (Some((_, tree)), Served::Versions(probe)) = (before, self.served.clone()) else { return };
+        let (notifier, directory) = (self.notifier.clone(), self.directory.clone());
         // Invalidation can block on FUSE requests to this process, so use another thread.
-        fluvial_runtime::spawn_blocking(move || {
-            if let Some((_, tree)) = before {
-                invalidate_root_entries(&notifier, &tree);
-            }
-        });
+        fluvial_runtime::spawn_blocking(move || invalidation::forget_version(&notifier, &tree, &probe, &directory));
     }
 
     async fn flush_usage(&self) {
@@ -630,29 +632,5 @@ async fn notify(written: &Notify, socket: &UnixSeqpacket) {
             written.notify_one();
             return;
         }
-    }
-}
-
-/// Invalidates the kernel's cached entries for a tree's root directory.
-fn invalidate_root_entries(notifier: &Notifier, tree: &Tree) {
-    let root = INodeNo(1);
-    let forgotten = notifier.inval_inode(root, 0, 0);
-    let Ok(Some(place)) = tree.entry_at(0) else { return };
-    let Item::Directory { block, .. } = place.item else { return };
-    let mut failed = forgotten.err();
-    let listed = tree.entries(&block, 0, 1, &mut |_, entry| {
-        if let Err(error) = notifier.inval_entry(root, OsStr::new(&entry.name)) {
-            failed = Some(error);
-        }
-        ControlFlow::Continue(())
-    });
-    if let Err(error) = listed {
-        tracing::warn!(
-            error = &error as &dyn std::error::Error,
-            "cannot invalidate the previous version's directory entries"
-        );
-    }
-    if let Some(error) = failed {
-        tracing::debug!(%error, "the kernel had not cached an entry of the previous version");
     }
 }

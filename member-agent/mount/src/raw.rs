@@ -1,10 +1,13 @@
 //! All `unsafe` calls of the workspace.
 #![allow(unsafe_code, reason = "see each call")]
 
+use std::ffi::CString;
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::os::fd::AsRawFd;
+use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::UnixStream;
+use std::path::Path;
 
 use fuser::{BackingId, ReplyOpen};
 use nix::errno::Errno;
@@ -52,6 +55,31 @@ pub(crate) fn can_map_shared(file: &File) -> bool {
         let address = mmap(std::ptr::null_mut(), 1, PROT_READ, MAP_SHARED, file.as_raw_fd(), 0);
         address != MAP_FAILED && munmap(address, 1) == 0
     }
+}
+
+/// What the kernel remembers of an inode.
+pub(crate) struct CachedInode {
+    /// `MAJOR:MINOR`, as in the mount table.
+    pub device: String,
+    pub number: u64,
+    pub is_directory: bool,
+}
+
+/// Like `stat`, without asking the file system, which may have no process to answer.
+pub(crate) fn cached_inode(path: &Path) -> io::Result<CachedInode> {
+    let path = CString::new(path.as_os_str().as_bytes())?;
+    let (flags, wanted) = (libc::AT_STATX_DONT_SYNC | libc::AT_SYMLINK_NOFOLLOW, libc::STATX_INO | libc::STATX_TYPE);
+    // SAFETY: the struct consists of integers, so zeros are valid. The call reads `path` and writes `found`, which outlive it.
+    let found = unsafe {
+        let mut found: libc::statx = std::mem::zeroed();
+        Errno::result(libc::statx(libc::AT_FDCWD, path.as_ptr(), flags, wanted, &raw mut found))?;
+        found
+    };
+    Ok(CachedInode {
+        device: format!("{}:{}", found.stx_dev_major, found.stx_dev_minor),
+        number: found.stx_ino,
+        is_directory: u32::from(found.stx_mode) & libc::S_IFMT == libc::S_IFDIR,
+    })
 }
 
 /// Limits malloc to one arena per CPU instead of eight. Multi-MiB buffers are freed on other threads than allocated

@@ -28,7 +28,8 @@ use tokio::time::Instant;
 use tokio_seqpacket::UnixSeqpacket;
 
 use crate::fs::{MAX_READ_BYTES, Mode};
-use crate::wire::{self, Failure, FromAgent, FromMount, NumberedVersion, OpenedAs, Received};
+use crate::tree::ShownVersion;
+use crate::wire::{self, Failure, FromAgent, FromMount, NumberedVersion, OpenedAs, PodVolume, Received};
 use crate::write::spec::{StagingSpec, WriteTargetSpec};
 
 /// How long a reader waits for a source.
@@ -47,8 +48,8 @@ const MAX_CONCURRENT_PREFETCHES: usize = 32;
 /// What a mount exposes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MountContent {
-    /// A version of the dataset, read-only, and the mode of its top directory unless that is the default.
-    Version(Root, Option<u32>),
+    /// A version of the dataset, read-only.
+    Version(ShownVersion),
     /// The dataset's sources, or an engine's mount.
     WriteTargets {
         /// The write targets.
@@ -75,6 +76,7 @@ pub struct Slot {
     /// Whether it has a [guard](crate::guard) beneath it.
     pub guarded: bool,
     consumer: Option<Box<Consumer>>,
+    volume: Option<PodVolume>,
     /// The versions served so far; the last is current. Empty for a writable mount.
     versions: watch::Sender<Vec<NumberedVersion>>,
     /// Where a writable mount writes.
@@ -130,9 +132,7 @@ impl Slot {
         guarded: bool,
     ) -> Self {
         let (versions, targets, writes) = match content {
-            MountContent::Version(root, top_mode) => {
-                (vec![NumberedVersion { number: 1, root, top_mode }], Vec::new(), None)
-            }
+            MountContent::Version(shown) => (vec![NumberedVersion { number: 1, shown }], Vec::new(), None),
             MountContent::WriteTargets { targets, staging, for_all } => (Vec::new(), targets, Some((staging, for_all))),
         };
         Self {
@@ -143,6 +143,7 @@ impl Slot {
             blocks,
             guarded,
             consumer: None,
+            volume: None,
             versions: watch::Sender::new(versions),
             targets: watch::Sender::new(targets),
             writes,
@@ -158,6 +159,18 @@ impl Slot {
         Self { consumer: Some(Box::new(consumer)), ..self }
     }
 
+    /// Makes the mount a volume of pods, if `volume` is set.
+    #[must_use]
+    pub fn for_pods(self, volume: Option<PodVolume>) -> Self {
+        Self { volume, ..self }
+    }
+
+    /// Whether its process talks to a bucket.
+    #[must_use]
+    pub fn needs_network(&self) -> bool {
+        self.targets.borrow().iter().any(|target| !target.uri.starts_with("file://"))
+    }
+
     /// Whether the mount is writable.
     #[must_use]
     pub fn is_writable(&self) -> bool {
@@ -167,7 +180,7 @@ impl Slot {
     /// Switches the mount's content. Returns false if that would change its access mode.
     pub fn show(&self, content: &MountContent) -> bool {
         match (&self.writes, content) {
-            (None, MountContent::Version(root, top_mode)) => self.show_version(*root, *top_mode),
+            (None, MountContent::Version(shown)) => self.show_version(*shown),
             (Some((_, requester)), MountContent::WriteTargets { targets, for_all, .. }) if requester == for_all => {
                 self.targets.send_if_modified(|known| {
                     let changed = known != targets;
@@ -180,12 +193,12 @@ impl Slot {
         true
     }
 
-    fn show_version(&self, root: Root, top_mode: Option<u32>) {
+    fn show_version(&self, shown: ShownVersion) {
         self.versions.send_if_modified(|versions| {
             let last = versions.last().copied();
-            let new = last.is_none_or(|last| (last.root, last.top_mode) != (root, top_mode));
+            let new = last.is_none_or(|last| last.shown != shown);
             if new {
-                versions.push(NumberedVersion { number: last.map_or(1, |last| last.number + 1), root, top_mode });
+                versions.push(NumberedVersion { number: last.map_or(1, |last| last.number + 1), shown });
             }
             new
         });
@@ -194,13 +207,13 @@ impl Slot {
     /// The current version and the newest earlier ones, which open files and directories may belong to.
     #[must_use]
     pub fn recent_roots(&self) -> Vec<Root> {
-        wire::newest(&self.versions.borrow()).iter().map(|version| version.root).collect()
+        wire::newest(&self.versions.borrow()).iter().map(|version| version.shown.root).collect()
     }
 
     /// What a read-only mount shows now.
     #[must_use]
     pub fn shown(&self) -> Option<MountContent> {
-        self.versions.borrow().last().map(|version| MountContent::Version(version.root, version.top_mode))
+        self.versions.borrow().last().map(|version| MountContent::Version(version.shown))
     }
 
     /// Requests an unmount.
@@ -421,6 +434,7 @@ impl Connection {
             guarded: slot.guarded,
             consumer: slot.consumer.clone(),
             locates: true,
+            volume: slot.volume,
             targets: slot.writes.as_ref().map(|(staging, _)| (staging.clone(), targets.len())),
             for_all: slot.writes.as_ref().is_some_and(|(_, for_all)| *for_all),
         };
@@ -505,7 +519,7 @@ impl Connection {
                 opened = with_retries(&mut open) => opened,
                 _ = unwanted.changed() => continue,
             };
-            let current = self.slot.versions.borrow().last().is_some_and(|version| version.root == root);
+            let current = self.slot.versions.borrow().last().is_some_and(|version| version.shown.root == root);
             match opened {
                 Err(EngineError::NotPrepared { .. } | EngineError::Superseded { .. })
                     if current && Instant::now() < deadline =>
@@ -596,7 +610,7 @@ fn adopt(versions: &mut Vec<NumberedVersion>, known: &[NumberedVersion]) -> bool
     let mut adopted = known.to_vec();
     adopted.sort_by_key(|version| version.number);
     if let (Some(current), Some(last)) = (current, adopted.last().copied())
-        && (last.root, last.top_mode) != (current.root, current.top_mode)
+        && last.shown != current.shown
     {
         adopted.push(NumberedVersion { number: last.number + 1, ..current });
     }
@@ -644,7 +658,7 @@ mod tests {
     use super::*;
 
     fn version(number: u32, text: &str) -> NumberedVersion {
-        NumberedVersion { number, root: Root::of(text.as_bytes()), top_mode: None }
+        NumberedVersion { number, shown: ShownVersion { root: Root::of(text.as_bytes()), top_mode: None, owner: None } }
     }
 
     #[test]
@@ -661,11 +675,12 @@ mod tests {
 
     #[tokio::test]
     async fn process_reconnects_after_a_thousand_versions() {
-        let seen: Vec<_> = (1..=1000)
-            .map(|number| NumberedVersion { top_mode: Some(0o7777), ..version(number, &number.to_string()) })
-            .collect();
+        let mut seen: Vec<_> = (1..=1000).map(|number| version(number, &number.to_string())).collect();
+        // A volume has an owner, and other mounts a top mode, which is shorter.
+        seen.iter_mut()
+            .for_each(|it| it.shown.owner = Some(fluvial_base::owner::Owner { uid: u32::MAX, gid: u32::MAX }));
         let (process, agent) = UnixSeqpacket::pair().unwrap();
-        let hello = FromMount::Hello { mount: "m".repeat(4096), pid: 1, serving: true, versions: wire::newest(&seen) };
+        let hello = FromMount::Hello { mount: "m".repeat(2048), pid: 1, serving: true, versions: wire::newest(&seen) };
         wire::send(&process, &hello, None::<&File>).await.unwrap();
         let received = wire::receive::<FromMount>(&agent).await.unwrap().unwrap();
         let FromMount::Hello { versions: known, .. } = received.message else { unreachable!() };

@@ -6,10 +6,12 @@ use std::ops::ControlFlow;
 use std::sync::{Arc, PoisonError, RwLock};
 
 use fluvial_base::manifest::preorder::{self, IndexedEntry};
-use fluvial_base::manifest::{BlockHash, BlockRef, Item, Node, PageEntry, ReadError, Root, decode};
+use fluvial_base::manifest::{BlockHash, BlockRef, Item, Node, PageEntry, ReadError, RelativePath, Root, decode};
+use fluvial_base::owner::Owner;
 use fluvial_transfer::BlockStore;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
+use serde::{Deserialize, Serialize};
 
 /// Block cache capacity in bytes, as estimated by [`NodeWeight`].
 const NODES_BYTES: u64 = 32 << 20;
@@ -99,19 +101,48 @@ pub(crate) struct Inode {
     pub place: Arc<IndexedEntry>,
 }
 
+/// A version as a mount shows it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShownVersion {
+    /// The version.
+    pub root: Root,
+    /// The mode of its top directory, unless it is the default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub top_mode: Option<u32>,
+    /// Who owns its entries, unless the mount's user does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<Owner>,
+}
+
 /// One version.
 pub struct Tree {
     /// The root hash that identifies the version.
     pub root: Root,
     top_mode: Option<u32>,
+    /// Who owns its entries, unless the mount's user does.
+    pub owner: Option<Owner>,
     nodes: Nodes,
 }
 
 impl Tree {
-    /// The tree of `root`, of which no block is read yet.
+    /// The tree of a version, of which no block is read yet.
     #[must_use]
-    pub fn new(root: Root, top_mode: Option<u32>, nodes: Nodes) -> Self {
-        Self { root, top_mode, nodes }
+    pub fn new(version: ShownVersion, nodes: Nodes) -> Self {
+        let ShownVersion { root, top_mode, owner } = version;
+        Self { root, top_mode, owner, nodes }
+    }
+
+    /// Looks up an entry and its pre-order index by path.
+    ///
+    /// # Errors
+    /// As [`Tree::entry_at`].
+    pub fn find(&self, path: &RelativePath) -> Result<Option<(u64, Item)>, ReadError> {
+        let mut found = self.entry_at(0)?.map(|top| (0, top.item.clone()));
+        for name in path.components() {
+            let Some((preorder, Item::Directory { block, .. })) = found else { return Ok(None) };
+            found = self.child(&block, preorder, name)?;
+        }
+        Ok(found)
     }
 
     /// Looks up an entry by pre-order index.

@@ -19,11 +19,12 @@ use tokio_seqpacket::UnixSeqpacket;
 use tokio_seqpacket::ancillary::{AncillaryMessageReader, AncillaryMessageWriter, OwnedAncillaryMessage};
 
 use crate::fs::Mode;
+use crate::tree::ShownVersion;
 use crate::write::spec::{StagingSpec, WriteTargetSpec};
 
 /// Maximum message size: a 4 KiB path with sixfold JSON escaping, plus a margin.
 const MAX_BYTES: usize = 32 << 10;
-/// Versions in a `Hello` or `Welcome`, at up to 115 bytes each.
+/// Versions in a `Hello` or `Welcome`, at up to 145 bytes each.
 const MAX_VERSIONS: usize = 200;
 /// Ancillary buffer size, enough for one descriptor.
 const ANCILLARY_BYTES: usize = 64;
@@ -34,10 +35,15 @@ pub struct NumberedVersion {
     /// Grows with every version of one mount.
     pub number: u32,
     /// The version.
-    pub root: Root,
-    /// The mode of its top directory, unless it is the default.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub top_mode: Option<u32>,
+    #[serde(flatten)]
+    pub shown: ShownVersion,
+}
+
+/// What a mount does differently because it is a volume of pods. Its directories follow the dataset, and it stays without an agent.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PodVolume {
+    /// The pods' `fsGroup`, which owns and may read every entry.
+    pub fs_group: Option<u32>,
 }
 
 /// The newest of a mount's versions, as many as fit into a message. A mount may see thousands.
@@ -195,6 +201,9 @@ pub enum FromAgent {
         /// Whether the agent answers `Locate`.
         #[serde(default)]
         locates: bool,
+        /// Set if pods use the mount.
+        #[serde(default)]
+        volume: Option<PodVolume>,
     },
     /// The write targets or their credentials changed. This many `WriteTarget` messages follow.
     #[serde(rename = "Homes")]

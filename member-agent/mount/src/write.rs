@@ -10,6 +10,7 @@
 //! | [`s3`], [`staged`], [`staging`] | a bucket prefix backend: files are staged, and uploaded whole on close |
 //! | [`targets`] | combines several write targets, each at its path |
 //! | [`nodes`] | the inode table |
+//! | [`bind_mounts`] | the inodes that pods' `subPath`s hold, for a successor |
 //! | [`fs`], `handlers` | FUSE request dispatch and handlers |
 //! | `backing` | passthrough to the files of engines |
 //! | `read_order` | keeps forwarded readahead in order for engines |
@@ -24,6 +25,7 @@
 
 pub mod backend;
 mod backing;
+pub mod bind_mounts;
 pub mod debounce;
 pub mod directory;
 pub mod fs;

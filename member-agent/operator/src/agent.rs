@@ -1,6 +1,7 @@
 //! ⑤ The operator's interface to its agent: hub calls and the status of the cluster's caches.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use fluvial_model::desired::{CacheWork, WorkerNodes};
@@ -11,6 +12,8 @@ use fluvial_model::report::{CacheReport, Problem};
 use futures::stream::BoxStream;
 use serde_json::Value;
 use thiserror::Error;
+
+use crate::chart_settings::ChartSettings;
 
 /// Namespace and name of an object.
 pub type NamespacedName = (String, String);
@@ -41,6 +44,8 @@ pub struct DatasetState {
     pub mounts: usize,
     /// Why the sources cannot be listed.
     pub problem: Option<Problem>,
+    /// Whether a `pvc://` source of the cache has no exporter that is connected.
+    pub lacks_exporter: bool,
     /// The external engine that the hub assigned.
     pub engine: Option<EngineStatus>,
     /// The nodes that may be its workers.
@@ -102,10 +107,11 @@ pub trait Agent: Send + Sync + 'static {
 }
 
 /// What a sidecar needs to join the cluster's agent.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Sidecar {
     /// The image with the program.
     pub image: String,
     /// Configuration files, by name.
     pub given: BTreeMap<&'static str, String>,
+    pub settings: Arc<ChartSettings>,
 }

@@ -56,6 +56,13 @@ impl Context {
         self.claim_for(dataset).is_some_and(|claim| claim.metadata.deletion_timestamp.is_none())
     }
 
+    /// Whether a Dataset allows writing, and its claim does not.
+    pub(crate) fn has_read_only_claim(&self, dataset: &Dataset) -> bool {
+        let writes = |modes: &[String]| modes.iter().any(|mode| mode == "ReadWriteMany");
+        let of_claim = self.claim_for(dataset).and_then(|claim| claim.spec.as_ref()?.access_modes.clone());
+        writes(&dataset.spec.access_modes) && of_claim.is_some_and(|modes| !writes(&modes))
+    }
+
     /// The namespace and hub name of the dataset that a Dataset's volume shows.
     pub(crate) fn shown_by_volume(&self, dataset: &Dataset) -> Option<(String, String)> {
         let volume = self.volume_for(dataset)?;

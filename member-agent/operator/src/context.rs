@@ -15,7 +15,7 @@ use kube::runtime::reflector::ObjectRef;
 use kube::{Client, ResourceExt as _};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 
 use crate::agent::{Agent, DatasetState, NamespacedName};
@@ -32,6 +32,9 @@ pub(crate) const REREGISTER_INTERVAL: Duration = Duration::from_secs(600);
 pub(crate) const RETRY: Duration = Duration::from_secs(5);
 /// How often a cause that no watch reports is checked again: a refusal, a claim in use, a dataset that the hub has lost.
 pub(crate) const RECHECK: Duration = Duration::from_secs(15);
+
+/// How long after its start the operator may still be waiting for the hub's assignments, and for exporters to reconnect.
+pub(crate) const SETTLING: Duration = Duration::from_secs(60);
 
 /// The last registration and its result.
 pub(crate) struct LastRegistration {
@@ -70,6 +73,11 @@ pub(crate) struct Context {
     /// Read-locked during a registration and write-locked while sending the full list, so that the hub does not
     /// deregister something in flight.
     pub(crate) registration_lock: tokio::sync::RwLock<()>,
+    /// The rules for folders that the agent has been told of, each with the hash of what it demands.
+    pub(crate) folder_rules: Mutex<BTreeMap<String, String>>,
+    /// Asks for the rules to be evaluated again.
+    pub(crate) folders_changed: Notify,
+    pub(crate) started: Instant,
 }
 
 /// Converts a cluster object into the model's Dataset.

@@ -11,7 +11,8 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use fluvial_model::engines;
-use fluvial_model::kinds::{BoundRuntime, Dataset, DatasetStatus};
+use fluvial_model::kinds::runtime::RunAs;
+use fluvial_model::kinds::{BoundRuntime, Dataset, DatasetPhase, DatasetStatus};
 use fluvial_model::readiness::{self, Server};
 use fluvial_model::registration::DatasetRegistration;
 use futures::{Stream, StreamExt as _};
@@ -21,22 +22,22 @@ use kube::ResourceExt as _;
 use kube::api::{Api, ApiResource, DynamicObject, Patch, PatchParams};
 use kube::runtime::controller::{Action, Config, Controller};
 use kube::runtime::reflector::ObjectRef;
-use serde::Serialize;
+use serde::{Deserialize as _, Serialize};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::agent::{DatasetState, NamespacedName, Refusal};
 use crate::context::{
-    CONCURRENCY, Context, DatasetReference, LastRegistration, RECHECK, REREGISTER_INTERVAL, RETRY, apply_params,
-    check_again, claimed_by, now, read, waits,
+    CONCURRENCY, Context, DatasetReference, LastRegistration, RECHECK, REREGISTER_INTERVAL, RETRY, SETTLING,
+    apply_params, check_again, claimed_by, now, read, waits,
 };
-use crate::dataset::{self, Binding, FROM_HUB, Inputs, is_from_hub};
+use crate::dataset::{self, Binding, FROM_HUB, Inputs, Surroundings, is_from_hub};
 use crate::engine_choice::{Choice, show_as_profile_would};
 use crate::error::Error;
 use crate::informer::{ChangeStream, reference};
 use crate::runtime::{self, Runtime};
 use crate::service::Service;
-use crate::shared;
+use crate::{claims, shared};
 
 /// How long the informer cache may take to show a status write.
 const INFORMER_LAG: Duration = Duration::from_secs(2);
@@ -152,11 +153,18 @@ impl Context {
             None if self.service == Service::Fluids => return Ok(self.register_adopted(&dataset).await),
             None => {}
         }
-        let exporter = self.reconcile_pvc_exporter(&dataset).await;
+        if !self.are_folders_located(&dataset) {
+            return Ok(Action::requeue(INFORMER_LAG / 10));
+        }
         for (kind, runtime) in self.runtimes_named(&meta.namespace, &meta.name) {
             self.adopt(kind, &runtime, &meta.name).await;
         }
         let served_by = self.runtime(&meta.namespace, &meta.name);
+        if dataset.spec.owner.is_none() && !is_from_hub(&dataset) {
+            dataset.spec.owner =
+                served_by.as_ref().and_then(|(_, it)| RunAs::deserialize(&it.data["spec"]["runAs"]).ok());
+        }
+        let exporter = self.reconcile_pvc_exporter(&dataset).await;
         let Some(choice) = &self.choose_engine(&dataset, served_by.as_ref()) else { return Ok(Action::requeue(RETRY)) };
         show_as_profile_would(&mut dataset, served_by.as_ref().map(|(kind, _)| kind.kind.as_str()), choice);
         let meta = &dataset.metadata;
@@ -169,6 +177,20 @@ impl Context {
         let dataset_states = self.dataset_states();
         let dataset_state =
             known_as.as_ref().ok().and_then(|name| dataset_states.get(&(meta.namespace.clone(), name.clone())));
+        if (runtime.is_some() || is_from_hub(&dataset)) && self.stays_bound(&dataset, &known_as, dataset_state) {
+            return exporter.map(|()| Action::requeue(RETRY));
+        }
+        let checks_exporter = claims::needs_exporter(&dataset)
+            && dataset_state
+                .map_or(runtime.is_some(), |it| it.problem.is_some() || it.lacks_exporter || it.cache.is_none());
+        let surroundings = Surroundings {
+            exporter: if checks_exporter {
+                self.exporter_obstacle(&dataset, self.is_cut_off(dataset_state)).await?
+            } else {
+                None
+            },
+            has_read_only_claim: self.has_read_only_claim(&dataset),
+        };
         let (showing, now) = (self.referenced_by(&meta.namespace, &meta.name), now());
         let served = showing.iter().filter(|(_, is_served)| *is_served);
         let referencing_datasets: Vec<String> =
@@ -182,6 +204,7 @@ impl Context {
             dataset_state,
             referencing_datasets,
             binding: &Binding::Pending,
+            surroundings: &surroundings,
             now,
         };
         let mut binding = Binding::Pending;
@@ -196,6 +219,9 @@ impl Context {
             again = again.min(RECHECK);
         } else {
             self.unbind(&dataset).await?;
+        }
+        if checks_exporter {
+            again = again.min(RETRY);
         }
         let inputs = Inputs { binding: &binding, ..inputs };
         if let Some(pause) = inputs.status_delay(self.record_progress(&inputs)) {
@@ -215,6 +241,26 @@ impl Context {
         }
         exporter?;
         Ok(Action::requeue(again))
+    }
+
+    /// Whether a bound Dataset keeps its status because the agent cannot judge it now. The nodes serve it without a hub.
+    fn stays_bound(&self, dataset: &Dataset, known_as: &Result<String, Refusal>, state: Option<&DatasetState>) -> bool {
+        let is_unknown = match known_as {
+            Err(refusal) => !matches!(refusal, Refusal::Final(_)),
+            Ok(_) if self.dataset_states.borrow().is_none() => true,
+            Ok(_) => {
+                self.started.elapsed() < SETTLING
+                    && state.is_none_or(|it| it.cache_report.is_none() && it.problem.is_none())
+            }
+        };
+        let status = dataset.status.as_ref().filter(|status| status.observed_generation == dataset.metadata.generation);
+        is_unknown && status.is_some_and(|status| status.phase == DatasetPhase::Bound) && self.has_live_claim(dataset)
+    }
+
+    /// Whether the agents fail to reach a dataset's exporter.
+    fn is_cut_off(&self, state: Option<&DatasetState>) -> bool {
+        let is_unreachable = |state: &DatasetState| state.problem.as_ref().is_some_and(|it| it.reason == "Unreachable");
+        state.is_some_and(|state| is_unreachable(state) || (state.lacks_exporter && self.started.elapsed() > SETTLING))
     }
 
     /// Records this Dataset's progress, and returns the latest of all new Datasets.
@@ -271,10 +317,10 @@ impl Context {
         Action::requeue(reregister(&refusal))
     }
 
-    /// Whether this status was just written to the object.
-    fn recently_written(&self, uid: &str, status: &Value) -> bool {
+    /// The status that was just written to an object, which the informer cache may not show yet.
+    fn recently_written(&self, uid: &str) -> Option<Value> {
         let reported = self.recent_statuses.lock().unwrap_or_else(PoisonError::into_inner);
-        reported.get(uid).is_some_and(|(last, at)| last == status && at.elapsed() < INFORMER_LAG)
+        reported.get(uid).filter(|(_, at)| at.elapsed() < INFORMER_LAG).map(|(last, _)| last.clone())
     }
 
     fn record_status_write(&self, uid: String, status: Value) {
@@ -304,11 +350,12 @@ impl Context {
         let (namespace, name) = (object.namespace().unwrap_or_default(), object.name_any());
         let (uid, status) = (object.uid().unwrap_or_default(), serde_json::to_value(status)?);
         let status = with_readiness(&kind.kind, object, status);
-        if self.recently_written(&uid, &status) {
+        let recent = self.recently_written(&uid);
+        if recent.as_ref() == Some(&status) {
             return Ok(());
         }
         // Record the event first, so that it exists once the status is visible.
-        self.record_status(kind, object, &status).await;
+        self.record_status(kind, object, recent.as_ref().unwrap_or(&object.data["status"]), &status).await;
         let objects = Api::<DynamicObject>::namespaced_with(self.client.clone(), &namespace, kind);
         let reported = json!({
             "apiVersion": kind.api_version, "kind": kind.kind,

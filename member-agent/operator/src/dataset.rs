@@ -52,8 +52,33 @@ pub(crate) const CLAIM_PENDING: &str = "ClaimPending";
 pub(crate) const ENGINE_NOT_READY: &str = "EngineNotReady";
 pub(crate) const HUB_AWAY: &str = "HubAway";
 pub(crate) const HUB_BUSY: &str = "HubBusy";
+pub(crate) const SOURCE_CLAIM_MISSING: &str = "SourceClaimMissing";
+pub(crate) const EXPORTER_NOT_READY: &str = "ExporterNotReady";
+const FILES_UNREADABLE: &str = "FilesUnreadable";
 const CLAIM_TERMINATING: &str = "ClaimTerminating";
 const CLAIM_REFUSED: &str = "ClaimRefused";
+
+/// What keeps something from working.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Obstacle {
+    pub reason: String,
+    pub message: String,
+}
+
+impl Obstacle {
+    pub(crate) fn new(reason: &str, message: String) -> Self {
+        Self { reason: reason.to_owned(), message }
+    }
+}
+
+/// What the cluster's other objects say about a Dataset.
+#[derive(Debug, Clone, Default)]
+pub struct Surroundings {
+    /// Why its `pvc://` sources are not exported.
+    pub exporter: Option<Obstacle>,
+    /// Whether its claim was created before the Dataset allowed writing.
+    pub has_read_only_claim: bool,
+}
 
 /// The state of a Dataset's claim.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -90,7 +115,16 @@ pub(crate) fn reason(status: &DatasetStatus) -> &str {
 
 /// Whether the cluster's cache serves a version of the dataset, whatever the state of its own claim and of its last scan.
 pub(crate) fn has_cache(status: &DatasetStatus) -> bool {
-    let reasons = [CLAIM_PENDING, CLAIM_TERMINATING, CLAIM_REFUSED, SOURCE_UNREADABLE, ENGINE_NOT_READY];
+    let reasons = [
+        CLAIM_PENDING,
+        CLAIM_TERMINATING,
+        CLAIM_REFUSED,
+        SOURCE_UNREADABLE,
+        ENGINE_NOT_READY,
+        SOURCE_CLAIM_MISSING,
+        EXPORTER_NOT_READY,
+        FILES_UNREADABLE,
+    ];
     status.phase == DatasetPhase::Bound || (status.root.is_some() && reasons.contains(&reason(status)))
 }
 
@@ -107,6 +141,7 @@ pub struct Inputs<'a> {
     /// The Datasets that reference this one, as `NAMESPACE/NAME`.
     pub referencing_datasets: &'a [String],
     pub binding: &'a Binding,
+    pub surroundings: &'a Surroundings,
     pub now: Timestamp,
 }
 
@@ -141,8 +176,9 @@ impl Inputs<'_> {
     /// Datasets would only say that they are waiting, and would slow down what they wait for.
     #[must_use]
     pub fn status_delay(&self, last_progress: Timestamp) -> Option<Duration> {
-        let is_well =
-            self.known_as.is_ok() && self.dataset_state.is_none_or(|dataset_state| dataset_state.problem.is_none());
+        let is_well = self.known_as.is_ok()
+            && self.surroundings.exporter.is_none()
+            && self.dataset_state.is_none_or(|dataset_state| dataset_state.problem.is_none());
         if self.dataset.status.is_some() || (self.is_served() && *self.binding != Binding::Pending) || !is_well {
             return None;
         }
@@ -232,7 +268,8 @@ pub fn claim(dataset: &Dataset) -> Value {
 /// Computes the Dataset's status.
 #[must_use]
 pub fn status(inputs: &Inputs<'_>) -> DatasetStatus {
-    let Inputs { dataset, runtime, choice, known_as, dataset_state, referencing_datasets, binding, now } = *inputs;
+    let Inputs { dataset, runtime, choice, known_as, dataset_state, referencing_datasets, binding, surroundings, now } =
+        *inputs;
     let meta = &dataset.metadata;
     let mut status = dataset.status.clone().unwrap_or_default();
     status.observed_generation = meta.generation;
@@ -251,6 +288,9 @@ pub fn status(inputs: &Inputs<'_>) -> DatasetStatus {
     let (phase, (reason, message)) = match known_as {
         _ if down.is_some() => (DatasetPhase::NotBound, reported(ENGINE_NOT_READY, down.unwrap_or_default())),
         _ if !disabled.is_empty() => (DatasetPhase::NotBound, reported("EngineNotEnabled", disabled.to_owned())),
+        Ok(_) if let Some(obstacle) = &surroundings.exporter => {
+            (DatasetPhase::NotBound, reported(&obstacle.reason, obstacle.message.clone()))
+        }
         _ if inputs.is_served() => binding.claim_blocker(&meta.name).unwrap_or_else(|| {
             // Another cluster may be able to scan a dataset of the hub.
             match (problem.filter(|_| !inputs.is_from_hub()), held.and_then(|held| held.problem.as_ref())) {
@@ -265,7 +305,7 @@ pub fn status(inputs: &Inputs<'_>) -> DatasetStatus {
                     )
                 }
                 (None, Some(problem)) => (DatasetPhase::Bound, reported("CacheDegraded", describe(problem))),
-                (None, None) => (DatasetPhase::Bound, reported(SERVED, served_message(dataset, dataset_state))),
+                (None, None) => served(inputs),
             }
         }),
         _ if runtime.is_none() && !inputs.is_from_hub() => {
@@ -318,6 +358,33 @@ pub fn status(inputs: &Inputs<'_>) -> DatasetStatus {
     status.engines = engine.into_iter().collect();
     choice.set_condition(&mut status, now);
     status
+}
+
+/// The phase, reason and message of a Dataset whose cache and claim work.
+fn served(inputs: &Inputs<'_>) -> (DatasetPhase, (String, String)) {
+    let (dataset, state) = (inputs.dataset, inputs.dataset_state);
+    let mut message = served_message(dataset, state);
+    if inputs.surroundings.has_read_only_claim {
+        message += ", but not write, since a claim's access modes cannot change: stop its pods and delete the claim, which is then \
+                    created again";
+    }
+    let unreadable = state.and_then(|state| state.cache.as_ref()).map_or("", |cache| &cache.unreadable);
+    if unreadable.is_empty() {
+        return (DatasetPhase::Bound, (SERVED.to_owned(), message));
+    }
+    let has_claims = dataset.spec.mounts.iter().any(|mount| mount.mount_point.starts_with("pvc://"));
+    let advice =
+        if has_claims { "set spec.owner to a user who may read them" } else { "make them readable and scan again" };
+    let has_files = state.and_then(|state| state.cache_report.as_ref()).is_some_and(|report| report.total_files > 0);
+    let (phase, rest) =
+        if has_files { (DatasetPhase::Bound, &*message) } else { (DatasetPhase::Failed, "pods would see no files") };
+    (
+        phase,
+        (
+            FILES_UNREADABLE.to_owned(),
+            format!("some files of its sources cannot be read ({unreadable}): {advice}; {rest}"),
+        ),
+    )
 }
 
 /// Names the claim, and explains a volume that is read-only although the access modes allow writing.
@@ -401,6 +468,7 @@ pub(crate) mod tests {
             referencing_datasets: &[],
             choice: &Choice::Native,
             binding: &Binding::Bound,
+            surroundings: &Surroundings::default(),
             now,
         });
         assert_eq!(status.observed_generation, 3);
@@ -422,8 +490,13 @@ pub(crate) mod tests {
         let stale = |retrying| DatasetState { problem: Some(problem(retrying)), ..ready.clone() };
         let mut empty = dataset();
         empty.spec.mounts.clear();
+        let cache = Some(CacheWork { unreadable: "1 failed: \"a\"".into(), ..cache() });
+        let partly = DatasetState { cache, ..ready.clone() };
+        let unreadable = DatasetState { cache_report: Some(CacheReport::default()), ..partly.clone() };
         use DatasetPhase::{Bound, Failed, NotBound};
         for (found, expected) in [
+            (phase_and_reason(&plain, alluxio, Ok("set"), Some(&partly)), (Bound, "FilesUnreadable")),
+            (phase_and_reason(&plain, alluxio, Ok("set"), Some(&unreadable)), (Failed, "FilesUnreadable")),
             (phase_and_reason(&plain, alluxio, Ok("set"), Some(&ready)), (Bound, "Served")),
             (phase_and_reason(&brought, None, Ok("set"), Some(&ready)), (Bound, "Served")),
             (phase_and_reason(&plain, None, Ok("set"), Some(&ready)), (NotBound, "NoRuntime")),
@@ -473,6 +546,7 @@ pub(crate) mod tests {
                 referencing_datasets,
                 choice: &Choice::Native,
                 binding: &Binding::Bound,
+                surroundings: &Surroundings::default(),
                 now,
             })
         };
@@ -497,6 +571,7 @@ pub(crate) mod tests {
                 referencing_datasets: &[],
                 choice: &Choice::Native,
                 binding: &Binding::Bound,
+                surroundings: &Surroundings::default(),
                 now: at(now),
             }
             .status_delay(at(100))
@@ -520,6 +595,7 @@ pub(crate) mod tests {
         let (mut dataset, runtime, ready) = (dataset(), BoundRuntime::default(), ready());
         let at = |second| Timestamp::from_second(second).unwrap();
         dataset.metadata.creation_timestamp = Some(at(0));
+        let surroundings = &Surroundings::default();
         let pending = Inputs {
             dataset: &dataset,
             runtime: Some(&runtime),
@@ -528,6 +604,7 @@ pub(crate) mod tests {
             referencing_datasets: &[],
             choice: &Choice::Native,
             binding: &Binding::Pending,
+            surroundings,
             now: at(40),
         };
         assert_eq!(pending.progress_time(), Some(at(0)));

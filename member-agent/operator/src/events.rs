@@ -23,7 +23,7 @@ use crate::error::Error;
 const MESSAGE_CHARS: usize = 1000;
 
 /// The event that describes a status.
-#[derive(Debug, PartialEq, Eq, Hash)]
+#[derive(Debug, PartialEq, Eq)]
 struct Summary<'a> {
     phase: &'a str,
     reason: &'a str,
@@ -46,7 +46,9 @@ fn summary(status: &Value) -> Option<Summary<'_>> {
         });
     }
     let reason = text("/reason").or_else(|| text("/phase"))?;
-    let is_warning = phase == "Failed" || ["NoDataset", "HubAway"].contains(&reason);
+    // A process that has a Job and is pending is held up by its pods.
+    let is_held_up = phase == "Pending" && text("/startedTime").is_some();
+    let is_warning = phase == "Failed" || is_held_up || ["NoDataset", "HubAway"].contains(&reason);
     Some(Summary { phase, reason, message: text("/message").unwrap_or(phase), is_warning })
 }
 
@@ -55,16 +57,22 @@ fn transition<'a>(before: &Value, after: &'a Value) -> Option<Summary<'a>> {
 }
 
 impl Context {
-    /// Records that an object gets this status, if its phase or reason is new.
-    pub(crate) async fn record_status(&self, kind: &ApiResource, object: &DynamicObject, status: &Value) {
-        if let Some(summary) = transition(&object.data["status"], status) {
-            self.record(kind, object, &summary, object.resource_version()).await;
+    /// Records that an object's status changes from `before`, if its phase or reason is new.
+    pub(crate) async fn record_status(
+        &self,
+        kind: &ApiResource,
+        object: &DynamicObject,
+        before: &Value,
+        status: &Value,
+    ) {
+        if let Some(summary) = transition(before, status) {
+            self.record(kind, object, &summary, &before.to_string()).await;
         }
-        let [before, after] = [&object.data["status"], status]
-            .map(|status| Vec::<EngineStatus>::deserialize(&status["engines"]).unwrap_or_default());
+        let [before, after] =
+            [before, status].map(|status| Vec::<EngineStatus>::deserialize(&status["engines"]).unwrap_or_default());
         if let Some(message) = engines::new_exit(&before, &after) {
             let summary = Summary { phase: "", reason: engines::RESTARTED, message, is_warning: true };
-            self.record(kind, object, &summary, None).await;
+            self.record(kind, object, &summary, message).await;
         }
     }
 
@@ -84,12 +92,13 @@ impl Context {
     pub(crate) async fn record_error(&self, kind: &ApiResource, object: &DynamicObject, error: &Error) {
         let message = error.refusal().unwrap_or_else(|| chain(error));
         let summary = Summary { phase: "", reason: "ReconcileFailed", message: &message, is_warning: true };
-        self.record(kind, object, &summary, None).await;
+        self.record(kind, object, &summary, &message).await;
     }
 
-    async fn record(&self, kind: &ApiResource, object: &DynamicObject, summary: &Summary<'_>, version: Option<String>) {
+    /// `occasion` tells this event from others with the same phase and reason.
+    async fn record(&self, kind: &ApiResource, object: &DynamicObject, summary: &Summary<'_>, occasion: &str) {
         let mut cause = DefaultHasher::new();
-        (summary, version).hash(&mut cause);
+        (summary.phase, summary.reason, occasion).hash(&mut cause);
         let event = json!({
             "metadata": { "name": format!("{}.{:x}", object.uid().unwrap_or_default(), cause.finish()) },
             "involvedObject": object.object_ref(kind), "source": { "component": MANAGER },

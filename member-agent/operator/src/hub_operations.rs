@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fluvial_model::field::FieldErrors;
-use fluvial_model::kinds::{EventKind, EventRule, OperationPhase};
+use fluvial_model::kinds::{Dataset, EventKind, EventRule, OperationKind, OperationPhase};
 use fluvial_model::registration::operation::{self, HubOperation, OperationRegistration};
 use fluvial_model::{dependency, tolerant};
 use futures::StreamExt as _;
@@ -19,19 +19,14 @@ use kube::runtime::controller::{Action, Config, Controller};
 use serde_json::Value;
 
 use crate::agent::{NamespacedName, Refusal};
-use crate::context::{CONCURRENCY, Context, RETRY, now, waits};
+use crate::context::{CONCURRENCY, Context, RETRY, now, read, waits};
 use crate::controller::with_readiness;
 use crate::error::Error;
-use crate::informer::{ChangeStream, Informer, resource};
+use crate::informer::{ChangeStream, Informer, reference, resource};
+use crate::shared;
 
 /// Status poll interval.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-
-/// An operation's hub name.
-pub(crate) fn called(object: &DynamicObject) -> NamespacedName {
-    let uid = object.uid().unwrap_or_default();
-    (object.namespace().unwrap_or_default(), operation::called(&object.name_any(), &uid))
-}
 
 /// Sets the status of an operation that is not running, with the reason.
 fn idle<O: HubOperation>(operation: &mut O, phase: OperationPhase, reason: &str, message: &str, now: Timestamp) {
@@ -49,6 +44,16 @@ fn idle<O: HubOperation>(operation: &mut O, phase: OperationPhase, reason: &str,
     }
 }
 
+/// What the hub is asked to run on one of its datasets.
+fn registration<O: HubOperation>(
+    own: &O,
+    (namespace, dataset): NamespacedName,
+) -> Result<OperationRegistration, Error> {
+    let mut on_hub = own.clone();
+    on_hub.meta_mut().namespace = namespace;
+    Ok(OperationRegistration::new(&on_hub, &dataset)?)
+}
+
 /// The operation with the hub's `status`. The cluster's CRD would refuse a state of a newer release, so the message has it.
 fn with_status<O: HubOperation>(operation: &O, status: Value) -> Result<O, Error> {
     let mut object = operation.to_value()?;
@@ -62,6 +67,45 @@ fn with_status<O: HubOperation>(operation: &O, status: Value) -> Result<O, Error
 }
 
 impl Context {
+    /// An operation's namespace and name on the hub. The load of a reference is in the namespace of the original.
+    pub(crate) fn on_hub(&self, object: &DynamicObject) -> NamespacedName {
+        let own = object.namespace().unwrap_or_default();
+        let named = object.data["spec"]["dataset"]["name"].as_str();
+        let original = named.and_then(|name| shared::refers_to(&self.local_dataset(&own, name)?)?.ok());
+        (
+            original.map_or(own, |(namespace, _)| namespace),
+            operation::called(&object.name_any(), &object.uid().unwrap_or_default()),
+        )
+    }
+
+    fn local_dataset(&self, namespace: &str, name: &str) -> Option<Dataset> {
+        read(&*self.datasets.get(&reference(&self.kind, namespace, name))?).ok()
+    }
+
+    /// The namespace and hub name of the dataset that an operation works on, or why it must wait.
+    fn hub_dataset<O: HubOperation>(&self, operation: &O) -> Result<NamespacedName, String> {
+        let (namespace, name) = operation.dataset_of();
+        let local = self.local_dataset(namespace, name).filter(|_| namespace == operation.meta().namespace);
+        let Some(local) = local else { return Err(format!("waiting for Dataset \"{name}\" in this namespace")) };
+        let original = match shared::refers_to(&local) {
+            None => Some((namespace.to_owned(), name.to_owned())),
+            Some(_) if O::KIND != OperationKind::DataLoad => {
+                return Err(format!("Dataset \"{name}\" is a reference: create the {} for the original", O::INFO.kind));
+            }
+            Some(_) if shared::version_of(&local).is_some() => {
+                return Err(format!("Dataset \"{name}\" refers to a version, which is loaded by its Placement"));
+            }
+            Some(_) => self.source_of(namespace, name),
+        };
+        let known = original.and_then(|(namespace, name)| Some((self.hub_name_of(&namespace, &name)?, namespace)));
+        known.map(|(name, namespace)| (namespace, name)).ok_or_else(|| {
+            let condition = local.status.as_ref().and_then(|status| status.conditions.first());
+            let why = condition
+                .map_or_else(|| "it is not registered yet".to_owned(), |it| format!("{}: {}", it.reason, it.message));
+            format!("waiting for Dataset \"{name}\" ({why})")
+        })
+    }
+
     async fn operate<O: HubOperation>(&self, object: &DynamicObject) -> Result<Action, Error> {
         let (own, _) = tolerant::object::<O>(&serde_json::to_value(object)?)?;
         let meta = own.meta();
@@ -97,18 +141,16 @@ impl Context {
         }
         // The hub does not know the `runAfter` dependency, so preserve that field.
         let waiting_for = next.operation_status_mut().waiting_for.take();
-        let (namespace, dataset) = own.dataset_of();
-        let known_as = if namespace == meta.namespace { self.hub_name_of(namespace, dataset) } else { None };
-        if known_as.is_some() {
-            self.adopt(&resource(&O::INFO), object, dataset).await;
+        let on_hub = self.hub_dataset(&own);
+        if on_hub.is_ok() {
+            self.adopt(&resource(&O::INFO), object, own.dataset_of().1).await;
         }
-        let again = match known_as {
-            None => {
-                let message = format!("waiting for Dataset \"{dataset}\" in this namespace");
+        let again = match on_hub {
+            Err(message) => {
                 idle(&mut next, OperationPhase::Pending, "NoDataset", &message, now());
                 RETRY
             }
-            Some(known_as) => match self.agent.operate(&OperationRegistration::new(&own, &known_as)?).await {
+            Ok(dataset) => match self.agent.operate(&registration(&own, dataset)?).await {
                 Ok(status) => {
                     next = with_status(&own, status)?;
                     POLL_INTERVAL
@@ -166,7 +208,7 @@ pub(crate) async fn run<O: HubOperation>(context: Arc<Context>, touched: Option<
 #[cfg(test)]
 mod tests {
     use fluvial_model::dependency::{DependencyState, Predecessor};
-    use fluvial_model::kinds::{DataLoad, DataLoadSpec, Operation as _, OperationKind};
+    use fluvial_model::kinds::{DataLoad, DataLoadSpec, Operation as _};
     use serde_json::json;
 
     use super::*;

@@ -20,7 +20,6 @@ use crate::agent::NamespacedName;
 use crate::context::{Context, apply_params, claimed_by, delete};
 use crate::dataset::{FROM_HUB, MANAGED_BY, MANAGER};
 use crate::error::Error;
-use crate::hub_operations;
 use crate::informer::{debounce, reference};
 use crate::service::Service;
 
@@ -193,7 +192,7 @@ fn inventory_of(context: &Context) -> Inventory {
     let mut names: Vec<NamespacedName> = context.datasets.state().iter().filter(|o| own(o)).map(|o| named(o)).collect();
     names.sort_unstable();
     let mut operations: Vec<NamespacedName> =
-        operations_of(context).iter().map(|object| hub_operations::called(object)).collect();
+        operations_of(context).iter().map(|object| context.on_hub(object)).collect();
     operations.sort_unstable();
     (names, operations)
 }

@@ -8,6 +8,7 @@
 //! PVC exporters. `hub_operations` forwards operations to the hub, and `processes` runs DataProcesses as [`jobs`].
 //! [`webhook`] steers new pods to their data. `binding` keeps volumes and claims bound, `owners` sets owner references,
 //! `events` records Events, and [`leave()`] cleans up when the cluster is removed.
+//! `obstacles` says why a pod does not run. [`chart_settings`] and `namespaces` decide what the pods of the operator look like.
 //! [`engine_choice`] decides whether an external engine serves a Dataset, and [`engines`] runs its pods.
 //! [`kueue`] holds Kueue's Workloads until their datasets are cached.
 //! [`grants`] renders what a namespace lets the agent read, and [`fluid`] takes over what Fluid has left.
@@ -16,6 +17,7 @@
 
 pub mod agent;
 mod binding;
+pub mod chart_settings;
 mod claims;
 mod context;
 mod controller;
@@ -33,8 +35,10 @@ mod inventory;
 pub mod jobs;
 pub mod kueue;
 mod leave;
-mod machines;
+pub mod machines;
+mod namespaces;
 mod node_selector;
+mod obstacles;
 mod operations;
 mod owners;
 mod processes;
@@ -188,6 +192,9 @@ async fn run_controllers(
         recent_statuses: Default::default(),
         last_progress: Default::default(),
         registration_lock: Default::default(),
+        folder_rules: Default::default(),
+        folders_changed: Default::default(),
+        started: tokio::time::Instant::now(),
     });
     let triggers = Triggers { datasets: touched, runtimes: changed, volumes: of_volumes, claims: of_claims };
     tokio::join!(

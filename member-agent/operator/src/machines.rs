@@ -1,13 +1,17 @@
 //! ⑤ Decides from node labels and taints which nodes may cache which datasets.
 //!
 //! Datasets use the same scheduling rules as pods. The agent receives the rules that each node fails ([`unmet`], pure)
-//! and picks workers among the eligible nodes.
+//! and picks workers among the eligible nodes. A `local://` source is on the nodes that its Dataset's `nodeAffinity` requires.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use fluvial_model::desired::WorkerNodes;
+use fluvial_model::kinds::Dataset;
+use fluvial_model::kinds::embedded::Toleration;
+use fluvial_model::manifest::short_hash;
+use fluvial_model::uri::Uri;
 use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::{Node, Taint};
 use kube::ResourceExt as _;
@@ -15,7 +19,7 @@ use serde_json::{Map, Value};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::context::Context;
+use crate::context::{Context, read};
 use crate::informer::{ChangeStream, Informer, debounce};
 use crate::node_selector::{Labels, TERMS, selects};
 
@@ -25,6 +29,46 @@ const DEBOUNCE: Duration = Duration::from_millis(500);
 /// returns.
 const TRANSIENT_TAINT_PREFIX: &str = "node.kubernetes.io/";
 
+/// The rule that a node without lasting taints meets.
+pub const UNTAINTED: &str = "untainted";
+
+/// The name of the rule that a node meets if it has a folder of the dataset with this name on the hub.
+#[must_use]
+pub fn folder_rule(namespace: &str, dataset: &str, folder: &Uri) -> String {
+    short_hash(&format!("{namespace}/{dataset} {}", folder.path().trim_matches('/')), 16)
+}
+
+impl Context {
+    /// The rules for the folders of a Dataset. They must be in force before the hub has named it, so both names that it may get have them.
+    fn folder_rules_of(&self, dataset: &Dataset) -> Vec<(String, WorkerNodes)> {
+        let (meta, spec) = (&dataset.metadata, &dataset.spec);
+        let Some(required) = spec.node_affinity.as_ref().and_then(|affinity| affinity.required.clone()) else {
+            return Vec::new();
+        };
+        let everything = Toleration(Map::from_iter([("operator".to_owned(), "Exists".into())]));
+        let nodes = WorkerNodes { required: Some(required), tolerations: vec![everything], exclusive: false };
+        let names = match self.hub_name_of(&meta.namespace, &meta.name) {
+            Some(name) => vec![name],
+            None => vec![meta.name.clone(), format!("{}-{}", meta.name, self.agent.engines().cluster)],
+        };
+        let folders = spec.mounts.iter().filter_map(|mount| Uri::parse(&mount.mount_point).ok()).filter(Uri::is_folder);
+        let rules = folders
+            .flat_map(|folder| Vec::from_iter(names.iter().map(|name| folder_rule(&meta.namespace, name, &folder))));
+        rules.map(|rule| (rule, nodes.clone())).collect()
+    }
+
+    /// Whether the agent knows which nodes have a Dataset's folders. If not, it soon will.
+    pub(crate) fn are_folders_located(&self, dataset: &Dataset) -> bool {
+        let rules = self.folder_rules_of(dataset);
+        let known = self.folder_rules.lock().unwrap_or_else(PoisonError::into_inner);
+        let are_known = rules.iter().all(|(rule, nodes)| known.get(rule) == Some(&nodes.rule()));
+        if !are_known || (rules.is_empty() && !known.is_empty()) {
+            self.folders_changed.notify_one();
+        }
+        are_known
+    }
+}
+
 /// Keeps the agent informed, for as long as it is polled.
 pub(crate) async fn follow(context: Arc<Context>, machines: Informer<Node>, touched: ChangeStream<Node>) {
     let changed = Notify::new();
@@ -33,7 +77,7 @@ pub(crate) async fn follow(context: Arc<Context>, machines: Informer<Node>, touc
         std::future::ready(())
     });
     let reconcile = async {
-        if !machines.wait_for_sync().await {
+        if !machines.wait_for_sync().await || !context.datasets.wait_for_sync().await {
             return;
         }
         let mut updates = context.dataset_states.subscribe();
@@ -46,15 +90,25 @@ pub(crate) async fn follow(context: Arc<Context>, machines: Informer<Node>, touc
                 .filter_map(|cache| cache.worker_nodes.as_ref())
                 .chain(engines)
                 .map(|nodes| (nodes.rule(), nodes));
-            let rules: BTreeMap<String, &WorkerNodes> = rules.collect();
+            let with_affinity =
+                context.datasets.state().into_iter().filter(|it| it.data["spec"].get("nodeAffinity").is_some());
+            let folders: Vec<_> =
+                with_affinity.filter_map(|it| read(&it).ok()).flat_map(|it| context.folder_rules_of(&it)).collect();
+            let untainted = WorkerNodes::default();
+            let others =
+                folders.iter().map(|(rule, nodes)| (rule.clone(), nodes)).chain([(UNTAINTED.to_owned(), &untainted)]);
+            let rules: BTreeMap<String, &WorkerNodes> = rules.chain(others).collect();
             let all = machines.state();
             // Every machine has an entry, so that the agent can tell a deleted node from one that is cut off.
             let eligible = all.iter().map(|machine| (machine.name_any(), BTreeSet::new()));
             context.agent.record_unmet(eligible.chain(unmet(&rules, &all)).collect());
+            let located = folders.iter().map(|(rule, nodes)| (rule.clone(), nodes.rule())).collect();
+            *context.folder_rules.lock().unwrap_or_else(PoisonError::into_inner) = located;
             // Debounce: ten thousand nodes each update their status every few minutes.
             tokio::time::sleep(debounce(started, DEBOUNCE)).await;
             tokio::select! {
                 () = changed.notified() => {}
+                () = context.folders_changed.notified() => {}
                 // The context owns the sender, so the channel cannot close.
                 Ok(()) = updates.changed() => {}
             }
@@ -93,7 +147,7 @@ fn tolerates(toleration: &Map<String, Value>, taint: &Taint) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use fluvial_model::kinds::embedded::{NodeSelector, Toleration};
+    use fluvial_model::kinds::embedded::NodeSelector;
     use serde_json::json;
 
     use super::*;

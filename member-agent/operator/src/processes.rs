@@ -19,16 +19,19 @@ use fluvial_model::resource::Resource as _;
 use futures::StreamExt as _;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt as _;
 use kube::api::{Api, DeleteParams, DynamicObject, ListParams, Patch, PatchParams};
 use kube::runtime::controller::{Action, Config, Controller};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use self::pinned::Blocked;
+use crate::chart_settings::restricted_context;
 use crate::context::{CONCURRENCY, Context, RETRY, apply_params, now, waits};
-use crate::dataset::FROM_HUB;
+use crate::dataset::{FROM_HUB, Obstacle};
 use crate::error::Error;
-use crate::informer::{ChangeStream, Informer, resource};
+use crate::informer::{ChangeStream, Informer, reference, resource};
 use crate::jobs::{ended, job, job_name, result as pod_result, without_image};
+use crate::obstacles::{CRASH_LOOP, is_active};
 
 /// Job status poll interval.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -87,7 +90,7 @@ impl Context {
             return Ok(POLL_INTERVAL);
         }
         if let Some(job) = existing {
-            if !matches!(status.phase, Executing | Paused) {
+            if status.started_time.is_none() {
                 status.begin("", format!("by Job {name}"), now());
                 "Running".clone_into(&mut status.reason);
             }
@@ -102,7 +105,7 @@ impl Context {
                 return Ok(POLL_INTERVAL);
             }
             let (is_paused, is_pause_requested) =
-                (job.spec.and_then(|spec| spec.suspend) == Some(true), process.spec.pause);
+                (job.spec.as_ref().and_then(|spec| spec.suspend) == Some(true), process.spec.pause);
             if is_paused != is_pause_requested {
                 let suspend = Patch::Merge(json!({ "spec": { "suspend": is_pause_requested } }));
                 let outcome = jobs.patch(&name, &PatchParams::default(), &suspend).await;
@@ -110,9 +113,13 @@ impl Context {
             }
             if is_pause_requested {
                 status.pause(PODS_END);
-            } else if status.phase == Paused {
+            } else if let Some(Obstacle { reason, message }) = self.job_obstacle(&job).await? {
+                status.wait(message);
+                status.reason = reason;
+                return Ok(POLL_INTERVAL * 3);
+            } else if status.phase != Executing {
                 status.resume();
-                status.message = format!("by Job {name}");
+                (status.reason, status.message) = ("Running".to_owned(), format!("by Job {name}"));
             }
             return Ok(POLL_INTERVAL);
         }
@@ -149,6 +156,9 @@ impl Context {
             }
             return Ok(POLL_INTERVAL);
         }
+        if fluvial_model::process::processor(&process.spec).script.is_some() {
+            self.make_admissible(process, &claim, &mut job["spec"]["template"]["spec"]["containers"][0]).await?;
+        }
         if !meta.labels.contains_key(FROM_HUB) {
             *inputs = self.followed_versions(&meta.namespace, &job);
         }
@@ -165,6 +175,49 @@ impl Context {
             Err(error) => return Err(Error::api("create the Job of a DataProcess")(error)),
         }
         Ok(POLL_INTERVAL)
+    }
+
+    /// Why a Job has no pod that works.
+    async fn job_obstacle(&self, job: &Job) -> Result<Option<Obstacle>, Error> {
+        let (namespace, status) = (job.namespace().unwrap_or_default(), job.status.clone().unwrap_or_default());
+        if status.ready.is_some_and(|ready| ready > 0) {
+            return Ok(None);
+        }
+        let pods = self.pods_of(&namespace, &job.name_any()).await?;
+        if let Some(pod) = pods.iter().find(|pod| is_active(pod)) {
+            // A container that keeps failing does run, until its retries are used up.
+            return Ok(self.pod_obstacle(pod).await?.filter(|obstacle| obstacle.reason != CRASH_LOOP));
+        }
+        if pods.iter().any(|pod| pod.status.as_ref().is_some_and(|it| it.phase.as_deref() == Some("Succeeded"))) {
+            return Ok(None);
+        }
+        let refusal = self
+            .last_warning(&namespace, &job.uid().unwrap_or_default())
+            .await?
+            .filter(|it| it.reason == "FailedCreate");
+        Ok(refusal.map(|it| {
+            Obstacle::new("PodRefused", format!("Job {} cannot create its pod: {}", job.name_any(), it.message))
+        }))
+    }
+
+    /// Gives a script's container what its namespace would refuse it for lacking. Elsewhere it stays free to run as root.
+    async fn make_admissible(&self, process: &DataProcess, claim: &str, container: &mut Value) -> Result<(), Error> {
+        let namespace = &process.metadata.namespace;
+        let security = self.security_of(namespace).await?;
+        if security.is_restricted {
+            let dataset = self.datasets.get(&reference(&self.kind, namespace, claim));
+            let owner = dataset.and_then(|it| it.data["spec"]["owner"]["uid"].as_i64()).filter(|user| *user != 0);
+            container["securityContext"] = restricted_context(owner.or(security.default_user));
+        }
+        let defaults = self.agent.sidecar().unwrap_or_default().settings.resources();
+        for (kind, resource) in self.required_resources(namespace).await?.iter().filter_map(|name| name.split_once('.'))
+        {
+            let stated = |kind: &str| container.pointer(&format!("/resources/{kind}/{resource}")).cloned();
+            // Kubernetes takes a limit for a missing request, and refuses a limit below the request.
+            let value = stated(kind).or_else(|| stated("limits")).or_else(|| stated("requests"));
+            container["resources"][kind][resource] = value.unwrap_or_else(|| defaults["limits"][resource].clone());
+        }
+        Ok(())
     }
 
     /// The claim by which pods read a dataset, once it exists.

@@ -19,7 +19,8 @@ use kube::runtime::controller::Action;
 use crate::agent::NamespacedName;
 use crate::context::{Context, DatasetReference, RETRY, check_again, now, read};
 use crate::dataset::{
-    self, Binding, ENGINE_NOT_READY, HUB_AWAY, HUB_BUSY, LISTING, SERVED, SOURCE_UNREADABLE, readiness,
+    self, Binding, ENGINE_NOT_READY, EXPORTER_NOT_READY, HUB_AWAY, HUB_BUSY, LISTING, SERVED, SOURCE_CLAIM_MISSING,
+    SOURCE_UNREADABLE, readiness,
 };
 use crate::error::Error;
 use crate::informer::reference;
@@ -125,7 +126,7 @@ fn status(
         Ok(source) => {
             let claim = &dataset.metadata.name;
             let (phase, why) = binding.claim_blocker(claim).unwrap_or_else(|| match dataset::reason(source) {
-                SOURCE_UNREADABLE => (
+                SOURCE_UNREADABLE | SOURCE_CLAIM_MISSING | EXPORTER_NOT_READY => (
                     source.phase,
                     (SOURCE_UNREADABLE.to_owned(), "the sources of the referenced Dataset cannot be listed".to_owned()),
                 ),

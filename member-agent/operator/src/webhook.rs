@@ -1,7 +1,7 @@
 //! ⑤ The mutating webhook that steers new pods with dataset PVCs towards their data.
 //!
 //! [`affinity`] adds node affinity from the per-node usage in [`crate::agent::DatasetState`] and the [`profile`], which is
-//! watched in a ConfigMap. [`sidecar`] chooses between the node agent and a sidecar. `certificate` provides the serving
+//! watched in a ConfigMap. [`sidecar`] chooses between the node agent and a sidecar, unless the pod asks for a `download`. `certificate` provides the serving
 //! certificate.
 //!
 //! Invariants: no pod is ever rejected, and the webhook fails open; no API server calls are made while handling a
@@ -9,6 +9,7 @@
 
 pub mod affinity;
 mod certificate;
+mod download;
 pub mod profile;
 pub mod sidecar;
 
@@ -40,7 +41,7 @@ use self::certificate::Certificate;
 use self::profile::Profile;
 use self::sidecar::ServedBy;
 use crate::context::{Context, apply_params};
-use crate::dataset::{MANAGED_BY, MANAGER};
+use crate::crd::PART_OF;
 use crate::error::Error;
 use crate::informer::Informer;
 use crate::node_selector::Labels;
@@ -192,8 +193,9 @@ impl Webhook {
             let machines = self.nodes.state();
             let machines =
                 machines.iter().map(|node| (node.metadata.name.as_deref().unwrap_or_default(), node.labels()));
-            match sidecar::choose(&desired, machines) {
-                ServedBy::Machine => sidecar::require_agent_node(&mut desired),
+            match sidecar::choose(&desired, machines, &sidecar.settings) {
+                _ if download::is_requested(&pod) => download::add(&mut desired, &mounted, &sidecar),
+                ServedBy::Machine => sidecar::require_agent_node(&mut desired, &sidecar.settings),
                 ServedBy::Sidecar(why) => sidecar::add(&mut desired, why, &mounted, &sidecar),
             }
         }
@@ -292,7 +294,7 @@ async fn register(client: &Client, way: &WebhookEndpoint, known: &str) -> Result
     let claims = "has(object.spec.volumes) && object.spec.volumes.exists(volume, has(volume.persistentVolumeClaim))";
     let desired = json!({
         "apiVersion": "admissionregistration.k8s.io/v1", "kind": "MutatingWebhookConfiguration",
-        "metadata": { "name": CONFIGURATION, "labels": { MANAGED_BY: MANAGER } },
+        "metadata": { "name": CONFIGURATION, "labels": { PART_OF.0: PART_OF.1 } },
         "webhooks": [{
             "name": "pods.fluvial.io",
             "admissionReviewVersions": ["v1"],

@@ -18,7 +18,7 @@ use fluvial_proto::csi::{
 use nix::sys::statvfs::{Statvfs, statvfs};
 use tonic::{Request, Response, Status};
 
-use super::request::{check, dataset, required};
+use super::request::{check, check_kubelet_directory, dataset, fs_group, required};
 use crate::volumes::{Error, Volumes};
 
 pub(super) struct Node {
@@ -26,6 +26,8 @@ pub(super) struct Node {
     pub(super) volumes: Volumes,
     /// Directory for the mounts that the kubelet does not stage, such as writable ones.
     pub(super) writable: PathBuf,
+    /// For an agent in a pod: the kubelet's directory, which is the only one in which the node sees its mounts.
+    pub(super) shared: Option<PathBuf>,
 }
 
 /// Whether the request asks for write access.
@@ -121,6 +123,7 @@ impl node_server::Node for Node {
         let volume = required("volume_id", &volume_id)?;
         let directory = required("staging_target_path", &staging_target_path)?;
         check(volume_capability.as_slice())?;
+        self.shared.as_deref().map_or(Ok(()), |shared| check_kubelet_directory(shared, directory))?;
         let Some(dataset) = dataset(volume) else {
             return Err(Status::not_found(format!("volume {volume} names no dataset: its id must be NAMESPACE/NAME")));
         };
@@ -153,13 +156,14 @@ impl node_server::Node for Node {
             staged = writable.map_err(|error| refused(&error))?.unwrap_or(staged);
         }
         let (volumes, directory) = (self.volumes.clone(), staged.clone());
-        if let Some(successor) = blocking(move || Ok(volumes.successor(&directory))).await? {
-            // A running pod keeps the dataset that it started with.
+        let group = fs_group(request.volume_capability.as_ref())?;
+        if let Some(extra) = blocking(move || Ok(volumes.extra_mount(&directory, group))).await? {
+            // A running pod keeps the mount that it started with.
             let published = target.clone();
             if blocking(move || own_mount(&published)).await?.is_some() {
                 return Ok(Response::new(NodePublishVolumeResponse {}));
             }
-            staged = self.volumes.stage_successor(&successor, &self.writable).await.map_err(|error| refused(&error))?;
+            staged = self.volumes.stage_extra(&extra, &self.writable).await.map_err(|error| refused(&error))?;
         }
         blocking(move || Ok(publish(&staged, &target))).await??;
         Ok(Response::new(NodePublishVolumeResponse {}))
@@ -203,7 +207,7 @@ impl node_server::Node for Node {
         &self,
         _: Request<NodeGetCapabilitiesRequest>,
     ) -> Result<Response<NodeGetCapabilitiesResponse>, Status> {
-        let all = [Type::StageUnstageVolume, Type::GetVolumeStats, Type::VolumeCondition];
+        let all = [Type::StageUnstageVolume, Type::GetVolumeStats, Type::VolumeCondition, Type::VolumeMountGroup];
         let capabilities = all.map(|can| NodeServiceCapability { rpc: Some(Rpc { r#type: can.into() }) });
         Ok(Response::new(NodeGetCapabilitiesResponse { capabilities: capabilities.into() }))
     }

@@ -1,5 +1,7 @@
 //! ⑥ Validates the fields of CSI requests.
 
+use std::path::Path;
+
 use fluvial_proto::csi::VolumeCapability;
 use fluvial_proto::csi::volume_capability::AccessType;
 use tonic::Status;
@@ -30,4 +32,44 @@ pub(super) fn check(capabilities: &[VolumeCapability]) -> Result<(), Status> {
         }
     }
     Ok(())
+}
+
+/// The pod's `fsGroup`, if it has one.
+pub(super) fn fs_group(capability: Option<&VolumeCapability>) -> Result<Option<u32>, Status> {
+    let Some(AccessType::Mount(mount)) = capability.and_then(|it| it.access_type.as_ref()) else { return Ok(None) };
+    let group = &mount.volume_mount_group;
+    if group.is_empty() {
+        return Ok(None);
+    }
+    group
+        .parse()
+        .map(Some)
+        .map_err(|_| Status::invalid_argument(format!("volume_mount_group \"{group}\" is no group id")))
+}
+
+/// Rejects a staging path outside the kubelet directory that the agent's pod was given. A mount there would not reach the node.
+pub(super) fn check_kubelet_directory(given: &Path, staging: &str) -> Result<(), Status> {
+    if Path::new(staging).starts_with(given) {
+        return Ok(());
+    }
+    let actual = staging.split_once("/plugins/").map_or(staging, |(kubelet, _)| kubelet);
+    Err(Status::failed_precondition(format!(
+        "this node's kubelet uses {actual}, but Fluvial was installed for {}: upgrade its chart with --set kubelet={actual}, or \
+         give `fluvial member manifest` the option --kubelet {actual}",
+        given.display()
+    )))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_kubelet_directory_is_refused_with_the_right_value() {
+        let check =
+            |kubelet: &str| check_kubelet_directory(Path::new("/var/lib/kubelet"), &format!("{kubelet}/plugins/a/b"));
+        check("/var/lib/kubelet").unwrap();
+        let refusal = check("/var/snap/microk8s/common/var/lib/kubelet").unwrap_err();
+        assert!(refusal.message().contains("--set kubelet=/var/snap/microk8s/common/var/lib/kubelet,"), "{refusal}");
+    }
 }

@@ -110,7 +110,8 @@ async fn request_join(
     let expected = Identity::Cluster { name: cluster.clone() };
     let tls = newcomer_client_config(&roots, trust_domain, expected, ALPN_H2).map_err(Error::Tls)?;
     let member = connect::address(&read(given, "member")?).map_err(Error::Connect)?;
-    let channel = connect::connect(&member, tls.into()).await.map_err(Error::Connect)?;
+    let channel =
+        connect::connect_to(connect::Destination::OwnCluster, &member, tls.into()).await.map_err(Error::Connect)?;
     let request = JoinRequest {
         token: read(given, "token")?,
         csr: newcomer.csr()?,

@@ -9,8 +9,9 @@ use fluvial_model::report::{Report, StoredReport};
 use fluvial_transfer::database::{Durability, open_exclusive};
 use rusqlite::{Connection, params};
 
+use super::secrets::SecretStorage;
 use super::state::{Change, LedgerState};
-use super::types::{Assignment, Error, Position};
+use super::types::{Assignment, Error, Position, Secrets};
 
 const SCHEMA: &str = "
 CREATE TABLE IF NOT EXISTS state(name TEXT PRIMARY KEY, value INTEGER NOT NULL) WITHOUT ROWID;
@@ -29,6 +30,13 @@ CREATE TABLE IF NOT EXISTS gated_reports(
   id TEXT PRIMARY KEY, generation INTEGER NOT NULL, sequence INTEGER NOT NULL, report TEXT NOT NULL,
   stored INTEGER NOT NULL) WITHOUT ROWID;
 DROP TABLE IF EXISTS pushed;
+";
+
+/// The secret values that stay off the disk.
+const IN_MEMORY_SCHEMA: &str = "
+PRAGMA in_memory.secure_delete = ON;
+PRAGMA in_memory.journal_mode = MEMORY;
+CREATE TABLE IF NOT EXISTS in_memory.secrets(id TEXT PRIMARY KEY, secrets TEXT NOT NULL) WITHOUT ROWID;
 ";
 
 /// Keys of the `state` table.
@@ -71,13 +79,18 @@ fn read(number: i64) -> u64 {
 }
 
 /// Opens the file, and reads what it holds.
-pub(super) fn open(file: &Path) -> Result<(Connection, LedgerState), Fault> {
-    let connection = open_exclusive(file, Durability::Full)?;
+pub(super) fn open(file: &Path, storage: &SecretStorage) -> Result<(Connection, LedgerState), Fault> {
+    let mut connection = open_exclusive(file, Durability::Full)?;
     connection.pragma_update(None, "secure_delete", "ON")?;
     connection.execute_batch(SCHEMA)?;
+    let in_memory =
+        if let SecretStorage::Memory(Some(file)) = storage { file.to_string_lossy() } else { ":memory:".into() };
+    connection.execute("ATTACH DATABASE ?1 AS in_memory", [in_memory])?;
+    connection.execute_batch(IN_MEMORY_SCHEMA)?;
     drop_unusable(&connection)?;
     let mut held = LedgerState::default();
-    assignments(&connection, &mut held)?;
+    let exposed = assignments(&connection, &mut held, storage)?;
+    write(&mut connection, &exposed, storage)?;
     reports(&connection, &mut held)?;
     let mut statement = connection.prepare("SELECT name, value FROM state")?;
     let mut rows = statement.query([])?;
@@ -92,9 +105,13 @@ pub(super) fn open(file: &Path) -> Result<(Connection, LedgerState), Fault> {
     }
     drop(rows);
     drop(statement);
-    if held.position != Position::default() {
+    if held.position != Position::default() || !exposed.is_empty() {
         // An earlier release erased nothing, and a crash may have come before the erasure.
         erase_deleted(&connection, i64::MAX);
+    }
+    if held.all().any(|entry| entry.assignment.secrets.are_lost()) {
+        // The hub then sends every assignment again.
+        held.position.cursor = 0;
     }
     Ok((connection, held))
 }
@@ -104,7 +121,7 @@ pub(super) fn open(file: &Path) -> Result<(Connection, LedgerState), Fault> {
 pub(super) fn erase_deleted(connection: &Connection, max_pages: i64) {
     let pages = connection.query_row("PRAGMA page_count", [], |row| row.get::<_, i64>(0));
     let rebuilt = pages.and_then(|pages| if pages <= max_pages { connection.execute_batch("VACUUM") } else { Ok(()) });
-    let truncated = connection.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |_| Ok(()));
+    let truncated = connection.query_row("PRAGMA main.wal_checkpoint(TRUNCATE)", [], |_| Ok(()));
     if let Err(error) = rebuilt.and(truncated) {
         tracing::warn!(%error, "cannot erase old Secrets from the ledger");
     }
@@ -124,24 +141,33 @@ fn drop_unusable(connection: &Connection) -> Result<(), Fault> {
     Ok(())
 }
 
-fn assignments(connection: &Connection, held: &mut LedgerState) -> Result<(), Fault> {
+/// Reads the assignments. Returns those whose secret values an earlier release has written to the disk, but this one does not.
+fn assignments(connection: &Connection, held: &mut LedgerState, storage: &SecretStorage) -> Result<Vec<Change>, Fault> {
     let mut statement = connection.prepare(
-        "SELECT id, generation, work, secrets, withdrawn FROM assignments
-         UNION ALL SELECT id, generation, work, secrets, withdrawn FROM gated_assignments",
+        "SELECT id, generation, work, on_disk.secrets, withdrawn, kept.secrets FROM (
+           SELECT id, generation, work, secrets, withdrawn FROM assignments
+           UNION ALL SELECT id, generation, work, secrets, withdrawn FROM gated_assignments
+         ) AS on_disk LEFT JOIN in_memory.secrets AS kept USING (id)",
     )?;
-    let mut rows = statement.query([])?;
+    let (mut rows, mut exposed) = (statement.query([])?, Vec::new());
     while let Some(row) = rows.next()? {
-        let (id, work, secrets): (String, String, String) = (row.get(0)?, row.get(2)?, row.get(3)?);
+        let (id, work, on_disk): (String, String, String) = (row.get(0)?, row.get(2)?, row.get(3)?);
         let content = |source| Fault::Content(id.clone(), source);
-        held.apply(Change::Assign(Arc::new(Assignment {
-            generation: read(row.get(1)?),
-            work: Work::from_json(work.as_bytes()).map_err(content)?,
-            secrets: serde_json::from_str(&secrets).map_err(content)?,
-            unassigned: row.get(4)?,
-            id,
-        })));
+        let on_disk: Secrets = serde_json::from_str(&on_disk).map_err(content)?;
+        let was_on_disk = !on_disk.are_lost();
+        let secrets = match row.get::<_, Option<String>>(5)? {
+            Some(kept) if !was_on_disk => serde_json::from_str(&kept).map_err(content)?,
+            _ => on_disk,
+        };
+        let work = Work::from_json(work.as_bytes()).map_err(content)?;
+        let assignment =
+            Arc::new(Assignment { generation: read(row.get(1)?), work, secrets, unassigned: row.get(4)?, id });
+        if was_on_disk && storage.keeps_in_memory(&assignment) {
+            exposed.push(Change::Assign(assignment.clone()));
+        }
+        held.apply(Change::Assign(assignment));
     }
-    Ok(())
+    Ok(exposed)
 }
 
 fn reports(connection: &Connection, held: &mut LedgerState) -> Result<(), Fault> {
@@ -166,14 +192,14 @@ fn reports(connection: &Connection, held: &mut LedgerState) -> Result<(), Fault>
 }
 
 /// Writes the changes atomically.
-pub(super) fn write(connection: &mut Connection, changes: &[Change]) -> Result<(), Fault> {
+pub(super) fn write(connection: &mut Connection, changes: &[Change], storage: &SecretStorage) -> Result<(), Fault> {
     let transaction = connection.transaction()?;
-    changes.iter().try_for_each(|change| put(&transaction, change))?;
+    changes.iter().try_for_each(|change| put(&transaction, change, storage))?;
     transaction.commit()?;
     Ok(())
 }
 
-fn put(connection: &Connection, change: &Change) -> Result<(), Fault> {
+fn put(connection: &Connection, change: &Change, storage: &SecretStorage) -> Result<(), Fault> {
     let execute = |statement: &str, values: &[&dyn rusqlite::ToSql]| {
         connection.prepare_cached(statement)?.execute(values).map(drop)
     };
@@ -188,7 +214,13 @@ fn put(connection: &Connection, change: &Change) -> Result<(), Fault> {
         Change::Assign(assignment) => {
             let Assignment { id, generation, work, secrets, unassigned } = &**assignment;
             let (needed, generation) = (features::needed(work), stored(*generation));
-            let (work, secrets) = (json(id, work.to_json())?, json(id, serde_json::to_string(secrets))?);
+            let (work, mut secrets) = (json(id, work.to_json())?, json(id, serde_json::to_string(secrets))?);
+            if storage.keeps_in_memory(assignment) {
+                execute("REPLACE INTO in_memory.secrets VALUES(?1, ?2)", params![id, secrets])?;
+                secrets = json(id, serde_json::to_string(&Secrets::lost()))?;
+            } else {
+                execute("DELETE FROM in_memory.secrets WHERE id = ?1", params![id])?;
+            }
             let (to, from) = if needed.is_empty() {
                 execute(
                     "REPLACE INTO assignments VALUES(?1, ?2, ?3, ?4, ?5)",
@@ -224,6 +256,7 @@ fn put(connection: &Connection, change: &Change) -> Result<(), Fault> {
         Change::Forget(id) => {
             forget("", id)?;
             forget("gated_", id)?;
+            execute("DELETE FROM in_memory.secrets WHERE id = ?1", params![id])?;
         }
         Change::Position(Position { epoch, cursor }) => {
             number(EPOCH, *epoch)?;

@@ -291,3 +291,37 @@ fn a_secret_leaves_the_disk_with_the_last_assignment_that_has_it() {
     }
     assert!(!is_on_disk("second-marker"));
 }
+
+#[test]
+fn an_agent_in_a_pod_keeps_secret_values_off_its_disk() {
+    const VALUE: &str = "the-secret-key";
+    let (dir, ledger) = open();
+    let assignment =
+        Assignment { secrets: Secrets([("n/s/k".to_owned(), VALUE.to_owned())].into()), ..scan("a", 1, 1) };
+    let is_on_disk = || {
+        let mut files = std::fs::read_dir(dir.path()).unwrap().map(|file| std::fs::read(file.unwrap().path()).unwrap());
+        files.any(|bytes| String::from_utf8_lossy(&bytes).contains(VALUE))
+    };
+    // As an earlier release wrote it.
+    ledger.assign(&assignment, true).unwrap();
+    ledger.synced(Position { epoch: 7, cursor: 9 }, None).unwrap();
+    drop(ledger);
+    assert!(is_on_disk());
+
+    // The pod's memory outlasts a restart of its container.
+    let memory = tempfile::tempdir().unwrap();
+    let of_pod = SecretStorage::Memory(Some(memory.path().join("secrets.db")));
+    for _ in 0..2 {
+        let ledger = Ledger::open_with(dir.path(), &of_pod).unwrap();
+        assert_eq!((all(&ledger), ledger.position().cursor), (vec![assignment.clone()], 9));
+        assert!(!is_on_disk());
+    }
+
+    // The next pod asks for all assignments again, and so gets the values.
+    let ledger = Ledger::open_with(dir.path(), &SecretStorage::Memory(None)).unwrap();
+    assert!(all(&ledger)[0].secrets.are_lost());
+    assert_eq!(ledger.position().cursor, 0);
+    ledger.assign(&assignment, true).unwrap();
+    assert_eq!(all(&ledger), [assignment]);
+    assert!(!is_on_disk());
+}

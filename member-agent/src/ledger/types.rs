@@ -40,6 +40,22 @@ pub enum Error {
 #[serde(transparent)]
 pub struct Secrets(pub BTreeMap<String, String>);
 
+impl Secrets {
+    /// No Secret has this id, since it has no slashes.
+    const LOST: &str = "in memory";
+
+    /// What the ledger's file has in place of values that are kept in memory.
+    pub(super) fn lost() -> Self {
+        Self([(Self::LOST.to_owned(), String::new())].into())
+    }
+
+    /// Whether the values were kept in memory that is gone, and have not been sent again yet.
+    #[must_use]
+    pub fn are_lost(&self) -> bool {
+        self.0.contains_key(Self::LOST)
+    }
+}
+
 impl fmt::Debug for Secrets {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_set().entries(self.0.keys()).finish()

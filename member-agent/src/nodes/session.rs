@@ -102,8 +102,8 @@ impl AgentService for Nodes {
             Caller::Exporter(namespace) => format!("a pod with claims of {namespace}"),
         };
         let (out, messages) = mpsc::channel(OUTBOUND);
-        let (sent, number, scanned, seen, features, askers) = Default::default();
-        let session = Session { nodes: self.clone(), caller, node, out, sent, number, scanned, seen, features, askers };
+        let (sent, number, seen, features, askers) = Default::default();
+        let session = Session { nodes: self.clone(), caller, node, out, sent, number, seen, features, askers };
         self.shared.tasks.spawn(session.run(request.into_inner()));
         Ok(Response::new(Box::pin(ReceiverStream::new(messages))))
     }
@@ -178,6 +178,16 @@ impl AgentService for Nodes {
     }
 }
 
+/// Which assignments to look at.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    Changes,
+    /// Another node may be the one to scan a folder now.
+    ChangesAndScans,
+    /// Their Secrets may have changed.
+    All,
+}
+
 struct Session {
     nodes: Nodes,
     caller: Caller,
@@ -188,8 +198,6 @@ struct Session {
     /// the node may have it from an earlier one.
     sent: HashMap<String, (u64, Option<Secrets>)>,
     number: u64,
-    /// Whether this node was chosen to scan the folders common to all machines.
-    scanned: bool,
     /// The ledger cursor up to which changes have been sent.
     seen: u64,
     /// The features of the caller.
@@ -216,10 +224,15 @@ impl Session {
         };
         let report = read_report(&hello.agent_report)?;
         let shared = self.nodes.shared.clone();
+        if hello.newest_epoch > 0 && shared.ledger.position().epoch == 0 {
+            // The node knows more than this agent does, and keeps serving that.
+            return Err(Status::unavailable("the cluster's agent has not heard from a hub since it started"));
+        }
         self.features.clone_from(&report.features);
         self.enter(report)?;
         let mut changes = shared.ledger.changes();
         let mut sharing = shared.sharing.subscribe();
+        let mut unmet = shared.workers.as_ref().map(|workers| workers.subscribe_unmet());
         let mut denied = shared.denied.changed();
         denied.mark_changed();
         let mut machine_questions = shared.machine_questions.subscribe();
@@ -236,7 +249,7 @@ impl Session {
         // Send the peer list before any cache assignment.
         self.send_node_list(&mut sharing).await?;
         let mut reported = Instant::now();
-        self.assign(true).await?;
+        self.assign(Scope::All).await?;
         let kept = self.withheld();
         self.publish(Outbound::Synced(v1::Synced { revision: position.cursor, kept })).await?;
         let mut secrets = tokio::time::interval_at(Instant::now() + SECRETS_INTERVAL, SECRETS_INTERVAL);
@@ -254,15 +267,18 @@ impl Session {
                 }
                 () = &mut silence => return Err(Status::deadline_exceeded("the node stopped responding")),
                 Ok(()) = changes.changed() => {
-                    self.assign(false).await?;
+                    self.assign(Scope::Changes).await?;
                 }
                 _ = secrets.tick(), if shared.kubernetes.is_some() => {
-                    self.assign(true).await?;
+                    self.assign(Scope::All).await?;
                 }
                 Ok(()) = others(&mut sharing, reported) => {
                     self.send_node_list(&mut sharing).await?;
                     reported = Instant::now();
-                    self.assign(false).await?;
+                    self.assign(Scope::ChangesAndScans).await?;
+                }
+                Some(Ok(())) = async { Some(unmet.as_mut()?.changed().await) } => {
+                    self.assign(Scope::ChangesAndScans).await?;
                 }
                 Ok(asker) = machine_questions.recv(), if self.is_node() => {
                     self.askers.retain(|earlier| !earlier.is_closed());
@@ -372,11 +388,6 @@ impl Session {
         self.publish(Outbound::Nodes(nodes.into())).await
     }
 
-    /// Whether this node scans the folders common to all machines of the cluster.
-    fn scans(&self) -> bool {
-        !self.nodes.shared.caches && self.nodes.first().as_ref() == Some(&self.node)
-    }
-
     /// Returns the node's part of an assignment, if any.
     fn part(&self, assignment: &Assignment) -> Option<Assignment> {
         // A non-caching cluster agent keeps an unassigned cache until it has no readers, so its nodes keep it too.
@@ -385,20 +396,22 @@ impl Session {
             return None;
         }
         match &self.caller {
-            Caller::Node(name) => involves_node(&assignment.work, name, self.scanned).then(|| assignment.clone()),
+            Caller::Node(name) => {
+                involves_node(&assignment.work, name, &self.nodes).then(|| node_assignment(assignment))
+            }
             Caller::Reader(uid) => reader_assignment(assignment, uid),
             Caller::Exporter(_) => None,
         }
     }
 
-    /// Sends the node its assignment updates. With `all`, rechecks unchanged ledger entries too.
-    async fn assign(&mut self, all: bool) -> Result<(), Status> {
-        let scans = self.scans();
-        let since = if all || scans != self.scanned { 0 } else { self.seen };
-        self.scanned = scans;
+    /// Sends the node its assignment updates.
+    async fn assign(&mut self, scope: Scope) -> Result<(), Status> {
         let ledger = self.nodes.shared.ledger.clone();
-        let changed = ledger.changed_since(since);
+        let mut changed = ledger.changed_since(if scope == Scope::All { 0 } else { self.seen });
         self.seen = changed.sequence;
+        if scope == Scope::ChangesAndScans {
+            changed.entries.extend(ledger.with_prefix("scan/"));
+        }
         let is_forgotten = |id: &&String| changed.forgotten && ledger.entry(id).is_none();
         let mut gone: Vec<String> = self.sent.keys().filter(is_forgotten).cloned().collect();
         let mut wanted = Vec::new();
@@ -415,6 +428,9 @@ impl Session {
         }
         for Assignment { id, generation, work, mut secrets, .. } in wanted {
             self.sent.entry(id.clone()).or_insert((generation, None));
+            if secrets.are_lost() {
+                continue;
+            }
             let needed = features::needed(&work);
             if features::too_old(&self.node, &self.features, &needed).is_some() {
                 self.sent.insert(id.clone(), (generation, None));
@@ -541,6 +557,7 @@ fn reader_assignment(assignment: &Assignment, uid: &str) -> Option<Assignment> {
                 write_targets: Vec::new(),
                 read_only_paths: Vec::new(),
                 hold: None,
+                unreadable: String::new(),
                 ..cache.clone()
             };
             Some(Assignment { work: Work::Cache(own), secrets: Secrets::default(), ..assignment.clone() })
@@ -549,14 +566,23 @@ fn reader_assignment(assignment: &Assignment, uid: &str) -> Option<Assignment> {
     }
 }
 
-/// Whether the work involves this node. `scans` is set for the one node that scans common folders.
-fn involves_node(work: &Work, node: &str, scans: bool) -> bool {
+/// An assignment without what only the cluster's agent needs, and an older node would not store.
+fn node_assignment(assignment: &Assignment) -> Assignment {
+    let mut own = assignment.clone();
+    if let Work::Cache(cache) = &mut own.work {
+        cache.unreadable.clear();
+    }
+    own
+}
+
+/// Whether the work involves this node.
+fn involves_node(work: &Work, node: &str, nodes: &Nodes) -> bool {
     match work.underlying() {
         Work::Cache(_) | Work::Engine(_) => true,
         // Fluid performs the loads of adopted datasets.
         Work::Load(load) => !load.adopted,
         Work::Mount(mount) => mount.node == node,
-        Work::Scan(scan) => scans && is_on_machines(scan),
+        Work::Scan(scan) => is_on_machines(scan) && nodes.scanner(scan).is_some_and(|scanner| scanner == node),
         Work::Migrate(_)
         | Work::Process(_)
         | Work::Paused(_)

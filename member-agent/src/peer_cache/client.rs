@@ -9,6 +9,7 @@ use bytes::{Bytes, BytesMut};
 use fluvial_certs::Identity;
 use fluvial_engine::{FromPeer, Peers, SharedRange};
 use fluvial_model::peer_cache::{self, Node};
+use fluvial_operator::machines::UNTAINTED;
 use fluvial_proto::clients::ShareServiceClient;
 use fluvial_proto::v1;
 use tokio::time::Instant;
@@ -71,7 +72,8 @@ impl Sharing {
         let asked: Vec<Node> = {
             let mut known = self.known();
             known.left_out.retain(|_, until| *until > now);
-            let keep = self.workers.of(&range.uid).into_iter();
+            let keep =
+                self.workers.of(&range.uid).into_iter().filter(|node| self.workers.has_folders(node, &range.uid));
             let answers = |node: &Node| node.name == self.own || !node.address.is_empty();
             keep.filter(|node| answers(node) && !known.left_out.contains_key(&node.name)).collect()
         };
@@ -117,12 +119,17 @@ impl Sharing {
         Some((node.name.clone(), self.channel(&node)?))
     }
 
-    /// The name of and a channel to some other reachable node.
-    pub(crate) fn machine(&self) -> Option<(String, Channel)> {
+    /// The name of and a channel to some other reachable node that meets these rules, and if possible has no taints.
+    pub(crate) fn machine(&self, rules: &[String]) -> Option<(String, Channel)> {
         let now = Instant::now();
         let machine = {
             let known = self.known();
-            self.workers.other(|node| known.left_out.get(&node.name).is_none_or(|until| *until <= now))?
+            let is_eligible = |node: &Node| {
+                known.left_out.get(&node.name).is_none_or(|until| *until <= now)
+                    && !rules.iter().any(|it| node.unmet.contains(it))
+            };
+            let untainted = self.workers.other(|node| is_eligible(node) && !node.unmet.contains(UNTAINTED));
+            untainted.or_else(|| self.workers.other(is_eligible))?
         };
         let channel = self.channel(&machine)?;
         Some((machine.name, channel))

@@ -11,6 +11,7 @@ mod grants;
 pub mod installation;
 mod probe;
 mod process;
+mod uninstall;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::{Path, PathBuf};
@@ -29,7 +30,9 @@ use fluvial_model::registration::operation::{HubOperation as _, OperationRegistr
 use fluvial_model::report::{Problem, Report};
 use fluvial_model::resource::Resource;
 use fluvial_model::route::mount_endpoints;
+use fluvial_model::uri::Uri;
 use fluvial_operator::agent::{Adopted, Agent, DatasetState, EnabledEngines, NamespacedName, Refusal};
+use fluvial_operator::chart_settings::ChartSettings;
 use fluvial_operator::engines::EnginePods;
 use fluvial_operator::webhook::sidecar::Sidecar;
 use fluvial_operator::{Service, crd, webhook};
@@ -86,6 +89,7 @@ pub struct Platform {
     pub installed: bool,
     /// The sidecar image for reader pods on nodes without an agent.
     pub sidecar_image: Option<String>,
+    pub chart_settings: ChartSettings,
     /// Which system serves the cluster's Datasets.
     pub service: Service,
     /// The external engines that may run as pods.
@@ -167,6 +171,7 @@ pub struct Kubernetes {
     webhook: Option<webhook::Config>,
     installation: Option<Installation>,
     sidecar_image: Option<String>,
+    chart_settings: Arc<ChartSettings>,
     service: Service,
     engine_pods: Option<Arc<EnginePods>>,
     data_dir: PathBuf,
@@ -221,6 +226,7 @@ impl Kubernetes {
             webhook,
             installation,
             sidecar_image: platform.sidecar_image.clone(),
+            chart_settings: Arc::new(platform.chart_settings.clone()),
             service,
             engine_pods,
             data_dir,
@@ -237,6 +243,12 @@ impl Kubernetes {
     #[must_use]
     pub fn control_plane(&self) -> Option<ControlPlane> {
         self.control_plane.borrow().clone()
+    }
+
+    /// Whether the operator serves the cluster's Datasets, and so evaluates their rules for nodes.
+    #[must_use]
+    pub fn serves_datasets(&self) -> bool {
+        self.service == Service::Ours
     }
 
     /// The service by which the cluster's machines join, if the agent runs in the cluster.
@@ -569,7 +581,7 @@ impl Agent for Kubernetes {
 
     fn sidecar(&self) -> Option<Sidecar> {
         let (installation, image) = self.installation.as_ref().zip(self.sidecar_image.as_ref())?;
-        installation.sidecar(&self.data_dir, image).unwrap_or_else(|error| {
+        installation.sidecar(&self.data_dir, image, &self.chart_settings).unwrap_or_else(|error| {
             tracing::error!(error = &error as &dyn std::error::Error, "sidecars are unavailable");
             None
         })
@@ -591,6 +603,11 @@ impl Agent for Kubernetes {
                 (Work::Cache(cache), report) => {
                     state.workers = self.workers.count(&cache.dataset.uid);
                     state.mounts = mounts.borrow().get(&cache.dataset.uid).copied().unwrap_or(0);
+                    let mut claims = cache.sources.iter().map(|source| &source.uri).filter(|uri| uri.is_claim());
+                    let exporter = |uri: &Uri| {
+                        self.workers.exporter_of(&format!("{}/{}{}", dataset.namespace, uri.authority(), uri.path()))
+                    };
+                    state.lacks_exporter = claims.any(|uri| exporter(uri).is_none());
                     state.cache = Some(cache.clone());
                     state.cache_report = match report {
                         Some(Report::Cache(held)) => Some(held.clone()),

@@ -193,6 +193,7 @@ impl WorkContext {
         generation: u64,
         cancel: &CancellationToken,
     ) -> Result<(), (Option<Work>, WorkError)> {
+        self.ledger.until_secrets_arrive(id).await;
         let assignment = self.ledger.assignment(id);
         // If the assignment changed since planning, leave it to the next pass.
         let Some(assignment) = assignment.filter(|a| a.generation == generation && !a.unassigned) else {
@@ -221,7 +222,9 @@ impl WorkContext {
             return Err((Some(work), error));
         }
         let done = match &work {
-            Work::Scan(scan) if !self.env.caches && is_on_machines(scan) => self.scan_elsewhere(id, generation).await,
+            Work::Scan(scan) if !self.env.caches && is_on_machines(scan) => {
+                self.scan_elsewhere(id, generation, scan).await
+            }
             Work::Scan(scan) => self.scan(id, generation, scan, &secrets, cancel).await,
             Work::Cache(cache) => self.cache(id, generation, cache, &secrets).await,
             Work::Engine(engine) => Box::pin(self.run_engine(id, generation, engine, &secrets)).await,
@@ -412,25 +415,30 @@ impl WorkContext {
     }
 
     /// Waits for a node's scan of a directory that the cluster's nodes have but this agent does not.
-    async fn scan_elsewhere(&self, id: &str, generation: u64) -> Result<Report, WorkError> {
+    async fn scan_elsewhere(&self, id: &str, generation: u64, work: &ScanWork) -> Result<Report, WorkError> {
         let nodes = &self.env.nodes;
         let mut changed = nodes.changed();
         loop {
             changed.borrow_and_update();
-            let Some(node) = nodes.first() else {
-                let message = "no node is connected to list the host directory".to_owned();
+            let Some(node) = nodes.scanner(work) else {
+                let message =
+                    "no node that the Dataset's nodeAffinity allows is connected to list the host directory".to_owned();
                 return Err(WorkError::Problem(Problem { reason: "NodeAway".to_owned(), message, retrying: true }));
             };
             if let Some(problem) = nodes.too_old(id, |name| name == node) {
                 return Err(WorkError::Problem(problem));
             }
-            match nodes.last_report(&node, id, generation) {
-                Some(Report::Scan(ScanReport { problem: Some(problem), .. })) if !problem.retrying => {
-                    return Err(WorkError::Problem(problem));
+            if let Some(Report::Scan(mut report)) = nodes.last_report(&node, id, generation) {
+                if let Some(problem) = &mut report.problem {
+                    problem.message = format!("on node {node}: {}", problem.message);
                 }
-                Some(reported @ Report::Scan(ScanReport { found: Some(_), .. })) => return Ok(reported),
-                Some(reported) => self.publish(id, generation, reported).await?,
-                None => {}
+                match report {
+                    ScanReport { problem: Some(problem), .. } if !problem.retrying => {
+                        return Err(WorkError::Problem(problem));
+                    }
+                    ScanReport { found: Some(_), .. } => return Ok(Report::Scan(report)),
+                    _ => self.publish(id, generation, Report::Scan(report)).await?,
+                }
             }
             if changed.changed().await.is_err() {
                 return Err(WorkError::Cancelled);

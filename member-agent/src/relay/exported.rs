@@ -8,10 +8,12 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_model::backends::{Capabilities, ContentTags};
+use fluvial_model::desired::DatasetKey;
 use fluvial_model::features::SOURCE_FILTERS;
 use fluvial_model::file_report::ReportedFile;
 use fluvial_model::manifest::{Digest, Entry, RelativePath};
 use fluvial_model::uri::Uri;
+use fluvial_operator::machines::folder_rule;
 use fluvial_transfer::backend::readonly::Source;
 use fluvial_transfer::backend::skipped::SkipLog;
 use fluvial_transfer::backend::{Attributes, Detail, Found, Tag};
@@ -40,6 +42,8 @@ pub struct ExportedBackend {
     request: Option<ExportRequest>,
     sharing: Arc<Sharing>,
     skipped: SkipLog,
+    /// What a node must meet to have the host directory.
+    rules: Vec<String>,
 }
 
 impl ExportedBackend {
@@ -54,12 +58,13 @@ impl ExportedBackend {
             request: None,
             sharing,
             skipped: SkipLog::default(),
+            rules: Vec::new(),
         }
     }
 
-    /// A folder that all machines of the cluster have.
+    /// A folder of the cluster's nodes, or of those that the dataset's `nodeAffinity` allows.
     #[must_use]
-    pub fn folder(sharing: Arc<Sharing>, uri: &Uri) -> Self {
+    pub fn folder(sharing: Arc<Sharing>, dataset: &DatasetKey, uri: &Uri) -> Self {
         Self {
             name: format!("{uri} of the cluster's machines"),
             path: uri.path().to_owned(),
@@ -67,6 +72,7 @@ impl ExportedBackend {
             request: None,
             sharing,
             skipped: SkipLog::default(),
+            rules: vec![folder_rule(&dataset.namespace, &dataset.name, uri)],
         }
     }
 
@@ -80,6 +86,7 @@ impl ExportedBackend {
             request: None,
             sharing,
             skipped: SkipLog::default(),
+            rules: Vec::new(),
         }
     }
 
@@ -126,7 +133,7 @@ impl ExportedBackend {
             None if let Some(uid) = self.path.strip_prefix(ENGINE_EXPORT) => {
                 (self.sharing.master(uid), "its first worker is not connected")
             }
-            None => (self.sharing.machine(), "no node is connected and responding"),
+            None => (self.sharing.machine(&self.rules), "no node that has it is connected and responding"),
         };
         let (exporter, channel) = exporter.ok_or_else(|| TransferError::Unreachable {
             op: "reach",

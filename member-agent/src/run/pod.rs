@@ -38,14 +38,14 @@ impl RunningAgent {
     ///
     /// # Errors
     /// If this is not a reader pod, the dataset is not assigned in time, or mounting fails.
-    pub async fn show(&self, staged: &Path, folder: &Path) -> Result<(), Error> {
+    pub async fn show(&self, staged: &Path, folder: &Path, fs_group: Option<u32>) -> Result<(), Error> {
         let Some(DatasetKey { namespace, name, .. }) = &self.agent.reads else { return Err(Error::NoPod) };
         let dataset = (namespace.as_str(), name.as_str());
         let deadline = Instant::now() + ASSIGNMENT_TIMEOUT;
         while !self.volumes.has(dataset) && Instant::now() < deadline {
             tokio::time::sleep(RECHECK_INTERVAL).await;
         }
-        self.volumes.stage(dataset, staged).await?;
+        self.volumes.stage_for_group(dataset, staged, fs_group).await?;
         let staged = staged.to_owned();
         let show = move |folder: &Path| {
             std::fs::create_dir_all(folder)?;

@@ -35,6 +35,8 @@ pub struct Machine {
     pub certificate: Option<(Timestamp, Timestamp)>,
     /// The addresses of hubs and nodes to which it cannot connect.
     pub unreachable: Vec<String>,
+    /// The hubs to which its proxy does not lead, and why.
+    pub proxy_failures: Vec<String>,
     /// Of a cluster's agent: its nodes, and those of them that did not answer.
     pub nodes: Vec<Machine>,
     pub silent_nodes: Vec<String>,
@@ -156,6 +158,10 @@ impl Machine {
             let advice = "check that it is running, and the DNS names and firewalls between them";
             add(Warning, "reachability", format!("it cannot connect to {address}"), advice);
         }
+        for failure in &self.proxy_failures {
+            let advice = "correct HTTPS_PROXY or the proxy's rules; if the hub needs no proxy, add it to NO_PROXY";
+            add(Warning, "proxy", format!("it cannot connect to {failure}"), advice);
+        }
         for node in &self.silent_nodes {
             add(Warning, "nodes", format!("node {node} did not answer"), "upgrade it if it is older; else see its log");
         }
@@ -228,6 +234,7 @@ mod tests {
             (Machine { disks: inodes(0), ..sound() }, (Error, "disk")),
             (Machine { disks: disks(0, 0), ..sound() }, (Error, "disk")),
             (Machine { unreachable: vec!["hub:1".into()], ..sound() }, (Warning, "reachability")),
+            (Machine { proxy_failures: vec!["hub:1".into()], ..sound() }, (Warning, "proxy")),
             (Machine { disconnected_nodes: [("n1".into(), at(0))].into(), ..sound() }, (Warning, "nodes")),
             (Machine { mounts: Some(Mounts::default()), ..sound() }, (Warning, "fuse")),
             (Machine { kernel: "5.15.0-91-generic".into(), ..sound() }, (Note, "kernel")),

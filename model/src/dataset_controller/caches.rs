@@ -13,9 +13,12 @@ use super::writes::{self, Refusal, WriteTargets};
 use super::{mountable, runtimes};
 use crate::desired::{CacheWork, ExternalCache, PinnedVersion, Work};
 use crate::engines::{Access, NATIVE};
+use crate::features;
+use crate::file_report::Summary;
 use crate::kinds::cachelocation::{CacheLocationSpec, VersionCacheStatus};
 use crate::kinds::dataset::annotations;
 use crate::kinds::{CacheLocation, CacheLocationStatus, ClusterState, Dataset, Placement};
+use crate::owner::Owner;
 use crate::report::{CachePhase, CacheReport, Report};
 use crate::route::{self, Source};
 use crate::{fallbacks, registration};
@@ -218,13 +221,18 @@ fn cache_work(
     let WriteTargets { endpoints: write_targets, read_only_paths } =
         writes::volume_write_targets(inputs.dataset, &next.status, engine.map(|(work, _)| work));
     let hold = next.status.write_hold.as_ref().filter(|_| engine.is_none() && !write_targets.is_empty());
+    let own = registration::cluster_of(inputs.dataset) == Some(cluster);
+    let shows_owners = inputs.clusters.get(cluster).is_some_and(|it| features::supports(it, features::VOLUME_OWNERS));
+    let unreadable = next.status.report.as_ref().filter(|report| shows_owners && own && report.failed > 0);
     CacheWork {
         dataset: key(inputs.dataset),
         versions,
         on_demand: paths.is_none(),
         paths: paths.unwrap_or_default(),
         pinned: placements.iter().any(|placement| placement.spec.pinned),
-        own: registration::cluster_of(inputs.dataset) == Some(cluster),
+        own,
+        owner: if shows_owners { owner(inputs) } else { None },
+        unreadable: unreadable.map(Summary::line).unwrap_or_default(),
         adopted: !is_placed && registration::is_adopted(inputs.dataset, cluster),
         replicas,
         worker_nodes,
@@ -236,6 +244,13 @@ fn cache_work(
         hold: hold.map(|hold| hold.id.clone()),
         ..main
     }
+}
+
+/// The dataset's `owner`, if it has a valid user or group id. The other one is then root's.
+fn owner(inputs: &Inputs<'_>) -> Option<Owner> {
+    let named = inputs.dataset.spec.owner.as_ref()?;
+    let [uid, gid] = [named.uid, named.gid].map(|id| u32::try_from(id?).ok().filter(|id| *id != u32::MAX));
+    uid.or(gid).map(|_| Owner { uid: uid.unwrap_or(0), gid: gid.unwrap_or(0) })
 }
 
 fn pending() -> CacheLocationStatus {

@@ -191,7 +191,8 @@ impl Cluster {
             ("service-account-signing-key-file", &key),
             ("service-cluster-ip-range", SERVICES),
             ("authorization-mode", "Node,RBAC"),
-            ("enable-admission-plugins", "NodeRestriction"),
+            // OpenShift enables the second.
+            ("enable-admission-plugins", "NodeRestriction,OwnerReferencesPermissionEnforcement"),
             ("allow-privileged", "true"),
             ("audit-policy-file", &policy),
             ("audit-log-path", &audited),

@@ -36,10 +36,14 @@ async fn cutover_holds_pod_volumes_and_waits_for_a_node_that_is_away() {
     let mut node = driver(folder.join("csi.sock")).await;
     let (id, path) = (|| "default/set".to_owned(), |name: &str| folder.join(name).display().to_string());
     let volume_capability = Some(VolumeCapability {
-        access_type: Some(AccessType::Mount(MountVolume {})),
+        access_type: Some(AccessType::Mount(MountVolume::default())),
         access_mode: Some(AccessMode { mode: Mode::MultiNodeMultiWriter.into() }),
     });
-    let stage = NodeStageVolumeRequest { volume_id: id(), staging_target_path: path("staged"), volume_capability };
+    let stage = NodeStageVolumeRequest {
+        volume_id: id(),
+        staging_target_path: path("staged"),
+        volume_capability: volume_capability.clone(),
+    };
     node.node_stage_volume(stage).await.unwrap();
     let publish = NodePublishVolumeRequest {
         volume_id: id(),

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use fluvial_operator::crd::PART_OF;
 use fluvial_operator::fluid::plan::CONTROLLER;
+use fluvial_operator::grants::CLUSTER_ROLE;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::api::{Api, ApiResource, DynamicObject, ListParams, LogParams, Patch, PatchParams, TypeMeta};
@@ -104,7 +105,7 @@ async fn state(client: &Client, namespace: &str) -> Result<String> {
 /// Applies every object in the manifest. CRDs installed by others are left unchanged.
 async fn apply(client: &Client, manifest: &str) -> Result<()> {
     let mut kinds: HashMap<TypeMeta, (ApiResource, Scope)> = HashMap::new();
-    let mut namespace = None;
+    let (mut namespace, mut role) = (None, None);
     for document in serde_yaml_ng::Deserializer::from_str(manifest) {
         let value = Value::deserialize(document).context("reading the manifest")?;
         if value.is_null() {
@@ -133,16 +134,19 @@ async fn apply(client: &Client, manifest: &str) -> Result<()> {
                 continue;
             }
         }
-        // Cluster-scoped objects are owned by the agent's namespace, which is applied first, so they are deleted with
-        // it.
+        // Cluster-scoped objects are deleted with the agent's namespace. The admission policies, which the agent may not touch, are
+        // deleted with its role, also when it uninstalls itself. Both owners are applied first.
         if scope == Scope::Cluster && types.kind != DEFINITION {
-            object.metadata.owner_references = namespace.clone().map(|namespace| vec![namespace]);
+            let owner = if types.kind.starts_with("ValidatingAdmissionPolicy") { &role } else { &namespace };
+            object.metadata.owner_references = owner.clone().map(|owner| vec![owner]);
         }
         let apply_params = PatchParams::apply(MANAGER).force();
         let applied = objects.patch(&object.name_any(), &apply_params, &Patch::Apply(&object)).await;
         let applied = applied.with_context(|| format!("applying {shown}"))?;
         if types.kind == "Namespace" {
             namespace = applied.owner_ref(&kind);
+        } else if types.kind == "ClusterRole" && applied.name_any() == CLUSTER_ROLE {
+            role = applied.owner_ref(&kind);
         }
     }
     Ok(())

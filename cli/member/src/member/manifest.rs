@@ -1,6 +1,9 @@
 //! Renders the chart in `deploy/chart`, which makes a Kubernetes cluster a member.
 //!
-//! The templates use only value substitution, two conditions and one loop, so that Helm and this program produce the same output.
+//! The templates use only value substitution, a few conditions and loops, and the helpers that [`pods`] repeats, so that Helm and this
+//! program produce the same output. Templates that only Helm needs are left out.
+
+mod pods;
 
 use std::collections::BTreeMap;
 
@@ -11,13 +14,15 @@ use serde_json::json;
 use fluvial_client::args::join_token;
 
 /// The chart's templates. CRDs are generated from the kinds instead.
-const TEMPLATES: [&str; 4] = [
+const TEMPLATES: [&str; 5] = [
     include_str!("../../../../deploy/chart/templates/cluster.yaml"),
     include_str!("../../../../deploy/chart/templates/access.yaml"),
+    include_str!("../../../../deploy/chart/templates/roles.yaml"),
     include_str!("../../../../deploy/chart/templates/member.yaml"),
     include_str!("../../../../deploy/chart/templates/node.yaml"),
 ];
-/// A template whose first and last lines are its condition.
+/// Templates whose first and last lines are their condition.
+const PROXY: &str = include_str!("../../../../deploy/chart/templates/proxy.yaml");
 const READ_ALL: &str = include_str!("../../../../deploy/chart/templates/read-all.yaml");
 /// The start and end of what a template has only if engines are enabled.
 const IF_ENGINES: &str = "\n{{- if .Values.engines }}";
@@ -30,6 +35,9 @@ const POD_LABELS: &str = "
         {{- range $key, $value := .Values.podLabels }}
         {{ $key | quote }}: {{ $value | quote }}
         {{- end }}";
+
+/// The further items of a container's `env`.
+const ENV: &str = "\n            {{- include \"fluvial.env\" . }}";
 
 /// The default image name.
 pub(super) const IMAGE: &str = concat!("fluvial:", env!("CARGO_PKG_VERSION"));
@@ -53,7 +61,7 @@ pub struct Options {
     /// Kubernetes only: the agent image, with this program as its entrypoint.
     #[arg(long, default_value = IMAGE)]
     image: String,
-    /// Kubernetes only: the agent's dedicated namespace.
+    /// Kubernetes only: the agent's namespace.
     #[arg(long, default_value = "fluvial-system")]
     pub(super) namespace: String,
     /// Kubernetes only: the kubelet's root directory.
@@ -112,6 +120,8 @@ pub struct Options {
     /// Kubernetes only: a label of the agents' pods, such as azure.workload.identity/use=true.
     #[arg(long, value_name = "KEY=VALUE", value_parser = super::parse::label)]
     pod_label: Vec<(String, String)>,
+    #[command(flatten)]
+    pods: pods::Options,
 }
 
 impl Options {
@@ -143,15 +153,20 @@ impl Options {
             labels += &format!("\n        {}: {}", json!(key), json!(value));
         }
         for template in TEMPLATES {
-            let parts =
-                self.select(template).split(POD_LABELS).map(|part| self.fill_in(part)).collect::<Result<Vec<_>>>()?;
+            let with_env = |part: &str| {
+                let parts = part.split(ENV).map(|part| self.fill_in(part)).collect::<Result<Vec<_>>>()?;
+                Ok(parts.join(&self.pods.env()))
+            };
+            let parts = self.select(template).split(POD_LABELS).map(with_env).collect::<Result<Vec<_>>>()?;
             documents.push(parts.join(&labels));
         }
         if self.kueue {
             documents.push(self.fill_in(&KUEUE.0.replace(KUEUE.1, "").replace(END, ""))?);
         }
-        if self.read_all_secrets {
-            let lines = READ_ALL.split_inclusive('\n').filter(|line| !line.starts_with("{{-"));
+        for (template, _) in
+            [(READ_ALL, self.read_all_secrets), (PROXY, self.pods.has_proxy())].iter().filter(|(_, is_used)| *is_used)
+        {
+            let lines = template.split_inclusive('\n').filter(|line| !line.starts_with("{{-"));
             documents.push(self.fill_in(&lines.collect::<String>())?);
         }
         Ok(documents.join("---\n"))
@@ -205,22 +220,22 @@ impl Options {
                 .map(|name| json!({ "name": name }))
                 .collect::<serde_json::Value>()
                 .to_string(),
-            ".Values.priorityClass" => self.priority_class.clone(),
+            ".Values.priorityClass" | r#"include "fluvial.priorityClass" ."# => self.priority_class.clone(),
             ".Values.cpuRequest" => self.cpu_request.clone(),
             ".Values.memoryRequest" => self.memory_request.clone(),
-            ".Values.limits" => {
+            r#"include "fluvial.memberResources" ."# | r#"include "fluvial.nodeResources" ."# => {
                 let limits = [("cpu", &self.cpu_limit), ("memory", &self.memory_limit)].into_iter();
-                limits
-                    .filter_map(|(name, limit)| Some((name, limit.clone()?)))
-                    .collect::<serde_json::Value>()
+                let limits: serde_json::Value =
+                    limits.filter_map(|(name, limit)| Some((name, limit.clone()?))).collect();
+                json!({ "requests": { "cpu": self.cpu_request, "memory": self.memory_request }, "limits": limits })
                     .to_string()
             }
             ".Values.tier" => self.cache.clone().unwrap_or_else(|| format!("SSD={}/cache", self.folder)),
-            _ => return None,
+            _ => return self.pods.value(name),
         })
     }
 
-    /// Puts values where a template has `{{ NAME | quote }}` or, for one that is JSON already, `{{ NAME | toJson }}`.
+    /// Puts values where a template has `{{ NAME | quote }}` or, for one that is JSON already, `{{ NAME | toJson }}` or `{{ NAME }}`.
     fn fill_in(&self, template: &str) -> Result<String> {
         let mut parts = template.split("{{");
         let mut filled = parts.next().unwrap_or_default().to_owned();
@@ -229,7 +244,8 @@ impl Options {
             let value = match action.trim().split_once(" | ") {
                 Some((name, "quote")) => self.value(name).map(|text| json!(text).to_string()),
                 Some((name, "toJson")) => self.value(name),
-                _ => None,
+                Some(_) => None,
+                None => self.value(action.trim()),
             };
             let Some(value) = value else { bail!("a template has {{{{{action}}}}}, which is not a known value") };
             filled.push_str(&value);
@@ -250,6 +266,7 @@ mod tests {
         Options {
             service_account_annotation: Vec::new(),
             pod_label: Vec::new(),
+            pods: pods::Options::default(),
             hub: "https://hub:7461".to_owned(),
             token: "a \"token\"".to_owned(),
             hub_pin: None,
@@ -308,23 +325,15 @@ mod tests {
     }
 
     #[test]
-    fn the_webhook_knows_which_machines_have_no_agent() {
-        use fluvial_operator::webhook::sidecar::WITHOUT_AGENT;
-        let all = objects(&options().render().unwrap());
-        let nodes = all.iter().find(|object| object["kind"] == "DaemonSet").unwrap();
-        let terms = "/spec/template/spec/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution/nodeSelectorTerms";
-        let rule = |(key, value)| json!({ "key": key, "operator": "NotIn", "values": [value] });
-        let expected = json!([{ "matchExpressions": WITHOUT_AGENT.map(rule) }]);
-        assert_eq!(nodes.pointer(terms), Some(&expected));
-    }
-
-    #[test]
     fn chart_defaults_match_the_option_defaults() {
         let values: Value = serde_yaml_ng::from_str(include_str!("../../../../deploy/chart/values.yaml")).unwrap();
         let options = Options { hub: String::new(), token: String::new(), ..options() };
         assert_eq!((&values["serviceAccount"], &values["podLabels"]), (&json!({ "annotations": {} }), &json!({})));
-        let is_substituted = |(name, _): &(&String, &Value)| !["serviceAccount", "podLabels"].contains(&name.as_str());
-        for (name, value) in values.as_object().unwrap().iter().filter(is_substituted) {
+        // The tests that compare the output with Helm's cover the values that are not substituted.
+        let substituted =
+            values.as_object().unwrap().iter().filter(|(name, _)| options.value(&format!(".Values.{name}")).is_some());
+        assert!(substituted.clone().count() > 15);
+        for (name, value) in substituted {
             let value = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
             assert_eq!(options.value(&format!(".Values.{name}")), Some(value), "{name}");
         }

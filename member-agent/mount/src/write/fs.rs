@@ -28,6 +28,7 @@ use crate::interrupt::{Pending, Reply, Requests};
 use crate::raw;
 use crate::write::backend::{Changes, OpenMode, Space, WritableBackend, errno};
 use crate::write::backing::Registrar;
+use crate::write::bind_mounts::BoundInode;
 use crate::write::debounce::WriteNotifier;
 use crate::write::gate::Effect;
 pub use crate::write::handlers::WritableFsProbe;
@@ -97,6 +98,11 @@ impl WritableFs {
         let shared = Shared::new(targets, write_notifier, TRANSFERS, registrar, is_successor);
         // No request of a writable mount waits for the agent.
         Self { shared: Arc::new(shared), requests: Requests::start(&runtime, || false), runtime }
+    }
+
+    /// Goes on serving the inodes that bind mounts have from an earlier process.
+    pub fn inherit(&self, bound: &[BoundInode]) {
+        bound.iter().for_each(|inode| self.shared.nodes().inherit(inode));
     }
 
     /// Returns a handle for inspecting the running file system.

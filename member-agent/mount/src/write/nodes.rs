@@ -12,6 +12,7 @@ use nix::libc;
 
 use crate::write::backend::{Attr, Kind, OpenFile, errno};
 use crate::write::backing::Backing;
+use crate::write::bind_mounts::BoundInode;
 
 /// The root.
 pub const ROOT: u64 = 1;
@@ -71,6 +72,22 @@ impl Nodes {
         let salt = generation << 24;
         let (by_number, by_place, backings) = Default::default();
         Self { by_number, by_place, backings, next: OWN_NUMBERS | salt, salt }
+    }
+
+    /// Keeps an inode of an earlier process for good. No lookup leads to it, since the kernel would take the new generation for
+    /// another file and fail the old one.
+    pub fn inherit(&mut self, bound: &BoundInode) {
+        let node = Node {
+            parent: ROOT,
+            name: bound.path.as_str().into(),
+            kind: bound.kind,
+            identity: 0,
+            lookups: u64::MAX,
+            gone: false,
+            detached: false,
+            handles: Vec::new(),
+        };
+        self.by_number.insert(bound.number, node);
     }
 
     /// How many there are.

@@ -27,6 +27,8 @@ pub struct PodSettings {
     pub priority_class: String,
     /// The chart's value `imagePullSecrets`.
     pub pull_secrets: Vec<serde_json::Value>,
+    /// The chart's value `helperPods.env`.
+    pub env: Vec<serde_json::Value>,
 }
 
 /// The images of a built-in engine.

@@ -217,6 +217,9 @@ impl Renderer<'_> {
             container["securityContext"] =
                 json!({ "allowPrivilegeEscalation": false, "capabilities": { "drop": ["NET_RAW", "MKNOD"] } });
         }
+        if !self.settings.env.is_empty() {
+            prepend(&mut container["env"], self.settings.env.clone());
+        }
         for (bound, resource, quantity) in self.resources(role) {
             container["resources"][bound][resource] = quantity.into();
         }

@@ -38,6 +38,7 @@ fn renderer<'a>(work: &'a EngineWork, source: &'a Source) -> Renderer<'a> {
     static SETTINGS: LazyLock<PodSettings> = LazyLock::new(|| PodSettings {
         priority_class: "system-node-critical".into(),
         pull_secrets: vec![json!({ "name": "registry" })],
+        env: Vec::new(),
     });
     Renderer { work, source, service_domain: "svc.example", settings: &SETTINGS }
 }
@@ -65,6 +66,16 @@ fn only_fuse_clients_are_privileged() {
         assert_eq!(container["resources"]["limits"]["memory"] == "1Gi", role == Role::Client);
         assert_eq!(pod["spec"]["dnsConfig"]["searches"], json!(["team.svc.example"]));
     }
+}
+
+#[test]
+fn the_charts_variables_reach_an_engines_container() {
+    let (source, variable) = (images("image"), json!({ "name": "TEAM", "value": "ml" }));
+    let (work, settings) =
+        (work("juicefs", &source), PodSettings { env: vec![variable.clone()], ..Default::default() });
+    let node = node(&work, Role::Client);
+    let pod = Renderer { settings: &settings, ..renderer(&work, &source) }.pod(&node, &node.components[0]).unwrap();
+    assert!(pod["spec"]["containers"][0]["env"].as_array().unwrap().contains(&variable), "{pod}");
 }
 
 #[test]

@@ -21,7 +21,7 @@ const STEPS: i64 = 4;
 /// Maximum label values per rule, keeping those with the most bytes: about 20 KiB of pod spec.
 const MAX_VALUES: usize = 500;
 const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
-pub(super) const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
+pub(crate) const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
 
 /// A dataset that a pod reads.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -153,7 +153,7 @@ fn take_array(list: &mut Value) -> Vec<Value> {
 }
 
 /// Adds requirements to a selector of nodes.
-pub(super) fn require(selector: &mut Value, rules: &[Value]) {
+pub(crate) fn require(selector: &mut Value, rules: &[Value]) {
     let mut terms = take_array(&mut selector["nodeSelectorTerms"]);
     if terms.is_empty() {
         terms.push(json!({ "matchExpressions": rules }));

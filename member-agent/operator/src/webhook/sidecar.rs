@@ -9,16 +9,14 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::affinity::{REQUIRED, extend, require};
+use crate::chart_settings::{ChartSettings, WITHOUT_AGENT};
 use crate::node_selector::{Labels, TERMS, selects};
 
 pub use crate::agent::Sidecar;
 
-/// Labels of the nodes that the agents' DaemonSet excludes.
-pub const WITHOUT_AGENT: [(&str, &str); 3] =
-    [("type", "virtual-kubelet"), ("eks.amazonaws.com/compute-type", "fargate"), ("fluvial.io/agent", "none")];
 /// Fluid's pod label that requests a sidecar on any node.
 const SIDECAR_LABEL: (&str, &str) = ("serverless.fluid.io/inject", "true");
-/// The label of machines that refuse privileged containers: no pod reads datasets there.
+/// The label of machines that refuse privileged containers: only a download works there.
 const WITHOUT_MOUNTS: (&str, &str) = WITHOUT_AGENT[1];
 /// The annotation that records how the pod is served, and why.
 const SERVED_BY: &str = "fluvial.io/served-by";
@@ -28,7 +26,7 @@ pub const AUDIENCE: &str = "fluvial.io";
 const PROGRAM: &str = "/fluvial";
 /// Names of the injected volumes.
 pub(crate) const INJECTED_VOLUMES: &str = "fluvial-given";
-const WORK: &str = "fluvial-work";
+pub(super) const WORK: &str = "fluvial-work";
 /// The start of the annotations that become files.
 const FILES: &str = "agent.fluvial.io/";
 /// The dataset's subdirectory in the volume. A killed container leaves its mount behind, and at the volume's root that
@@ -79,15 +77,20 @@ pub fn mounted(pod: &Value, datasets: &BTreeSet<&str>) -> Vec<(String, String)> 
 }
 
 /// Chooses agent or sidecar from the nodes whose labels match the pod.
-pub fn choose<'a>(pod: &Value, machines: impl Iterator<Item = (&'a str, &'a Labels)>) -> ServedBy {
+pub fn choose<'a>(
+    pod: &Value,
+    machines: impl Iterator<Item = (&'a str, &'a Labels)>,
+    chart: &ChartSettings,
+) -> ServedBy {
     let asks = pod.pointer("/metadata/labels").and_then(|labels| labels.get(SIDECAR_LABEL.0));
     if asks.is_some_and(|asks| asks == SIDECAR_LABEL.1) {
         return ServedBy::Sidecar("requested by its label");
     }
-    let has = |labels: &Labels, (key, value): (&str, &str)| labels.get(key).is_some_and(|label| label == value);
-    let mut without = false;
-    for (_, labels) in machines.filter(|(name, labels)| !has(labels, WITHOUT_MOUNTS) && fits(pod, name, labels)) {
-        if !WITHOUT_AGENT.iter().any(|label| has(labels, *label)) {
+    let can_mount =
+        |labels: &Labels| labels.get(WITHOUT_MOUNTS.0).is_none_or(|it| it != WITHOUT_MOUNTS.1) && chart.runs_on(labels);
+    let (node_agent, mut without) = (json!({ "spec": chart.node_agents() }), false);
+    for (name, labels) in machines.filter(|(name, labels)| can_mount(labels) && fits(pod, name, labels)) {
+        if fits(&node_agent, name, labels) {
             return ServedBy::Machine;
         }
         without = true;
@@ -99,9 +102,20 @@ pub fn choose<'a>(pod: &Value, machines: impl Iterator<Item = (&'a str, &'a Labe
 }
 
 /// Restricts a pod to nodes with an agent.
-pub fn require_agent_node(pod: &mut Value) {
-    let rule = |(key, value): (&str, &str)| json!({ "key": key, "operator": "NotIn", "values": [value] });
-    require(&mut pod["spec"]["affinity"]["nodeAffinity"][REQUIRED], &WITHOUT_AGENT.map(rule));
+pub fn require_agent_node(pod: &mut Value, chart: &ChartSettings) {
+    let agents = chart.node_agents();
+    let selected = agents["nodeSelector"].as_object().into_iter().flatten();
+    let selected: Vec<Value> =
+        selected.map(|(key, value)| json!({ "key": key, "operator": "In", "values": [value] })).collect();
+    let own = &mut pod["spec"]["affinity"]["nodeAffinity"][REQUIRED];
+    // A node must match one of the pod's terms and one of the agents'.
+    let mut terms = Vec::new();
+    for term in agents["affinity"]["nodeAffinity"][REQUIRED][TERMS].as_array().into_iter().flatten() {
+        let mut both = own.clone();
+        require(&mut both, &[term["matchExpressions"].as_array().map_or(&[][..], Vec::as_slice), &selected].concat());
+        terms.extend(both[TERMS].as_array().into_iter().flatten().cloned());
+    }
+    own[TERMS] = terms.into();
     pod["metadata"]["annotations"][SERVED_BY] = "the agent of its machine".into();
 }
 
@@ -109,41 +123,49 @@ pub fn require_agent_node(pod: &mut Value) {
 /// but no container mounts them, so the node does not either.
 pub fn add(pod: &mut Value, why: &str, read: &[(String, String)], sidecar: &Sidecar) {
     let own = |index: usize| format!("fluvial-{index}");
-    for kind in ["containers", "initContainers"] {
-        for container in pod["spec"][kind].as_array_mut().into_iter().flatten() {
-            for mount in container["volumeMounts"].as_array_mut().into_iter().flatten() {
-                if let Some(index) = read.iter().position(|(volume, _)| mount["name"] == volume.as_str()) {
-                    mount["name"] = own(index).into();
-                    let field = if mount["subPathExpr"].is_string() { "subPathExpr" } else { "subPath" };
-                    let below = mount[field].as_str().filter(|path| !path.is_empty());
-                    mount[field] = below.map_or_else(|| DATA.to_owned(), |path| format!("{DATA}/{path}")).into();
-                }
-            }
+    for mount in volume_mounts(pod) {
+        if let Some(index) = read.iter().position(|(volume, _)| mount["name"] == volume.as_str()) {
+            mount["name"] = own(index).into();
+            let field = if mount["subPathExpr"].is_string() { "subPathExpr" } else { "subPath" };
+            let below = mount[field].as_str().filter(|path| !path.is_empty());
+            mount[field] = below.map_or_else(|| DATA.to_owned(), |path| format!("{DATA}/{path}")).into();
         }
     }
-    let containers = read.iter().enumerate().map(|(index, (_, claim))| container(claim, &own(index), &sidecar.image));
-    if pod["spec"]["initContainers"].is_null() {
-        // The mutable indexing above inserted a null.
-        pod["spec"]["initContainers"] = json!([]);
-    }
-    if let Some(first) = pod["spec"]["initContainers"].as_array_mut() {
-        first.splice(0..0, containers);
-    }
+    let fs_group = pod.pointer("/spec/securityContext/fsGroup").and_then(Value::as_i64);
+    let containers =
+        read.iter().enumerate().map(|(index, (_, claim))| container(claim, &own(index), &sidecar.image, fs_group));
+    extend(&mut pod["spec"]["volumes"], (0..read.len()).map(|index| json!({ "name": own(index), "emptyDir": {} })));
+    inject(pod, containers.collect(), sidecar, &format!("a container of its own: {why}"));
+}
 
-    let empty = |name: String| json!({ "name": name, "emptyDir": {} });
-    let volumes = (0..read.len()).map(own).chain([WORK.to_owned()]).map(empty);
-    extend(&mut pod["spec"]["volumes"], volumes.chain([sidecar.volume()]));
+/// The volume mounts of all of a pod's containers.
+pub(super) fn volume_mounts(pod: &mut Value) -> impl Iterator<Item = &mut Value> {
+    let fields = pod["spec"].as_object_mut().into_iter().flatten();
+    let lists = fields.filter(|(name, _)| ["containers", "initContainers"].contains(&name.as_str()));
+    let containers = lists.filter_map(|(_, list)| list.as_array_mut()).flatten();
+    containers.filter_map(|container| container.get_mut("volumeMounts")?.as_array_mut()).flatten()
+}
+
+/// Puts containers of our image before all others, with what they need to join the cluster's agent.
+pub(super) fn inject(pod: &mut Value, mut containers: Vec<Value>, sidecar: &Sidecar, served_by: &str) {
+    let spec = &mut pod["spec"];
+    containers.iter_mut().for_each(|container| sidecar.settings.configure_container(container));
+    containers.extend(spec["initContainers"].as_array().into_iter().flatten().cloned());
+    spec["initContainers"] = containers.into();
+    extend(&mut spec["volumes"], [json!({ "name": WORK, "emptyDir": {} }), sidecar.volume()]);
+    sidecar.settings.add_pull_secrets(spec);
+    require(&mut spec["affinity"]["nodeAffinity"][REQUIRED], &sidecar.settings.platform_rules());
     for (name, value) in sidecar.annotations() {
         pod["metadata"]["annotations"][name] = value.into();
     }
-    pod["metadata"]["annotations"][SERVED_BY] = format!("a container of its own: {why}").into();
+    pod["metadata"]["annotations"][SERVED_BY] = served_by.into();
 }
 
 /// The sidecar that mounts a claim's dataset in the pod volume `volume`, and has the same name.
-fn container(claim: &str, volume: &str, image: &str) -> Value {
+fn container(claim: &str, volume: &str, image: &str, fs_group: Option<i64>) -> Value {
     const VOLUME: &str = "/volume";
     let data = format!("{VOLUME}/{DATA}");
-    json!({
+    let mut container = json!({
         "name": volume, "image": image, "restartPolicy": "Always",
         "args": [
             "node", "sidecar", "--claim", claim, "--show", data, "--pod-identity=/given",
@@ -154,7 +176,6 @@ fn container(claim: &str, volume: &str, image: &str) -> Value {
             "exec": { "command": [PROGRAM, "node", "shows", data] },
             "periodSeconds": 1, "timeoutSeconds": 5, "failureThreshold": 600,
         },
-        "resources": { "requests": { "cpu": "50m", "memory": "64Mi" } },
         // Bidirectional mount propagation requires a privileged container.
         "securityContext": { "privileged": true, "runAsUser": 0, "runAsNonRoot": false, "readOnlyRootFilesystem": true },
         "volumeMounts": [
@@ -162,7 +183,9 @@ fn container(claim: &str, volume: &str, image: &str) -> Value {
             { "name": INJECTED_VOLUMES, "mountPath": "/given", "readOnly": true },
             { "name": WORK, "mountPath": "/work" },
         ],
-    })
+    });
+    extend(&mut container["args"], fs_group.map(|group| format!("--fs-group={group}").into()));
+    container
 }
 
 /// Whether a pod may run on a machine, as far as its labels say.
@@ -190,7 +213,13 @@ mod tests {
             ("virtual", labels(&[("type", "virtual-kubelet")])),
             ("unprivileged", labels(&[WITHOUT_MOUNTS])),
         ];
-        let by = |spec: Value| choose(&json!({ "spec": spec }), machines.iter().map(|(name, labels)| (*name, labels)));
+        let by = |spec: Value| {
+            choose(
+                &json!({ "spec": spec }),
+                machines.iter().map(|(name, labels)| (*name, labels)),
+                &ChartSettings::default(),
+            )
+        };
         let required =
             |term: Value| json!({ "affinity": { "nodeAffinity": { REQUIRED: { "nodeSelectorTerms": [term] } } } });
         let rule = |key: &str, operator: &str, values: &[&str]| json!({ "matchExpressions": [{ "key": key, "operator": operator, "values": values }] });
@@ -210,7 +239,27 @@ mod tests {
             assert_eq!(by(spec.clone()), expected, "{spec}");
         }
         let asks = json!({ "metadata": { "labels": { SIDECAR_LABEL.0: SIDECAR_LABEL.1 } } });
-        assert!(matches!(choose(&asks, std::iter::empty()), ServedBy::Sidecar(_)));
+        assert!(matches!(choose(&asks, std::iter::empty(), &ChartSettings::default()), ServedBy::Sidecar(_)));
+    }
+
+    #[test]
+    fn pods_follow_the_selector_of_the_node_agents() {
+        let term = |zone: &str| json!({ "matchExpressions": [{ "key": "zone", "operator": "In", "values": [zone] }] });
+        let affinity = json!({ "nodeAffinity": { REQUIRED: { TERMS: [term("a"), term("b")] } } });
+        let chart = json!({ "architectures": ["amd64"], "nodeAgents": { "nodeSelector": { "pool": "gpu" }, "affinity": affinity } });
+        let chart: ChartSettings = chart.to_string().parse().unwrap();
+        let mut pod = json!({ "spec": {} });
+        require_agent_node(&mut pod, &chart);
+        for (node, has_agent, gets_sidecar) in [
+            (labels(&[("pool", "gpu"), ("zone", "b")]), true, false),
+            (labels(&[("pool", "gpu"), ("zone", "c")]), false, true),
+            (labels(&[("zone", "a")]), false, true),
+            (labels(&[("kubernetes.io/arch", "arm64")]), false, false),
+        ] {
+            assert_eq!(fits(&pod, "n", &node), has_agent, "{node:?}");
+            let chosen = choose(&json!({}), [("n", &node)].into_iter(), &chart);
+            assert_eq!(chosen != ServedBy::Machine, gets_sidecar, "{node:?}");
+        }
     }
 
     #[test]
@@ -226,7 +275,11 @@ mod tests {
             ],
         } });
         let before = pod.clone();
-        let sidecar = Sidecar { image: "fluvial:1".into(), given: BTreeMap::from([("member", "m:1".to_owned())]) };
+        let sidecar = Sidecar {
+            image: "fluvial:1".into(),
+            given: BTreeMap::from([("member", "m:1".to_owned())]),
+            ..Sidecar::default()
+        };
         let datasets = BTreeSet::from(["set"]);
         let read = mounted(&pod, &datasets);
         assert_eq!(read, [("data".to_owned(), "set".to_owned())]);

@@ -1,20 +1,20 @@
 //! ① An in-cluster agent, installed from `fluvial member manifest`.
 //!
 //! The pod has no persistent disk, so its identity lives in a Secret, which initially holds the join token. A ConfigMap
-//! holds the nodes' join settings. Deleting the namespace removes the whole installation.
+//! holds the nodes' join settings. [`super::uninstall`] removes the installation.
 //!
 //! Invariants: the key is saved to the Secret before a hub is contacted, so a pod that dies while joining can retry; a
 //! CRD is deleted only if Fluvial installed it and it has no objects.
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use fluvial_certs::files;
 use fluvial_model::resource::{Kind, Scope};
+use fluvial_operator::chart_settings::ChartSettings;
 use fluvial_operator::crd::{self, PART_OF};
-use fluvial_operator::grants::{BROAD_ROLE, CLUSTER_ROLE};
-use fluvial_operator::webhook::CONFIGURATION;
 pub use fluvial_operator::webhook::sidecar::AUDIENCE;
 use fluvial_operator::webhook::sidecar::Sidecar;
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Secret};
@@ -24,14 +24,11 @@ use kube::{Client, ResourceExt as _};
 use secrecy::{ExposeSecret as _, SecretString};
 use serde_json::{Value, json};
 
-use crate::csi::DRIVER;
+use super::uninstall;
+pub use super::uninstall::{MEMBER, NODE};
 use crate::identity::{self, DataDir};
 use crate::join::{self, JoinConfig, Registration};
 
-/// Name of the cluster agent's service account, Deployment, Service, Secret, ConfigMap and Role.
-pub const MEMBER: &str = "fluvial-member";
-/// Name of the node agents' service account and DaemonSet.
-pub const NODE: &str = "fluvial-node";
 /// The port of the Service for nodes.
 pub const NODES_PORT: u16 = 7462;
 
@@ -149,9 +146,14 @@ impl Installation {
     ///
     /// # Errors
     /// If the identity cannot be read.
-    pub fn sidecar(&self, data_dir: &Path, image: &str) -> Result<Option<Sidecar>, Error> {
+    pub fn sidecar(
+        &self,
+        data_dir: &Path,
+        image: &str,
+        settings: &Arc<ChartSettings>,
+    ) -> Result<Option<Sidecar>, Error> {
         let given = self.join_settings(&DataDir::open(data_dir).map_err(Error::Identity)?)?;
-        Ok(given.map(|given| Sidecar { image: image.to_owned(), given }))
+        Ok(given.map(|given| Sidecar { image: image.to_owned(), given, settings: settings.clone() }))
     }
 
     /// Saves the identity to the Secret and the nodes' join settings to the ConfigMap.
@@ -211,36 +213,8 @@ impl Installation {
         let owner = json!({
             "apiVersion": "v1", "kind": "Namespace", "name": self.namespace, "uid": namespace.uid().unwrap_or_default(),
         });
-        let patch = Patch::Merge(json!({ "metadata": { "ownerReferences": [owner] } }));
-        for (group, kind, plural, name) in [
-            ("rbac.authorization.k8s.io", "ClusterRole", "clusterroles", CLUSTER_ROLE),
-            ("rbac.authorization.k8s.io", "ClusterRoleBinding", "clusterrolebindings", CLUSTER_ROLE),
-            ("rbac.authorization.k8s.io", "ClusterRole", "clusterroles", BROAD_ROLE),
-            ("rbac.authorization.k8s.io", "ClusterRoleBinding", "clusterrolebindings", BROAD_ROLE),
-            ("storage.k8s.io", "CSIDriver", "csidrivers", DRIVER),
-            (
-                "admissionregistration.k8s.io",
-                "MutatingWebhookConfiguration",
-                "mutatingwebhookconfigurations",
-                CONFIGURATION,
-            ),
-        ] {
-            let kind = ApiResource {
-                group: group.to_owned(),
-                version: "v1".to_owned(),
-                api_version: format!("{group}/v1"),
-                kind: kind.to_owned(),
-                plural: plural.to_owned(),
-            };
-            let objects = Api::<DynamicObject>::all_with(self.client.clone(), &kind);
-            match objects.patch(name, &PatchParams::default(), &patch).await {
-                // An installation may have only one of the two roles: the broad one if just its image was upgraded.
-                Err(kube::Error::Api(status))
-                    if [(403, CLUSTER_ROLE), (404, BROAD_ROLE)].contains(&(status.code, name)) => {}
-                owned => drop(owned.map_err(api("set the agent's namespace as the owner of an object"))?),
-            }
-        }
-        Ok(())
+        let owned = uninstall::tie_to_namespace(&self.client, &owner).await;
+        owned.map_err(api("set the agent's namespace as the owner of an object"))
     }
 
     /// Deletes the definitions of these kinds that were installed with the agent and have no objects.
@@ -279,8 +253,13 @@ impl Installation {
     /// If an API request fails.
     pub async fn remove(&self) -> Result<(), Error> {
         self.remove_definitions(crd::kinds().chain(crd::hub_kinds()).collect()).await?;
-        let namespaces = Api::<Namespace>::all(self.client.clone());
-        gone(namespaces.delete(&self.namespace, &DeleteParams::default()).await, "delete the agent's namespace")
+        match uninstall::remove(&self.client).await {
+            Err(error) if uninstall::is_forbidden(&error) => {
+                tracing::error!(%error, "the cluster has left, but this agent may not remove its chart: run `helm uninstall`");
+                Ok(())
+            }
+            removed => removed.map_err(api("remove the chart's objects")),
+        }
     }
 }
 

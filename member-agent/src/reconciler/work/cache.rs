@@ -11,6 +11,7 @@ use super::super::report::WorkError;
 use super::cache_versions::lack_of_space;
 use super::context::{WorkContext, ticker};
 use crate::ledger::Secrets;
+use crate::workers::folder_rules;
 
 /// Minimum interval between reports for an on-demand cache.
 pub(super) const FOLLOW_INTERVAL: Duration = Duration::from_secs(2);
@@ -24,7 +25,38 @@ const MAX_STATUS_PAUSE: Duration = Duration::from_secs(30);
 const GIVE_UP_AFTER: Duration = Duration::from_secs(20);
 
 impl WorkContext {
+    /// Runs cache work, and again whenever this node gains or loses the dataset's folders.
     pub(super) async fn cache(
+        &self,
+        id: &str,
+        generation: u64,
+        work: &CacheWork,
+        secrets: &Secrets,
+    ) -> Result<Report, WorkError> {
+        let rules = folder_rules(&work.dataset, &work.sources);
+        loop {
+            let lacked = self.env.workers.fails_any(&rules);
+            tokio::select! {
+                ended = Box::pin(self.fill_and_follow(id, generation, work, secrets)) => return ended,
+                () = self.until_folders_change(&rules, lacked), if !rules.is_empty() => {}
+            }
+        }
+    }
+
+    async fn until_folders_change(&self, rules: &[String], lacked: bool) {
+        let mut nodes = self.env.workers.changed();
+        while self.env.workers.fails_any(rules) == lacked {
+            if nodes.changed().await.is_err() {
+                return std::future::pending().await;
+            }
+            if lacked && !self.env.workers.fails_any(rules) {
+                // A restarted cluster agent lists the nodes before it knows their labels.
+                tokio::time::sleep(GIVE_UP_AFTER).await;
+            }
+        }
+    }
+
+    async fn fill_and_follow(
         &self,
         id: &str,
         generation: u64,

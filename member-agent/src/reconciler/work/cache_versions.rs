@@ -18,6 +18,7 @@ use super::super::report::{self, WorkError};
 use super::context::WorkContext;
 use crate::ledger::Secrets;
 use crate::peer_cache::NodesBackend;
+use crate::workers::folder_rules;
 use crate::{blocks, locate};
 
 const NO_SPACE: &str = "NoSpace";
@@ -104,7 +105,9 @@ impl WorkContext {
         version: &PinnedVersion,
         secrets: &Secrets,
     ) -> Result<Vec<OpenMount>, WorkError> {
-        if !version.through_nodes {
+        let lacks_folders =
+            self.env.caches && self.env.workers.fails_any(&folder_rules(&work.dataset, &version.sources));
+        if !version.through_nodes && !lacks_folders {
             return self.open(&work.dataset, &locate::mounts(&version.sources, secrets)?);
         }
         let backend =

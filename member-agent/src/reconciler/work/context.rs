@@ -16,6 +16,7 @@ use tokio::time::MissedTickBehavior;
 use crate::blocks::HubLink;
 use crate::dial::Dialler;
 use crate::engines::Engines;
+use crate::journal_backups::JournalBackups;
 use crate::ledger::Ledger;
 use crate::listener::AgentHandler;
 use crate::memory::{COPIES, MemoryLimit};
@@ -72,6 +73,8 @@ pub struct TaskEnvironment {
     pub processes: Processes,
     /// The cluster's API server, which has secrets of its own.
     pub kubernetes: Option<Kubernetes>,
+    /// Only if the data directory ends with the agent's pod.
+    pub(crate) journal_backups: Option<Arc<JournalBackups>>,
 }
 
 /// The survey of a Storage, between two requests of the hub. Dropping it ends its task.

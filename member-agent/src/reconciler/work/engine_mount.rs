@@ -40,6 +40,7 @@ impl WorkContext {
                 } else {
                     let (targets, staging) = (vec![serving.write_target(read_only)], self.mounts.staging(&work.mount));
                     mount = Some(self.mounts.set_desired(&DesiredMount {
+                        volume: None,
                         id: work.mount.clone(),
                         uid: uid.clone(),
                         source: source.clone(),

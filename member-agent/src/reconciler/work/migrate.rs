@@ -24,6 +24,7 @@ use super::super::report::{self, WorkError};
 use super::context::{WorkContext, ticker};
 use super::failover;
 use crate::copies::CopyClient;
+use crate::journal_backups::Backup;
 use crate::ledger::Secrets;
 use crate::{blocks, locate};
 
@@ -160,6 +161,12 @@ impl WorkContext {
             },
             Task::Check => Mode::Check,
         };
+        let gate = self.gate_of_pass(work, secrets)?;
+        let backups = self.env.journal_backups.as_deref().filter(|_| job.mode != Mode::Check);
+        if backups.is_some() {
+            gate.restore_journal(&job.id).await?;
+        }
+        let backup = Backup { queue: backups.filter(|_| !work.is_dry_run()), job: job.id.clone(), gate: gate.clone() };
         if work.root.is_none() && matches!(job.mode, Mode::Mirror { .. }) {
             self.first_scans.offer(&work.dataset.uid, &self.journal, &job.id);
         }
@@ -187,7 +194,7 @@ impl WorkContext {
         let watched =
             if work.pass.as_ref().is_some_and(|pass| pass.has_fallback) { sources.clone() } else { Vec::new() };
         let mut context = CopyContext::new(self.journal.clone(), self.blocks.clone(), progress, stop.clone());
-        context.gate = Some(self.gate_of_pass(work, secrets)?);
+        context.gate = Some(gate);
         context.max_size = work.allowance.as_ref().map(|allowance| allowance.bytes);
         let copy = async {
             // An estimate is a listing, and must not wait for copies to end.
@@ -202,7 +209,10 @@ impl WorkContext {
                 Some((permit, sources))
             });
             let (_permit, sources) = admitted.await.flatten().ok_or(WorkError::Cancelled)?;
-            copy_between(job, context, sources, to).await.map_err(|error| self.copy_error(work, error))
+            backup
+                .during(copy_between(job, context, sources, to), &changes)
+                .await
+                .map_err(|error| self.copy_error(work, error))
         };
         let copy = Box::pin(failover::unless_unreadable(copy, &watched, changes.clone(), &stop));
         let copy = await_allowance(copy, work, cancel);

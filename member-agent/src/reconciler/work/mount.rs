@@ -7,6 +7,7 @@ use fluvial_model::report::{MountReport, Problem, Report};
 use fluvial_model::usage::Consumer;
 use fluvial_mount::device;
 use fluvial_mount::serve::MountContent;
+use fluvial_mount::tree::ShownVersion;
 
 use super::super::folders;
 use super::super::report::{self, WorkError};
@@ -83,8 +84,12 @@ impl WorkContext {
             let for_job = work.top_mode.is_some() && mounts::is_job_mount(&work.directory).await?;
             match self.mounts.shown(&work.mount) {
                 // Even a new mode of the top directory would replace all inodes.
-                Some(shown @ MountContent::Version(at, _)) if work.pinned && at == root => shown,
-                _ => MountContent::Version(root, work.top_mode.filter(|_| !for_job)),
+                Some(MountContent::Version(shown)) if work.pinned && shown.root == root => MountContent::Version(shown),
+                _ => MountContent::Version(ShownVersion {
+                    root,
+                    top_mode: work.top_mode.filter(|_| !for_job),
+                    owner: None,
+                }),
             }
         } else {
             let mut targets = locate::write_targets(&work.write_targets, &work.read_only_paths, secrets)?;
@@ -95,6 +100,7 @@ impl WorkContext {
             MountContent::WriteTargets { targets, staging: self.mounts.staging(&work.mount), for_all }
         };
         let desired = DesiredMount {
+            volume: None,
             id: work.mount.clone(),
             uid: work.dataset.uid.clone(),
             source: mounts::source(&work.dataset, &work.mount),

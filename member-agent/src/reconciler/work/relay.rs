@@ -55,7 +55,7 @@ impl WorkContext {
                 ExportedBackend::claim(share(), &dataset.namespace, &uri).selecting(&mount.location)?
             }
             Ok(uri) if uri.is_folder() && !self.env.caches => {
-                ExportedBackend::folder(share(), &uri).selecting(&mount.location)?
+                ExportedBackend::folder(share(), dataset, &uri).selecting(&mount.location)?
             }
             _ => {
                 let mut mount = mount.clone();
@@ -86,7 +86,7 @@ impl WorkContext {
         let _served = self.env.relays.serve(&work.operation, &work.peer, backends);
         self.publish(id, generation, Report::Serve(ServeReport { problem: None })).await?;
         if !work.peer_address.is_empty() {
-            let (dialler, handler) = (&self.env.dialler, &self.env.handler);
+            let (dialler, handler) = (&self.env.dialler.for_other_clusters(), &self.env.handler);
             listener::keep_dialling(dialler, handler, &work.peer, &work.peer_address, &work.operation).await;
         }
         std::future::pending().await
@@ -104,8 +104,9 @@ impl WorkContext {
             return Ok((mounts, open));
         };
         let awaited = &self.env.handler.awaited;
-        let connections =
-            awaited.connections(&self.env.dialler, cluster, address, &work.operation).map_err(|error| {
+        let connections = awaited
+            .connections(&self.env.dialler.for_other_clusters(), cluster, address, &work.operation)
+            .map_err(|error| {
                 let message = fluvial_model::causes::chain(&error);
                 WorkError::Problem(Problem { reason: "Unreachable".to_owned(), message, retrying: true })
             })?;

@@ -1,0 +1,102 @@
+//! The directories of a pod's volume, which keep their inode numbers from one version to the next.
+//!
+//! A `subPath` or a working directory holds a directory's inode for as long as the pod runs, so that inode must show the current
+//! version. Its number is a hash of its path. The way back is a table of the directories that the kernel has been told of, at about
+//! 150 bytes each. A process that takes over a mount rebuilds the table from the tree.
+
+use std::collections::HashMap;
+use std::ops::ControlFlow;
+use std::sync::{Once, PoisonError, RwLock};
+
+use fluvial_base::manifest::{Digest, Item, ReadError, RelativePath};
+
+use crate::tree::Tree;
+
+/// Set in the numbers of these directories, and in no number that has a version.
+const MARK: u64 = 1 << 63;
+
+struct Directory {
+    path: RelativePath,
+    /// The version in which it was last looked for, and its pre-order index there.
+    found: Option<(u32, u64)>,
+    /// The version whose listing the kernel may have cached.
+    listed: Option<u32>,
+}
+
+/// The directories by inode number.
+pub(crate) struct Directories {
+    known: RwLock<HashMap<u64, Directory>>,
+    rebuilt: Once,
+}
+
+/// Whether an inode is a directory that follows the dataset.
+pub(crate) const fn follows(ino: u64) -> bool {
+    ino & MARK != 0
+}
+
+pub(crate) fn number(path: &RelativePath) -> u64 {
+    let mut start = [0; 8];
+    start.copy_from_slice(&Digest::of(path.as_str().as_bytes()).as_bytes()[..8]);
+    u64::from_le_bytes(start) | MARK
+}
+
+impl Directories {
+    pub(crate) fn new() -> Self {
+        Self { known: RwLock::default(), rebuilt: Once::new() }
+    }
+
+    /// Records a directory that the kernel is about to be told of, and returns its number.
+    pub(crate) fn enter(&self, path: RelativePath) -> u64 {
+        let ino = number(&path);
+        if !self.contains(ino) {
+            let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
+            known.entry(ino).or_insert(Directory { path, found: None, listed: None });
+        }
+        ino
+    }
+
+    pub(crate) fn contains(&self, ino: u64) -> bool {
+        self.known.read().unwrap_or_else(PoisonError::into_inner).contains_key(&ino)
+    }
+
+    /// The pre-order index of a directory in a version, or `None` if that version has no such directory.
+    pub(crate) fn find(&self, ino: u64, version: u32, tree: &Tree) -> Result<Option<u64>, ReadError> {
+        if !self.contains(ino) {
+            // An earlier process gave out the number.
+            let mut rebuilt = Ok(());
+            self.rebuilt.call_once(|| rebuilt = self.enter_all(tree));
+            rebuilt?;
+        }
+        let path = match self.known.read().unwrap_or_else(PoisonError::into_inner).get(&ino) {
+            Some(Directory { found: Some((at, preorder)), .. }) if *at == version => return Ok(Some(*preorder)),
+            Some(directory) => directory.path.clone(),
+            None => return Ok(None),
+        };
+        let Some((preorder, Item::Directory { .. })) = tree.find(&path)? else { return Ok(None) };
+        if let Some(directory) = self.known.write().unwrap_or_else(PoisonError::into_inner).get_mut(&ino) {
+            directory.found = Some((version, preorder));
+        }
+        Ok(Some(preorder))
+    }
+
+    /// Records that a directory is opened in this version. Returns whether the listing that the kernel has cached is still valid.
+    pub(crate) fn open(&self, ino: u64, version: u32) -> bool {
+        let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
+        known.get_mut(&ino).is_some_and(|directory| directory.listed.replace(version) == Some(version))
+    }
+
+    fn enter_all(&self, tree: &Tree) -> Result<(), ReadError> {
+        let Some((_, Item::Directory { block, .. })) = tree.find(&RelativePath::root())? else { return Ok(()) };
+        let mut waiting = vec![(RelativePath::root(), block)];
+        while let Some((parent, block)) = waiting.pop() {
+            tree.entries(&block, 0, 1, &mut |_, entry| {
+                if let (Item::Directory { block, .. }, Ok(path)) = (&entry.item, parent.join(&entry.name)) {
+                    self.enter(path.clone());
+                    waiting.push((path, *block));
+                }
+                ControlFlow::Continue(())
+            })?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,152 @@
+//! ⑤ What the chart tells the operator about pods: where node agents run, and how to configure the pods and containers that the operator
+//! adds to users' namespaces. Pure.
+
+use std::collections::BTreeMap;
+use std::str::FromStr;
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::node_selector::Labels;
+
+/// Labels of the nodes that the agents' DaemonSet excludes.
+pub const WITHOUT_AGENT: [(&str, &str); 3] =
+    [("type", "virtual-kubelet"), ("eks.amazonaws.com/compute-type", "fargate"), ("fluvial.io/agent", "none")];
+const OS: &str = "kubernetes.io/os";
+const ARCHITECTURE: &str = "kubernetes.io/arch";
+/// The architectures that Kubernetes is released for.
+const ARCHITECTURES: [&str; 4] = ["amd64", "arm64", "ppc64le", "s390x"];
+
+/// The chart's variable `FLUVIAL_POD_SETTINGS`. Every field may be missing or null, as in a release that reuses old values.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ChartSettings {
+    /// The `nodeSelector` and `affinity` of the DaemonSet.
+    node_agents: Option<Value>,
+    /// The image's architectures; any if there are none.
+    architectures: Option<Vec<String>>,
+    /// The value `helperPods`.
+    helper_pods: Option<BTreeMap<String, Value>>,
+}
+
+impl FromStr for ChartSettings {
+    type Err = serde_json::Error;
+
+    fn from_str(json: &str) -> Result<Self, Self::Err> {
+        serde_json::from_str(json)
+    }
+}
+
+impl ChartSettings {
+    /// The part of a pod's spec that selects the nodes which have an agent.
+    pub(crate) fn node_agents(&self) -> Value {
+        self.node_agents.clone().unwrap_or_else(|| {
+            let rules = WITHOUT_AGENT.map(|(key, value)| json!({ "key": key, "operator": "NotIn", "values": [value] }));
+            let required = json!({ "nodeSelectorTerms": [{ "matchExpressions": rules }] });
+            json!({ "affinity": { "nodeAffinity": { "requiredDuringSchedulingIgnoredDuringExecution": required } } })
+        })
+    }
+
+    /// By label, the values of nodes that cannot run the image. Virtual nodes may lack the labels, so none is required.
+    fn other_platforms(&self) -> Vec<(&'static str, Vec<&'static str>)> {
+        let own = self.architectures.as_deref().unwrap_or_default();
+        let others = ARCHITECTURES.into_iter().filter(|other| !own.is_empty() && !own.iter().any(|it| it == other));
+        [(OS, vec!["windows"]), (ARCHITECTURE, others.collect())]
+            .into_iter()
+            .filter(|(_, values)| !values.is_empty())
+            .collect()
+    }
+
+    /// Whether a node can run the image.
+    pub(crate) fn runs_on(&self, node: &Labels) -> bool {
+        !self
+            .other_platforms()
+            .iter()
+            .any(|(key, values)| node.get(*key).is_some_and(|it| values.contains(&it.as_str())))
+    }
+
+    /// The same as requirements of a node selector.
+    pub(crate) fn platform_rules(&self) -> Vec<Value> {
+        let rule = |(key, values)| json!({ "key": key, "operator": "NotIn", "values": values });
+        self.other_platforms().into_iter().map(rule).collect()
+    }
+
+    /// A field of `helperPods`, unless it is empty.
+    pub(crate) fn helper(&self, field: &str) -> Option<&Value> {
+        let is_set = |value: &&Value| ![json!(null), json!(""), json!([]), json!({})].contains(value);
+        self.helper_pods.as_ref()?.get(field).filter(is_set)
+    }
+
+    /// The resources of an added container. It has limits, since a ResourceQuota may refuse a pod without them.
+    pub(crate) fn resources(&self) -> Value {
+        let default =
+            || json!({ "requests": { "cpu": "50m", "memory": "64Mi" }, "limits": { "cpu": "1", "memory": "512Mi" } });
+        self.helper("resources").cloned().unwrap_or_else(default)
+    }
+
+    /// The variables of added containers, and of engines.
+    #[must_use]
+    pub fn env(&self) -> Vec<Value> {
+        self.helper("env").and_then(Value::as_array).cloned().unwrap_or_default()
+    }
+
+    /// Gives an added container its resources and variables.
+    pub(crate) fn configure_container(&self, container: &mut Value) {
+        container["resources"] = self.resources();
+        append(container, "env", self.helper("env"));
+    }
+
+    /// Lets a pod pull the image.
+    pub(crate) fn add_pull_secrets(&self, spec: &mut Value) {
+        append(spec, "imagePullSecrets", self.helper("imagePullSecrets"));
+    }
+}
+
+/// Adds the items that a list of an object lacks.
+fn append(object: &mut Value, list: &str, items: Option<&Value>) {
+    for item in items.and_then(Value::as_array).into_iter().flatten() {
+        match object.get_mut(list).and_then(Value::as_array_mut) {
+            Some(known) if known.contains(item) => {}
+            Some(known) => known.push(item.clone()),
+            None => object[list] = json!([item]),
+        }
+    }
+}
+
+/// The `securityContext` of a container that Pod Security `restricted` admits. Without a user, the platform must assign one.
+pub(crate) fn restricted_context(user: Option<i64>) -> Value {
+    let mut context = json!({
+        "allowPrivilegeEscalation": false, "runAsNonRoot": true,
+        "capabilities": { "drop": ["ALL"] }, "seccompProfile": { "type": "RuntimeDefault" },
+    });
+    if let Some(user) = user {
+        context["runAsUser"] = user.into();
+    }
+    context
+}
+
+/// The user of added containers, unless something else decides.
+pub(crate) const NOBODY: i64 = 65532;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn old_values_give_the_defaults_and_other_platforms_are_excluded() {
+        let old: ChartSettings = r#"{"architectures":null,"helperPods":null}"#.parse().unwrap();
+        assert_eq!(old, ChartSettings::default());
+        assert_eq!(old.resources()["limits"]["memory"], "512Mi");
+        let one: ChartSettings = r#"{"architectures":["amd64"],"helperPods":{"resources":{}}}"#.parse().unwrap();
+        assert_eq!(one.resources(), old.resources());
+        let node = |key: &str, value: &str| Labels::from([(key.to_owned(), value.to_owned())]);
+        for (labels, expected) in [
+            (Labels::new(), [true, true]),
+            (node(OS, "windows"), [false, false]),
+            (node(ARCHITECTURE, "arm64"), [true, false]),
+            (node(ARCHITECTURE, "amd64"), [true, true]),
+        ] {
+            assert_eq!([old.runs_on(&labels), one.runs_on(&labels)], expected, "{labels:?}");
+        }
+    }
+}

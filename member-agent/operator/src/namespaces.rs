@@ -1,0 +1,59 @@
+//! ⑤ What a namespace demands of the pods that the operator creates in it.
+
+use k8s_openapi::api::core::v1::{LimitRange, Namespace, ResourceQuota};
+use kube::ResourceExt as _;
+use kube::api::{Api, ApiResource, DynamicObject, ListParams};
+
+use crate::chart_settings::NOBODY;
+use crate::context::Context;
+use crate::error::Error;
+
+/// OpenShift's annotation of the users that a namespace's pods may run as.
+const USER_RANGE: &str = "openshift.io/sa.scc.uid-range";
+const POD_SECURITY: &str = "pod-security.kubernetes.io/enforce";
+
+/// A namespace's security rules.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Security {
+    /// Whether it enforces Pod Security `restricted`.
+    pub is_restricted: bool,
+    /// The user for pods that name none; `None` if the platform assigns one.
+    pub default_user: Option<i64>,
+}
+
+impl Context {
+    pub(crate) async fn security_of(&self, namespace: &str) -> Result<Security, Error> {
+        let found = Api::<Namespace>::all(self.client.clone()).get(namespace).await;
+        let found = found.map_err(Error::api("look up the namespace"))?;
+        Ok(Security {
+            is_restricted: found.labels().get(POD_SECURITY).is_some_and(|level| level == "restricted"),
+            default_user: if found.annotations().contains_key(USER_RANGE) { None } else { Some(NOBODY) },
+        })
+    }
+
+    /// The resources that a container must state, such as `limits.cpu`: those that a quota counts, if no LimitRange has defaults.
+    pub(crate) async fn required_resources(&self, namespace: &str) -> Result<Vec<&'static str>, Error> {
+        let quotas = self.list_if_allowed(namespace, &ApiResource::erase::<ResourceQuota>(&())).await?;
+        let counts = |name: &str| quotas.iter().any(|quota| quota.data["spec"]["hard"].get(name).is_some());
+        let required = ["limits.cpu", "limits.memory", "requests.cpu", "requests.memory"].into_iter();
+        let required: Vec<_> =
+            required.filter(|name| counts(name) || name.strip_prefix("requests.").is_some_and(counts)).collect();
+        if required.is_empty()
+            || !self.list_if_allowed(namespace, &ApiResource::erase::<LimitRange>(&())).await?.is_empty()
+        {
+            return Ok(Vec::new());
+        }
+        Ok(required)
+    }
+
+    /// The role of an earlier chart does not allow it.
+    async fn list_if_allowed(&self, namespace: &str, kind: &ApiResource) -> Result<Vec<DynamicObject>, Error> {
+        match Api::<DynamicObject>::namespaced_with(self.client.clone(), namespace, kind)
+            .list(&ListParams::default())
+            .await
+        {
+            Err(kube::Error::Api(status)) if status.code == 403 => Ok(Vec::new()),
+            listed => Ok(listed.map_err(Error::api("look up the namespace's quotas"))?.items),
+        }
+    }
+}

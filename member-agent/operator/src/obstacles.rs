@@ -1,0 +1,105 @@
+//! ⑤ Finds out why a pod that the operator has asked for does not run, so that the status of the user's object can say it.
+
+use k8s_openapi::api::core::v1::{Event, Pod};
+use kube::ResourceExt as _;
+use kube::api::{Api, ListParams};
+
+use crate::context::Context;
+use crate::dataset::Obstacle;
+use crate::error::Error;
+
+/// The reasons for which every container waits for a moment.
+const STARTING: [&str; 2] = ["ContainerCreating", "PodInitializing"];
+pub(crate) const CRASH_LOOP: &str = "CrashLoopBackOff";
+
+/// What a pod's own status says.
+fn in_status(pod: &Pod) -> Option<Obstacle> {
+    let (status, name) = (pod.status.as_ref()?, pod.name_any());
+    let mut conditions = status.conditions.iter().flatten();
+    if let Some(unscheduled) = conditions.find(|it| it.type_ == "PodScheduled" && it.status == "False") {
+        let why = unscheduled.message.as_deref().unwrap_or_default();
+        return Some(Obstacle::new("Unschedulable", format!("pod {name} cannot be scheduled: {why}")));
+    }
+    let mut containers = status.init_container_statuses.iter().chain(&status.container_statuses).flatten();
+    containers.find_map(|container| {
+        let waiting = container.state.as_ref()?.waiting.as_ref()?;
+        let reason = waiting.reason.as_deref().filter(|reason| !STARTING.contains(reason))?;
+        let why = waiting.message.as_deref().unwrap_or_default();
+        // The kubelet alternates between two reasons for one missing image.
+        Some(if reason.contains("Image") {
+            Obstacle::new("ImageUnavailable", format!("pod {name} cannot get the image {}: {why}", container.image))
+        } else {
+            Obstacle::new(reason, format!("container {} of pod {name} does not run ({reason}): {why}", container.name))
+        })
+    })
+}
+
+/// Whether none of a pod's containers has started yet.
+fn is_unstarted(pod: &Pod) -> bool {
+    let statuses = pod.status.iter().flat_map(|it| it.init_container_statuses.iter().chain(&it.container_statuses));
+    statuses.flatten().all(|container| container.state.as_ref().is_none_or(|state| state.waiting.is_some()))
+}
+
+/// Whether a pod may still run.
+pub(crate) fn is_active(pod: &Pod) -> bool {
+    let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
+    pod.metadata.deletion_timestamp.is_none() && !matches!(phase, Some("Succeeded" | "Failed"))
+}
+
+impl Context {
+    /// Why a pod does not run, if it is more than slow to start. Volumes that cannot be mounted show only in events.
+    pub(crate) async fn pod_obstacle(&self, pod: &Pod) -> Result<Option<Obstacle>, Error> {
+        let found = in_status(pod);
+        if found.is_some() || !is_unstarted(pod) {
+            return Ok(found);
+        }
+        let warning = self.last_warning(&pod.namespace().unwrap_or_default(), &pod.uid().unwrap_or_default()).await?;
+        // It has been scheduled since.
+        let warning = warning.filter(|warning| warning.reason != "FailedScheduling");
+        Ok(warning
+            .map(|it| Obstacle { message: format!("pod {} does not start: {}", pod.name_any(), it.message), ..it }))
+    }
+
+    /// The newest warning about the object with this uid. `None` also if the agent's role is too old to list events.
+    pub(crate) async fn last_warning(&self, namespace: &str, uid: &str) -> Result<Option<Obstacle>, Error> {
+        let about = ListParams::default().fields(&format!("involvedObject.uid={uid},type=Warning"));
+        let events = match Api::<Event>::namespaced(self.client.clone(), namespace).list(&about).await {
+            Err(kube::Error::Api(status)) if status.code == 403 => return Ok(None),
+            listed => listed.map_err(Error::api("list events"))?.items,
+        };
+        let newest = events.into_iter().max_by_key(|event| event.last_timestamp.clone());
+        Ok(newest.map(|event| Obstacle {
+            reason: event.reason.unwrap_or_default(),
+            message: event.message.unwrap_or_default(),
+        }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn a_pods_status_names_what_keeps_it_from_running() {
+        let waiting = |reason: &str| {
+            let state = json!({ "waiting": { "reason": reason, "message": "why" } });
+            json!([{ "name": "c", "image": "i", "imageID": "", "ready": false, "restartCount": 0, "state": state }])
+        };
+        let unscheduled = json!([{ "type": "PodScheduled", "status": "False", "message": "why" }]);
+        for (status, expected) in [
+            (json!({}), None),
+            (json!({ "containerStatuses": waiting("ContainerCreating") }), None),
+            (json!({ "conditions": unscheduled }), Some("Unschedulable")),
+            (json!({ "containerStatuses": waiting("ErrImagePull") }), Some("ImageUnavailable")),
+            (json!({ "initContainerStatuses": waiting("ImagePullBackOff") }), Some("ImageUnavailable")),
+            (json!({ "containerStatuses": waiting("CreateContainerConfigError") }), Some("CreateContainerConfigError")),
+        ] {
+            let pod: Value = json!({ "metadata": { "name": "p" }, "status": status });
+            let found = in_status(&serde_json::from_value(pod).unwrap());
+            assert_eq!(found.as_ref().map(|it| it.reason.as_str()), expected, "{status}");
+            assert!(found.is_none_or(|it| it.message.ends_with(": why")));
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! ⑤ Gives a pod that asks for it its datasets without any mount: an unprivileged init container downloads each into an `emptyDir`. Pure.
+//!
+//! Invariant: the pod keeps no volume of a dataset, since serverless nodes refuse pods with volumes that they cannot mount.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+
+use super::sidecar::{self, INJECTED_VOLUMES, Sidecar, WORK};
+use crate::chart_settings::{NOBODY, restricted_context};
+
+/// The annotation with which a pod asks for it.
+const ANNOTATION: &str = "fluvial.io/download";
+
+pub(super) fn is_requested(pod: &Value) -> bool {
+    pod["metadata"]["annotations"][ANNOTATION].as_str().is_some_and(|value| value.eq_ignore_ascii_case("true"))
+}
+
+/// Replaces the volumes that [`sidecar::mounted`] has returned.
+pub(super) fn add(pod: &mut Value, read: &[(String, String)], sidecar: &Sidecar) {
+    let user = user_of(pod);
+    let mut containers = Vec::new();
+    for (index, (volume, claim)) in read.iter().enumerate() {
+        let mut paths = Some(BTreeSet::new());
+        for mount in sidecar::volume_mounts(pod).filter(|mount| mount["name"] == volume.as_str()) {
+            // What is written would reach no source.
+            mount["readOnly"] = true.into();
+            match (&mut paths, mount["subPath"].as_str().filter(|path| !path.is_empty())) {
+                (Some(paths), Some(path)) => drop(paths.insert(path.to_owned())),
+                _ => paths = None,
+            }
+        }
+        for declared in
+            pod["spec"]["volumes"].as_array_mut().into_iter().flatten().filter(|it| it["name"] == volume.as_str())
+        {
+            *declared = json!({ "name": volume, "emptyDir": {} });
+        }
+        let name = format!("fluvial-{index}");
+        let arguments =
+            ["node", "download", "--claim", claim, "--into=/volume", "--pod-identity=/given"].map(str::to_owned);
+        let paths = paths.into_iter().flatten().map(|path| format!("--path={path}"));
+        let mut context = restricted_context(Some(user));
+        context["readOnlyRootFilesystem"] = true.into();
+        containers.push(json!({
+            "name": name, "image": sidecar.image,
+            "args": arguments.into_iter().chain([format!("--data-dir=/work/{name}")]).chain(paths).collect::<Vec<_>>(),
+            "securityContext": context,
+            // So that `kubectl describe` shows why it failed.
+            "terminationMessagePolicy": "FallbackToLogsOnError",
+            "volumeMounts": [
+                { "name": volume, "mountPath": "/volume" },
+                { "name": INJECTED_VOLUMES, "mountPath": "/given", "readOnly": true },
+                { "name": WORK, "mountPath": "/work" },
+            ],
+        }));
+    }
+    sidecar::inject(pod, containers, sidecar, "a download before it starts: requested by its annotation");
+}
+
+/// The user that the pod runs as, unless that is root. A platform such as OpenShift allows no other.
+fn user_of(pod: &Value) -> i64 {
+    let named = ["/spec/securityContext/runAsUser", "/spec/containers/0/securityContext/runAsUser"];
+    named.into_iter().filter_map(|path| pod.pointer(path)?.as_i64()).find(|user| *user != 0).unwrap_or(NOBODY)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_mounted_sub_paths_are_downloaded_unless_a_container_needs_more() {
+        let sidecar = Sidecar { image: "fluvial:1".into(), ..Sidecar::default() };
+        let part = |path: &str| json!({ "name": "data", "mountPath": format!("/{path}"), "subPath": path });
+        let by_variable = json!({ "name": "data", "mountPath": "/e", "subPathExpr": "$(POD)" });
+        for (mounts, expected) in
+            [(json!([part("b"), part("a")]), vec!["--path=a", "--path=b"]), (json!([part("a"), by_variable]), vec![])]
+        {
+            let mut pod = json!({ "spec": {
+                "securityContext": { "runAsUser": 1000 },
+                "containers": [{ "name": "main", "volumeMounts": mounts }],
+                "volumes": [{ "name": "data", "persistentVolumeClaim": { "claimName": "set" } }],
+            } });
+            add(&mut pod, &[("data".to_owned(), "set".to_owned())], &sidecar);
+            let (spec, first) = (&pod["spec"], &pod["spec"]["initContainers"][0]);
+            let arguments = first["args"].as_array().unwrap().iter().filter_map(Value::as_str);
+            assert_eq!(arguments.filter(|it| it.starts_with("--path")).collect::<Vec<_>>(), expected);
+            assert_eq!(spec["volumes"][0], json!({ "name": "data", "emptyDir": {} }));
+            assert_eq!(spec["containers"][0]["volumeMounts"][0]["readOnly"], true);
+            assert_eq!(first["securityContext"]["runAsUser"], 1000);
+        }
+    }
+}

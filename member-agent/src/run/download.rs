@@ -1,0 +1,196 @@
+//! ⑥ The init container of a pod without privileges. It downloads one version of a dataset from the cluster's nodes into a directory.
+//!
+//! It is a reader like a sidecar, but writes files in place of mounting them. Invariant: it succeeds only if the directory has exactly
+//! the wanted entries of one version, and each file has that version's size and, if the version has one, its digest.
+
+use std::fs::{self, Permissions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use fluvial_engine::RANGE_BYTES;
+use fluvial_model::desired::{DatasetKey, Work};
+use fluvial_model::kinds::dataset::reference::split_reference;
+use fluvial_model::manifest::{Digest, Entry, File, ReadError, RelativePath, Root, lookup, walk};
+use fluvial_transfer::TransferError;
+use fluvial_transfer::backend::readonly::Source as _;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+
+use crate::blocks;
+use crate::peer_cache::{NodesBackend, Sharing};
+use crate::stores::Stores;
+
+/// How long the cluster's agent may take to assign the dataset.
+const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long after a failure a newer version may arrive and explain it.
+const NEW_VERSION_TIMEOUT: Duration = Duration::from_secs(10);
+/// How many versions are tried, if each is replaced before it is complete.
+const MAX_VERSIONS: usize = 5;
+/// Files at a time, and ranges of each. All of them are in memory.
+const FILES: usize = 8;
+const RANGES: usize = 2;
+
+/// Why a download failed.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error(
+        "the cluster's agent did not assign dataset {0} within {ASSIGNMENT_TIMEOUT:?}: check that its Dataset is Bound"
+    )]
+    NotAssigned(String),
+    #[error("the dataset has no \"{0}\", which is the subPath of a volume mount")]
+    NoSuchPath(RelativePath),
+    #[error("get the dataset's list of files")]
+    Blocks(#[from] blocks::Error),
+    #[error("read the dataset's list of files")]
+    Manifest(#[from] ReadError),
+    #[error("download \"{0}\"")]
+    Read(RelativePath, #[source] Box<TransferError>),
+    #[error("\"{0}\" differs from the dataset's version: its source has changed, so scan the dataset again")]
+    Differs(RelativePath),
+    #[error("write \"{0}\"")]
+    Write(RelativePath, #[source] io::Error),
+}
+
+/// What a download has put into its directory.
+#[derive(Debug, Clone, Copy)]
+pub struct Downloaded {
+    pub root: Root,
+    pub files: u64,
+    pub bytes: u64,
+    /// The files that have no digest in the version. The nodes have checked their sizes and times.
+    pub without_digest: u64,
+}
+
+/// Downloads the dataset that a pod has joined for.
+#[derive(Clone)]
+pub struct Downloader {
+    pub(super) dataset: DatasetKey,
+    pub(super) stores: Stores,
+    pub(super) sharing: Arc<Sharing>,
+}
+
+impl std::fmt::Debug for Downloader {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Downloader").field("dataset", &self.dataset).finish_non_exhaustive()
+    }
+}
+
+impl Downloader {
+    /// Fills `folder` with what the dataset has at or below `paths`, or with all of it if there are none.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn download(&self, folder: &Path, paths: &[RelativePath]) -> Result<Downloaded, Error> {
+        let assigned = self.version_other_than(None, ASSIGNMENT_TIMEOUT).await;
+        let mut root = assigned.ok_or_else(|| Error::NotAssigned(self.dataset.name.clone()))?;
+        for _ in 1..MAX_VERSIONS {
+            match self.download_version(root, folder, paths).await {
+                Err(error @ (Error::Read(..) | Error::Differs(_))) => {
+                    root = self.version_other_than(Some(root), NEW_VERSION_TIMEOUT).await.ok_or(error)?;
+                    tracing::warn!("the dataset has a new version, so the download begins again");
+                }
+                ended => return ended,
+            }
+        }
+        self.download_version(root, folder, paths).await
+    }
+
+    /// Waits for the pod's version, unless that is `known`.
+    async fn version_other_than(&self, known: Option<Root>, timeout: Duration) -> Option<Root> {
+        let assigned = || {
+            let Work::Cache(work) = self.stores.ledger.assignment(&self.cache_id())?.work else { return None };
+            match split_reference(&self.dataset.name).1 {
+                Some(reference) => work.version(reference)?.root.parse().ok(),
+                None if work.only_pinned => None,
+                None => work.root.parse().ok(),
+            }
+        };
+        let mut changes = self.stores.ledger.changes();
+        let wait = async {
+            loop {
+                if let Some(root) = assigned().filter(|root| Some(*root) != known) {
+                    return Some(root);
+                }
+                changes.changed().await.ok()?;
+            }
+        };
+        tokio::time::timeout(timeout, wait).await.ok()?
+    }
+
+    fn cache_id(&self) -> String {
+        DatasetKey { name: split_reference(&self.dataset.name).0.to_owned(), ..self.dataset.clone() }.cache_id()
+    }
+
+    async fn download_version(&self, root: Root, folder: &Path, paths: &[RelativePath]) -> Result<Downloaded, Error> {
+        let Stores { link, blocks, .. } = &self.stores;
+        blocks::pull(link, blocks, root).await?;
+        for path in paths {
+            lookup(root, path, &blocks.getter())?.ok_or_else(|| Error::NoSuchPath(path.clone()))?;
+        }
+        clear(folder).map_err(|error| Error::Write(RelativePath::root(), error))?;
+        let nodes = NodesBackend::new(self.sharing.clone(), blocks.clone(), &self.dataset, root);
+        let is_wanted = |path: &RelativePath| {
+            paths.is_empty()
+                || paths.iter().any(|it| path.strip_prefix(it).is_some() || it.strip_prefix(path).is_some())
+        };
+        // A directory is made here, in the order of the walk, so it is there before its files.
+        let create = |entry: Result<(RelativePath, Entry), ReadError>| {
+            let (path, entry) = entry?;
+            let at = folder.join(path.as_str());
+            let made = match entry {
+                _ if path.is_root() || !is_wanted(&path) => Ok(()),
+                Entry::File(file) => return Ok(Some((path, file))),
+                Entry::Directory { .. } => {
+                    fs::create_dir(&at).and_then(|()| fs::set_permissions(&at, Permissions::from_mode(0o755)))
+                }
+                Entry::Symlink { target } => std::os::unix::fs::symlink(target, at),
+            };
+            made.map(|()| None).map_err(|error| Error::Write(path, error))
+        };
+        let files = walk(root, blocks.getter()).map(create).filter_map(Result::transpose);
+        let downloads = stream::iter(files).map_ok(|(path, file)| download_file(&nodes, folder, path, file));
+        let add = async |sum: Downloaded, file: File| {
+            let without_digest = sum.without_digest + u64::from(file.digest.is_none());
+            Ok(Downloaded { root, files: sum.files + 1, bytes: sum.bytes + file.size, without_digest })
+        };
+        downloads
+            .try_buffer_unordered(FILES)
+            .try_fold(Downloaded { root, files: 0, bytes: 0, without_digest: 0 }, add)
+            .await
+    }
+}
+
+/// Removes what an earlier attempt has left.
+fn clear(folder: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() { fs::remove_dir_all(entry.path())? } else { fs::remove_file(entry.path())? }
+    }
+    Ok(())
+}
+
+async fn download_file(nodes: &NodesBackend, folder: &Path, path: RelativePath, file: File) -> Result<File, Error> {
+    let unwritten = |error| Error::Write(path.clone(), error);
+    let mut output = fs::File::create_new(folder.join(path.as_str())).map_err(unwritten)?;
+    let offsets = (0..file.size.div_ceil(RANGE_BYTES)).map(|number| number * RANGE_BYTES);
+    let mut ranges = stream::iter(offsets).map(|offset| nodes.read(&path, None, offset, RANGE_BYTES)).buffered(RANGES);
+    let (mut hasher, mut size) = (blake3::Hasher::new(), 0);
+    while let Some(data) = ranges.try_next().await.map_err(|error| Error::Read(path.clone(), Box::new(error)))? {
+        size += data.len() as u64;
+        hasher.update(&data);
+        output.write_all(&data).map_err(unwritten)?;
+    }
+    if size != file.size || file.digest.is_some_and(|digest| digest != Digest::from_bytes(hasher.finalize().into())) {
+        return Err(Error::Differs(path.clone()));
+    }
+    // The pod's other containers may run as other users.
+    let mode = if file.mode & 0o100 == 0 { 0o644 } else { 0o755 };
+    let modified = SystemTime::UNIX_EPOCH + Duration::from_nanos(file.mtime_ns.try_into().unwrap_or_default());
+    output
+        .set_permissions(Permissions::from_mode(mode))
+        .and_then(|()| output.set_modified(modified))
+        .map_err(unwritten)?;
+    Ok(file)
+}
