@@ -21,7 +21,7 @@ pub mod reader;
 
 pub use self::cluster::Cluster;
 pub use self::image::{BUSYBOX, Image};
-pub use self::installation::{IMAGE, Installation, load_fluvial};
+pub use self::installation::{IMAGE, Installation, image_of, load_fluvial};
 pub use self::member::{Member, deployed};
 pub use self::node::Node;
 

@@ -46,6 +46,7 @@ mod kubernetes_hubs;
 mod kubernetes_install;
 mod kubernetes_kueue;
 mod kubernetes_member;
+mod kubernetes_month;
 mod lineage;
 mod links;
 mod loads;

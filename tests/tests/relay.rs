@@ -1,5 +1,6 @@
 //! Migrations between two machines that share nothing: one agent reads through the other.
 
+mod proxy;
 mod traffic;
 
 use std::fs;

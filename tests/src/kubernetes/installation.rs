@@ -16,11 +16,18 @@ pub const IMAGE: &str = "docker.io/local/fluvial:1";
 /// Builds [`IMAGE`] as `image.tar` in `folder`, gives it to the node, and returns its path.
 #[track_caller]
 pub fn load_fluvial(node: &Node, folder: &Path) -> PathBuf {
+    let archive = image_of(&fluvial_bin(), IMAGE, folder);
+    node.load(&archive);
+    archive
+}
+
+/// Builds the image `name` of a binary as `image.tar` in `folder`, and returns its path.
+#[track_caller]
+pub fn image_of(binary: &Path, name: &str, folder: &Path) -> PathBuf {
     // Strip debug symbols, which are most of the binary.
     let (program, archive) = (folder.join("fluvial"), folder.join("image.tar"));
-    succeed(Command::new("strip").arg("-o").arg(&program).arg(fluvial_bin()));
-    succeed(Command::new(&program).args(["member", "image", "--image", IMAGE]).arg(&archive));
-    node.load(&archive);
+    succeed(Command::new("strip").arg("-o").arg(&program).arg(binary));
+    succeed(Command::new(&program).args(["member", "image", "--image", name]).arg(&archive));
     archive
 }
 
@@ -29,6 +36,8 @@ pub struct Installation {
     pub federation: Federation,
     pub node: Node,
     pub cluster: Cluster,
+    /// Where the agents run, for their logs in failure messages.
+    pub namespace: &'static str,
 }
 
 impl Installation {
@@ -39,7 +48,7 @@ impl Installation {
         let node = cluster.node("one");
         let federation = Federation::start_at(&cluster.network.address(0));
         load_fluvial(&node, federation.folder());
-        Self { federation, node, cluster }
+        Self { federation, node, cluster, namespace: "fluvial-system" }
     }
 
     /// Adds another real node that has the image.
@@ -87,7 +96,7 @@ impl Installation {
     fn logs(&self) -> String {
         let of = |what: &str| {
             let selector = format!("--selector=app.kubernetes.io/name={what}");
-            let logs = self.cluster.kubectl(&["logs", "--namespace=fluvial-system", &selector, "--tail=30"]);
+            let logs = self.cluster.kubectl(&["logs", "--namespace", self.namespace, &selector, "--tail=30"]);
             logs.unwrap_or_else(|error| error)
         };
         let pods = self.cluster.kubectl(&["get", "pods,pv,pvc", "--all-namespaces"]).unwrap_or_else(|error| error);
