@@ -156,6 +156,10 @@ class Cutover(ToMirror):
         files = world.stores.read()
         if dataset.current and not wanted:
             raise ViolationError("a cutover is Complete without its source", f"{world.source(dataset)} has no files")
+        is_other_followed = any(world.is_followed(name) for name in world.model.datasets if name != self.dataset)
+        if is_other_followed and oracle.difference(wanted, below(files, place)):
+            # The source may hold that dataset's copy, which has been updated meanwhile.
+            wanted = world.listing(dataset, files)
         oracle.check_complete("a cutover", wanted, files, [place])
         dataset.cutover = Holder(self.dataset, self.storage, place, world.place(self.root(world)))
         others = below(files, place).keys() - wanted.keys()

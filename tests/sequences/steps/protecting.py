@@ -225,7 +225,11 @@ class AdoptInNewFleet(Step):
     def run(self, world: World) -> Result:
         old = world.model
         require(list(world.copies()) and list(world.fleet.agents) == ["a"])
-        self._copies = {(it.kind, holder) for it, holder in world.copies() if it.kind != "kept"}
+        # A mirror that was written to as the source differs from its description, and is rightly adopted as incomplete.
+        written = {dataset.cutover for dataset in old.datasets.values() if dataset.written}
+        self._copies = {
+            (it.kind, holder) for it, holder in world.copies() if it.kind != "kept" and holder not in written
+        }
         self._kept = {(it.version, it.holder) for it in _promised(world)}
         uids = {name: world.fleet.get("dataset", name)["metadata"]["uid"] for name in old.datasets}
         # Followers may be cut short, and a mirror that is the whole Storage has no description.
