@@ -39,7 +39,7 @@ fn objects(cluster: &Cluster) -> BTreeMap<String, Value> {
 }
 
 /// The agent's permissions that this test does not exercise.
-const UNUSED: [&str; 29] = [
+const UNUSED: [&str; 41] = [
     // Used only alongside Fluid.
     "create dataloads.data.fluid.io",
     // Needed for a server-side apply that creates the object.
@@ -49,6 +49,20 @@ const UNUSED: [&str; 29] = [
     "create jobs.batch",
     "create persistentvolumeclaims",
     "create persistentvolumes",
+    // Demanded of whoever sets an object's owner, by clusters such as OpenShift.
+    "delete alluxioruntimes.data.fluid.io",
+    "delete cacheruntimes.data.fluid.io",
+    "delete efcruntimes.data.fluid.io",
+    "delete goosefsruntimes.data.fluid.io",
+    "delete jindoruntimes.data.fluid.io",
+    "delete juicefsruntimes.data.fluid.io",
+    "delete nodecacheruntimes.fluvial.io",
+    "delete rolebindings.rbac.authorization.k8s.io",
+    "delete roles.rbac.authorization.k8s.io",
+    "delete thinruntimes.data.fluid.io",
+    "delete vineyardruntimes.data.fluid.io",
+    // Only in a namespace with a ResourceQuota.
+    "list limitranges",
     // Same code path as DataLoads.
     "delete databackups.data.fluid.io",
     "delete datamigrates.data.fluid.io",
@@ -241,8 +255,8 @@ fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
 
     let asked = bed.cluster.requests_of("fluvial-system");
     assert_eq!(Vec::from_iter(&asked.refused), ["get pods/log", "get secrets"], "only what was not granted yet");
-    let unused: Vec<&String> = may.iter().filter(|privilege| !asked.needed(privilege)).collect();
-    assert_eq!(unused, UNUSED, "all requests made: {:#?}", asked.allowed);
+    let unused: BTreeSet<&str> = may.iter().map(String::as_str).filter(|privilege| !asked.needed(privilege)).collect();
+    assert_eq!(unused, BTreeSet::from(UNUSED), "all requests made: {:#?}", asked.allowed);
 }
 
 /// A pod can use a sidecar instead of the node agent, and completes when its own containers do.

@@ -130,6 +130,7 @@ pub enum Command {
         /// A directory with the pod's token and the details of the cluster's agent.
         #[arg(long, value_name = "DIR")]
         pod_identity: PathBuf,
+        /// A directory for the identity and the state of this container.
         #[arg(long)]
         data_dir: PathBuf,
     },
