@@ -19,6 +19,8 @@ CREATE TABLE pg_attrdef (oid, adrelid, adnum, adbin);
 CREATE TABLE pg_collation (oid, collname, collnamespace);
 CREATE TABLE pg_stat_user_tables (relid, schemaname, relname, n_live_tup);
 CREATE TABLE pg_constraint (oid, conname, contype, conrelid, confrelid, conkey, confkey);
+CREATE TABLE pg_proc (oid, proname, pronamespace);
+CREATE TABLE pg_range (rngtypid, rngsubtype, rngmultitypid);
 CREATE TABLE pg_index (indexrelid, indrelid, indisprimary, indisunique, indkey);
 CREATE TABLE pg_depend (classid, objid, objsubid, refclassid, refobjid, refobjsubid, deptype);
 
@@ -53,7 +55,8 @@ FROM _columns JOIN _types ON _oid = _type, _session;
 CREATE VIEW pg_type AS
 SELECT _oid AS oid, _name AS typname, 11 AS typnamespace, 10 AS typowner, _length AS typlen, 'b' AS typtype,
   'U' AS typcategory, ',' AS typdelim, 0 AS typrelid, 0 AS typelem, _array AS typarray, _name || 'in' AS typinput,
-  _false AS typnotnull, 0 AS typbasetype, -1 AS typtypmod, 0 AS typndims, 0 AS typcollation, NULL AS typdefault
+  _false AS typnotnull, 0 AS typbasetype, -1 AS typtypmod, 0 AS typndims, 0 AS typcollation, NULL AS typdefault,
+  0 AS typreceive
 FROM _types, _session;
 
 CREATE VIEW pg_description AS

@@ -26,8 +26,9 @@ use crate::error::{Result, SqlError, state};
 
 /// From the connection to the end of the login, which may ask an identity provider.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(15);
-/// The largest message before login. An identity provider's token has a few kilobytes.
-const MAX_LOGIN_BYTES: usize = 10_000;
+/// The largest first message, and the largest password, as in PostgreSQL. An identity provider's token may list hundreds of groups.
+const MAX_STARTUP_BYTES: usize = 10_000;
+const MAX_PASSWORD_BYTES: usize = 64 << 10;
 /// Pause after the system refused a connection, for example because there are no more file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// The first byte from a client that starts TLS without asking.
@@ -129,7 +130,7 @@ async fn log_in(
     address: SocketAddr,
     server: &Arc<Server>,
 ) -> Result<Option<Session>> {
-    let startup = match wire.receive(MAX_LOGIN_BYTES).await? {
+    let startup = match wire.receive(MAX_STARTUP_BYTES).await? {
         Frontend::Startup(startup) if is_encrypted => startup,
         Frontend::CancelRequest(request) => {
             if let Some(secret) = request.secret_key.as_i32() {
@@ -149,7 +150,7 @@ async fn log_in(
     // SCRAM would need a verifier, which neither a token's stored hash nor an identity provider offers.
     wire.put(Authentication::CleartextPassword)?;
     wire.flush().await?;
-    let Frontend::PasswordMessageFamily(password) = wire.receive(MAX_LOGIN_BYTES).await? else {
+    let Frontend::PasswordMessageFamily(password) = wire.receive(MAX_PASSWORD_BYTES).await? else {
         return Err(violation("expected a password: a token of the hub"));
     };
     let user = server.authenticator.log_in(address, password.into_password()?.password.trim().into()).await?;
