@@ -110,7 +110,17 @@ fn explain(error: notify::Error) -> String {
 }
 
 fn handle(folders: &[Folder], inbox: &Inbox, event: notify::Result<Event>) -> Result<(), Interruption> {
-    let event = event.map_err(|error| Interruption::Failed(explain(error)))?;
+    // The other directories are watched all the same, and one that no listing shows needs no watch.
+    let is_listed =
+        |path: &PathBuf| folders.iter().any(|it| it.path_of(path, EventKind::Create(CreateKind::Folder)).is_some());
+    let event = match event {
+        Err(notify::Error { kind: ErrorKind::Io(_), paths, .. })
+            if !paths.is_empty() && !paths.iter().any(is_listed) =>
+        {
+            return Ok(());
+        }
+        event => event.map_err(|error| Interruption::Failed(explain(error)))?,
+    };
     if event.need_rescan() {
         return Err(Interruption::Overflow);
     }
@@ -195,6 +205,10 @@ mod tests {
         assert_eq!(send(Ok(Event::new(EventKind::Other).set_flag(Flag::Rescan))), Err(Interruption::Overflow));
         let full = send(Err(notify::Error::new(ErrorKind::MaxFilesWatch)));
         assert!(matches!(full, Err(Interruption::Failed(why)) if why.contains("max_user_watches")));
+        let denied =
+            |path: &str| Err(notify::Error::io(std::io::ErrorKind::PermissionDenied.into()).add_path(path.into()));
+        assert_eq!(send(denied("/data/excluded.tmp")), Ok(()));
+        assert!(send(denied("/data/listed")).is_err());
         assert!(folder("nfs4").is_err_and(|why| why.contains("(nfs4)")));
     }
 }
