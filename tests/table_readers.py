@@ -69,6 +69,11 @@ def s3_options() -> dict[str, str]:
     return {"endpoint": address, **keys} if address else {}
 
 
+def flags() -> str:
+    """The options for Fluvial's command line."""
+    return " ".join(f"--{'secret-' * ('key' in name)}option {name}={value}" for name, value in s3_options().items())
+
+
 def store_options() -> dict[str, str] | None:
     """For Delta Lake and Lance."""
     return {**s3_options(), "allow_http": "true"} if endpoint() else None
@@ -361,12 +366,11 @@ def follow(fleet: Fleet, work: Path) -> None:
         (work / "source/other").mkdir()
         for number in range(OTHER_FILES):
             (work / f"source/other/{number}").write_text(str(number))
-    options = " ".join(f"--{'secret-' * ('key' in name)}option {name}={value}" for name, value in s3_options().items())
     spec = {"from": "*", "to": "*", "bandwidthBytesPerSecond": LINK_BYTES_PER_SECOND}
     link = {"apiVersion": "fluvial.io/v1alpha1", "kind": "Link", "metadata": {"name": "slow"}, "spec": spec}
     fleet.run("apply -f -", json.dumps(link))
-    fleet.run(f"dataset create lake --source {source(work)} {options} --cluster a --wait")
-    fleet.run(f"storage create new --cluster b --uri {storage(work)} {options}")
+    fleet.run(f"dataset create lake --source {source(work)} {flags()} --cluster a --wait")
+    fleet.run(f"storage create new --cluster b --uri {storage(work)} {flags()}")
     plan = fleet.run("sync lake --to new --dry-run")
     assert "link slow" in plan, plan
     # In a folder, the watch causes the passes.

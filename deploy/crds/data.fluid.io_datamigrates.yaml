@@ -268,6 +268,9 @@ spec:
               deleteBefore:
                 type: boolean
                 description: 'With mode `sync` or `cutover`: remove the files that have left the source before copying, to make room.'
+              deleteForeign:
+                type: boolean
+                description: 'With mode `sync` or `cutover`: remove the files that Fluvial did not write from the copy''s tables and marked directories.'
               follow:
                 type: object
                 properties:
@@ -997,7 +1000,7 @@ spec:
               Fluid's fields, plus `to.storage`, `to.storages`, `to.externalStorage.options`, `mode`, `verify`, `maxCost`, `dryRun`, `pause`,
               `cancel`, `priority`, `trigger`, `maxDelete`, `follow`, `repair`, `undo`, `deadlineSeconds`,
               `allowEmpty`, `allowStale`, `keepForeign`, `deleteBefore`, `allowLeftOut`, `oldSource`, `readSource`, `sourceLost`, `maxReplace`,
-              `relocateTables`, `restoreArchived`, `storageClass`.
+              `deleteForeign`, `relocateTables`, `restoreArchived`, `storageClass`.
             required:
             - from
             - to
@@ -1490,6 +1493,26 @@ spec:
                     type: integer
                     format: int64
                     description: Of the compared files, those that Fluvial did not write. In a plan they may yet turn out to differ.
+                  vacuumed:
+                    type: integer
+                    format: int64
+                    description: Of the removed files, those that the commits of their tables no longer need. Counted only if there are too many removals.
+                  doubtful:
+                    type: integer
+                    format: int64
+                    description: Files that have left a table at the source and stay at the target, because they are too many and may still be needed.
+                  foreignInTables:
+                    type: integer
+                    format: int64
+                    description: Files inside tables and marked directories that the source lacks and Fluvial did not write.
+                  removedForeign:
+                    type: integer
+                    format: int64
+                    description: Such files that are removed.
+                  stoppedTables:
+                    type: integer
+                    format: int64
+                    description: The tables to which nothing is written, because they have a commit that Fluvial did not write.
                 description: What the last pass did, or what a dry run found to do.
                 x-kubernetes-preserve-unknown-fields: true
               follow:
@@ -1856,6 +1879,26 @@ spec:
                           description: Of the compared files, those that Fluvial did not write. In a plan they may yet turn out to differ.
                           type: integer
                           format: int64
+                        vacuumed:
+                          description: Of the removed files, those that the commits of their tables no longer need. Counted only if there are too many removals.
+                          type: integer
+                          format: int64
+                        doubtful:
+                          description: Files that have left a table at the source and stay at the target, because they are too many and may still be needed.
+                          type: integer
+                          format: int64
+                        foreignInTables:
+                          description: Files inside tables and marked directories that the source lacks and Fluvial did not write.
+                          type: integer
+                          format: int64
+                        removedForeign:
+                          description: Such files that are removed.
+                          type: integer
+                          format: int64
+                        stoppedTables:
+                          description: The tables to which nothing is written, because they have a commit that Fluvial did not write.
+                          type: integer
+                          format: int64
                       x-kubernetes-preserve-unknown-fields: true
                     progress:
                       description: The progress of an operation, in files, bytes and seconds.
@@ -1971,6 +2014,11 @@ spec:
                       type: string
                   x-kubernetes-preserve-unknown-fields: true
                 description: A cutover's first 100 tables, those with a problem first; with `relocateTables` its report has all.
+              warnings:
+                type: array
+                items:
+                  type: string
+                description: What programs that read the copy would notice after a cutover. These appear before the switch, and in a dry run.
               passes:
                 type: object
                 properties:
@@ -2057,6 +2105,12 @@ spec:
                               format: int64
                           x-kubernetes-preserve-unknown-fields: true
                         description: 'At each source: the archived objects that the target lacks, with one request for each. Empty if there are none.'
+                      retrieved:
+                        type: array
+                        items:
+                          type: integer
+                          format: int64
+                        description: 'At each source: how many of the bytes that are read may have a retrieval fee. Empty if there are none.'
                     description: What that pass would move.
                     x-kubernetes-preserve-unknown-fields: true
                   roundTime:

@@ -23,7 +23,7 @@ use crate::report::{BackupReport, Problem, WrittenSnapshot};
 use crate::residency::Scope;
 use crate::route::{self, NoRoute, Route, Source};
 use crate::uri::Uri;
-use crate::{chosen_version, folders, hold_up, kept, versions};
+use crate::{chosen_version, folders, hold_up, kept, unlisted, versions};
 
 pub mod repository;
 pub mod restore;
@@ -184,7 +184,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
     let mut known = dataset.status.clone().unwrap_or_default();
     let reads_sources = spec.version.is_empty() && known.rollback.is_none();
     if (reads_sources && known.observed_generation != dataset.metadata.generation) || known.root.is_none() {
-        status.operation.wait("waiting until the dataset's sources are listed".to_owned());
+        status.operation.wait(unlisted::waiting_message(&known));
         return Plan { status, assignment: None, dataset: None };
     }
     let chosen = match chosen_version::choose(dataset, inputs.storages, &spec.version, status.version, inputs.now) {

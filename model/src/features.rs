@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::backends;
 use crate::desired::{Endpoint, Pass, Relocation, RestoreWork, Task, Work};
 use crate::kinds::Cluster;
 
@@ -12,6 +13,8 @@ use crate::kinds::Cluster;
 pub const DIRECT_WRITES: &str = "direct-writes";
 /// Copies that are updated in place, and their verification.
 pub const SYNC: &str = "sync";
+/// The option `deleteForeign` of a sync.
+pub const DELETE_FOREIGN: &str = "delete-foreign";
 /// The options `allowEmpty`, `keepForeign` and `deleteBefore` of a sync.
 pub const MIRROR_RULES: &str = "mirror-rules";
 /// Files that are set aside for earlier versions, and copies of a chosen version.
@@ -88,6 +91,7 @@ const SUPPORTED: &[&str] = &[
     USAGE,
     VERSIONS,
     VOLUME_OWNERS,
+    DELETE_FOREIGN,
     WATCHES,
 ];
 
@@ -115,7 +119,7 @@ pub fn needed(work: &Work) -> Vec<String> {
         features.extend(migrate.pass.iter().flat_map(|pass| of_pass(pass)).map(str::to_owned));
         let target = &migrate.target;
         let has_class = target.options.contains_key("storage_class")
-            && ["gs", "azblob", "abfss", "oss"].contains(&target.uri.scheme());
+            && backends::store(target.uri.scheme()).is_some_and(|store| store.has_recent_classes);
         features.extend(has_class.then(|| ARCHIVES.to_owned()));
     }
     if let Work::Migrate(copy) | Work::Restore(RestoreWork { copy, .. }) = work.underlying() {
@@ -165,6 +169,7 @@ fn of_pass(pass: &Pass) -> Vec<&'static str> {
     } = pass;
     let needs = [
         (matches!(task, Task::Mirror { rules, .. } if rules.has_options()), MIRROR_RULES),
+        (matches!(task, Task::Mirror { rules, .. } if rules.delete_foreign), DELETE_FOREIGN),
         (replace_limit.is_some(), REPLACE_LIMIT),
         (*reads_source || comparison.is_some(), SOURCE_COMPARISON),
         (*imports_kept, KEPT_IMPORTS),
@@ -221,7 +226,7 @@ pub(crate) fn reads_area(sources: &[Endpoint]) -> bool {
 /// The features of this build, as an agent reports them.
 #[must_use]
 pub fn supported() -> Vec<String> {
-    let schemes = crate::backends::ALL.iter().filter_map(|backend| backend.feature);
+    let schemes = backends::ALL.iter().filter_map(|backend| backend.feature);
     SUPPORTED.iter().copied().chain(schemes).map(str::to_owned).collect()
 }
 

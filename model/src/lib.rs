@@ -63,6 +63,7 @@ pub mod rotation;
 pub mod route;
 pub mod schedule;
 pub mod sites;
+mod unlisted;
 pub mod versions;
 pub mod watch;
 mod watchers;

@@ -21,6 +21,7 @@ use crate::kinds::dataset::reference::UnknownVersion;
 use crate::kinds::{DataLoad, Dataset, DatasetStatus, LoadTier, OperationPhase, OperationStatus, Progress};
 use crate::reads::{NO_SUCH_VERSION, VERSION_GONE, version_gone};
 use crate::report::{CacheReport, LoadPhase, LoadReport};
+use crate::unlisted;
 use crate::{hold_up, registration};
 
 /// The inputs for reconciling a load.
@@ -123,7 +124,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
     }
     let known = dataset.status.clone().unwrap_or_default();
     if known.observed_generation != dataset.metadata.generation || known.root.is_none() {
-        return wait(status, "waiting until the dataset's sources are listed", None);
+        return wait(status, &unlisted::waiting_message(&known), None);
     }
     if spec.load_metadata && !spec.dry_run {
         let request = format!("{}{}", rescan::BY_LOAD, inputs.operation.metadata.uid);

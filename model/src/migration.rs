@@ -15,10 +15,9 @@ pub(crate) use self::running::{not_cleaned_up, phase_reason};
 use crate::dataset_controller::rescan;
 use crate::desired::{MigrateWork, Task};
 use crate::kinds::copyrule::KEEP_ONLY;
-use crate::kinds::dataset::scanned;
 use crate::kinds::{Dataset, MigrateMode, OperationPhase};
 use crate::report::MigrateReport;
-use crate::{chosen_version, dependency};
+use crate::{chosen_version, dependency, unlisted};
 
 mod buckets;
 mod cheapest;
@@ -38,6 +37,7 @@ mod old_sources;
 pub mod order;
 mod outage;
 mod protection;
+mod readers;
 mod relocation;
 mod rules;
 mod running;
@@ -117,9 +117,8 @@ fn begin(state: &mut State<'_>) -> Next {
             begin_copy(state, &dataset)
         }
         _ if (reads_sources && known.observed_generation != dataset.metadata.generation) || known.root.is_none() => {
-            let problem = known.conditions.iter().find(|c| c.kind == scanned::CONDITION && !c.message.is_empty());
-            let why = problem.map_or(String::new(), |c| format!(": {}", c.message));
-            state.wait(format!("waiting until the dataset's sources are listed{why}"))
+            let message = unlisted::waiting_message(known);
+            state.wait(message)
         }
         MigrateMode::Copy | MigrateMode::Move | MigrateMode::Sync => begin_copy(state, &dataset),
         MigrateMode::Cutover => cutover::begin(state, &dataset),
@@ -163,8 +162,8 @@ fn advance(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Next {
     state.status.passes.ended = work.pass_number();
     state.status.passes.estimated = false;
     guards::ended(state, cluster, &work, &report);
-    if let Some(tables) = report.result.as_ref().and_then(|result| result.tables.clone()) {
-        state.status.tables = tables;
+    if let Some(result) = &report.result {
+        readers::record(state, &work, result);
     }
     let spec = &state.inputs.operation.spec;
     match work.task() {

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::bandwidth;
 use crate::desired::Endpoint;
+use crate::display::{amount, human_bytes};
 use crate::kinds::datamigrate::{ArchivedObjects, Leg, LegKind, MigratePlan, Requests};
 use crate::kinds::{Link, MigrateVerify, Site, Storage};
 use crate::route::Route;
 use crate::sites::{self, Sites};
 use crate::transfer::{Payload, Traffic};
+use crate::{backends, bandwidth};
 
 /// The objects in a page of a listing.
 const PAGE: u64 = 1000;
@@ -136,14 +137,33 @@ impl Prices<'_> {
         })
     }
 
+    /// The Storages whose prices may apply to a source, the nearest first.
+    fn storages_at<'s>(&'s self, source: &'s Endpoint) -> impl Iterator<Item = &'s Storage> {
+        let is_there = |it: &&Storage| sites::endpoint_of(it).is_some_and(|it| sites::is_same_server(&it, source));
+        self.sites.storage_around(source, "").into_iter().chain(self.sites.storages.values().filter(is_there))
+    }
+
+    /// Enters the fees for reading cold storage classes into a filled plan. Without a price its cost is unknown.
+    #[allow(clippy::cast_precision_loss, reason = "an estimate")]
+    pub(crate) fn add_retrieval(&self, plan: &mut MigratePlan, route: &Route, traffic: &Traffic) {
+        for (source, &bytes) in route.source.endpoints.iter().zip(&traffic.retrieved).filter(|(_, it)| **it > 0) {
+            let what =
+                format!("up to {} of {} are in a storage class with a retrieval fee", human_bytes(bytes), source.uri);
+            let cost =
+                self.storages_at(source).find_map(|it| it.spec.price_per_gb_restored).map(|it| it * bytes as f64 / 1e9);
+            plan.cost = plan.cost.zip(cost).map(|(sum, cost)| sum + cost);
+            match cost {
+                Some(cost) => plan.reasons.push(format!("{what}, which adds {}", amount(cost))),
+                None => plan.unpriced.push(format!("{what}: give a Storage on its server pricePerGbRestored")),
+            }
+        }
+    }
+
     /// Enters the archived objects into a filled plan, and if it `restores` them, their price into its cost.
     #[allow(clippy::cast_precision_loss, reason = "an estimate")]
     pub(crate) fn add_archived(&self, plan: &mut MigratePlan, route: &Route, traffic: &Traffic, restores: bool) {
         for (source, found) in route.source.endpoints.iter().zip(&traffic.archived).filter(|(_, it)| it.requests > 0) {
-            let is_there = |it: &&Storage| sites::endpoint_of(it).is_some_and(|it| sites::is_same_server(&it, source));
-            let mut lists =
-                self.sites.storage_around(source, "").into_iter().chain(self.sites.storages.values().filter(is_there));
-            let cost = lists.find_map(|Storage { spec, .. }| {
+            let cost = self.storages_at(source).find_map(|Storage { spec, .. }| {
                 let parts = [
                     (found.bytes as f64 / 1e9, spec.price_per_gb_restored),
                     (found.requests as f64 / 1e3, spec.price_per_thousand_restores),
@@ -154,6 +174,13 @@ impl Prices<'_> {
             plan.archived = Some(plan.archived.map_or(own, |others| others + own));
             if restores {
                 plan.cost = plan.cost.zip(cost).map(|(sum, cost)| sum + cost);
+            }
+            if restores && backends::store(source.uri.scheme()).is_some_and(|store| store.restores_in_place) {
+                plan.reasons.push(format!(
+                    "restoring moves the objects of {} out of the archive: a fee for early deletion may apply, and a lifecycle \
+                     rule that has archived them does so again unless you pause it",
+                    source.uri
+                ));
             }
             if cost.is_none() {
                 let notes = if restores { &mut plan.unpriced } else { &mut plan.reasons };

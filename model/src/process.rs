@@ -30,6 +30,7 @@ use crate::kinds::{
 use crate::ranking::Candidate;
 use crate::report::{ProcessPhase, ProcessReport};
 use crate::residency::Scope;
+use crate::unlisted;
 use crate::{dependency, lending};
 
 /// How the message of a mount begins whose dataset does not exist.
@@ -105,7 +106,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataProcessStatus) -> Plan {
     }
     let known = dataset.status.clone().unwrap_or_default();
     if known.root.is_none() {
-        return wait(status, "waiting until the dataset's sources are listed".to_owned());
+        return wait(status, unlisted::waiting_message(&known));
     }
     let mut refused = Vec::new();
     let eligible = inputs.ranked.iter().filter(|at| spec.cluster.is_empty() || at.cluster == spec.cluster);

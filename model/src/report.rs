@@ -291,9 +291,15 @@ pub struct PassResult {
     /// The first few directories of Iceberg tables, whose metadata name files by absolute paths.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub iceberg_tables: Vec<String>,
-    /// Only the agent needs this, to decide whether to look for Delta logs.
+    /// Only the agent needs this, to decide whether to read metadata files.
     #[serde(skip)]
-    pub has_delta_tables: bool,
+    pub has_metadata: bool,
+    /// Those of `foreign` that are inside a table or a marked directory.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub foreign_in_tables: Vec<String>,
+    /// What the metadata files have shown that programs would notice after a cutover. Absent if they were not read.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warnings: Option<Vec<String>>,
     /// The first tables that it has checked or relocated, those with a problem first.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tables: Option<Vec<RelocatedTable>>,

@@ -70,7 +70,11 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
         to: &["fluvial-base", "fluvial-proto", "fluvial-runtime"],
         why: "the transfer layer is below the engines that use it",
     },
-    AllowedDependencies { from: "fluvial-iceberg", to: &[], why: "it rewrites bytes, and the agent does its I/O" },
+    AllowedDependencies {
+        from: "fluvial-iceberg",
+        to: &["fluvial-base"],
+        why: "it rewrites bytes, and the agent does its I/O",
+    },
     AllowedDependencies {
         from: "fluvial-backup",
         to: &["fluvial-base", "fluvial-runtime", "fluvial-transfer"],

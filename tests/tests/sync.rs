@@ -11,6 +11,7 @@ mod ownership;
 mod protection;
 mod restore_points;
 mod rules;
+mod tables;
 mod volumes;
 mod writers;
 
@@ -66,7 +67,7 @@ fn sync_plans_limits_deletions_and_leaves_other_files_alone() {
     fs::write(mirror.join("theirs"), "theirs").unwrap();
 
     (0..6).for_each(|n| fs::remove_file(source.join(n.to_string())).unwrap());
-    let plan = run(api, "sync d --to one --dry-run", 0, "the real run would stop: 6 of 10 files");
+    let plan = run(api, "sync d --to one --dry-run", 0, "the real run would stop: 6 of the copy's 10 files");
     assert!(plan.contains("Removed     5") && plan.contains("Bytes:      0"), "{plan}");
     run(api, "sync d --to one --wait", 1, "--max-delete 6");
     assert!(mirror.join("0").exists() && states(api) == ["one mirror Ready"]);

@@ -18,3 +18,10 @@ fn tables_in_folders_are_whole_under_a_follower() {
 fn tables_in_buckets_are_whole_under_a_follower() {
     read_tables_in("buckets");
 }
+
+#[test]
+fn cutovers_relocate_or_name_what_readers_would_miss() {
+    let mut python = script(bed_bin("python-tables"), &["minio"]);
+    let status = python.arg("-B").arg(repo_root().join("tests/table_cutovers.py")).status().unwrap();
+    assert!(status.success(), "table_cutovers.py: {status}");
+}

@@ -113,7 +113,7 @@ pageTest('a plan leads with removals, and a retry clears the failure', '', async
   await visit(page, 'overview');
   await link(panel(page, 'Needs attention'), 'nightly').click();
   await button(page, 'Retry…').click();
-  await shows(panel(page, 'Plan'), /^To remove3 filesTo replace1 file.*The sync would stop3 of 4 files/);
+  await shows(panel(page, 'Plan'), /^To remove3 filesTo replace1 file.*The sync would stop3 of the copy's 4 files/);
   assert.ok(await button(page, 'Start the sync').isDisabled());
   await assertAccessible(page);
   await page.getByLabel('Most files to remove').fill('3');

@@ -1,4 +1,5 @@
-//! Finds absolute paths in the log of a Delta Lake table, as a shallow clone has them. Logs are not rewritten.
+//! Finds what keeps a Delta Lake table from moving: absolute paths, as a shallow clone has them, or a catalog that decides on its
+//! commits. Logs are not rewritten.
 
 use bytes::Bytes;
 use parquet::data_type::ByteArrayType;
@@ -12,20 +13,34 @@ use crate::paths::below;
 const DATA: &str = "add.path";
 const VECTOR: &str = "add.deletionVector.pathOrInlineDv";
 const SIDECAR: &str = "sidecar.path";
+const FEATURES: &str = "protocol.readerFeatures.list.element";
+/// Not a column: stands for a commit that has a time of its own.
+const TIME: &str = "commitInfo.inCommitTimestamp";
+const BY_CATALOG: [&str; 2] = ["catalogManaged", "catalogOwned-preview"];
+
+/// What else a log shows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DeltaLog {
+    /// Whether a commit's time is that of its file, which a bucket sets at the upload.
+    pub uses_file_times: bool,
+}
 
 /// Reads a table's commits and checkpoints, which are at the paths `log`. `root` is the dataset's new URI.
 ///
 /// # Errors
 /// The first path that leads elsewhere, or a file that cannot be read.
-pub fn check_delta(files: &dyn Files, log: &[String], root: &str) -> Result<(), Error> {
+pub fn check_delta(files: &dyn Files, log: &[String], root: &str) -> Result<DeltaLog, Error> {
     // Whatever later checkpoints have is in the first, or in a commit.
     let version = |path: &str| split_name(path).1.split_once(".checkpoint.").map(|(version, _)| version.to_owned());
     let first = log.iter().filter_map(|path| version(path)).min();
     let mut unread: Vec<String> =
         log.iter().filter(|path| version(path).is_none() || version(path) == first).cloned().collect();
+    let mut uses_file_times = false;
     while let Some(path) = unread.pop() {
-        let mut outside = None;
+        let (mut outside, mut has_time, mut is_managed) = (None, false, false);
         let visit = |column: &str, value: &str| {
+            has_time |= column == TIME;
+            is_managed |= column == FEATURES && BY_CATALOG.contains(&value);
             let has_scheme =
                 value.split_once(":/").is_some_and(|(scheme, _)| scheme.chars().all(|c| c.is_ascii_alphanumeric()));
             // An inline vector is text in Z85, which has colons and slashes but no underscore.
@@ -40,15 +55,21 @@ pub fn check_delta(files: &dyn Files, log: &[String], root: &str) -> Result<(), 
         in_file(&path, for_each_path(files.read(&path)?, visit))?;
         if let Some(uri) = outside {
             return Err(Error(format!("its Delta log has the absolute path {uri} in {}", split_name(&path).1)));
+        } else if is_managed {
+            return Err(Error(
+                "a catalog manages its commits, so the copy may lack some and cannot be opened by its path".into(),
+            ));
         }
+        uses_file_times |=
+            !has_time && version(&path).is_none() && path.ends_with(".json") && !path.contains("/_sidecars/");
     }
-    Ok(())
+    Ok(DeltaLog { uses_file_times })
 }
 
 fn for_each_path(data: Bytes, mut visit: impl FnMut(&str, &str)) -> Parsed<()> {
     if data.starts_with(b"PAR1") {
         let file = SerializedFileReader::new(data)?;
-        for column in [DATA, VECTOR, SIDECAR] {
+        for column in [DATA, VECTOR, SIDECAR, FEATURES] {
             for_each_value::<ByteArrayType>(&file, column, |value| {
                 visit(column, value.as_utf8()?);
                 Ok(())
@@ -58,6 +79,11 @@ fn for_each_path(data: Bytes, mut visit: impl FnMut(&str, &str)) -> Parsed<()> {
     }
     for action in serde_json::Deserializer::from_slice(&data).into_iter::<Value>() {
         let action = action?;
+        let features = action["protocol"]["readerFeatures"].as_array().into_iter().flatten();
+        features.filter_map(Value::as_str).for_each(|feature| visit(FEATURES, feature));
+        if action["commitInfo"]["inCommitTimestamp"].is_number() {
+            visit(TIME, "");
+        }
         for column in [DATA, VECTOR, SIDECAR] {
             if let Some(value) = column.split('.').fold(&action, |value, name| &value[name]).as_str() {
                 visit(column, value);

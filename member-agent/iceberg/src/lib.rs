@@ -1,4 +1,4 @@
-//! ⑤ Rewrites the metadata of Iceberg tables for a new location, and finds the Delta Lake tables that cannot move.
+//! ⑤ Rewrites the metadata of Iceberg tables for a new location, and finds what else still needs the old one.
 //!
 //! Iceberg names every file by an absolute path. [`relocate`] writes new position deletes, manifests, manifest lists and a
 //! metadata file, in that order, beside those that were copied. All I/O goes through [`Files`].
@@ -12,11 +12,13 @@ mod delta;
 mod files;
 mod manifests;
 mod metadata;
+mod old_place;
 mod paths;
 
-pub use self::delta::check_delta;
+pub use self::delta::{DeltaLog, check_delta};
 pub use self::files::{Error, Files};
-pub use self::metadata::{Relocated, relocate};
+pub use self::metadata::{Identity, Relocated, identify, relocate};
+pub use self::old_place::{Found, OldPlace, Place};
 
 #[cfg(test)]
 mod tests;

@@ -65,8 +65,16 @@ impl<'a> Metadata<'a> {
     }
 }
 
+/// Whether a name is `UUID.metadata.json`, whose first digits are no version.
+fn is_unnumbered(name: &str) -> bool {
+    name.split('.').next().is_some_and(|stem| stem.split('-').map(str::len).eq([8, 4, 4, 4, 12]))
+}
+
 /// Splits `00007-UUID.metadata.json` or `v7.metadata.json` around its version.
 fn split_version(name: &str) -> (&str, u64, &str) {
+    if is_unnumbered(name) {
+        return ("", 0, name);
+    }
     let (prefix, rest) = name.split_at(usize::from(name.starts_with('v')));
     let (digits, rest) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit()).unwrap_or(rest.len()));
     (prefix, digits.parse().unwrap_or(0), rest)
@@ -74,6 +82,38 @@ fn split_version(name: &str) -> (&str, u64, &str) {
 
 fn version(path: &str) -> u64 {
     split_version(split_name(path).1).1
+}
+
+/// What tells whether a directory of metadata files has been given up for another, by the property `write.metadata.path`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Identity {
+    uuid: String,
+    /// The directory that its newest file was written to. A plain copy of a table has the same.
+    written_to: String,
+    updated_ms: i64,
+}
+
+impl Identity {
+    /// Whether the table has gone on in the other's directory.
+    #[must_use]
+    pub fn is_superseded_by(&self, other: &Self) -> bool {
+        self.uuid == other.uuid
+            && self.updated_ms < other.updated_ms
+            && below(&self.written_to, &other.written_to).as_deref() != Some("")
+    }
+}
+
+/// The identity of the table with these metadata files, or `None` if its highest-numbered one is not that of a table.
+///
+/// # Errors
+/// If that file cannot be read.
+pub fn identify(files: &dyn Files, paths: &[String]) -> Result<Option<Identity>, Error> {
+    let Some(path) = paths.iter().max_by_key(|path| version(path)) else { return Ok(None) };
+    Ok(Metadata::parse(path, &files.read(path)?).ok().map(|metadata| Identity {
+        uuid: metadata.json["table-uuid"].as_str().unwrap_or(path).to_owned(),
+        written_to: metadata.directory(),
+        updated_ms: metadata.json["last-updated-ms"].as_i64().unwrap_or_default(),
+    }))
 }
 
 /// Makes a table live in the dataset at the URI `root`. `paths` are its metadata files.
@@ -110,7 +150,10 @@ fn survey<'a>(
     let (mut candidates, mut relocated) = (Vec::<Metadata<'a>>::new(), Vec::<Relocated>::new());
     // The names that a later file's log has, and the highest version of each table's uuid.
     let (mut superseded, mut highest) = (BTreeSet::new(), HashMap::new());
-    for same in paths.chunk_by(|one, other| version(one) == version(other)) {
+    // Without numbers any file may be current, so all are read.
+    let has_numbers = paths.iter().all(|path| !is_unnumbered(split_name(path).1));
+    let rank = |path: &str| if has_numbers { version(path) } else { 0 };
+    for same in paths.chunk_by(|one, other| rank(one) == rank(other)) {
         for &path in same {
             let (directory, name) = split_name(path);
             if !candidates.is_empty() && (same.len() == 1 || superseded.contains(name)) {
@@ -134,13 +177,14 @@ fn survey<'a>(
             }
             let log = json["metadata-log"].as_array().into_iter().flatten();
             superseded.extend(log.filter_map(|entry| Some(split_name(entry["metadata-file"].as_str()?).1.to_owned())));
-            if *highest.entry(json["table-uuid"].to_string()).or_insert(version(path)) == version(path) {
+            if *highest.entry(json["table-uuid"].to_string()).or_insert(rank(path)) == rank(path) {
                 candidates.push(metadata);
                 candidates.sort_by_key(|it| std::cmp::Reverse(it.json["last-updated-ms"].as_i64()));
                 candidates.truncate(MAX_CANDIDATES);
             }
         }
     }
+    candidates.retain(|it| !superseded.contains(split_name(it.path).1));
     // After an undone cutover, the source may have gone on from what was relocated.
     relocated.retain(|done| !superseded.contains(&done.from));
     // If the file that was relocated has been cleaned up, older ones must not take its place.
@@ -177,6 +221,7 @@ fn rewrite(files: &dyn Files, mut metadata: Metadata<'_>, version: u64, root: &s
     rewrite_snapshots(&mut Rewriter::new(files, &mapping), json)?;
 
     let path = match split_version(name) {
+        _ if is_unnumbered(name) => format!("{directory}{version:05}-{name}"),
         ("", _, rest) => format!("{directory}{version:05}{rest}"),
         (prefix, _, rest) => format!("{directory}{prefix}{version}{rest}"),
     };

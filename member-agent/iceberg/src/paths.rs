@@ -3,18 +3,23 @@
 //! The old place is taken from the table itself. Its writers may have known the source by another name than Fluvial does: another
 //! scheme, a link, or a mount point in a container.
 
+use fluvial_base::backends::{self, DefaultServer, Store};
+
 use crate::files::{Error, split_name};
 
 /// The kind of store, the bucket or host, and the names of a location, however it is spelt.
 fn components(uri: &str) -> Vec<&str> {
     let (scheme, rest) = uri.split_once(':').filter(|(scheme, _)| !scheme.contains('/')).unwrap_or(("file", uri));
     let (host, path) = rest.strip_prefix("//").map_or(("", rest), |rest| rest.split_once('/').unwrap_or((rest, "")));
-    let store = match scheme {
-        "s3a" | "s3n" => ["s3", host],
-        "gcs" => ["gs", host],
-        "abfs" | "abfss" | "wasb" | "wasbs" => ["abfss", host.split('.').next().unwrap_or(host)],
-        "file" if host == "localhost" => [scheme, ""],
-        _ => [scheme, host],
+    let has_scheme = |store: &Store| store.engine_schemes.contains(&scheme);
+    let store = match backends::ALL.iter().filter_map(|backend| backend.store).find(has_scheme) {
+        // Such a store has several hosts for one account.
+        Some(Store { engine_schemes, default_server: DefaultServer::OfAccount(_), .. }) => {
+            [engine_schemes[0], host.split('.').next().unwrap_or(host)]
+        }
+        Some(store) => [store.engine_schemes[0], host],
+        None if (scheme, host) == ("file", "localhost") => [scheme, ""],
+        None => [scheme, host],
     };
     store.into_iter().chain(names(path)).collect()
 }

@@ -272,3 +272,16 @@ fn absolute_paths_in_a_delta_log_are_found() {
         assert_eq!(check_delta(&tree, &log, NEW).is_ok(), can_move, "{add}");
     }
 }
+
+#[test]
+fn a_delta_log_shows_a_catalog_and_whether_commits_have_times() {
+    let check = |action: Json| {
+        let (tree, log) = (Tree::default(), ["_delta_log/0.json".to_owned()]);
+        tree.put(&log[0], action.to_string());
+        check_delta(&tree, &log, NEW).map(|log| log.uses_file_times)
+    };
+    assert_eq!(check(json!({ "commitInfo": { "timestamp": 1 } })), Ok(true));
+    assert_eq!(check(json!({ "commitInfo": { "inCommitTimestamp": 1 } })), Ok(false));
+    assert_eq!(check(json!({ "protocol": { "readerFeatures": ["deletionVectors"] } })), Ok(true));
+    assert!(check(json!({ "protocol": { "readerFeatures": ["catalogManaged"] } })).unwrap_err().0.contains("catalog"));
+}

@@ -9,8 +9,16 @@ use std::ops::ControlFlow;
 use std::sync::{Once, PoisonError, RwLock};
 
 use fluvial_base::manifest::{Digest, Item, ReadError, RelativePath};
+use serde::{Deserialize, Serialize};
 
 use crate::tree::Tree;
+
+/// What a mount does differently because it is a volume of pods. Its directories follow the dataset, and it stays without an agent.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PodVolume {
+    /// The pods' `fsGroup`, which owns and may read every entry.
+    pub fs_group: Option<u32>,
+}
 
 /// Set in the numbers of these directories, and in no number that has a version.
 const MARK: u64 = 1 << 63;

@@ -18,6 +18,7 @@ use fluvial_base::causes::chain;
 use fluvial_base::manifest::{RelativePath, Root};
 use fluvial_base::usage::Consumer;
 use fluvial_engine::{Contents, Engine, EngineError};
+use fluvial_transfer::table_formats::metadata::is_hint;
 use futures::FutureExt as _;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
@@ -480,6 +481,13 @@ impl Connection {
 
     async fn open(&self, request: u64, root: Root, path: &RelativePath) -> Result<(), EngineError> {
         let open = self.of_version(root, || self.engine.open(&self.slot.uid, root, path)).await?;
+        // A table's readers do without a hint that is missing, but not with one that they can open and not read.
+        if is_hint(path)
+            && let Contents::Filling(_, filling) = &open.contents
+            && let Err(EngineError::SourceDiffers { path, .. }) = filling.fill(0, 1).await
+        {
+            return Err(EngineError::NotFound { root, path });
+        }
         let (opened, file) = match &open.contents {
             Contents::Complete(file) => (OpenedAs::Complete, Some(file.clone())),
             Contents::Filling(file, _) => (OpenedAs::Filling, Some(file.clone())),

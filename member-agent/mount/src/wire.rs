@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use tokio_seqpacket::UnixSeqpacket;
 use tokio_seqpacket::ancillary::{AncillaryMessageReader, AncillaryMessageWriter, OwnedAncillaryMessage};
 
+pub use crate::directories::PodVolume;
 use crate::fs::Mode;
 use crate::tree::ShownVersion;
 use crate::write::spec::{StagingSpec, WriteTargetSpec};
@@ -37,13 +38,6 @@ pub struct NumberedVersion {
     /// The version.
     #[serde(flatten)]
     pub shown: ShownVersion,
-}
-
-/// What a mount does differently because it is a volume of pods. Its directories follow the dataset, and it stays without an agent.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PodVolume {
-    /// The pods' `fsGroup`, which owns and may read every entry.
-    pub fs_group: Option<u32>,
 }
 
 /// The newest of a mount's versions, as many as fit into a message. A mount may see thousands.

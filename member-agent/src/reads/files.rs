@@ -21,6 +21,7 @@ use fluvial_mount::usage::Counter;
 use fluvial_proto::v1::{CheckStorage, ReadFile};
 use fluvial_runtime::failover::{Health, PATIENCE, first_success};
 use fluvial_transfer::BlockStore;
+use fluvial_transfer::table_formats::metadata::is_hint;
 use quick_cache::sync::Cache;
 use serde::de::DeserializeOwned;
 use tokio::sync::OnceCell;
@@ -330,8 +331,17 @@ impl Reader {
         matches!(self.contents(), Some(Contents::Complete(_)))
     }
 
-    /// Reads exactly this range.
+    /// Reads exactly this range. A table's hint that has been replaced counts as missing, so that its readers do without it.
     pub(super) async fn read(&self, range: Range<u64>) -> Result<Bytes, ReadError> {
+        self.read_nearest(range).await.map_err(|error| match error {
+            ReadError::Failed(problem) if problem.reason == Problem::SOURCE_CHANGED && is_hint(&self.path) => {
+                ReadError::NotFound(problem.message)
+            }
+            error => error,
+        })
+    }
+
+    async fn read_nearest(&self, range: Range<u64>) -> Result<Bytes, ReadError> {
         if range.is_empty() {
             return Ok(Bytes::new());
         }

@@ -20,6 +20,7 @@ mod gates;
 mod kept;
 mod migrate;
 mod mount;
+mod old_place;
 mod process;
 mod reads;
 mod relay;

@@ -1,7 +1,8 @@
 //! Turns the messages of SQS queues into paths.
 //!
 //! A queue gives each message to one reader, so whichever source receives it passes it to all in this process that read that
-//! queue under the same identity. A message that concerns none of them stays for other agents.
+//! queue under the same identity. A message that concerns none of them stays for other agents, except in a
+//! FIFO queue, where it would hold up the later ones.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
@@ -38,7 +39,8 @@ impl Subscriber {
     pub(crate) async fn pull(&self, wait_seconds: u64) -> Result<bool, QueueError> {
         let mut messages = self.queue.receive(wait_seconds).await?;
         let has_any = !messages.is_empty();
-        messages.retain(|message| self.hand_out(message) || message.deliveries >= MAX_DELIVERIES);
+        messages
+            .retain(|message| self.hand_out(message) || message.deliveries >= MAX_DELIVERIES || self.queue.is_fifo());
         self.queue.delete(&messages).await.map(|()| has_any)
     }
 

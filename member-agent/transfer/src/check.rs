@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
+use fluvial_base::backends;
 use fluvial_base::causes::chain;
 use fluvial_base::manifest::{Digest, File, RelativePath};
 use fluvial_base::storage_check::{CheckReport, CheckedCall, Outcome};
@@ -46,7 +47,7 @@ pub fn check(location: &Location) -> BoxFuture<'_, Result<CheckReport, TransferE
             uploads: Vec::new(),
         };
         check.run().await;
-        if ["s3", "cos", "obs", "gs", "oss"].contains(&scheme) {
+        if backends::store(scheme).is_some_and(|store| store.finds_uploads) {
             check.find_upload().await;
         } else {
             check.supports(Call::FindUploads, false);
@@ -137,6 +138,9 @@ impl Check<'_> {
         let put = || backend.put(&path, &file, &plain, DATA);
         if let Some(written) = self.attempt(Call::Write, Some(&path), put()).await {
             self.supports(Call::Checksums, written.checked);
+            if let Some(bucket) = backend.as_bucket() {
+                self.attempt(Call::Write, None, bucket.check_storage_class(false)).await;
+            }
             let tag = self.attempt(Call::Replace, None, put()).await.unwrap_or(written).tag;
             if self.read(&path, &tag).await {
                 let copy = self.path("copy");
@@ -193,9 +197,13 @@ impl Check<'_> {
         let kept = self.attempt(Call::Metadata, None, backend.attributes(&path)).await?;
         self.supports(Call::Metadata, (&kept.content_type, &kept.metadata) == (&sent.content_type, &sent.metadata));
         if dropped.is_none() {
-            // S3 does not even show the number of tags to those who may not read them.
-            let outcome = if kept.tags == sent.tags { Outcome::Ok } else { Outcome::Denied };
-            self.results.push((Call::ReadTags, outcome, kept.unread.unwrap_or_default()));
+            if kept.tags == sent.tags {
+                self.supports(Call::ReadTags, true);
+            // S3 does not even show the number of tags to those who may not read them, so only asking for them tells.
+            } else if !self.attempt(Call::ReadTags, None, backend.as_bucket()?.has_tags(&path)).await? {
+                self.supports(Call::WriteTags, false);
+                self.supports(Call::ReadTags, false);
+            }
         }
         Some(())
     }

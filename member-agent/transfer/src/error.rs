@@ -379,7 +379,9 @@ impl TransferError {
             ["KeyTooLong", "ObjectName", "ResourceName", "TooLarge", "AsDirectory", "ParentIsObject"];
         match self {
             Self::BadEntry { .. } => true,
-            Self::Refused { code, .. } => ["NotADirectory", "DirectoryNotEmpty"].contains(&code.as_str()),
+            Self::Refused { code, .. } => {
+                ["NotADirectory", "DirectoryNotEmpty", "BlobArchived"].contains(&code.as_str())
+            }
             Self::Server { status: 400..=499, code, .. } => CODES.iter().any(|part| code.contains(part)),
             Self::Io { source, .. } => {
                 matches!(

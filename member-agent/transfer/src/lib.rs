@@ -39,7 +39,7 @@ pub mod scan;
 mod signals;
 pub mod sqs;
 pub mod survey;
-mod table_formats;
+pub mod table_formats;
 
 pub use blocks::BlockStore;
 pub use copy::{CopyContext, CopyJob, CopyReport, Phase, Progress, Verify, copy, discard};

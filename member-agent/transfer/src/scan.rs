@@ -4,6 +4,8 @@
 //! notifications lists only their keys. Contents are read only of a file whose tag has changed while its size and time have
 //! not: its digest makes that a new version.
 
+mod tables;
+
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,8 +19,9 @@ use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-use crate::backend::local::blocking;
+use crate::backend::local::{EXACT, blocking};
 use crate::backend::{Detail, Tag};
+use crate::copy::tables::Tables;
 use crate::digest::read_digest;
 use crate::first_scan::FirstScan;
 use crate::flow::{End, Flow, Limits, Step};
@@ -107,7 +110,10 @@ async fn run(mounts: &[OpenMount], blocks: BlockStore, history: ScanHistory) -> 
         let listed = listed.clone();
         first.announce(blocking(move || listed.sums()).await?, began.elapsed()).await;
     }
+    let tables = Tables::present_in(&listed)?;
     let described = scanner.describe_all(listed, false).await?;
+    let scanner = Scanner { first: None, ..scanner };
+    Box::pin(scanner.complete_tables(scratch.path(), tables, &described)).await?;
     let previous = scanner.previous;
     blocking(move || {
         let mut known = previous.as_ref().map(Rows::of);
@@ -186,13 +192,12 @@ impl Scanner<'_> {
     ) -> Result<Option<Scan>, TransferError> {
         let (Some(kept), Some((root, prefixes))) = (self.previous.clone(), &history.changes) else { return Ok(None) };
         let Some(before) = kept.kept_as(&root.to_string()) else { return Ok(None) };
-        let prefixes = disjoint(prefixes, self.mounts);
-        let fresh = match kept.list_prefixes(&scratch.join("changed"), self.mounts, &prefixes).await {
-            Ok(Some(fresh)) => self.describe_all(fresh, true).await?,
-            Err(error) if error.is_transient() => return Err(error),
-            // A policy may allow only the source's own prefix.
-            Ok(None) | Err(_) => return Ok(None),
+        let Some((prefixes, fresh)) = Box::pin(self.list_changes(scratch, &kept, prefixes)).await? else {
+            return Ok(None);
         };
+        let tables = Tables::present_in(&fresh)?;
+        let fresh = self.describe_all(fresh, true).await?;
+        Box::pin(self.complete_tables(scratch, tables, &fresh)).await?;
         let (mounts, history, blocks) = (self.mounts.to_vec(), history.clone(), blocks.clone());
         blocking(move || {
             let (mut rows, mut has_rewrites) = (Rows::of(&fresh), false);
@@ -209,6 +214,30 @@ impl Scanner<'_> {
             Ok(Some(Scan { has_rewrites, ..patched(&listing, before, &history, &blocks)? }))
         })
         .await
+    }
+
+    /// Lists the reported prefixes, and returns them. They then cover each table with a commit among them, whose data may be reported later.
+    async fn list_changes(
+        &self,
+        scratch: &Path,
+        kept: &Listing,
+        reported: &[String],
+    ) -> Result<Option<(Vec<String>, Listing)>, TransferError> {
+        let list = async |name: &str, prefixes: Vec<String>| match kept
+            .list_prefixes(&scratch.join(name), self.mounts, &prefixes)
+            .await
+        {
+            Err(error) if error.is_transient() => Err(error),
+            // A policy may allow only the source's own prefix.
+            listed => Ok(listed.ok().flatten().map(|fresh| (prefixes, fresh))),
+        };
+        let Some((prefixes, fresh)) = list("changed", disjoint(reported, self.mounts)).await? else { return Ok(None) };
+        let tables = Tables::present_in(&fresh)?.outermost_versioned();
+        if tables.is_empty() {
+            return Ok(Some((prefixes, fresh)));
+        }
+        let whole = tables.iter().map(|table| if table.is_root() { String::new() } else { format!("{table}{EXACT}") });
+        list("tables", disjoint(&prefixes.into_iter().chain(whole).collect::<Vec<_>>(), self.mounts)).await
     }
 
     /// Gives the entries of a listing all their metadata, and their revisions for tags.

@@ -59,6 +59,12 @@ fn region_of(url: &Url) -> Option<&str> {
 }
 
 impl Queue {
+    /// Whether a message that is not deleted holds up the later ones of its group.
+    #[must_use]
+    pub fn is_fifo(&self) -> bool {
+        self.url.path().ends_with(".fifo")
+    }
+
     /// Opens the queue without contacting it.
     ///
     /// # Errors

@@ -1,24 +1,37 @@
-//! The table formats that mirrors know, and the order in which their commits are written. Only names are looked at.
+//! The table formats that scans and mirrors know. Only names are looked at.
 //!
 //! A commit is a file that makes others visible to readers. Everything else below a table's directory is its data.
+
+pub mod metadata;
+pub(crate) mod order;
 
 use std::cmp::Reverse;
 
 use fluvial_base::manifest::RelativePath;
 
-/// What a commit is to its readers, in the order of writing. The numbers are versions of the table.
+/// What a commit is to its readers, in the usual order of writing. The numbers are versions of the table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Role {
     /// Describes the whole table. The newest goes first, since the data of older ones may have been vacuumed.
     Snapshot(Reverse<u64>),
     /// Describes a change, and needs all those since the last snapshot.
-    Log(u64),
+    Log(u128),
     /// Repeats what the log says.
     Summary,
     /// Names a version, and is replaced.
     Pointer,
     /// Says that whatever is in its directory is complete.
     Marker,
+}
+
+impl Role {
+    pub(crate) fn version(self) -> Option<u128> {
+        match self {
+            Self::Snapshot(Reverse(version)) => Some(version.into()),
+            Self::Log(version) => Some(version),
+            Self::Summary | Self::Pointer | Self::Marker => None,
+        }
+    }
 }
 
 pub(crate) struct Format {
@@ -32,15 +45,19 @@ pub(crate) struct Format {
 
 pub(crate) const DELTA: &str = "Delta Lake";
 pub(crate) const ICEBERG: &str = "Iceberg";
+pub(crate) const HUDI: &str = "Hudi";
+pub(crate) const LANCE: &str = "Lance";
 pub(crate) const MARKED: &str = "marked directory";
 
-static FORMATS: [Format; 8] = [
+static FORMATS: [Format; 9] = [
     Format { name: DELTA, directories: &[&["_delta_log"]], role: delta, requires: None },
     Format { name: ICEBERG, directories: &[&["metadata"]], role: iceberg, requires: None },
-    Format { name: "Hudi", directories: &[&[".hoodie"], &[".hoodie", "timeline"]], role: hudi, requires: None },
-    Format { name: "Lance", directories: &[&["_versions"]], role: lance, requires: None },
+    // The property `write.metadata.path` can put it anywhere. The directory then stands for the table.
+    Format { name: ICEBERG, directories: &[&[]], role: iceberg_elsewhere, requires: None },
+    Format { name: HUDI, directories: &[&[".hoodie"], &[".hoodie", "timeline"]], role: hudi, requires: None },
+    Format { name: LANCE, directories: &[&["_versions"]], role: lance, requires: None },
     Format {
-        name: "Lance",
+        name: LANCE,
         directories: &[&["_refs", "*"]],
         role: |name| name.ends_with(".json").then_some(Role::Pointer),
         requires: Some("_versions"),
@@ -70,9 +87,9 @@ fn delta(name: &str) -> Option<Role> {
         return Some(Role::Pointer);
     }
     let (version, rest) = name.split_once('.')?;
-    let version = version.parse().ok()?;
+    let version: u64 = version.parse().ok()?;
     match rest.split('.').collect::<Vec<_>>()[..] {
-        ["json"] => Some(Role::Log(version)),
+        ["json"] => Some(Role::Log(version.into())),
         ["checkpoint", .., "parquet" | "json"] => Some(Role::Snapshot(Reverse(version))),
         ["crc"] | [_, "compacted", "json"] => Some(Role::Summary),
         _ => None,
@@ -83,16 +100,41 @@ fn iceberg(name: &str) -> Option<Role> {
     if name == "version-hint.text" {
         return Some(Role::Pointer);
     }
-    let stem = name.trim_end_matches(".gz").strip_suffix(".metadata.json")?;
-    let version = stem.trim_start_matches('v').split(['-', '.']).next()?;
+    let stem = iceberg_stem(name)?;
+    let version = if is_uuid(stem) { "0" } else { stem.trim_start_matches('v').split(['-', '.']).next()? };
     Some(Role::Snapshot(Reverse(version.parse().ok()?)))
+}
+
+fn iceberg_stem(name: &str) -> Option<&str> {
+    Some(name.trim_end_matches(".gz").strip_suffix(".metadata.json")?.trim_end_matches(".gz"))
+}
+
+fn is_uuid(text: &str) -> bool {
+    text.len() == 36 && text.split('-').map(str::len).eq([8, 4, 4, 4, 12])
+}
+
+/// Only the names that Iceberg's own writers choose, since other programs name files `*.metadata.json` too.
+fn iceberg_elsewhere(name: &str) -> Option<Role> {
+    let stem = iceberg_stem(name)?;
+    let is_usual =
+        is_uuid(stem) || stem.split_once('-').is_some_and(|(_, rest)| is_uuid(rest)) || stem.starts_with('v');
+    if is_usual { iceberg(name) } else { None }
 }
 
 /// Completed instants. From Hudi 1.0 on, the time of completion follows that of the request.
 fn hudi(name: &str) -> Option<Role> {
+    const DIGITS: usize = 36;
     let (times, action) = name.split_once('.')?;
-    let time = times.rsplit('_').next()?.parse().ok()?;
+    let time = times.rsplit('_').next().filter(|time| (1..=DIGITS).contains(&time.len()))?;
+    // Hudi compares instants as text, and appends digits to make those of compactions. Zeros at the end keep that order.
+    let time = format!("{time:0<DIGITS$}").parse().ok()?;
     (action != "inflight" && action.bytes().all(|byte| byte.is_ascii_lowercase())).then_some(Role::Log(time))
+}
+
+/// What a completed instant of Hudi has in common with the files that requested and began it: its directory and time of request.
+pub(crate) fn hudi_request(path: &RelativePath) -> (&str, &str) {
+    let (directory, name) = split_last(path.as_str());
+    (directory, name.split(['.', '_']).next().unwrap_or(name))
 }
 
 fn lance(name: &str) -> Option<Role> {
@@ -139,6 +181,12 @@ fn split_last(path: &str) -> (&str, &str) {
     path.rsplit_once('/').unwrap_or(("", path))
 }
 
+/// For a commit that makes a version, the directory of its table.
+#[must_use]
+pub fn table_of_commit(path: &RelativePath) -> Option<RelativePath> {
+    Commit::at(path).filter(|commit| commit.role.version().is_some()).map(|commit| commit.table)
+}
+
 /// Parses the directory of a valid path, which is empty for the root.
 pub(crate) fn table_path(directory: &str) -> RelativePath {
     RelativePath::parse(directory).unwrap_or_else(|_| RelativePath::root())
@@ -149,28 +197,4 @@ pub(crate) fn is_temporary(below: &str) -> bool {
     below.split('/').any(|name| name == "_temporary" || name.starts_with(".tmp"))
         || below.ends_with(".tmp")
         || below.rsplit_once('#').is_some_and(|(_, number)| number.parse::<u32>().is_ok())
-}
-
-/// This many snapshots of a table go one by one, for readers that probe upwards from a hint. Older ones go together.
-const ORDERED_SNAPSHOTS: usize = 32;
-
-/// Groups commits into waves that are written one after the other, and removed in reverse. Tables of one depth share their
-/// waves, and come before those that enclose them.
-pub(crate) fn waves(mut commits: Vec<(RelativePath, Commit)>) -> Vec<Vec<RelativePath>> {
-    commits.sort_by(|(_, one), (_, other)| (&one.table, one.role).cmp(&(&other.table, other.role)));
-    let mut waves = std::collections::BTreeMap::<_, Vec<_>>::new();
-    for table in commits.chunk_by(|(_, one), (_, other)| one.table == other.table) {
-        let snapshot = if let Role::Snapshot(Reverse(version)) = table[0].1.role { Some(version) } else { None };
-        let (mut wave, mut previous) = (0, table[0].1.role);
-        for (path, commit) in table {
-            let is_together = match (previous, commit.role) {
-                (Role::Snapshot(_), Role::Snapshot(_)) if wave >= ORDERED_SNAPSHOTS => true,
-                (Role::Log(_), Role::Log(version)) => Some(version) <= snapshot,
-                (previous, role) => previous == role,
-            };
-            (wave, previous) = (wave + usize::from(!is_together), commit.role);
-            waves.entry((Reverse(commit.table.depth()), wave)).or_default().push(path.clone());
-        }
-    }
-    waves.into_values().collect()
 }

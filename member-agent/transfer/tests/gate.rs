@@ -7,6 +7,7 @@ use fluvial_base::claim::{Claim, Fleet, Token};
 use fluvial_transfer::gate::{Comparison, Neighbour, Reach};
 use fluvial_transfer::{CopyContext, Gate, Intent, Location, TransferError, copy};
 
+use crate::support::proxy::{Act, Proxy};
 use crate::support::sshd::Sshd;
 use crate::support::*;
 
@@ -145,4 +146,22 @@ async fn journal_is_the_witness_of_a_mirror_that_fills_its_storage() {
     }
     assert_eq!(fs::read_to_string(bench.path("storage/file")).unwrap(), "new");
     assert_eq!(fs::read_dir(bench.path("storage")).unwrap().count(), 1, "it has the user's files alone");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn claim_is_replaced_on_a_store_that_refuses_a_quoted_etag_or_any() {
+    let minio = Minio::start();
+    for (prefix, refuses_any) in [("quoted", false), ("any", true)] {
+        let proxy = Proxy::start(minio.port, move |asked| match asked.value("if-match") {
+            Some(etag) if asked.method == "PUT" && (refuses_any || etag.starts_with('"')) => {
+                Act::Reply(412, "<Error><Code>PreconditionFailed</Code></Error>".to_owned())
+            }
+            _ => Act::Pass,
+        });
+        let (storage, bench) = (minio.location_at(proxy.port, prefix), Bench::new());
+        for counter in 1..=3 {
+            assert!(!is_refused(gate(&bench, &storage, token("ours", "a", counter))).await, "{prefix}");
+        }
+        assert!(is_refused(gate(&Bench::new(), &storage, token("ours", "a", 2))).await, "{prefix}");
+    }
 }

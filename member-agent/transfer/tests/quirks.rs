@@ -1,5 +1,6 @@
 //! Real-world server quirks: lost responses, timeouts, narrow policies, other dialects, and entries that vanish.
 
+mod losses;
 mod services;
 
 use std::collections::HashSet;

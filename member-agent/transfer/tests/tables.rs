@@ -139,7 +139,7 @@ impl Lake {
 #[tokio::test(flavor = "multi_thread")]
 async fn commits_arrive_after_their_data_and_leave_before_it() {
     for order in [
-        "+z +_delta_log/9.checkpoint.parquet +_delta_log/9.json +_delta_log/10.json +_delta_log/10.crc +_delta_log/_last_checkpoint",
+        "+z +_delta_log/9.json +_delta_log/9.checkpoint.parquet +_delta_log/10.json +_delta_log/10.crc +_delta_log/_last_checkpoint",
         "+t/metadata/x.avro +t/metadata/v2.metadata.json +t/metadata/00001-a.gz.metadata.json +t/metadata/version-hint.text",
         "+t/.hoodie/timeline/5.inflight +t/.hoodie/metadata/.hoodie/9.deltacommit +t/.hoodie/timeline/2_3.commit +t/.hoodie/timeline/1_4.commit",
         "+t/z +t/_versions/18446744073709551613.manifest +t/_versions/18446744073709551614.manifest +t/_refs/tags/a.json",
@@ -154,6 +154,9 @@ async fn commits_arrive_after_their_data_and_leave_before_it() {
         assert_eq!(idle.iceberg_tables.concat(), if order.contains("avro") { "t" } else { "" });
         let reverse = order.rsplit(' ').collect::<Vec<_>>().join(" ").replace('+', "-");
         lake.change(&reverse);
+        // A checkpoint goes after its commit, so that what is left can be read.
+        let reverse =
+            reverse.replace("9.checkpoint.parquet -_delta_log/9.json", "9.json -_delta_log/9.checkpoint.parquet");
         assert_eq!(lake.sync().await, reverse);
     }
 }
@@ -298,4 +301,74 @@ async fn a_watch_that_has_reported_one_path_of_a_table_keeps_the_order() {
         assert_eq!(lake.steps(), steps);
     }
     assert_eq!(lake.sync().await, "+unreported");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_delta_log_is_continued_without_a_gap_and_checkpoints_follow_their_commits() {
+    let lake = Lake::synced("+_delta_log/0.json").await;
+    lake.change("+_delta_log/1.json +_delta_log/2.json +_delta_log/2.checkpoint.parquet +_delta_log/3.json");
+    assert_eq!(
+        lake.sync().await,
+        "+_delta_log/1.json +_delta_log/2.json +_delta_log/3.json +_delta_log/2.checkpoint.parquet"
+    );
+
+    // The source has cleaned up commits that the mirror never had.
+    lake.change("+_delta_log/8.json +_delta_log/9.json +_delta_log/9.checkpoint.parquet +_delta_log/10.json");
+    assert_eq!(
+        lake.sync().await,
+        "+_delta_log/9.json +_delta_log/9.checkpoint.parquet +_delta_log/8.json +_delta_log/10.json"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn hudis_instants_are_ordered_as_text_and_archived_as_hudi_does_it() {
+    const TIME: &str = ".hoodie/2026010100000000";
+    let spelt = |steps: &str| steps.replace('T', TIME);
+    let lake = Lake::synced(&spelt("+T1.commit.requested +T1.commit +T1001.commit +T2.commit +T3.commit")).await;
+    assert_eq!(lake.steps(), spelt("+T1.commit.requested +T1.commit +T1001.commit +T2.commit +T3.commit"));
+    let archived = spelt("-T1.commit.requested -T1.commit -T1001.commit -T2.commit");
+    lake.change(&archived);
+    assert_eq!(lake.sync().await, archived);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_foreign_commit_stops_its_table_and_goes_before_any_write() {
+    Lake::both_ways("+t/a +t/_delta_log/0.json", async |lake| {
+        for path in ["t/theirs", "t/_delta_log/1.json", "t/_delta_log/2.json", "beside"] {
+            write(&lake.bench.path("mirror"), path, &[7; 99], 0o644, 1);
+        }
+        lake.change("+t/b +t/_delta_log/1.json +other");
+        let report = lake.pass(&[]).await;
+        assert_eq!((report.is_complete(), report.changes.stopped_tables, &*lake.steps()), (false, 1, "+other"));
+
+        let rules = MirrorRules { delete_foreign: true, ..MirrorRules::default() };
+        let job = CopyJob { mode: Mode::Mirror { previous: Some(report.root), rules }, ..lake.job() };
+        let report = lake.run(job, lake.bench.context(), |_, _| true).await.unwrap();
+        assert_eq!(lake.steps(), "-t/_delta_log/2.json +t/b +t/_delta_log/1.json -t/theirs");
+        assert_eq!(
+            (report.is_complete(), report.changes.removed_foreign, &report.foreign[..]),
+            (true, 2, &["beside".to_owned()][..])
+        );
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_scan_has_the_data_of_each_commit_that_it_has() {
+    let lake = Lake::synced("+t/a +t/_delta_log/1.json").await;
+    let (changed, listings) = (lake.clone(), AtomicUsize::new(0));
+    let hook = move |call: &str| {
+        if call == "list" {
+            // Each listing has missed the data of its newest commit.
+            let changes = ["", "+t/b +t/_delta_log/2.json", "+t/c +t/_delta_log/3.json"];
+            changed.change(changes[listings.fetch_add(1, Ordering::SeqCst)]);
+        }
+        true
+    };
+    let backend = Arc::new(hooked(local(&lake.bench.path("source")).open().unwrap(), Arc::new(hook)));
+    let (mounts, blocks) = ([OpenMount { path: RelativePath::root(), backend }], lake.bench.blocks());
+    let scanned = fluvial_transfer::scan::scan(&mounts, &blocks, Default::default(), Default::default()).await.unwrap();
+    let entries = fluvial_base::manifest::walk(scanned.root, blocks.getter()).map(Result::unwrap);
+    let files: Vec<_> = entries.filter(|(_, entry)| !entry.is_directory()).map(|(path, _)| path.to_string()).collect();
+    assert_eq!(files, ["t/_delta_log/1.json", "t/_delta_log/2.json", "t/a", "t/b", "t/c"]);
 }

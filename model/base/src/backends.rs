@@ -9,10 +9,13 @@ mod row;
 mod table;
 
 pub use self::capabilities::{Capabilities, ContentTags, Layout};
-pub use self::row::{Authority, Backend, BackendOption, BucketRule, OtherOptions, Secrecy, Writes};
+pub use self::row::{
+    Authority, Backend, BackendOption, BucketRule, DefaultServer, OtherOptions, Permissions, Secrecy, Store, Writes,
+};
 pub use self::table::{
     ABFS, ALL, AZBLOB, COS, FILE, GS, HF, HTTP, HTTPS, OBS, OSS, PVC, QUEUE_OPTION, S3, SFTP, WEBHDFS,
 };
+pub(crate) use self::table::{AWS_SERVER, AZURE_DOMAIN, GOOGLE_SERVER};
 
 /// OpenDAL's name for `sse_customer_key`. No backend reads it, but its value is a key all the same.
 const FOREIGN_SECRET: &str = "server_side_encryption_customer_key";
@@ -21,6 +24,12 @@ const FOREIGN_SECRET: &str = "server_side_encryption_customer_key";
 #[must_use]
 pub fn find(scheme: &str) -> Option<&'static Backend> {
     ALL.iter().find(|backend| backend.scheme == scheme || backend.aliases.contains(&scheme))
+}
+
+/// What the object store of a scheme has.
+#[must_use]
+pub fn store(scheme: &str) -> Option<Store> {
+    find(scheme)?.store
 }
 
 /// The backend that a URI names, whether or not the rest of it is valid.

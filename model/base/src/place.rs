@@ -9,12 +9,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::backends::{self, Authority};
-
-/// The servers of clouds whose bucket names are global, whatever the region's address.
-const AWS: &str = "amazonaws.com";
-const GOOGLE: &str = "storage.googleapis.com";
-const AZURE: &str = ".blob.core.windows.net";
+use crate::backends::{self, AWS_SERVER, AZURE_DOMAIN, Authority, DefaultServer, GOOGLE_SERVER};
 
 /// The kinds of stores that Fluvial writes to.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
@@ -109,23 +104,26 @@ pub fn is_within(path: &str, above: &str) -> bool {
 }
 
 fn is_cloud(server: &str) -> bool {
-    [AWS, GOOGLE].contains(&server) || server.ends_with(AZURE)
+    [AWS_SERVER, GOOGLE_SERVER].contains(&server) || server.ends_with(AZURE_DOMAIN)
 }
 
 /// The server that the options of a bucket's location choose. Empty if a Secret does, whose value only agents know, and for
 /// other stores.
 #[must_use]
 pub fn server(uri: &str, options: &BTreeMap<String, String>, is_secret: impl Fn(&str) -> bool) -> String {
-    let is_bucket = backends::of_uri(uri).is_some_and(|backend| matches!(backend.authority, Authority::Bucket(_)));
+    let bucket = backends::of_uri(uri).filter(|backend| matches!(backend.authority, Authority::Bucket(_)));
+    let Some((scheme, store)) = bucket.and_then(|backend| Some((backend.scheme, backend.store?))) else {
+        return String::new();
+    };
     let option = |key: &str| options.get(key).filter(|value| !value.is_empty());
-    let scheme = backends::of_uri(uri).map_or("", |backend| backend.scheme);
-    match (option("endpoint"), scheme) {
-        _ if !is_bucket || is_secret("endpoint") || is_secret("connection_string") => String::new(),
+    match (option("endpoint"), store.default_server) {
+        _ if is_secret("endpoint") || is_secret("connection_string") => String::new(),
         (Some(endpoint), _) => canonical_server(endpoint),
-        (None, "s3") => AWS.to_owned(),
-        (None, "gs") => GOOGLE.to_owned(),
-        (None, "azblob") => option("account_name").map(|account| format!("{account}{AZURE}")).unwrap_or_default(),
-        (None, scheme) => scheme.to_owned(),
+        (None, DefaultServer::Host(host)) => host.to_owned(),
+        (None, DefaultServer::OfAccount(domain)) => {
+            option("account_name").map(|account| format!("{account}{domain}")).unwrap_or_default()
+        }
+        (None, DefaultServer::Regional) => scheme.to_owned(),
     }
 }
 
@@ -138,9 +136,9 @@ fn canonical_server(address: &str) -> String {
     let host = host.rsplit_once('@').map_or(host, |(_, host)| host);
     let host = host.strip_suffix(":443").or(host.strip_suffix(":80")).unwrap_or(host).trim_end_matches('.');
     if host.ends_with(".amazonaws.com") && (host.starts_with("s3.") || host.starts_with("s3-")) {
-        return AWS.to_owned();
+        return AWS_SERVER.to_owned();
     }
-    host.replace(".dfs.core.windows.net", AZURE) + path.trim_end_matches('/')
+    host.replace(".dfs.core.windows.net", AZURE_DOMAIN) + path.trim_end_matches('/')
 }
 
 /// Where a dataset's folder was found. It stays with that machine and file system.

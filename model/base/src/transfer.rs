@@ -59,19 +59,44 @@ pub struct Changes {
     pub replaced_foreign: u64,
     /// Of the compared files, those that Fluvial did not write. In a plan they may yet turn out to differ.
     pub taken_over: u64,
+    /// Of the removed files, those that the commits of their tables no longer need. Counted only if there are too many removals.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub vacuumed: u64,
+    /// Files that have left a table at the source and stay at the target, because they are too many and may still be needed.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub doubtful: u64,
+    /// Files inside tables and marked directories that the source lacks and Fluvial did not write.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub foreign_in_tables: u64,
+    /// Such files that are removed.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub removed_foreign: u64,
+    /// The tables to which nothing is written, because they have a commit that Fluvial did not write.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub stopped_tables: u64,
+}
+
+const fn is_zero(count: &u64) -> bool {
+    *count == 0
 }
 
 impl Changes {
     /// Whether more files are removed than `max_delete` allows; without it, more than half.
     #[must_use]
     pub fn removes_too_many(&self, max_delete: Option<u64>) -> bool {
-        self.removed > max_delete.unwrap_or(self.previous_files / 2)
+        self.lost() > max_delete.unwrap_or(self.previous_files.saturating_sub(self.vacuumed) / 2)
+    }
+
+    /// The removals that the limit on deletions counts.
+    #[must_use]
+    pub const fn lost(&self) -> u64 {
+        self.removed.saturating_sub(self.vacuumed)
     }
 
     /// Whether no file is written or removed.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
-        self.added + self.changed + self.renamed + self.removed == 0
+        self.added + self.changed + self.renamed + self.removed + self.removed_foreign == 0
     }
 }
 
@@ -89,6 +114,15 @@ pub struct MirrorRules {
     pub keep_foreign: bool,
     /// Removals come before the writes.
     pub delete_before: bool,
+    /// Files that Fluvial did not write are removed from tables and marked directories.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub delete_foreign: bool,
+    /// Commits that Fluvial did not write stop only a table to which the source has something to add.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub accepts_later_commits: bool,
+    /// Too many removals from tables wait, and do not stop the pass.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub defers_doubtful: bool,
 }
 
 /// The rule that a planned pass would break.
@@ -127,7 +161,7 @@ impl MirrorRules {
         }
         if plan.removes_too_many(self.max_delete) {
             Some(Refusal::TooManyDeletions)
-        } else if plan.removed > plan.added && self.with_recent(plan).removes_too_many(self.max_delete) {
+        } else if plan.lost() > plan.added && self.with_recent(plan).removes_too_many(self.max_delete) {
             Some(Refusal::TooManyRecentDeletions)
         } else {
             (self.keep_foreign && plan.replaced_foreign + plan.taken_over > 0).then_some(Refusal::ForeignFiles)
@@ -138,7 +172,7 @@ impl MirrorRules {
     #[must_use]
     pub fn with_recent(&self, plan: &Changes) -> Changes {
         Changes {
-            removed: self.recently_removed.saturating_add(plan.removed).saturating_sub(plan.added),
+            removed: self.recently_removed.saturating_add(plan.lost()).saturating_sub(plan.added),
             previous_files: self.recently_removed.saturating_add(plan.previous_files),
             ..Changes::default()
         }
@@ -198,6 +232,9 @@ pub struct Traffic {
     /// At each source: the archived objects that the target lacks, with one request for each. Empty if there are none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub archived: Vec<Payload>,
+    /// At each source: how many of the bytes that are read may have a retrieval fee. Empty if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub retrieved: Vec<u64>,
 }
 
 /// A limit that stops a pass.
@@ -245,6 +282,8 @@ mod tests {
                 plan(1, 0),
                 Some(TooManyRecentDeletions),
             ),
+            (none, Changes { vacuumed: 8, ..plan(9, 0) }, None),
+            (none, Changes { vacuumed: 4, ..plan(9, 0) }, Some(TooManyDeletions)),
             (none, foreign, None),
             (MirrorRules { keep_foreign: true, ..none }, foreign, Some(ForeignFiles)),
         ] {

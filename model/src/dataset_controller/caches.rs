@@ -21,6 +21,7 @@ use crate::kinds::{CacheLocation, CacheLocationStatus, ClusterState, Dataset, Pl
 use crate::owner::Owner;
 use crate::report::{CachePhase, CacheReport, Report};
 use crate::route::{self, Source};
+use crate::unlisted;
 use crate::{fallbacks, registration};
 
 /// The phase until an agent has reported.
@@ -68,7 +69,7 @@ pub(super) fn plan<'a>(inputs: &Inputs<'a>, pins: &Pins<'a>, next: &mut Plan) {
             current.or_else(|| newest_pin(&desired)).map(|main| cache_work(inputs, next, &cluster, &desired, main));
         let mut status = work.as_ref().map_or_else(pending, |work| location_status(inputs, &cluster, &desired, work));
         if next.status.root.is_none() {
-            "waiting until the dataset's sources are listed".clone_into(&mut status.message);
+            status.message = unlisted::waiting_message(&next.status);
         } else if is_unreachable {
             CachePhase::Failed.as_str().clone_into(&mut status.phase);
             "the cluster can reach neither the dataset's sources nor a copy in a Storage"

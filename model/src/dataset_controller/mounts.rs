@@ -12,6 +12,7 @@ use crate::kinds::{Cluster, Dataset, DatasetMount, DatasetMountPhase, DatasetMou
 use crate::report::{MountReport, Report};
 use crate::residency::Boundary;
 use crate::route;
+use crate::unlisted;
 use crate::uri::{Uri, redacted};
 
 /// Assigns each live mount with its version, and computes the status of every mount.
@@ -91,7 +92,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, pins: &Pins<'_>, next: &mut Plan) {
                     assign(inputs, next, mount, work, &mut status)
                 }
             },
-            (_, None, _) => waits("waiting until the dataset's sources are listed".to_owned()),
+            (_, None, _) => waits(unlisted::waiting_message(&next.status)),
             (_, _, None) => {
                 fails("the cluster can reach neither the dataset's sources nor a copy in a Storage".to_owned())
             }

@@ -18,6 +18,7 @@ use crate::reads::{NO_SUCH_VERSION, VERSION_GONE};
 use crate::report::Report;
 use crate::resource::Resource as _;
 use crate::route::{self, Source};
+use crate::unlisted;
 use crate::{features, reads, registration};
 
 /// The dataset has this condition only while it is false.
@@ -110,7 +111,7 @@ impl Resolver<'_> {
     /// The version with the `known` number, or else the one that the reference names now.
     fn version(&self, reference: &str, known: Option<u64>) -> Result<&Version, Refusal> {
         if self.plan.status.versions.is_empty() {
-            return Err(Refusal::Waits("waiting until the dataset's sources are listed".to_owned()));
+            return Err(Refusal::Waits(unlisted::waiting_message(&self.plan.status)));
         }
         let reference = known.map_or_else(|| reference.to_owned(), |number| number.to_string());
         let found = self.plan.status.resolve_at(&reference, self.inputs.now);

@@ -9,7 +9,7 @@ use crate::report::Report;
 use crate::watchers::Watchers;
 
 /// The condition of a dataset whose sources name a queue.
-const CONDITION: &str = "QueueReadable";
+use crate::kinds::dataset::QUEUE_READABLE as CONDITION;
 
 const fn watchers<'a>(inputs: &Inputs<'a>, known: &'a DatasetStatus) -> Watchers<'a> {
     Watchers { dataset: inputs.dataset, known, storages: inputs.storages, clusters: inputs.clusters }

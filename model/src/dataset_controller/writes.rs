@@ -13,6 +13,7 @@ use crate::engines::{Access, EngineWork};
 use crate::kinds::{Cluster, Dataset, DatasetMount, DatasetStatus};
 use crate::report::Report;
 use crate::route;
+use crate::unlisted;
 use crate::uri::{Uri, redacted};
 
 /// The paths that a mount hides must fit into one message to its process.
@@ -120,7 +121,7 @@ pub(super) fn reachable_sources(
             ));
         }
         let Some(owner) = &status.source_cluster else {
-            return Err(Refusal::Waits("waiting until the dataset's sources are listed".to_owned()));
+            return Err(Refusal::Waits(unlisted::waiting_message(status)));
         };
         if !share_file_system(clusters, &mount.spec.cluster, owner) {
             return fails(format!(

@@ -169,7 +169,7 @@ pub struct Pass {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(tag = "step", rename_all = "lowercase")]
 pub enum Relocation {
-    /// After copying, find the absolute paths in Delta logs. Older agents ignore it.
+    /// After copying, find what names the old place. Older agents ignore it.
     Warn,
     /// After copying, find out which can be relocated, unless the mirror still has the root that was `checked`.
     Check { checked: Option<String> },

@@ -9,7 +9,8 @@ use std::collections::BTreeSet;
 use jiff::SignedDuration;
 
 use super::context::{Next, State};
-use super::{follow, location, mirror, old_sources, protection, relocation, rules, start};
+use super::readers::named;
+use super::{follow, location, mirror, old_sources, protection, readers, relocation, rules, start};
 use crate::cutover::{end, exclude_reserved, is_mirror, reserved_in};
 use crate::dataset_controller::{hold, rescan};
 use crate::desired::{MigrateWork, Task};
@@ -25,8 +26,6 @@ use crate::{home_state, versions};
 /// The pause before the pass that may be the proof, in which a writer that is still running shows itself.
 const QUIET_PERIOD: SignedDuration = SignedDuration::from_secs(3);
 const DEFAULT_DEADLINE_SECONDS: u32 = 30;
-/// Paths that a result names.
-const NAMED: usize = 5;
 const NOT_COPIED_BACK: &str = "; changes made in the copy since the cutover were not copied back: the next sync overwrites the \
                                files that both have, and new files stay there for the next cutover";
 
@@ -170,7 +169,9 @@ pub(super) fn passed(state: &mut State<'_>, work: &MigrateWork, report: &Migrate
         );
         return state.fail("LeftOut", &message);
     }
-    if let Some((reason, why)) = rules::table_refusal(state) {
+    if let Some((reason, why)) =
+        readers::refusal(state, &result.changes, &result.foreign_in_tables).or_else(|| rules::table_refusal(state))
+    {
         return state.fail(reason, &format!("the dataset is read and written as before, because {why}"));
     }
     match state.status.passes.deadline {
@@ -205,11 +206,6 @@ fn left_out(state: &State<'_>, work: &MigrateWork, result: &PassResult) -> Optio
 fn reserved_names(state: &State<'_>, work: &MigrateWork, result: &PassResult) -> Vec<String> {
     let reserved = state.storage().map(|it| reserved_in(it, &work.target.uri.to_string())).unwrap_or_default();
     result.reserved.iter().filter(|name| reserved.contains(&name.as_str())).cloned().collect()
-}
-
-fn named(paths: &[String]) -> String {
-    let first: Vec<String> = paths.iter().take(NAMED).map(|path| format!("{path:?}")).collect();
-    first.join(", ") + if paths.len() > NAMED { ", …" } else { "" }
 }
 
 /// Divides the paths in the mirror that Fluvial did not write into other people's and the dataset's. `earlier` are those that
@@ -295,7 +291,7 @@ fn switch(state: &mut State<'_>, work: &MigrateWork, result: &PassResult) -> Nex
     let is_another_version = !adopted.is_empty() || !reserved.is_empty() || state.inputs.operation.spec.relocate_tables;
     excluded.extend(reserved);
     excluded.sort();
-    let message = describe(state, dataset, work, result, &excluded, &adopted);
+    let message = describe(state, dataset, work, &excluded, &adopted);
     state.status.excluded = Some(excluded);
     if !is_another_version {
         return state.finish(OperationPhase::Complete, "CutOver", &message);
@@ -304,25 +300,11 @@ fn switch(state: &mut State<'_>, work: &MigrateWork, result: &PassResult) -> Nex
     await_scan(state)
 }
 
-/// Names the Iceberg tables. Those of a bucket that keeps its name and keys at another provider do not point at the old place.
-fn iceberg_warning(dataset: &Dataset, work: &MigrateWork, result: &PassResult) -> Option<String> {
-    let keeps_paths = dataset.cutover().is_none()
-        && matches!(&work.sources[..], [only] if only.path.is_empty() && only.uri == work.target.uri);
-    (!keeps_paths && !result.iceberg_tables.is_empty()).then(|| {
-        format!(
-            "warning: the Iceberg tables in {} name their files by absolute paths, so they still read and write the old \
-             place: before you delete it, run this cutover again with --relocate-tables",
-            named(&result.iceberg_tables)
-        )
-    })
-}
-
 /// The result of a cutover.
 fn describe(
     state: &State<'_>,
     dataset: &Dataset,
     work: &MigrateWork,
-    result: &PassResult,
     excluded: &[String],
     adopted: &[String],
 ) -> String {
@@ -348,12 +330,7 @@ fn describe(
             "files that the dataset's patterns leave out were not copied, and the patterns still apply".to_owned(),
         );
     }
-    if !state.inputs.operation.spec.relocate_tables {
-        notes.extend(iceberg_warning(dataset, work, result));
-        notes.extend(
-            rules::table_problems(state).map(|it| format!("warning: these tables may still need the old place: {it}")),
-        );
-    }
+    notes.extend(state.status.warnings.iter().map(|warning| format!("warning: {warning}")));
     if dataset.cutover().is_none() {
         notes.push(format!("before you delete the old source, run `fluvial verify {name} --old-source`"));
     }

@@ -24,6 +24,7 @@ use crate::meta::OwnerReference;
 use crate::pricing::Prices;
 use crate::report::Problem;
 use crate::resource::Resource as _;
+use crate::unlisted;
 use crate::{chosen_version, dependency, route};
 
 /// What is to be done to the parts, in the transaction that stores the status.
@@ -158,7 +159,8 @@ impl Round<'_> {
             return Err(state.fail("StorageNotFound", &format!("there is no Storage {missing}")));
         }
         if state.known.root.is_none() {
-            return Err(state.wait("waiting until the dataset's sources are listed".to_owned()));
+            let message = unlisted::waiting_message(&state.known);
+            return Err(state.wait(message));
         }
         if spec.follow.is_some() && state.known.rollback.is_some() {
             return Err(state.wait("waiting until the dataset's rollback is released".to_owned()));
@@ -346,6 +348,7 @@ impl Round<'_> {
             allow_empty: spec.allow_empty,
             allow_stale: spec.allow_stale,
             keep_foreign: spec.keep_foreign,
+            delete_foreign: spec.delete_foreign,
             delete_before: spec.delete_before,
             take_over: spec.take_over && status.follow.as_ref().is_none_or(|follow| follow.passes == 0),
             parallelism: spec.parallelism,
@@ -391,7 +394,8 @@ impl Round<'_> {
         let mut part = DataMigrate::new(&meta.namespace, &format!("{:.48}-{}-{unique}", meta.name, at + 1), spec);
         part.metadata.inherit_creator(meta);
         part.metadata.labels.insert(TARGET_OF.to_owned(), meta.name.clone());
-        if let removed @ 1.. = rules::recently_removed(&self.state, &self.targets[at].storage) {
+        if operation.spec.follow.is_some() {
+            let removed = rules::recently_removed(&self.state, &self.targets[at].storage);
             part.metadata.annotations.insert(RECENTLY_REMOVED.to_owned(), removed.to_string());
         }
         part.metadata.finalizers.push(MIGRATE_FINALIZER.to_owned());

@@ -77,7 +77,7 @@ pub(super) fn finish(state: &mut State<'_>, mut message: String) -> Next {
         message +=
             &format!("; register the Iceberg tables' new metadata files, which `fluvial op report {name}` lists");
     } else if state.status.tables.is_empty() {
-        message += "; no table needed to be relocated";
+        message += "; no table was recognised that needs to be relocated";
     }
     if let Some(problems) = table_problems(state) {
         message += &format!("; warning: these tables were not relocated, and still need the old place: {problems}");

@@ -6,6 +6,8 @@
 use jiff::{SignedDuration, Timestamp};
 
 use super::context::State;
+use crate::kinds::MigrateMode;
+use crate::kinds::copyrule::FOR_RULE;
 use crate::kinds::datamigrate::{FollowStatus, RECENTLY_REMOVED, RecentRemovals, Removed};
 use crate::report::Problem;
 use crate::transfer::{Changes, MirrorRules, Refusal};
@@ -14,6 +16,8 @@ use crate::transfer::{Changes, MirrorRules, Refusal};
 pub(super) const SYNCED: &str = "Synced";
 /// The reason when a pass would remove more than it may.
 pub(super) const TOO_MANY_DELETIONS: &str = "TooManyDeletions";
+/// The advice on other people's files in tables.
+pub(super) const DELETE_FOREIGN: &str = "--delete-foreign removes them, and lists them with --dry-run";
 const WINDOW_HOURS: i64 = 6;
 
 /// The rules for the operation's next pass.
@@ -27,6 +31,11 @@ pub(super) fn of(state: &State<'_>) -> MirrorRules {
         allow_empty: spec.allow_empty,
         keep_foreign: spec.keep_foreign,
         delete_before: spec.delete_before,
+        delete_foreign: spec.delete_foreign,
+        accepts_later_commits: spec.mode == MigrateMode::Cutover && spec.allow_left_out,
+        // The parts of a follower with several targets have the second annotation.
+        defers_doubtful: spec.follow.is_some()
+            || [FOR_RULE, RECENTLY_REMOVED].iter().any(|it| operation.metadata.annotations.contains_key(*it)),
     }
 }
 
@@ -55,7 +64,8 @@ pub(super) fn record(follow: &mut FollowStatus, storage: &str, reason: &str, cha
         }
         // The user has allowed the removals, or the files are back.
         (SYNCED, _) if recent.stopped => recent.hours.clear(),
-        (SYNCED | Problem::INCOMPLETE, Some(Changes { added, removed, .. })) if !recent.stopped => {
+        (SYNCED | Problem::INCOMPLETE, Some(changes)) if !recent.stopped => {
+            let (added, removed) = (changes.added, changes.lost());
             recent.hours.retain(|hour| is_recent(hour, now));
             let mut grown = added.saturating_sub(removed);
             for hour in &mut recent.hours {
@@ -85,8 +95,9 @@ pub(super) fn explain(refusal: Refusal, rules: &MirrorRules, plan: &Changes) -> 
     let together = rules.with_recent(plan);
     let needed = plan.removed.max(together.removed);
     let too_many = |Changes { removed, previous_files, .. }: &Changes, when: &str| {
-        let what =
-            format!("{removed} of {previous_files} files have left the source{when}, which is more than {limit}");
+        let what = format!(
+            "{removed} of the copy's {previous_files} files have left the source{when}, which is more than {limit}"
+        );
         (TOO_MANY_DELETIONS, format!("{what}; to remove them, use --max-delete {needed}"))
     };
     match refusal {
@@ -119,8 +130,31 @@ pub(super) fn remarks(done: &Changes) -> String {
         (done.replaced_foreign, "replaced that Fluvial did not write"),
         (done.taken_over, "taken over that Fluvial did not write"),
         (done.held_back, "not removed until every file is copied"),
+        (done.removed_foreign, "that Fluvial did not write removed from tables"),
     ];
+    counted(counts) + &table_remarks(done)
+}
+
+fn counted<'a>(counts: impl IntoIterator<Item = (u64, &'a str)>) -> String {
     counts.into_iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("; {count} {what}")).collect()
+}
+
+/// What a result or a plan says about the tables that need a user.
+fn table_remarks(changes: &Changes) -> String {
+    let needed = changes.removed + changes.doubtful;
+    let doubtful =
+        format!("files have left tables at the source and stay in the copy until a sync has --max-delete {needed}");
+    let stopped =
+        format!("tables get no files, because they have commits that Fluvial did not write: {DELETE_FOREIGN}");
+    let foreign = format!(
+        "files that Fluvial did not write are inside tables or marked directories, where readers see them: {DELETE_FOREIGN}"
+    );
+    let of_others = if changes.stopped_tables > 0 {
+        (changes.stopped_tables, &*stopped)
+    } else {
+        (changes.foreign_in_tables, &*foreign)
+    };
+    counted([(changes.doubtful, &*doubtful), of_others])
 }
 
 /// The same for a plan, in which `failed` files are known to fail.
@@ -129,8 +163,9 @@ pub(super) fn plan_remarks(plan: &Changes, failed: u64) -> String {
         (plan.replaced_foreign, "would be replaced that Fluvial did not write"),
         (plan.taken_over, "that Fluvial did not write would be taken over if equal, or else replaced"),
         (if failed > 0 { plan.removed } else { 0 }, "would not be removed until every file is copied"),
+        (plan.removed_foreign, "that Fluvial did not write would be removed from tables"),
     ];
-    counts.into_iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("; {count} {what}")).collect()
+    counted(counts) + &table_remarks(plan)
 }
 
 /// The reason of a cutover with tables that cannot be relocated.

@@ -1,7 +1,7 @@
 //! ③ Starts a pass: routes it, has the agent estimate it where that matters, prices it, and checks the limits.
 
 use super::context::{Next, State, failure};
-use super::{buckets, cheapest, external, follow, outage, rules};
+use super::{buckets, cheapest, external, follow, outage, readers, rules};
 use crate::budget::{self, OVER_BUDGET};
 use crate::dataset_controller::rescan;
 use crate::desired::{DatasetKey, MigrateWork, Pass, Relocation, Task};
@@ -100,6 +100,7 @@ pub(super) fn copy(state: &mut State<'_>, request: &Request<'_>, sources: &[Sour
     prices.fill(&mut plan, &route, request.target, &traffic, files);
     let restores = spec.restore_archived.is_some();
     prices.add_archived(&mut plan, &route, &traffic, restores);
+    prices.add_retrieval(&mut plan, &route, &traffic);
     if let Some(estimated) = state.status.plan.as_ref().filter(|_| estimate.is_some()) {
         plan.stays_behind.clone_from(&estimated.stays_behind);
     }
@@ -122,7 +123,9 @@ pub(super) fn copy(state: &mut State<'_>, request: &Request<'_>, sources: &[Sour
     if let Some(pass) = &mut work.pass {
         pass.max_bytes = max_bytes.filter(|_| state.status.passes.estimated);
         pass.has_fallback = has_fallback;
-        pass.dry_run = !state.status.passes.estimated && (spec.dry_run || is_priced || restores);
+        // Only a listing shows the storage classes, some of which have a fee.
+        let may_have_fees = spec.max_cost.is_some() && work.sources.iter().any(|source| source.uri.is_object_store());
+        pass.dry_run = !state.status.passes.estimated && (spec.dry_run || is_priced || restores || may_have_fees);
         if pass.dry_run {
             pass.relocation.take_if(|_| !spec.dry_run);
             state.wait(format!("waiting until {} has compared source and target", route.executor));
@@ -131,7 +134,9 @@ pub(super) fn copy(state: &mut State<'_>, request: &Request<'_>, sources: &[Sour
     }
     let mirror = if let Task::Mirror { rules, .. } = &request.task { estimate.map(|it| (rules, it)) } else { None };
     let refusal = mirror.and_then(|(it, changes)| rules::refusal(it, &changes)).or(too_dear);
-    let refusal = refusal.or_else(|| rules::table_refusal(state).filter(|_| spec.dry_run));
+    let of_tables =
+        || estimate.and_then(|it| readers::refusal(state, &it, &[])).or_else(|| rules::table_refusal(state));
+    let refusal = if spec.dry_run { refusal.or_else(of_tables) } else { refusal };
     match refusal {
         _ if spec.dry_run => {
             let mut message = "planned only: nothing was copied".to_owned();
@@ -232,7 +237,7 @@ fn accepted_root(state: &State<'_>) -> Option<String> {
     (!accepted.lacks_manifest).then(|| accepted.root.clone())
 }
 
-/// Without `relocateTables`, only the first pass of a cutover reads Delta logs: the later ones must fit its deadline.
+/// Without `relocateTables`, only the first pass of a cutover reads metadata files: the later ones must fit its deadline.
 fn relocation_step(state: &State<'_>) -> Option<Relocation> {
     let spec = &state.inputs.operation.spec;
     if spec.relocate_tables {
@@ -240,7 +245,7 @@ fn relocation_step(state: &State<'_>) -> Option<Relocation> {
     }
     let is_first_pass =
         spec.mode == MigrateMode::Cutover && !spec.source_lost && state.status.passes.deadline.is_none();
-    (is_first_pass && !spec.dry_run).then_some(Relocation::Warn)
+    is_first_pass.then_some(Relocation::Warn)
 }
 
 pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> MigrateWork {

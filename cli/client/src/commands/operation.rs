@@ -187,7 +187,11 @@ pub(crate) async fn wait(
             bail!("{}", still_running_message(namespace, name, "interrupted while waiting"));
         }
     };
-    let ended = common_status(&status)?;
+    let mut ended = common_status(&status)?;
+    // They have had lines of their own.
+    for warning in warnings(&status) {
+        ended.message = ended.message.replace(&format!("; warning: {warning}"), "");
+    }
     match form {
         output::Form::Table => output::print(&format!("{}{}", summary(name, &ended), dry_run_plan(&status)))?,
         form => output::value(&status, form)?,
@@ -196,6 +200,10 @@ pub(crate) async fn wait(
         Err(error) if is_process => bail!("{error}; see its output: `fluvial op logs {name} -n {namespace}`"),
         outcome => outcome,
     }
+}
+
+fn warnings(status: &Value) -> impl Iterator<Item = &str> {
+    status["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str)
 }
 
 /// Follows a process and prints its output meanwhile. Errors in reading the output do not change the outcome.
@@ -271,7 +279,7 @@ pub(crate) async fn follow(
     let path = path(info, namespace, name)?;
     let deadline = Instant::now() + within;
     let mut reason = String::new();
-    let mut first_passes = None;
+    let (mut first_passes, mut warned) = (None, Vec::new());
 
     let mut pause = Pause::default();
     let ended = loop {
@@ -288,6 +296,12 @@ pub(crate) async fn follow(
                     now.message = format!("{}: {problem}", now.message);
                 }
                 reason = if now.message.is_empty() { String::new() } else { format!(" ({})", now.message) };
+                for warning in warnings(&status) {
+                    if !warned.iter().any(|known| known == warning) {
+                        progress.warn(warning);
+                        warned.push(warning.to_owned());
+                    }
+                }
                 progress.show(&now);
                 // A sync that follows its source never ends, so the result is that of its latest pass.
                 if now.phase.is_final() || (status["follow"].is_object() && status["passes"]["nextTime"].is_string()) {

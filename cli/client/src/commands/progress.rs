@@ -78,6 +78,16 @@ impl Progress {
         }
     }
 
+    /// Shows a warning on a line of its own, unless nothing is displayed.
+    pub(crate) fn warn(&self, warning: &str) {
+        let print = || eprintln!("warning: {}", output::plain(warning));
+        match &self.bar {
+            Some(bar) => bar.suspend(print),
+            None if self.lines => print(),
+            None => {}
+        }
+    }
+
     /// Shows why the status is currently unavailable.
     pub(crate) fn show_error(&mut self, why: &str) {
         match &self.bar {

@@ -87,6 +87,8 @@ const SECTIONS: [(&str, &str, &str); 9] = [
            from cache_locations where phase in ('Failed', 'Partial') \
          union all select namespace, dataset, 'Dataset', 'its copy at ' || uri || ' is ' || lower(state) from homes \
          where state in ('Damaged', 'Missing') or (state = 'Incomplete' and (kind = 'copy' or root != '')) \
+         union all select namespace, name, 'Dataset', 'its queue cannot be read: ' || queue_problem from datasets \
+           where queue_problem is not null \
          union all select namespace, name, 'Placement', 'no cluster is chosen: ' || reasons from placements \
            where clusters = '[]'",
     ),

@@ -137,12 +137,15 @@ struct MirrorArgs {
     /// Remove the files that have left the source before copying, to make room.
     #[arg(long)]
     delete_before: bool,
+    /// Remove the files that Fluvial did not write from the copy's tables and marked directories. --dry-run lists them.
+    #[arg(long, conflicts_with = "keep_foreign")]
+    delete_foreign: bool,
 }
 
 impl MirrorArgs {
     fn apply(&self, spec: DataMigrateSpec) -> DataMigrateSpec {
-        let Self { allow_empty, keep_foreign, delete_before } = *self;
-        DataMigrateSpec { allow_empty, keep_foreign, delete_before, ..spec }
+        let Self { allow_empty, keep_foreign, delete_before, delete_foreign } = *self;
+        DataMigrateSpec { allow_empty, keep_foreign, delete_before, delete_foreign, ..spec }
     }
 }
 

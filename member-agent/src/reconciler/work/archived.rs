@@ -9,6 +9,7 @@ use fluvial_model::desired::MigrateWork;
 use fluvial_model::display::human_bytes;
 use fluvial_model::report::{MigratePhase, MigrateReport, Problem, Report};
 use fluvial_model::transfer::Changes;
+use fluvial_transfer::copy::Restored;
 use tokio_util::sync::CancellationToken;
 
 use super::super::report::WorkError;
@@ -41,6 +42,7 @@ fn combined(earlier: Changes, last: Changes) -> Changes {
         bytes: earlier.bytes + last.bytes,
         previous_files: earlier.previous_files,
         replaced_foreign: earlier.replaced_foreign + last.replaced_foreign,
+        removed_foreign: earlier.removed_foreign + last.removed_foreign,
         taken_over: earlier.taken_over + last.taken_over,
         ..last
     }
@@ -55,9 +57,9 @@ impl WorkContext {
         secrets: &Secrets,
         cancel: &CancellationToken,
     ) -> Result<Report, WorkError> {
-        let (mut earlier, mut futile) = (None, 0);
+        let (mut earlier, mut futile, restored) = (None, 0, Restored::default());
         loop {
-            let mut report = Box::pin(self.migrate(id, generation, work, secrets, cancel)).await?;
+            let mut report = Box::pin(self.migrate(id, generation, work, (secrets, &restored), cancel)).await?;
             let (Report::Migrate(MigrateReport { result: Some(result), progress, .. }), Some(pass)) =
                 (&mut report, &work.pass)
             else {

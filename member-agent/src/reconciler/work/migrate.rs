@@ -12,7 +12,9 @@ use fluvial_model::quota::OVER_QUOTA;
 use fluvial_model::report::{MigratePhase, MigrateReport, Problem, RemoveReport, Report, RestoreReport, StoredReport};
 use fluvial_model::{cutover, transfer};
 use fluvial_transfer::backend::limited::{Limit, Limited, Rate};
-use fluvial_transfer::copy::{Mode, abort_uploads, clear_spool, copy_between, discard, discard_from_shared, forget};
+use fluvial_transfer::copy::{
+    Mode, Restored, abort_uploads, clear_spool, copy_between, discard, discard_from_shared, forget,
+};
 use fluvial_transfer::listing::OpenMount;
 use fluvial_transfer::{
     CopyContext, CopyJob, CopyReport, Intent, Progress, TransferError, Verify, remove_mirror, remove_tree,
@@ -136,7 +138,7 @@ impl WorkContext {
         id: &str,
         generation: u64,
         work: &MigrateWork,
-        secrets: &Secrets,
+        (secrets, restored): (&Secrets, &Restored),
         cancel: &CancellationToken,
     ) -> Result<Report, WorkError> {
         if let Some(comparison) = work.comparison() {
@@ -195,6 +197,7 @@ impl WorkContext {
             if work.pass.as_ref().is_some_and(|pass| pass.has_fallback) { sources.clone() } else { Vec::new() };
         let mut context = CopyContext::new(self.journal.clone(), self.blocks.clone(), progress, stop.clone());
         context.gate = Some(gate);
+        context.restored = restored.clone();
         context.max_size = work.allowance.as_ref().map(|allowance| allowance.bytes);
         let copy = async {
             // An estimate is a listing, and must not wait for copies to end.

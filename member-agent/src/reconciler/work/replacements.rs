@@ -3,15 +3,16 @@
 //!
 //! It compares manifests. The plan of a pass would also count every file that was last copied from another place.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher as _, RandomState};
 use std::ops::ControlFlow;
 
 use fluvial_model::desired::{MigrateWork, Task};
 use fluvial_model::display::human_bytes;
-use fluvial_model::manifest::{Aspect, Change, Difference, Entry, ReadError, RelativePath, Root, diff};
+use fluvial_model::manifest::{Aspect, Change, Difference, Entry, ReadError, RelativePath, Root, diff, lookup};
 use fluvial_model::report::Problem;
 use fluvial_transfer::BlockStore;
+use fluvial_transfer::table_formats::table_of_commit;
 
 use super::super::report::WorkError;
 use super::context::WorkContext;
@@ -19,7 +20,7 @@ use super::context::WorkContext;
 /// What a change takes from a version.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Loss {
-    /// The files that are replaced or removed, and not just renamed.
+    /// The files that are replaced or removed, and not just renamed or left to the upkeep of a table.
     files: u64,
     /// The size of the files that leave their paths, renamed ones included.
     bytes: u64,
@@ -54,20 +55,51 @@ impl Additions {
     }
 }
 
-/// The second comparison, which looks for renames, is made only if more than `max` files seem to be lost.
+/// The tables whose own writers seem to be at work. The pass decides which of their removals are routine, and defers the others.
+#[derive(Default)]
+struct ActiveTables {
+    with_new_commits: HashSet<RelativePath>,
+    /// With the directory of their commits.
+    with_removed_commits: HashMap<RelativePath, RelativePath>,
+    with_new_files: HashSet<RelativePath>,
+}
+
+impl ActiveTables {
+    fn note(&mut self, Difference { path, change }: &Difference) {
+        match (change, table_of_commit(path)) {
+            (Change::Added(_), Some(table)) => drop(self.with_new_commits.insert(table)),
+            (Change::Added(_), None) => {
+                self.with_new_files.extend(std::iter::successors(path.parent(), RelativePath::parent))
+            }
+            (Change::Removed(_), Some(table)) => self.with_removed_commits.extend(path.parent().map(|it| (table, it))),
+            _ => {}
+        }
+    }
+
+    /// Those that have committed, and those that have only cleaned up. Encrypted files are new ones, and a deleted table has no log.
+    fn finish(mut self, exists: impl Fn(&RelativePath) -> bool) -> HashSet<RelativePath> {
+        self.with_removed_commits.retain(|table, log| !self.with_new_files.contains(table) && exists(log));
+        self.with_new_commits.into_iter().chain(self.with_removed_commits.into_keys()).collect()
+    }
+}
+
+/// The second comparison, which looks for renames and for the upkeep of tables, is made only if more than `max` files seem to be lost.
 fn loss(before: Root, after: Root, max: u64, blocks: &BlockStore) -> Result<Loss, ReadError> {
-    let count = |additions: &mut Additions| {
+    let count = |additions: &mut Additions, tables: &HashSet<RelativePath>| {
+        let is_in_table = |path: &RelativePath| {
+            std::iter::successors(path.parent(), RelativePath::parent).any(|it| tables.contains(&it))
+        };
         let mut loss = Loss::default();
         let mut visit = |difference: Difference| {
             let Some(Difference { path, change }) = difference.ignoring_unknown_digests() else {
                 return ControlFlow::Continue(());
             };
-            let (entry, is_renamed) = match change {
-                Change::Removed(entry) => (entry.clone(), additions.take(&path, &entry)),
+            let (entry, is_excused) = match change {
+                Change::Removed(entry) => (entry.clone(), additions.take(&path, &entry) || is_in_table(&path)),
                 Change::Changed { before, what, .. } if what != [Aspect::Mode] => (before, false),
                 _ => return ControlFlow::Continue(()),
             };
-            loss.files += u64::from(!entry.is_directory() && !is_renamed);
+            loss.files += u64::from(!entry.is_directory() && !is_excused);
             loss.bytes += entry.totals().bytes;
             ControlFlow::Continue(())
         };
@@ -75,18 +107,20 @@ fn loss(before: Root, after: Root, max: u64, blocks: &BlockStore) -> Result<Loss
         compared.map(|_| loss)
     };
     let mut additions = Additions::default();
-    let seeming = count(&mut additions)?;
+    let seeming = count(&mut additions, &HashSet::new())?;
     if seeming.files <= max {
         return Ok(seeming);
     }
-    let mut gather = |Difference { path, change }| {
-        if let Change::Added(entry) = change {
-            additions.add(&path, &entry);
+    let mut active = ActiveTables::default();
+    let mut gather = |difference: Difference| {
+        active.note(&difference);
+        if let Change::Added(entry) = &difference.change {
+            additions.add(&difference.path, entry);
         }
         ControlFlow::Continue(())
     };
     let _ = diff(before, after, &blocks.getter(), &mut gather)?;
-    count(&mut additions)
+    count(&mut additions, &active.finish(|log| matches!(lookup(after, log, &blocks.getter()), Ok(Some(_)))))
 }
 
 impl WorkContext {

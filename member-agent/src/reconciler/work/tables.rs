@@ -1,11 +1,11 @@
 //! The tables of a cutover: a trial of their relocation after each pass, and the real one after the switch. A cutover that
-//! relocates nothing still has its Delta logs read.
+//! relocates nothing still has its Delta logs read, and its other metadata searched for the old place.
 
 use std::cell::RefCell;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use fluvial_iceberg::{Error, Files, check_delta, relocate};
+use fluvial_iceberg::{Error, Files, Identity, Relocated, check_delta, identify, relocate};
 use fluvial_model::causes::chain;
 use fluvial_model::desired::{Endpoint, MigrateWork, Relocation};
 use fluvial_model::file_report::{self, Reason, ReportedFile, Summary};
@@ -16,7 +16,7 @@ use fluvial_model::place::is_within;
 use fluvial_model::report::{MigratePhase, MigrateReport, PassResult, Report};
 use fluvial_transfer::TransferError;
 use fluvial_transfer::backend::{Attributes, Reader, StorageBackend};
-use fluvial_transfer::listing::tables::TableLog;
+use fluvial_transfer::listing::tables::{Metadata, TableLog};
 use fluvial_transfer::listing::{Listed, Listing, OpenMount};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::runtime::Handle;
@@ -24,6 +24,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::super::report::WorkError;
 use super::context::WorkContext;
+use super::old_place;
 use crate::ledger::Secrets;
 use crate::{blocks, locate};
 
@@ -38,7 +39,15 @@ const MAX_FILE_BYTES: u64 = 512 << 20;
 fn engine_uri(Endpoint { uri, options, .. }: &Endpoint) -> Result<String, Error> {
     match (uri.scheme(), options.get("account_name")) {
         ("azblob", Some(account)) => {
-            Ok(format!("abfss://{}@{account}.dfs.core.windows.net{}", uri.authority(), uri.path()))
+            // Azure's other clouds have domains of their own.
+            let domain =
+                options.get("endpoint").and_then(|endpoint| endpoint.split_once(".blob.")?.1.split(['/', ':']).next());
+            Ok(format!(
+                "abfss://{}@{account}.dfs.{}{}",
+                uri.authority(),
+                domain.unwrap_or("core.windows.net"),
+                uri.path()
+            ))
         }
         ("azblob", None) => {
             Err(Error(format!("its paths need the account of {uri}: give the Storage the option account_name")))
@@ -58,6 +67,31 @@ struct Tree {
     cancel: CancellationToken,
     /// A failure that is not the table's, after which the pass is tried again.
     interruption: RefCell<Option<TransferError>>,
+}
+
+/// What has come of one table.
+struct Processed {
+    directory: RelativePath,
+    tables: Vec<RelocatedTable>,
+    uses_file_times: bool,
+}
+
+/// What a cutover has found or done.
+struct Findings {
+    tables: Vec<RelocatedTable>,
+    warnings: Vec<String>,
+}
+
+/// Warns of the Delta tables whose commits get new times.
+fn times_warning(processed: &[Processed]) -> Option<String> {
+    let mut tables = processed.iter().filter(|it| it.uses_file_times).map(|it| &it.directory).peekable();
+    tables.peek().is_some().then(|| {
+        format!(
+            "a bucket dates each file by its upload, so the commits of the Delta tables in {} have new times: reading them as of a \
+             version works, but as of a time it gives other versions than before",
+            old_place::listed(tables)
+        )
+    })
 }
 
 impl Tree {
@@ -83,15 +117,33 @@ impl Tree {
         }
     }
 
-    fn process(self, table: &TableLog, place: &Endpoint) -> Result<Vec<RelocatedTable>, TransferError> {
+    /// `None` for a table that cannot be identified, about which [`Self::process`] says more.
+    fn identify(self, table: &TableLog) -> Result<Option<Identity>, TransferError> {
+        let identity = identify(&self, &table.commits).unwrap_or_default();
+        self.interruption.take().map_or(Ok(identity), Err)
+    }
+
+    fn process(self, table: TableLog, place: &Endpoint) -> Result<Processed, TransferError> {
+        let mut uses_file_times = false;
         let outcome = if table.is_iceberg {
             engine_uri(place).and_then(|root| relocate(&self, &table.commits, &root))
         } else {
             let root = engine_uri(place).unwrap_or_else(|_| place.uri.to_string());
-            check_delta(&self, &table.commits, &root).map(|()| Vec::new())
+            check_delta(&self, &table.commits, &root).map(|log| {
+                uses_file_times = log.uses_file_times;
+                Vec::new()
+            })
         };
-        let path = if table.directory.is_root() { ".".to_owned() } else { table.directory.to_string() };
-        let named = RelocatedTable { path, ..RelocatedTable::default() };
+        let tables = self.results(&table, outcome)?;
+        Ok(Processed { directory: table.directory, tables, uses_file_times })
+    }
+
+    fn results(
+        &self,
+        table: &TableLog,
+        outcome: Result<Vec<Relocated>, Error>,
+    ) -> Result<Vec<RelocatedTable>, TransferError> {
+        let named = RelocatedTable { path: old_place::shown(&table.directory).to_owned(), ..RelocatedTable::default() };
         match (self.interruption.take(), outcome) {
             (Some(error), _) => Err(error),
             (None, Err(Error(mut why))) => {
@@ -144,6 +196,26 @@ impl Files for Tree {
     }
 }
 
+/// Leaves out the directories that an Iceberg table has left for another. Their newest metadata file is stale.
+async fn without_superseded(
+    logs: Vec<TableLog>,
+    tree: &(impl Fn() -> Tree + Sync),
+) -> Result<Vec<TableLog>, WorkError> {
+    let has_several = logs.iter().filter(|log| log.is_iceberg).count() > 1;
+    let identify = |log: TableLog| {
+        let tree = tree();
+        let thread = fluvial_runtime::spawn_blocking(move || {
+            let identity = if has_several && log.is_iceberg { tree.identify(&log)? } else { None };
+            Ok::<_, TransferError>((log, identity))
+        });
+        async move { Ok::<_, WorkError>(thread.await.map_err(|error| WorkError::new("Internal", &error, false))??) }
+    };
+    let identified: Vec<_> = stream::iter(logs).map(identify).buffered(CONCURRENT_TABLES).try_collect().await?;
+    let all: Vec<Identity> = identified.iter().filter_map(|(_, identity)| identity.clone()).collect();
+    let is_superseded = |own: &Identity| all.iter().any(|other| own.is_superseded_by(other));
+    Ok(identified.into_iter().filter(|(_, own)| !own.as_ref().is_some_and(is_superseded)).map(|(log, _)| log).collect())
+}
+
 fn report_row(RelocatedTable { path, metadata, from, problem }: &RelocatedTable) -> ReportedFile {
     match metadata.as_ref().zip(from.as_ref()) {
         Some((metadata, from)) => {
@@ -177,7 +249,7 @@ impl WorkContext {
             Some(Relocation::Warn) => None,
             Some(Relocation::Check { checked }) => checked.as_ref(),
             Some(Relocation::Write { report }) => {
-                let tables = self.process_tables(work, &[], secrets, cancel).await?;
+                let Findings { tables, .. } = self.process_tables(work, &[], secrets, cancel).await?;
                 let files = self.extend_report(report.as_deref(), &tables).await?;
                 return Ok(Report::Migrate(MigrateReport {
                     pass: work.pass_number(),
@@ -189,9 +261,10 @@ impl WorkContext {
         let mut report = pass.await?;
         if let Report::Migrate(MigrateReport { phase, version, result: Some(result), .. }) = &mut report
             && (work.is_dry_run() || (*phase == MigratePhase::Done && version.as_ref().map(|it| &it.root) != checked))
-            && (result.has_delta_tables || !work.only_warns_of_tables())
+            && (result.has_metadata || !work.only_warns_of_tables())
         {
-            result.tables = Some(first(self.process_tables(work, &result.foreign, secrets, cancel).await?));
+            let Findings { tables, warnings } = self.process_tables(work, &result.foreign, secrets, cancel).await?;
+            (result.tables, result.warnings) = (Some(first(tables)), Some(warnings));
         }
         Ok(report)
     }
@@ -203,7 +276,7 @@ impl WorkContext {
         foreign: &[String],
         secrets: &Secrets,
         cancel: &CancellationToken,
-    ) -> Result<Vec<RelocatedTable>, WorkError> {
+    ) -> Result<Findings, WorkError> {
         let target = locate::location(&work.target, secrets)?.open_in_place()?;
         // A plan has no mirror to read yet, and after the switch the mirror is the source.
         let mounts = if work.updates_mirror() {
@@ -217,27 +290,38 @@ impl WorkContext {
         let listing =
             cancel.run_until_cancelled(Listing::of_sources(&file, &mounts)).await.ok_or(WorkError::Cancelled)??;
         let crashed = |error| WorkError::new("Internal", &error, false);
-        let listed = listing.clone();
-        let mut tables = fluvial_runtime::spawn_blocking(move || listed.table_logs()).await.map_err(crashed)??;
-        tables.retain(|table| !table.commits.iter().all(|path| foreign.iter().any(|other| is_within(path, other))));
-        tables.retain(|table| !(table.is_iceberg && work.only_warns_of_tables()));
+        let (listed, foreign) = (listing.clone(), foreign.to_vec());
+        let find = move || listed.metadata(old_place::MAX_FILES, |path| foreign.iter().any(|it| is_within(path, it)));
+        let Metadata { mut logs, others, unlisted } =
+            fluvial_runtime::spawn_blocking(find).await.map_err(crashed)??;
+        logs.retain(|table| !(table.is_iceberg && work.only_warns_of_tables()));
         // The first failure stops the other threads.
         let cancel = cancel.child_token();
         let _stop = cancel.clone().drop_guard();
+        let tree = || Tree {
+            listing: listing.clone(),
+            mounts: mounts.clone(),
+            target: work.writes_tables().then(|| target.clone()),
+            runtime: Handle::current(),
+            cancel: cancel.clone(),
+            interruption: RefCell::default(),
+        };
+        let logs = without_superseded(logs, &tree).await?;
         let process = |table: TableLog| {
-            let tree = Tree {
-                listing: listing.clone(),
-                mounts: mounts.clone(),
-                target: work.writes_tables().then(|| target.clone()),
-                runtime: Handle::current(),
-                cancel: cancel.clone(),
-                interruption: RefCell::default(),
-            };
-            let place = work.target.clone();
-            let thread = fluvial_runtime::spawn_blocking(move || tree.process(&table, &place));
+            let (tree, place) = (tree(), work.target.clone());
+            let thread = fluvial_runtime::spawn_blocking(move || tree.process(table, &place));
             async move { Ok::<_, WorkError>(thread.await.map_err(crashed)??) }
         };
-        stream::iter(tables).map(process).buffered(CONCURRENT_TABLES).try_concat().await
+        let processed: Vec<_> = stream::iter(logs).map(process).buffered(CONCURRENT_TABLES).try_collect().await?;
+        let mut warnings = Vec::new();
+        if let Some(old) = old_place::spellings(work).filter(|_| !work.writes_tables()) {
+            let search = cancel.run_until_cancelled(Box::pin(old_place::search(&old, &mounts, others, unlisted)));
+            warnings = search.await.ok_or(WorkError::Cancelled)??;
+        }
+        if work.target.uri.is_object_store() {
+            warnings.extend(times_warning(&processed));
+        }
+        Ok(Findings { tables: processed.into_iter().flat_map(|it| it.tables).collect(), warnings })
     }
 
     /// The report whose rows are at `earlier`, with a row for each table.

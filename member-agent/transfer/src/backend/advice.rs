@@ -3,6 +3,8 @@
 /// The code of the error for reading an archived object, on every store.
 pub const ARCHIVED_CODE: &str = "InvalidObjectState";
 
+pub(crate) const ARCHIVED_TARGET: &str =
+    "Azure does not overwrite an archived blob; delete it at the target, and the next pass writes it again";
 pub(super) const ARCHIVED: &str = "the object is archived; restore it in the store first";
 pub(super) const CLOCK: &str = "the clocks of this machine and the store differ; synchronize them";
 pub(super) const KMS: &str =

@@ -47,7 +47,7 @@ pub struct Attributes {
     pub metadata: BTreeMap<String, String>,
     /// Object tags.
     pub tags: BTreeMap<String, String>,
-    /// A sentence on what could not be read from the source.
+    /// What the source has or may have besides these, in words.
     pub unread: Option<String>,
 }
 
@@ -118,8 +118,12 @@ impl Attributes {
         let parse = |xml| quick_xml::de::from_reader::<_, Tagging>(xml).map_err(|_| "the response cannot be parsed");
         match response.and_then(parse) {
             Ok(tagging) => self.tags = tagging.tag_set.tag.into_iter().map(|tag| (tag.key, tag.value)).collect(),
-            Err(why) => self.unread = Some(format!("its tags could not be read: {why}")),
+            Err(why) => self.note_unread(&format!("its tags could not be read: {why}")),
         }
+    }
+
+    pub(super) fn note_unread(&mut self, what: &str) {
+        self.unread = Some(self.unread.take().map_or_else(|| what.to_owned(), |earlier| format!("{earlier}; {what}")));
     }
 }
 

@@ -10,6 +10,7 @@ mod archive;
 mod azblob;
 mod checksum;
 mod client;
+mod dialects;
 mod directories;
 mod errors;
 mod gcs;
@@ -28,7 +29,7 @@ mod write;
 
 use std::any::Any;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -39,8 +40,9 @@ use tokio::sync::{OnceCell, mpsc};
 
 use self::checksum::Payload;
 use self::client::Client;
+use self::dialects::Dialect;
 use self::service::Service;
-use self::types::{Dialect, Object, SYMLINK};
+use self::types::{Object, SYMLINK};
 use super::attributes::Attributes;
 use super::bucket::Bucket;
 use super::relay::Relay;
@@ -70,6 +72,8 @@ pub struct Objects {
     /// For a source: set once the location turned out to name one object and not a prefix.
     single: Option<AtomicBool>,
     has_listed_metadata: bool,
+    /// The size of the listed objects whose storage class has a fee for reading.
+    charged_bytes: AtomicU64,
     skipped: SkipLog,
     selector: Selector,
 }
@@ -175,7 +179,7 @@ impl Reader for Objects {
             Access::Read if self.is_empty().await? => self.require_top("probe").await,
             Access::Read => Ok(()),
             Access::Write => {
-                if self.client.is_s3() {
+                if self.dialect.probes_listing {
                     self.is_empty().await?;
                 }
                 self.write_probe(Payload::of("1".into(), None)).await
@@ -234,8 +238,8 @@ impl Reader for Objects {
     ) -> Result<Bytes, TransferError> {
         let (version, size) = tag.map(|tag| self.version_in(path, tag)).transpose()?.unzip();
         let expected = size.map(|size| length.min(size.saturating_sub(offset)));
-        // S3 may have checked no checksum, and a read-back finds trailing data by asking for more than was written.
-        let length = expected.filter(|_| !self.client.is_s3()).unwrap_or(length);
+        // The store may have checked no checksum, and a read-back finds trailing data by asking for more than was written.
+        let length = if self.dialect.negotiates_crc { length } else { expected.unwrap_or(length) };
         if length == 0 {
             return Ok(Bytes::new());
         }
@@ -266,7 +270,7 @@ impl Reader for Objects {
 
     async fn directory_mode(&self, path: &RelativePath) -> Result<Option<u32>, TransferError> {
         let key = self.marker(path);
-        if !self.client.is_s3() || key.is_empty() || self.has_listed_metadata {
+        if !self.dialect.has_directory_modes || key.is_empty() || self.has_listed_metadata {
             return Ok(None);
         }
         match self.service.stat(&key).await {
@@ -342,6 +346,10 @@ impl StorageBackend for Objects {
         let from = from.downcast_ref::<Self>().filter(|_| !self.without_copies.load(Ordering::Relaxed));
         let Some(from) = from.filter(|from| self.reaches(from)) else { return Ok(None) };
         let source = from.service.stat_with_crc(&from.key_to_read(below).await?).await?;
+        // Only a transfer reports what is left out.
+        if source.attributes.unread.is_some() {
+            return Ok(None);
+        }
         if !source.is_file() || source.archive.is_some() || source.file() != (File { digest: None, ..*file }) {
             return Ok(None);
         }
@@ -405,7 +413,7 @@ impl StorageBackend for Objects {
     }
 
     async fn make_directory(&self, path: &RelativePath, empty: bool) -> Result<(), TransferError> {
-        if self.client.is_s3() {
+        if self.dialect.has_directory_modes {
             return if empty { self.put_directory(path, DIRECTORY_MODE).await } else { Ok(()) };
         }
         let name =
@@ -430,7 +438,7 @@ impl StorageBackend for Objects {
         }
         self.service.delete(&key).await?;
         let marker = key + "/";
-        if self.client.is_s3() && (self.dialect.refuses)(&marker).is_some() {
+        if self.dialect.has_directory_modes && (self.dialect.refuses)(&marker).is_some() {
             return Ok(());
         }
         match self.service.delete(&marker).await {
@@ -462,7 +470,11 @@ impl StorageBackend for Objects {
     }
 
     async fn set_directory_mode(&self, path: &RelativePath, mode: u32) -> Result<(), TransferError> {
-        if self.client.is_s3() && mode != DIRECTORY_MODE { self.put_directory(path, mode).await } else { Ok(()) }
+        if self.dialect.has_directory_modes && mode != DIRECTORY_MODE {
+            self.put_directory(path, mode).await
+        } else {
+            Ok(())
+        }
     }
 
     async fn hard_link(&self, _: &RelativePath, _: &dyn Reader, _: &Found) -> Result<bool, TransferError> {

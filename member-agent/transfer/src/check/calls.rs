@@ -1,5 +1,7 @@
 //! The calls that a check tries, and the permission that each needs in each cloud.
 
+use fluvial_base::backends::{self, Permissions};
+
 /// One line of the report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Call {
@@ -57,12 +59,11 @@ impl Call {
 
 /// The full name of a permission of [`CALLS`]; `None` if the store has no such names.
 pub(super) fn permission(scheme: &str, [s3, gcs, azure, oss]: [&str; 4]) -> Option<String> {
-    Some(match (scheme, s3) {
-        ("s3", _) => format!("s3:{s3}"),
-        ("gs", _) => format!("storage.{gcs}"),
-        ("azblob" | "abfs" | "abfss", _) => format!("{BLOBS}/{azure}"),
-        ("oss", _) => format!("oss:{oss}"),
-        ("cos" | "obs", _) => format!("the equivalent of s3:{s3}"),
-        _ => return None,
+    Some(match backends::store(scheme)?.permissions {
+        Permissions::S3 => format!("s3:{s3}"),
+        Permissions::LikeS3 => format!("the equivalent of s3:{s3}"),
+        Permissions::Google => format!("storage.{gcs}"),
+        Permissions::Azure => format!("{BLOBS}/{azure}"),
+        Permissions::Alibaba => format!("oss:{oss}"),
     })
 }

@@ -1,6 +1,6 @@
 //! Asks the sources to restore the archived objects that a pass could not copy.
 //!
-//! Nothing is recorded: a store answers a repeated request with the state of the first. Objects that have been copied leave the
+//! Nothing is stored: a store answers a repeated request with the state of the first. Objects that have been copied leave the
 //! report, so the batch moves on by itself.
 
 use fluvial_base::archive::{RestoreTier, Restores};
@@ -63,10 +63,20 @@ fn fitting(batch: &Restores, sizes: impl Iterator<Item = u64>) -> usize {
 /// `None` if the object cannot be restored. The report then says why.
 async fn request(shared: &Shared, row: &Listed, tier: RestoreTier) -> Result<Option<Restore>, TransferError> {
     let (source, path) = shared.source(row);
-    let why = match source.as_bucket() {
+    let is_repeated = shared.restored.has(&row.path);
+    let asked = source.as_bucket().map(|bucket| {
+        if is_repeated { bucket.restore_again(&path, tier, DAYS) } else { bucket.restore(&path, tier, DAYS) }
+    });
+    let why = match asked {
         None => "it is read through a relay or from a kept version".to_owned(),
-        Some(bucket) => match bucket.restore(&path, tier, DAYS).await {
-            Ok(state) => return Ok(Some(state)),
+        Some(asked) => match asked.await {
+            Ok(Restore::ArchivedAgain) => {
+                "it was archived again before it was copied; pause the lifecycle rule that archives it".to_owned()
+            }
+            Ok(state) => {
+                shared.restored.add(&row.path);
+                return Ok(Some(state));
+            }
             // The next listing no longer has it.
             Err(TransferError::NotFound { .. }) => return Ok(Some(Restore::Readable)),
             Err(error) if error.is_transient() => return Err(error),

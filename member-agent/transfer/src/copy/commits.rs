@@ -18,7 +18,7 @@ use super::steps::Owner;
 use crate::TransferError;
 use crate::gate::Permit;
 use crate::listing::{Listed, PAGE, Rows};
-use crate::table_formats::{Commit, MARKED, Role, is_temporary, waves};
+use crate::table_formats::{Commit, MARKED, Role, is_temporary, order};
 
 /// How long the files of a table stay after a new commit, for reads that have begun at the one before.
 const READER_GRACE: Duration = Duration::from_secs(2);
@@ -79,15 +79,21 @@ impl Commits {
         let (late, early): (Vec<_>, Vec<_>) =
             markers.into_iter().partition(|(_, commit)| losing.contains(&commit.table));
         versions.extend(early);
+        // A listing that cannot be read fails the pass elsewhere.
+        let exists = |path: &RelativePath| shared.at_target.get(path).is_ok_and(|there| there.is_some());
         Ok(Self {
             withdrawn: replaced.into_iter().chain(removed).map(|(there, _)| there).collect(),
             needs_grace,
-            waves: waves(versions),
-            late_markers: waves(late),
+            waves: order::to_write(versions, exists),
+            late_markers: order::to_write(late, exists),
         })
     }
 
-    pub(super) async fn withdraw_markers(&self, shared: &Arc<Shared>, permit: &Permit) -> Result<(), TransferError> {
+    /// Removes what readers must not see together with the new files: old markers, and other people's commits.
+    pub(super) async fn withdraw(&self, shared: &Arc<Shared>, permit: &Permit) -> Result<(), TransferError> {
+        if shared.job.mode.rules().is_some_and(|rules| rules.delete_foreign) {
+            Box::pin(removal::remove_commits(shared, permit, removal::Which::Foreign)).await?;
+        }
         for page in self.withdrawn.chunks(PAGE) {
             removal::withdraw(shared, permit, page).await?;
         }

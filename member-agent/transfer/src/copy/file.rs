@@ -167,7 +167,7 @@ impl Shared {
                 return Err(FileError::Changed);
             };
             self.large(row, &file, &attributes, None).await?;
-            self.report_dropped(row, &attributes)?;
+            self.report_dropped(row, &attributes).await?;
             return Ok(Outcome::Written);
         }
         let Offered::Here(_lease) = self.offer_file(row, candidates).await? else { return Ok(Outcome::Written) };
@@ -196,7 +196,7 @@ impl Shared {
         let attributes = self.attributes(row).await?;
         if file.size > self.part_size(file.size) {
             self.large(row, &file, &attributes, Some(delta)).await?;
-            self.report_dropped(row, &attributes)?;
+            self.report_dropped(row, &attributes).await?;
         } else {
             let read = self.read_changed(row, delta, 0, file.size).await?;
             let outcome = self.write_whole(row, Entry::File(file), &attributes, read, candidates).await?;
@@ -321,7 +321,7 @@ impl Shared {
         // The next file need not wait for the journal.
         drop(slot);
         self.done(row, Entry::File(file), tag).await?;
-        self.report_dropped(row, attributes)?;
+        self.report_dropped(row, attributes).await?;
         Ok(Outcome::Written)
     }
 
@@ -340,8 +340,27 @@ impl Shared {
         Ok(Outcome::Written)
     }
 
-    fn report_dropped(&self, row: &Listed, attributes: &Attributes) -> Result<(), TransferError> {
-        let dropped = self.target.keeps_attributes().then(|| self.target.dropped_attributes(attributes)).flatten();
+    /// Some stores accept tags and keep none, so those of one object are read back.
+    async fn shows_tags(&self, path: &RelativePath) -> Result<bool, TransferError> {
+        let ask = || async {
+            let Some(bucket) = self.target.as_bucket() else { return Ok(true) };
+            bucket.has_tags(path).await.or_else(|error| if error.is_transient() { Err(error) } else { Ok(false) })
+        };
+        self.shows_tags.get_or_try_init(ask).await.copied()
+    }
+
+    async fn report_dropped(&self, row: &Listed, attributes: &Attributes) -> Result<(), TransferError> {
+        const TAGS_NOT_SHOWN: &str =
+            "its tags were sent, but the store keeps none, or the credentials may not read them";
+        let mut dropped = self.target.keeps_attributes().then(|| self.target.dropped_attributes(attributes)).flatten();
+        let tags = || Attributes { tags: attributes.tags.clone(), ..Attributes::default() };
+        if !attributes.tags.is_empty()
+            && self.target.dropped_attributes(&tags()).is_none()
+            && !Box::pin(self.shows_tags(&row.path)).await?
+        {
+            dropped =
+                Some(dropped.map_or_else(|| TAGS_NOT_SHOWN.to_owned(), |others| format!("{others}; {TAGS_NOT_SHOWN}")));
+        }
         dropped.map_or(Ok(()), |what| self.report(&row.path, Reason::MetadataDropped, &what))
     }
 }

@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::nodes::Cluster;
 use super::progress::{Clock, Progress};
+use super::restored::Restored;
 use crate::backend::StorageBackend;
 use crate::flow::Limits;
 use crate::gate::Gate;
@@ -211,6 +212,8 @@ pub struct CopyContext {
     pub gate: Option<Gate>,
     /// Fail before the first byte if the sources have more bytes.
     pub max_size: Option<u64>,
+    /// Shared by the rounds of one pass.
+    pub restored: Restored,
 }
 
 impl CopyContext {
@@ -231,6 +234,7 @@ impl CopyContext {
             cluster: None,
             gate: None,
             max_size: None,
+            restored: Restored::default(),
         }
     }
 }
@@ -284,9 +288,12 @@ pub struct CopyReport {
     /// The first few directories of Iceberg tables, whose metadata name files by absolute paths. `.` is the top.
     #[serde(default)]
     pub iceberg_tables: Vec<String>,
-    /// Whether the source has a table of Delta Lake, whose log may name files by absolute paths.
+    /// Whether the source has files that may name others by absolute paths, such as the log of a table.
     #[serde(default)]
-    pub has_delta_tables: bool,
+    pub has_metadata: bool,
+    /// Those of `foreign` that are inside a table or a marked directory.
+    #[serde(default)]
+    pub foreign_in_tables: Vec<String>,
     /// What has come of [`CopyJob::restore`].
     #[serde(default)]
     pub restores: Restores,

@@ -15,7 +15,7 @@ use super::buffered::Buffered;
 use super::commits::{self, Commits};
 use super::delta::DELTAS;
 use super::file::{record_intents, spawn_copies};
-use super::job::{CopyContext, CopyJob, CopyReport, Mode};
+use super::job::{CopyContext, CopyJob, CopyReport, Mode, Verify};
 use super::listings::{listing_file, remove_listings};
 use super::progress::{Meter, Phase};
 use super::record::recorder;
@@ -23,7 +23,10 @@ use super::shared::{Previous, Shared, settle};
 use super::spool::{Spool, clear_spool};
 use super::steps::Steps;
 use super::top_modes::TopModes;
-use super::{archived, directories, ends, foreign, last_pass, live_tables, obstacles, plan, removal, verify};
+use super::{
+    archived, directories, ends, foreign, foreign_in_tables, last_pass, live_tables, obstacles, plan, removal, vacuum,
+    verify,
+};
 use crate::backend::local::blocking;
 use crate::backend::{Detail, StorageBackend};
 use crate::error::NAMED_PATHS;
@@ -34,7 +37,7 @@ use crate::kept::{Inventory, Keeper};
 use crate::listing::kept::Manifests;
 use crate::listing::version::lacks_digests;
 use crate::listing::{Listing, OpenMount, built};
-use crate::table_formats::{DELTA, ICEBERG};
+use crate::table_formats::ICEBERG;
 use crate::{Access, Location, TransferError};
 
 pub(super) async fn run(
@@ -100,6 +103,8 @@ pub(super) async fn run(
         blocks: ctx.blocks,
         cluster: ctx.cluster,
         pool: OnceLock::new(),
+        shows_tags: tokio::sync::OnceCell::new(),
+        restored: ctx.restored,
         job,
         sources,
         target,
@@ -135,6 +140,10 @@ async fn plan_and_apply(shared: &Arc<Shared>, gate: &Gate) -> Result<CopyReport,
     let job = &shared.job;
     let (mut planned, traffic) = shared.blocking(plan::plan).await?;
     planned.replaced_foreign += Box::pin(foreign::find_changed(shared)).await?;
+    Box::pin(vacuum::excuse(shared, &mut planned)).await?;
+    if let Some(bucket) = shared.target.as_bucket().filter(|_| planned.added + planned.changed > 0) {
+        bucket.check_storage_class(job.verify == Verify::ReadBack).await?;
+    }
     let breaks_rules = |changes: &Changes| job.mode.rules().is_some_and(|rules| rules.refusal(changes).is_some());
     let mut stopped_by = if breaks_rules(&planned) {
         Some(Limit::Deletions)
@@ -159,7 +168,7 @@ async fn plan_and_apply(shared: &Arc<Shared>, gate: &Gate) -> Result<CopyReport,
         shared.journal.set_stage(&job.id, &Stage::Updating)?;
     }
     let commits = shared.blocking(Commits::plan).await?;
-    Box::pin(commits.withdraw_markers(shared, &permit)).await?;
+    Box::pin(commits.withdraw(shared, &permit)).await?;
     let has_written = shared.with_nodes(traffic.written, Box::pin(write(shared, &permit))).await?;
     Box::pin(commits::write(shared, &commits.waves)).await?;
     let wrong_pairs = shared.steps.wrong_pairs()?;
@@ -186,7 +195,9 @@ async fn plan_and_apply(shared: &Arc<Shared>, gate: &Gate) -> Result<CopyReport,
             files = shared.blocking(|shared| shared.listing.store_report(&shared.blocks)).await?;
         }
     }
-    let mut changes = Changes { previous_files: planned.previous_files, ..*shared.tally() };
+    let Changes { previous_files, vacuumed, doubtful, foreign_in_tables, stopped_tables, .. } = planned;
+    let mut changes =
+        Changes { previous_files, vacuumed, doubtful, foreign_in_tables, stopped_tables, ..*shared.tally() };
     if stopped_by.is_some() || !job.mode.is_in_place() {
         changes.removed = planned.removed;
     }
@@ -351,11 +362,13 @@ fn report(
     };
     let meter = &shared.meter;
     let foreign = shared.listing.reported_as(Reason::Foreign, NAMED_PATHS as u32)?;
+    let in_tables = foreign.iter().filter(|file| file.message == foreign_in_tables::STAYS);
     let different = shared.listing.reported_as(Reason::Different, NAMED_PATHS as u32)?;
     let tables = shared.listing.tables()?;
     let iceberg = tables.iter().filter(|(_, format)| format == ICEBERG).take(NAMED_PATHS);
     Ok(CopyReport {
-        has_delta_tables: tables.iter().any(|(_, format)| format == DELTA),
+        has_metadata: shared.listing.has_metadata()?,
+        foreign_in_tables: in_tables.map(|file| file.path.clone()).collect(),
         iceberg_tables: iceberg
             .map(|(path, _)| if path.is_root() { ".".to_owned() } else { path.to_string() })
             .collect(),

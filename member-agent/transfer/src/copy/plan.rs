@@ -7,6 +7,7 @@ use fluvial_base::transfer::{Changes, Traffic};
 
 use super::directories::final_mode;
 use super::foreign;
+use super::foreign_in_tables::{self, Fate, ForeignInTables};
 use super::job::{Mode, Verify};
 use super::shared::Shared;
 use super::steps::{Owner, Resemblance};
@@ -25,7 +26,8 @@ pub(super) fn plan(shared: &Shared) -> Result<(Changes, Traffic), TransferError>
     if let Mode::Mirror { previous: Some(root), .. } = shared.job.mode {
         record_manifest(shared, root)?;
     }
-    let mut planner = Planner { shared, changes: Changes::default(), in_previous: 0, estimate: Estimate::new(shared) };
+    let (estimate, in_tables) = (Estimate::new(shared), ForeignInTables::new(shared)?);
+    let mut planner = Planner { shared, changes: Changes::default(), in_previous: 0, estimate, in_tables };
     let Shared { listing, at_target, .. } = shared;
     if at_target.tracks_changes() {
         at_target.mark_changed(&[listing.reported_paths()?, at_target.reported_paths()?].concat())?;
@@ -34,12 +36,13 @@ pub(super) fn plan(shared: &Shared) -> Result<(Changes, Traffic), TransferError>
     planner.count_outside(&scope)?;
     planner.removals(&scope)?;
     planner.writes(&scope)?;
-    let Planner { mut changes, in_previous, estimate, .. } = planner;
+    let Planner { mut changes, in_previous, estimate, in_tables, .. } = planner;
+    in_tables.stop_tables(&mut changes)?;
     if let Some(previous) = shared.previous.as_ref().filter(|_| !shared.job.mode.is_in_place()) {
         changes.previous_files = shared.journal.count_files(&previous.job)?;
         changes.removed = changes.previous_files.saturating_sub(in_previous);
     }
-    Ok((changes, estimate.traffic))
+    Ok((changes, estimate.finish()))
 }
 
 /// Records the files of a pass that this journal has not seen. They get no tags, so each is read before it is trusted.
@@ -79,6 +82,7 @@ struct Planner<'a> {
     /// The source's files whose paths the previous copy has.
     in_previous: u64,
     estimate: Estimate<'a>,
+    in_tables: ForeignInTables<'a>,
 }
 
 impl Planner<'_> {
@@ -136,9 +140,13 @@ impl Planner<'_> {
                 }
             } else if let Some(top) = &conflict {
                 shared.report(top, Reason::Refused, OBSTRUCTED)?;
-            } else if foreign.is_none() && job.mode.is_in_place() {
-                shared.report(path, Reason::Foreign, FOREIGN)?;
-                foreign = Some(there.path);
+            } else if job.mode.is_in_place() {
+                let fate = self.in_tables.add(&there, &mut self.changes)?;
+                if fate != Fate::Removed && foreign.is_none() {
+                    let why = if fate == Fate::Stays { foreign_in_tables::STAYS } else { FOREIGN };
+                    shared.report(path, Reason::Foreign, why)?;
+                    foreign = Some(there.path);
+                }
             }
         }
         for skipped in shared.at_target.reported_as(Reason::Unsupported, PAGE as u32)? {
@@ -296,7 +304,10 @@ impl Planner<'_> {
         match owner {
             Owner::Fluvial => return Ok(()),
             Owner::Other if there.size() == row.size() => self.changes.taken_over += 1,
-            Owner::Other => self.changes.replaced_foreign += 1,
+            Owner::Other => {
+                self.changes.replaced_foreign += 1;
+                self.in_tables.add_replaced(there)?;
+            }
             Owner::Unknown => {}
         }
         self.shared.steps.set_owner(&row.path, owner)?;

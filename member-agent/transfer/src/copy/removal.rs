@@ -1,23 +1,27 @@
 //! Removes from the target what has left the source, as long as it is still what Fluvial wrote.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use fluvial_base::file_report::Reason;
 use fluvial_base::manifest::{Entry, RelativePath};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
+use super::foreign_in_tables::REMOVED;
 use super::shared::Shared;
+use super::steps::Owner;
+use super::tables::for_rows_below;
 use crate::TransferError;
 use crate::gate::Permit;
 use crate::kept::Method;
 use crate::listing::{Listed, PAGE};
-use crate::table_formats::waves;
+use crate::table_formats::order::{self, Waves};
+use crate::table_formats::{HUDI, Role, hudi_request};
 
 /// Carries out the planned removals: the `early` ones, which writes wait for, or the others.
 pub(super) async fn remove(shared: &Arc<Shared>, permit: &Permit, early: bool) -> Result<(), TransferError> {
     if !shared.tables.is_empty() {
-        Box::pin(remove_commits(shared, permit, early)).await?;
+        Box::pin(remove_commits(shared, permit, if early { Which::Early } else { Which::Late })).await?;
     }
     let mut before = None;
     loop {
@@ -74,18 +78,53 @@ pub(super) fn advance(shared: &Shared) -> Result<(), TransferError> {
     })
 }
 
+/// A part of the planned removals.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Which {
+    Early,
+    Late,
+    /// The late ones that Fluvial did not write.
+    Foreign,
+}
+
+/// The waves in which the commits among some removals go.
+fn commit_waves(shared: &Shared, which: Which) -> Result<Waves, TransferError> {
+    let (mut commits, mut begun) = (Vec::new(), Vec::new());
+    for_files(shared, which == Which::Early, |there| {
+        match shared.tables.commit(&there) {
+            _ if which == Which::Foreign && shared.steps.owner(&there.path)? != Owner::Other => {}
+            Some(commit) => commits.push((there.path, commit)),
+            None if [".requested", ".inflight"].iter().any(|end| there.path.as_str().ends_with(end)) => {
+                begun.push(there.path);
+            }
+            None => {}
+        }
+        Ok(())
+    })?;
+    let mut newest = HashMap::new();
+    for (path, commit) in commits.iter().filter(|(_, commit)| matches!(commit.role, Role::Log(_))) {
+        if !newest.contains_key(&commit.table) {
+            let mut version = None;
+            for_rows_below(&shared.listing, path.parent().as_slice(), |row| {
+                let kept = shared.tables.commit(&row).filter(|it| it.table == commit.table);
+                version = version.max(kept.and_then(|it| it.role.version()));
+                Ok(())
+            })?;
+            newest.insert(commit.table.clone(), version);
+        }
+    }
+    let newest = |table: &RelativePath| newest.get(table).copied().flatten();
+    // An instant that has only these files left counts as unfinished, and readers skip its data. So they go first.
+    let archived = commits.iter().filter(|(_, it)| it.format.name == HUDI && it.role.version() < newest(&it.table));
+    let archived: HashSet<_> = archived.map(|(path, _)| hudi_request(path)).collect();
+    begun.retain(|path| archived.contains(&hudi_request(path)));
+    Ok([vec![begun], order::to_remove(commits, |commit| newest(&commit.table))].concat())
+}
+
 /// Removes the commits among the removals. A table that keeps one of them keeps all its other files.
-async fn remove_commits(shared: &Arc<Shared>, permit: &Permit, early: bool) -> Result<(), TransferError> {
-    let planned = shared.blocking(move |shared| {
-        let mut commits = Vec::new();
-        for_files(shared, early, |there| {
-            commits.extend(shared.tables.commit(&there).map(|commit| (there.path, commit)));
-            Ok(())
-        })?;
-        Ok(waves(commits))
-    });
-    let mut kept = HashSet::new();
-    for wave in planned.await?.into_iter().rev() {
+pub(super) async fn remove_commits(shared: &Arc<Shared>, permit: &Permit, which: Which) -> Result<(), TransferError> {
+    let (mut kept, early) = (HashSet::new(), which == Which::Early);
+    for wave in shared.blocking(move |shared| commit_waves(shared, which)).await? {
         for page in wave.chunks(PAGE) {
             let mut files = Vec::new();
             for path in page {
@@ -96,7 +135,7 @@ async fn remove_commits(shared: &Arc<Shared>, permit: &Permit, early: bool) -> R
             withdraw(shared, permit, &files).await?;
             for there in files {
                 if shared.listing.reported(&there.path)? == Some(Reason::Refused) {
-                    kept.extend(shared.tables.commit(&there).map(|commit| commit.table));
+                    kept.extend(shared.tables.around(&there.path).next().cloned());
                 }
             }
         }
@@ -159,7 +198,15 @@ async fn remove_one(
         shared.steps.keep(&path)?;
         return shared.report_refusal(&path, error).await.map(|()| None);
     }
-    shared.tally().removed += u64::from(!there.entry.is_directory() && !is_renamed);
+    if there.entry.is_directory() || is_renamed {
+        return Ok(Some(path));
+    }
+    if shared.steps.owner(&path)? == Owner::Other {
+        shared.tally().removed_foreign += 1;
+        shared.report(&path, Reason::Removed, REMOVED)?;
+    } else {
+        shared.tally().removed += 1;
+    }
     Ok(Some(path))
 }
 

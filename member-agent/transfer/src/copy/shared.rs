@@ -16,6 +16,7 @@ use super::job::{CopyJob, Verify};
 use super::nodes::{Cluster, Pool};
 use super::progress::Meter;
 use super::record::Recorder;
+use super::restored::Restored;
 use super::spool::Spool;
 use super::steps::Steps;
 use super::tables::Tables;
@@ -78,6 +79,9 @@ pub(super) struct Shared {
     /// The manifests of the pass whose listings these two continue.
     pub(super) last_pass: Option<Manifests>,
     pub(super) steps: Steps,
+    /// Whether the target has shown the tags of the first object that was written with some.
+    pub(super) shows_tags: tokio::sync::OnceCell<bool>,
+    pub(super) restored: Restored,
     pub(super) tables: Tables,
     pub(super) keeper: Option<Keeper>,
     pub(super) cluster: Option<Arc<dyn Cluster>>,

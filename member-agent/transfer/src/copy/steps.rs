@@ -125,6 +125,13 @@ impl Steps {
         Ok(self.path("SELECT path FROM removals WHERE key = ?1 AND NOT renamed", params![path.sort_key()])?.is_some())
     }
 
+    /// Whether a planned removal is one that the limit on deletions counts: of Fluvial's own file, which does not seem renamed.
+    pub(super) fn is_counted_loss(&self, path: &RelativePath) -> Result<bool, TransferError> {
+        let sql =
+            "SELECT path FROM removals WHERE key = ?1 AND planned_for IS NULL AND key NOT IN (SELECT key FROM owners)";
+        Ok(self.path(sql, params![path.sort_key()])?.is_some())
+    }
+
     /// Leaves the `early` removals, or the others, to a later pass. Returns how many files stay. The old name of a file that has
     /// its new one still goes, or the next pass would count it as a loss.
     pub(super) fn hold_back(&self, early: bool) -> Result<u64, TransferError> {

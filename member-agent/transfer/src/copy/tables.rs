@@ -1,4 +1,4 @@
-//! The tables that a pass over a mirror has found at either end.
+//! The tables that listings have: those of a scan, or of both ends of a mirror.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -19,13 +19,42 @@ pub(super) struct Pinned {
 }
 
 #[derive(Default)]
-pub(super) struct Tables {
+pub(crate) struct Tables {
     /// The names of the formats in each table's directory.
     formats: BTreeMap<RelativePath, Vec<String>>,
     pub(super) pinned: HashMap<RelativePath, Pinned>,
 }
 
 impl Tables {
+    /// The tables of which one listing still has anything.
+    pub(crate) fn present_in(listing: &Listing) -> Result<Self, TransferError> {
+        let mut tables = Self::default();
+        for (table, format) in listing.tables()? {
+            if table.is_root() || listing.has_children(&table)? {
+                tables.formats.entry(table).or_default().push(format);
+            }
+        }
+        Ok(tables)
+    }
+
+    pub(super) fn has_format(&self, table: &RelativePath, format: &str) -> bool {
+        self.formats.get(table).is_some_and(|formats| formats.iter().any(|name| name == format))
+    }
+
+    fn is_versioned(&self, table: &RelativePath) -> bool {
+        self.formats[table].iter().any(|name| name != MARKED)
+    }
+
+    pub(crate) fn outermost_versioned_around(&self, path: &RelativePath) -> Option<&RelativePath> {
+        self.around(path).filter(|table| self.is_versioned(table)).last()
+    }
+
+    /// The tables with versions that no other such table holds, sorted.
+    pub(crate) fn outermost_versioned(&self) -> Vec<RelativePath> {
+        let is_outermost = |table: &&RelativePath| self.is_versioned(table) && self.versioned_around(table).is_none();
+        self.formats.keys().filter(is_outermost).cloned().collect()
+    }
+
     pub(super) fn add(&mut self, listing: &Listing) -> Result<(), TransferError> {
         for (table, format) in listing.tables()? {
             let formats = self.formats.entry(table).or_default();
@@ -36,16 +65,16 @@ impl Tables {
         Ok(())
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.formats.is_empty()
     }
 
-    pub(super) fn commit(&self, row: &Listed) -> Option<Commit> {
+    pub(crate) fn commit(&self, row: &Listed) -> Option<Commit> {
         if self.is_empty() || row.entry.is_directory() {
             return None;
         }
         let commit = Commit::at(&row.path)?;
-        self.formats.get(&commit.table)?.iter().any(|name| name == commit.format.name).then_some(commit)
+        self.has_format(&commit.table, commit.format.name).then_some(commit)
     }
 
     /// The tables that hold a path, from the innermost outwards.
@@ -57,12 +86,12 @@ impl Tables {
 
     /// The innermost table around a path whose commits name their data, so that further files do it no harm.
     pub(super) fn versioned_around(&self, path: &RelativePath) -> Option<&RelativePath> {
-        self.around(path).find(|table| self.formats[*table].iter().any(|name| name != MARKED))
+        self.around(path).find(|table| self.is_versioned(table))
     }
 }
 
 /// Calls `each` with the rows below any of `directories`, which are sorted and not nested.
-pub(super) fn for_rows_below(
+pub(crate) fn for_rows_below(
     listing: &Listing,
     directories: &[RelativePath],
     mut each: impl FnMut(Listed) -> Result<(), TransferError>,

@@ -7,12 +7,25 @@ use crate::listing::Listed;
 
 pub(super) struct Estimate<'a> {
     shared: &'a Shared,
-    pub(super) traffic: Traffic,
+    traffic: Traffic,
 }
 
 impl<'a> Estimate<'a> {
     pub(super) fn new(shared: &'a Shared) -> Self {
         Self { shared, traffic: Traffic { read: vec![Payload::default(); shared.sources.len()], ..Traffic::default() } }
+    }
+
+    /// Listings count the bytes with a retrieval fee only in all, so as many of them as are read are taken to have one.
+    pub(super) fn finish(mut self) -> Traffic {
+        let (sources, copied) = (self.shared.sources.iter().zip(&self.traffic.read), self.traffic.copied.bytes);
+        let charged = sources.map(|(source, read)| {
+            source.backend.as_bucket().map_or(0, |it| it.charged_bytes().min(read.bytes + copied))
+        });
+        self.traffic.retrieved = charged.collect();
+        if self.traffic.retrieved.iter().all(|bytes| *bytes == 0) {
+            self.traffic.retrieved.clear();
+        }
+        self.traffic
     }
 
     fn in_parts(&self, row: &Listed) -> Payload {

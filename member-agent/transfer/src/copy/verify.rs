@@ -92,6 +92,12 @@ fn compare(
         }
         if !job.mode.is_in_place() {
             paths.extend((paths.len() < NAMED_PATHS).then_some(path));
+        } else if reason == Reason::Missing && path.as_str().contains(|c: char| c == '\\' || c.is_control()) {
+            shared.report(
+                &path,
+                reason,
+                "the store has not kept this name: it does not list the file after writing it",
+            )?;
         } else if reason != Reason::Foreign {
             shared.report(&path, reason, "somebody else changed it at the target during the pass")?;
         }

@@ -1,9 +1,12 @@
 //! The tables of a listing. They are noted during the walk that every listing gets anyway.
 
-use fluvial_base::manifest::RelativePath;
+use std::collections::BTreeMap;
+
+use fluvial_base::manifest::{Entry, RelativePath};
 
 use super::{Listed, Listing, Rows};
 use crate::TransferError;
+use crate::table_formats::metadata::described_directory;
 use crate::table_formats::{Commit, DELTA, ICEBERG, Role, table_path};
 
 /// A table of Iceberg or Delta Lake, whose commits may name files by absolute paths.
@@ -14,38 +17,80 @@ pub struct TableLog {
     pub commits: Vec<String>,
 }
 
+/// The files of a listing that may name others by absolute paths.
+#[derive(Default)]
+pub struct Metadata {
+    /// One for each directory of commits.
+    pub logs: Vec<TableLog>,
+    /// The other files, by the directory that they describe.
+    pub others: BTreeMap<RelativePath, Vec<Listed>>,
+    /// How many more of those there are.
+    pub unlisted: u64,
+}
+
 impl Listing {
-    /// The tables that may not survive a move.
+    /// What may not survive a move, without the paths that `is_foreign`. Of each directory's other files it has the last `most`.
     ///
     /// # Errors
     /// When the file cannot be read.
-    pub fn table_logs(&self) -> Result<Vec<TableLog>, TransferError> {
-        let (mut rows, mut tables) = (Rows::of(self), std::collections::BTreeMap::<_, Vec<_>>::new());
+    pub fn metadata(&self, most: usize, is_foreign: impl Fn(&str) -> bool) -> Result<Metadata, TransferError> {
+        let (mut rows, mut logs) = (Rows::of(self), BTreeMap::<_, TableLog>::new());
         while let Some(row) = rows.next()? {
             if let Some(Commit { table, format, role: Role::Snapshot(_) | Role::Log(_) }) = Commit::at(&row.path)
                 && [DELTA, ICEBERG].contains(&format.name)
                 && !row.entry.is_directory()
             {
-                tables.entry((table, format.name == ICEBERG)).or_default().push(row.path.to_string());
+                let new = || TableLog { directory: table, is_iceberg: format.name == ICEBERG, commits: Vec::new() };
+                logs.entry(row.path.parent()).or_insert_with(new).commits.push(row.path.to_string());
             }
         }
-        Ok(tables
-            .into_iter()
-            .map(|((directory, is_iceberg), commits)| TableLog { directory, is_iceberg, commits })
-            .collect())
+        let (mut rows, mut found) = (Rows::of(self), Metadata::default());
+        while let Some(row) = rows.next()? {
+            let is_of_log = || {
+                std::iter::successors(row.path.parent(), RelativePath::parent).any(|above| {
+                    // Iceberg's metadata files may lie beside other things.
+                    logs.get(&Some(above.clone()))
+                        .is_some_and(|log| log.directory != above || Commit::at(&row.path).is_some())
+                })
+            };
+            let Some(directory) = described_directory(&row.path) else { continue };
+            if matches!(row.entry, Entry::File(file) if file.size > 0) && !is_of_log() && !is_foreign(row.path.as_str())
+            {
+                let files = found.others.entry(directory).or_default();
+                files.push(row);
+                if files.len() == 2 * most {
+                    found.unlisted += files.drain(..most).count() as u64;
+                }
+            }
+        }
+        found.logs = logs.into_values().filter(|log| !log.commits.iter().all(|path| is_foreign(path))).collect();
+        Ok(found)
     }
 
-    /// Adds the SQL table, which a listing that an earlier release has kept lacks.
+    /// Whether [`Self::metadata`] may find anything.
+    pub(crate) fn has_metadata(&self) -> Result<bool, TransferError> {
+        self.with("read listing", |connection| connection.prepare("SELECT 1 FROM has_metadata")?.exists([]))
+    }
+
+    /// Adds the SQL tables, which a listing that an earlier release has kept lacks.
     pub(super) fn with_tables(self) -> Result<Self, TransferError> {
         let sql = "CREATE TABLE IF NOT EXISTS tables (
                      path TEXT, format TEXT, requires TEXT, PRIMARY KEY (path, format)
-                   ) WITHOUT ROWID";
+                   ) WITHOUT ROWID;
+                   CREATE TABLE IF NOT EXISTS has_metadata (one INTEGER PRIMARY KEY)";
         self.with("create listing", |connection| connection.execute_batch(sql)).map(|()| self)
     }
 
-    /// Notes the table of a row that is a commit.
+    /// Notes the table of a row that is a commit, and that there is a metadata file.
     pub(super) fn note_table(&self, row: &Listed) -> Result<(), TransferError> {
-        let Some(commit) = Commit::at(&row.path).filter(|_| !row.entry.is_directory()) else { return Ok(()) };
+        if row.entry.is_directory() {
+            return Ok(());
+        }
+        if described_directory(&row.path).is_some() {
+            let sql = "INSERT OR IGNORE INTO has_metadata VALUES (1)";
+            self.with("write listing", |connection| connection.prepare_cached(sql)?.execute([]))?;
+        }
+        let Some(commit) = Commit::at(&row.path) else { return Ok(()) };
         self.with("write listing", |connection| {
             let values = (commit.table.as_str(), commit.format.name, commit.format.requires);
             connection.prepare_cached("INSERT OR IGNORE INTO tables VALUES (?1, ?2, ?3)")?.execute(values).map(drop)

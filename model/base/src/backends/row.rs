@@ -18,6 +18,44 @@ pub struct Backend {
     pub other_options: OtherOptions,
     /// The feature of an agent that knows the scheme; `None` if all do.
     pub feature: Option<&'static str>,
+    /// `None` unless it is an object store.
+    pub store: Option<Store>,
+}
+
+/// What only an object store has. How its requests differ is in the table of dialects of the transfer crate.
+#[derive(Debug, Clone, Copy)]
+pub struct Store {
+    /// The schemes by which query engines know it. The first stands for all.
+    pub engine_schemes: &'static [&'static str],
+    pub default_server: DefaultServer,
+    pub permissions: Permissions,
+    /// Whether unfinished uploads can be found without their ids.
+    pub finds_uploads: bool,
+    /// Whether an agent without the feature `archives` ignores the option `storage_class`.
+    pub has_recent_classes: bool,
+    /// Whether a restore moves an object out of the archive, in place of making a temporary copy.
+    pub restores_in_place: bool,
+}
+
+/// The server of a location without the option `endpoint`.
+#[derive(Debug, Clone, Copy)]
+pub enum DefaultServer {
+    Host(&'static str),
+    /// The option `account_name`, followed by this domain.
+    OfAccount(&'static str),
+    /// One of several, which the scheme stands for.
+    Regional,
+}
+
+/// Whose names a store's permissions have.
+#[derive(Debug, Clone, Copy)]
+pub enum Permissions {
+    S3,
+    /// Names of its own, which are not known here, for those of S3.
+    LikeS3,
+    Google,
+    Azure,
+    Alibaba,
 }
 
 /// What follows `://`.

@@ -1,13 +1,19 @@
 //! The rows of the table of backends. `docs/reference/backends.md` says what each option means.
 
 use super::capabilities::{Capabilities, ContentTags};
-use super::row::{Authority, Backend, BackendOption, BucketRule, OtherOptions, Secrecy, Writes};
+use super::row::{
+    Authority, Backend, BackendOption, BucketRule, DefaultServer, OtherOptions, Permissions, Secrecy, Store, Writes,
+};
 
 /// Every backend, in the order in which messages list them.
 pub const ALL: &[Backend] = &[FILE, S3, OSS, GS, AZBLOB, ABFS, COS, OBS, SFTP, HF, WEBHDFS, HTTP, HTTPS, PVC];
 
 /// The option of an S3 source with the URL of the SQS queue that has its notifications.
 pub const QUEUE_OPTION: &str = "sqs_queue";
+/// The servers of clouds whose bucket names are global, whatever the region's address.
+pub(crate) const AWS_SERVER: &str = "amazonaws.com";
+pub(crate) const GOOGLE_SERVER: &str = "storage.googleapis.com";
+pub(crate) const AZURE_DOMAIN: &str = ".blob.core.windows.net";
 
 const fn plain(name: &'static str) -> BackendOption {
     BackendOption { name, secrecy: Secrecy::None, chooses_server: false }
@@ -88,6 +94,7 @@ pub const FILE: Backend = Backend {
     option_groups: &[&[plain("skip_unsupported")]],
     other_options: OtherOptions::Ignored,
     feature: None,
+    store: None,
 };
 
 /// A PersistentVolumeClaim in the dataset's namespace.
@@ -111,6 +118,14 @@ pub const S3: Backend = Backend {
     option_groups: &[S3_PROTOCOL, ROLES, TLS, &[server(QUEUE_OPTION)]],
     other_options: FOR_OTHERS,
     feature: None,
+    store: Some(Store {
+        engine_schemes: &["s3", "s3a", "s3n"],
+        default_server: DefaultServer::Host(AWS_SERVER),
+        permissions: Permissions::S3,
+        finds_uploads: true,
+        has_recent_classes: false,
+        restores_in_place: false,
+    }),
 };
 
 /// Tencent Cloud Object Storage, through the S3 protocol.
@@ -121,11 +136,32 @@ pub const COS: Backend = Backend {
     writes: Writes::Files,
     option_groups: &[S3_PROTOCOL, TLS],
     feature: Some("scheme-cos"),
+    store: Some(Store {
+        engine_schemes: &["cos", "cosn"],
+        default_server: DefaultServer::Regional,
+        permissions: Permissions::LikeS3,
+        finds_uploads: true,
+        has_recent_classes: false,
+        restores_in_place: false,
+    }),
     ..S3
 };
 
 /// Huawei Object Storage Service, through the S3 protocol.
-pub const OBS: Backend = Backend { scheme: "obs", form: "obs://BUCKET/PREFIX", feature: Some("scheme-obs"), ..COS };
+pub const OBS: Backend = Backend {
+    scheme: "obs",
+    form: "obs://BUCKET/PREFIX",
+    feature: Some("scheme-obs"),
+    store: Some(Store {
+        engine_schemes: &["obs"],
+        default_server: DefaultServer::Regional,
+        permissions: Permissions::LikeS3,
+        finds_uploads: true,
+        has_recent_classes: false,
+        restores_in_place: false,
+    }),
+    ..COS
+};
 
 /// Alibaba Cloud Object Storage Service.
 pub const OSS: Backend = Backend {
@@ -151,6 +187,14 @@ pub const OSS: Backend = Backend {
     ],
     other_options: OtherOptions::Refused,
     feature: None,
+    store: Some(Store {
+        engine_schemes: &["oss"],
+        default_server: DefaultServer::Regional,
+        permissions: Permissions::Alibaba,
+        finds_uploads: true,
+        has_recent_classes: true,
+        restores_in_place: false,
+    }),
 };
 
 /// Google Cloud Storage.
@@ -177,6 +221,14 @@ pub const GS: Backend = Backend {
     ],
     other_options: OtherOptions::Refused,
     feature: None,
+    store: Some(Store {
+        engine_schemes: &["gs", "gcs"],
+        default_server: DefaultServer::Host(GOOGLE_SERVER),
+        permissions: Permissions::Google,
+        finds_uploads: true,
+        has_recent_classes: true,
+        restores_in_place: false,
+    }),
 };
 
 /// Azure Blob Storage.
@@ -207,6 +259,14 @@ pub const AZBLOB: Backend = Backend {
     ],
     other_options: OtherOptions::Refused,
     feature: None,
+    store: Some(Store {
+        engine_schemes: &["abfss", "abfs", "wasbs", "wasb"],
+        default_server: DefaultServer::OfAccount(AZURE_DOMAIN),
+        permissions: Permissions::Azure,
+        finds_uploads: false,
+        has_recent_classes: true,
+        restores_in_place: true,
+    }),
 };
 
 /// Azure Blob Storage as Hadoop and fsspec spell it. As there, `abfs` uses TLS too.
@@ -237,6 +297,7 @@ pub const SFTP: Backend = Backend {
     ]],
     other_options: FOR_OTHERS,
     feature: Some("scheme-sftp"),
+    store: None,
 };
 
 /// A repository of the Hugging Face Hub.
@@ -250,6 +311,7 @@ pub const HF: Backend = Backend {
     option_groups: &[&[server("endpoint"), secret_everywhere("token")], TLS],
     other_options: FOR_OTHERS,
     feature: Some("scheme-hf"),
+    store: None,
 };
 
 /// HDFS, through its REST interface.
@@ -263,6 +325,7 @@ pub const WEBHDFS: Backend = Backend {
     option_groups: &[&[server("endpoint"), plain("user_name"), secret_everywhere("delegation")], TLS],
     other_options: OtherOptions::Ignored,
     feature: None,
+    store: None,
 };
 
 /// A file or the index pages of a web server.
@@ -276,6 +339,7 @@ pub const HTTPS: Backend = Backend {
     option_groups: &[&[plain("username"), secret_everywhere("password"), secret_everywhere("token")], TLS],
     other_options: OtherOptions::Ignored,
     feature: None,
+    store: None,
 };
 
 /// [`HTTPS`] without TLS.

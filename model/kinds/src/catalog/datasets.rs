@@ -43,6 +43,8 @@ table! {
         drain_problem: Text "Why its copy has not left a Storage that is being drained."
             = status.protection.as_ref().and_then(|it| it.drain_problem.as_ref());
         drain_stalled: Integer "1 if that needs a user." = status.protection.as_ref().is_some_and(|it| it.drain_stalled);
+        queue_problem: Text "Why its queue of notifications cannot be read."
+            = status.conditions.iter().find(|it| it.kind == crate::kinds::dataset::QUEUE_READABLE && it.status == crate::meta::ConditionStatus::False).map(|it| &it.message);
     }
 }
 

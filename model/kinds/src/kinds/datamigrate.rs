@@ -95,7 +95,7 @@ impl MigrateVerify {
 /// Fluid's fields, plus `to.storage`, `to.storages`, `to.externalStorage.options`, `mode`, `verify`, `maxCost`, `dryRun`, `pause`,
 /// `cancel`, `priority`, `trigger`, `maxDelete`, `follow`, `repair`, `undo`, `deadlineSeconds`,
 /// `allowEmpty`, `allowStale`, `keepForeign`, `deleteBefore`, `allowLeftOut`, `oldSource`, `readSource`, `sourceLost`, `maxReplace`,
-/// `relocateTables`, `restoreArchived`, `storageClass`.
+/// `deleteForeign`, `relocateTables`, `restoreArchived`, `storageClass`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 #[schemars(extend("required" = ["from", "to"]))]
@@ -131,6 +131,9 @@ pub struct DataMigrateSpec {
     /// With mode `sync` or `cutover`: remove the files that have left the source before copying, to make room.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub delete_before: bool,
+    /// With mode `sync` or `cutover`: remove the files that Fluvial did not write from the copy's tables and marked directories.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub delete_foreign: bool,
     /// With mode `sync`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub follow: Option<Follow>,
@@ -320,6 +323,9 @@ pub struct DataMigrateStatus {
     /// A cutover's first 100 tables, those with a problem first; with `relocateTables` its report has all.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub tables: Vec<RelocatedTable>,
+    /// What programs that read the copy would notice after a cutover. These appear before the switch, and in a dry run.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     #[serde(skip_serializing_if = "PassStatus::is_default")]
     pub passes: PassStatus,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -463,12 +469,18 @@ impl DataMigrate {
                 errors.push(&at.key(field), format!("needs mode {name}"));
             }
         }
-        for (field, is_set) in
-            [("allowEmpty", spec.allow_empty), ("keepForeign", spec.keep_foreign), ("deleteBefore", spec.delete_before)]
-        {
+        for (field, is_set) in [
+            ("allowEmpty", spec.allow_empty),
+            ("keepForeign", spec.keep_foreign),
+            ("deleteBefore", spec.delete_before),
+            ("deleteForeign", spec.delete_foreign),
+        ] {
             if is_set && !matches!(spec.mode, MigrateMode::Sync | MigrateMode::Cutover) {
                 errors.push(&at.key(field), "needs mode sync or cutover");
             }
+        }
+        if spec.delete_foreign && spec.keep_foreign {
+            errors.push(&at.key("deleteForeign"), "contradicts keepForeign");
         }
         for (field, is_set) in
             [("restoreArchived", spec.restore_archived.is_some()), ("storageClass", !spec.storage_class.is_empty())]
@@ -646,7 +658,7 @@ impl Resource for DataMigrate {
         if let Some(old) = old {
             operation::check_update! {
                 DataMigrateSpec, old, self, errors;
-                fixed: from, to, mode, verify, repair, allow_stale, keep_foreign, undo, source_lost, allow_left_out,
+                fixed: from, to, mode, verify, repair, allow_stale, keep_foreign, delete_foreign, undo, source_lost, allow_left_out,
                     old_source, read_source, version, take_over, dry_run, run_after, relocate_tables, restore_archived,
                     storage_class;
                 editable: max_cost, max_delete, max_replace, allow_empty, delete_before, follow, deadline_seconds,

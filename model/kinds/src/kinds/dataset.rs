@@ -125,6 +125,8 @@ pub struct BoundRuntime {
 
 /// The reason of the condition `Engine` when the requested engine is not used.
 pub const FALLBACK: &str = "NativeCache";
+/// The condition of a dataset whose sources name a queue of notifications.
+pub const QUEUE_READABLE: &str = "QueueReadable";
 
 /// An external engine that serves a dataset in one cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

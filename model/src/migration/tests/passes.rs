@@ -5,6 +5,7 @@ mod following;
 
 use super::*;
 use crate::kinds::datamigrate::{Follow, RelocatedTable};
+use crate::kinds::dataset::scanned;
 use crate::kinds::{Absence, MigrateVerify};
 use crate::report::{Inventory, PassResult};
 use crate::transfer::{Changes, Limit, MirrorRules};
@@ -494,7 +495,7 @@ fn a_follower_stops_at_a_slow_removal_and_stays_stopped_but_follows_churn() {
     for pause in [1, 7 * 24 * 3600] {
         run.wait(pause);
         let message = run.pass_with(&mut files, 0, 8);
-        assert!(message.contains("40 of 64 files") && message.contains("--max-delete 40"), "{message}");
+        assert!(message.contains("40 of the copy's 64 files") && message.contains("--max-delete 40"), "{message}");
     }
     run.world.operation.spec.max_delete = Some(40);
     run.wait(600);

@@ -6,6 +6,7 @@ use super::*;
 use crate::kinds::MigrateVerify;
 use crate::kinds::cluster::CLOUD_LABEL;
 use crate::kinds::datamigrate::MigratePlan;
+use crate::kinds::dataset::scanned;
 
 /// 1 GB in a bucket on some server, listed by `a`. The cluster `a` is in AWS, `b` with the Storage `st` in GCP.
 pub(super) fn clouds(source_cloud: &str) -> World {

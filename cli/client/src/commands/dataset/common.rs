@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use fluvial_kinds::kinds::dataset::reference::split_reference;
-use fluvial_kinds::kinds::dataset::{SOURCE_IS_MIRROR, annotations, scanned};
+use fluvial_kinds::kinds::dataset::{QUEUE_READABLE, SOURCE_IS_MIRROR, annotations, scanned};
 use fluvial_kinds::kinds::{Dataset, DatasetStatus};
 use fluvial_kinds::meta::ConditionStatus;
 use fluvial_kinds::resource::Resource as _;
@@ -46,7 +46,27 @@ pub(super) async fn wait_for_scan(
     for condition in status.conditions.iter().filter(|condition| condition.kind == SOURCE_IS_MIRROR) {
         eprintln!("warning: {}", output::plain(&condition.message));
     }
+    if let Some(problem) = queue_problem(client, namespace, name).await {
+        eprintln!(
+            "warning: its queue cannot be read, so changes show only at the next scan: {}",
+            output::plain(&problem)
+        );
+    }
     Ok(status)
+}
+
+/// Why a dataset's queue of notifications cannot be read, if it has one and its agent says so soon.
+async fn queue_problem(client: &Client, namespace: &str, name: &str) -> Option<String> {
+    const POLLS: usize = 20;
+    for _ in 0..POLLS {
+        let dataset = objects::get::<Dataset>(client, namespace, name).await.ok()??;
+        dataset.spec.mounts.iter().find(|mount| mount.options.contains_key(fluvial_base::backends::QUEUE_OPTION))?;
+        if let Some(condition) = dataset.status?.conditions.into_iter().find(|it| it.kind == QUEUE_READABLE) {
+            return (condition.status == ConditionStatus::False).then_some(condition.message);
+        }
+        tokio::time::sleep(Duration::from_millis(250)).await;
+    }
+    None
 }
 
 /// Waits until a dataset is scanned; for the given `request`, unless that is empty. Tolerates brief hub outages.

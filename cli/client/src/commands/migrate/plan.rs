@@ -43,6 +43,9 @@ pub(super) async fn show(
         if request.spec.relocate_tables {
             shown["tables"] = json!(status.tables);
         }
+        if !status.warnings.is_empty() {
+            shown["warnings"] = json!(status.warnings);
+        }
         if request.fans_out() {
             shown["targets"] = json!(status.targets);
         }
@@ -82,6 +85,7 @@ async fn show_one(client: &Client, path: &str, request: &DataMigrate, status: &D
         text += &line("Note", "archived objects are copied, and counted in the costs, only with --restore-archived");
     }
     text += &tables(status);
+    text.extend(status.warnings.iter().map(|warning| line("Warning", warning)));
     output::print(&(text + &details(plan) + &line("Result", &status.operation.message)))
 }
 

@@ -1,11 +1,16 @@
-//! Restores archived objects, and finds out what a bucket has besides its objects.
+//! Restores archived objects, and finds out what a bucket keeps and charges besides its objects' contents.
+
+use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
 use fluvial_base::archive::{BucketSettings, RestoreTier};
 use fluvial_base::manifest::RelativePath;
+use http::Method;
 
 use super::Objects;
+use super::types::is_archive;
 use crate::TransferError;
+use crate::backend::attributes::Attributes;
 use crate::backend::bucket::{Bucket, Restore};
 
 /// Old versions are counted on this many pages.
@@ -30,6 +35,48 @@ impl Bucket for Objects {
             },
             Ok(()) => Ok(Restore::Requested),
         }
+    }
+
+    /// Where a restore moves the object, a lifecycle rule moves it back, and each further restore would be billed.
+    async fn restore_again(&self, path: &RelativePath, tier: RestoreTier, days: u32) -> Result<Restore, TransferError> {
+        if !self.dialect.store.restores_in_place {
+            return self.restore(path, tier, days).await;
+        }
+        Ok(match self.object(path).await? {
+            object if object.archive.is_none() => Restore::Readable,
+            object if object.is_restoring => Restore::InProgress,
+            _ => Restore::ArchivedAgain,
+        })
+    }
+
+    async fn check_storage_class(&self, always_reads_back: bool) -> Result<(), TransferError> {
+        let Some(class) = self.client.options.storage_class.as_deref().filter(|class| is_archive(class)) else {
+            return Ok(());
+        };
+        let cause = match always_reads_back {
+            true => "this copy is verified by reading it back",
+            false if self.proves_writes().await? => return Ok(()),
+            false => "this store confirms no checksums, so files are read back",
+        };
+        let why = format!(
+            "{cause}, and objects of the class {class} cannot be read; choose another storage class, and let a lifecycle rule \
+             archive the copy"
+        );
+        Err(TransferError::BadLocation { uri: self.client.name.clone(), why })
+    }
+
+    async fn has_tags(&self, path: &RelativePath) -> Result<bool, TransferError> {
+        let (key, mut found) = (self.key(path), Attributes::default());
+        match self.client.request("read tags", Method::GET, &key).flag(self.dialect.tagging).send().await {
+            Ok(reply) => found.read_tags(Ok(&reply.body)),
+            Err(TransferError::Server { status: 400 | 501, .. }) => {}
+            Err(error) => return Err(error),
+        }
+        Ok(!found.tags.is_empty())
+    }
+
+    fn charged_bytes(&self) -> u64 {
+        self.charged_bytes.load(Ordering::Relaxed)
     }
 
     async fn settings(&self) -> Result<Option<BucketSettings>, TransferError> {

@@ -13,7 +13,6 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use fluvial_base::archive::{BucketSettings, RestoreTier};
-use fluvial_base::backends;
 use fluvial_base::backoff::Backoff;
 use http::Method;
 use serde::{Deserialize, Serialize};
@@ -21,45 +20,20 @@ use tokio::time::Instant;
 
 use super::checksum::{Payload, Receipt};
 use super::client::{Client, Request, encoded_path};
-use super::names::refused_by_azure;
+use super::dialects::AZURE;
 use super::service::Service;
-use super::types::{Created, Dialect, Object, Page, is_archive, nanoseconds, unquoted};
+use super::types::{Created, Object, Page, has_retrieval_fee, is_archive, nanoseconds, unquoted};
 use crate::TransferError;
-use crate::backend::attributes::{Attributes, HeaderNames, Limits};
+use crate::backend::attributes::Attributes;
 use crate::backend::exchange::Reply;
 use crate::backend::http::{COMPLETE_LIMIT, FIRST_PAUSE, MAX_PAUSE};
 use crate::backend::key_ranges::{self, KeyRange};
-use crate::backend::types::{PartLimits, if_possible, if_present};
-use crate::credentials::Cloud;
+use crate::backend::types::{if_possible, if_present};
 
 /// Metadata: `true` on an empty blob that stands for a directory.
 const IS_FOLDER: &str = "hdi_isfolder";
 /// The kind of the empty blob that replaces the blocks of an aborted upload, until it is deleted.
 const ABORTED: &str = "aborted";
-
-/// Azure's ETag changes on every write, including metadata updates. Metadata names cannot contain `-`.
-pub(super) static DIALECT: Dialect = Dialect {
-    cloud: Cloud::Azure,
-    vendor: "x-ms-",
-    class: "x-ms-access-tier",
-    tagging: "comp=tags",
-    capabilities: backends::AZBLOB.capabilities,
-    crc: None,
-    mode: "fluvial_mode",
-    kind: "fluvial_kind",
-    limits: Limits {
-        headers: HeaderNames { content: "x-ms-blob-", metadata: "x-ms-meta-", tags: "x-ms-tags" },
-        name_punctuation: "_",
-        names_begin_with_digits: false,
-        metadata_bytes: 8192,
-        tag_punctuation: Some(" +-=._:/"),
-        unicode: false,
-    },
-    parts: PartLimits { smallest: 1 << 20, most: 50_000, in_order: false },
-    page: 5000,
-    lists_from_key: false,
-    refuses: refused_by_azure,
-};
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -107,6 +81,7 @@ impl From<Blob> for Object {
             size: properties.size,
             modified_ns: nanoseconds(&properties.modified),
             is_directory: (is_marked && properties.size == 0) || properties.resource_type == "directory",
+            has_retrieval_fee: has_retrieval_fee(&properties.access_tier),
             archive: Some(properties.access_tier).filter(|tier| is_archive(tier)),
             ..Self::default()
         }
@@ -123,7 +98,7 @@ struct Upload {
 }
 
 fn object(key: &str, reply: &Reply) -> Object {
-    let object = Object::from_headers(key, reply, &DIALECT);
+    let object = Object::from_headers(key, reply, &AZURE);
     let is_marked = reply.header("x-ms-meta-hdi_isfolder") == Some("true") && object.size == 0;
     Object {
         is_directory: is_marked || reply.header("x-ms-resource-type") == Some("directory"),
@@ -251,7 +226,7 @@ impl Service for Azure {
     /// Azure has no temporary copies: the blob moves to the cool tier, and keeps its ETag.
     async fn restore(&self, key: &str, _: &str, tier: RestoreTier, _: u32) -> Result<(), TransferError> {
         let priority = if tier == RestoreTier::Expedited { "High" } else { "Standard" };
-        let request = self.request("restore", Method::PUT, key).flag("comp=tier").header(DIALECT.class, "Cool");
+        let request = self.request("restore", Method::PUT, key).flag("comp=tier").header(AZURE.class, "Cool");
         request.header("x-ms-rehydrate-priority", priority).send().await.map(drop)
     }
 
@@ -279,7 +254,7 @@ impl Service for Azure {
     }
 
     async fn list_level(&self, prefix: &str) -> Result<Option<(Vec<Object>, Vec<String>)>, TransferError> {
-        let Listing { blobs, next_marker } = self.listing(&KeyRange::all(prefix), "/", DIALECT.page).await?;
+        let Listing { blobs, next_marker } = self.listing(&KeyRange::all(prefix), "/", AZURE.page).await?;
         let prefixes = blobs.blob_prefix.iter().map(|directory| directory.name.clone()).collect();
         // A hierarchical namespace describes a directory with its prefix here, and as a blob in a listing of everything.
         let directories = blobs.blob_prefix.into_iter().filter(|it| !it.properties.etag.is_empty()).map(|mut it| {
@@ -370,7 +345,7 @@ impl Service for Azure {
     /// somebody writes meanwhile.
     async fn abort(&self, key: &str, _: &str) -> Result<(), TransferError> {
         if self.has_uncommitted(key, "<Block>").await? && if_possible(self.stat(key).await)?.is_none() {
-            let empty = self.block_list("give up", key, &[]).header(format!("x-ms-meta-{}", DIALECT.kind), ABORTED);
+            let empty = self.block_list("give up", key, &[]).header(format!("x-ms-meta-{}", AZURE.kind), ABORTED);
             match empty.encrypted().header("if-none-match", "*").send().await {
                 Ok(_) | Err(TransferError::Changed { .. } | TransferError::Server { status: 409, .. }) => {}
                 Err(error) => return Err(error),

@@ -87,10 +87,10 @@ pub(super) struct Receipt {
 }
 
 impl Receipt {
-    pub(super) fn parse(text: &str, is_s3: bool) -> Option<Self> {
-        let words: Vec<_> = text.splitn(if is_s3 { 4 } else { 3 }, ' ').collect();
+    pub(super) fn parse(text: &str, negotiates_crc: bool) -> Option<Self> {
+        let words: Vec<_> = text.splitn(if negotiates_crc { 4 } else { 3 }, ' ').collect();
         let (name, sum, is_confirmed) = match words[..] {
-            [name] if is_s3 => (name, None, false),
+            [name] if negotiates_crc => (name, None, false),
             [name, crc, length, flag] => {
                 (name, Some((u64::from_str_radix(crc, 16).ok()?, length.parse().ok()?)), flag == "1")
             }
@@ -100,10 +100,10 @@ impl Receipt {
         Some(Self { name: name.to_owned(), sum, is_confirmed })
     }
 
-    pub(super) fn text(&self, is_s3: bool) -> String {
+    pub(super) fn text(&self, negotiates_crc: bool) -> String {
         match self.sum {
             None => self.name.clone(),
-            Some((crc, length)) if is_s3 => {
+            Some((crc, length)) if negotiates_crc => {
                 format!("{} {crc:016x} {length} {}", self.name, u8::from(self.is_confirmed))
             }
             Some((crc, length)) => format!("{crc} {length} {}", self.name),
@@ -143,15 +143,15 @@ mod tests {
 
     #[test]
     fn receipts_are_spelled_as_in_stored_journals() {
-        for (text, is_s3, name, sum, is_confirmed) in [
+        for (text, negotiates_crc, name, sum, is_confirmed) in [
             ("\"e\" 0000000000000010 3 1", true, "\"e\"", Some((16, 3)), true),
             ("\"e\" 0000000000000010 3 0", true, "\"e\"", Some((16, 3)), false),
             ("\"e\"", true, "\"e\"", None, false),
             ("10 3 \"a b\"", false, "\"a b\"", Some((10, 3)), true),
         ] {
             let receipt = Receipt { name: name.into(), sum, is_confirmed };
-            assert_eq!(receipt.text(is_s3), text);
-            assert_eq!(Receipt::parse(text, is_s3), Some(receipt));
+            assert_eq!(receipt.text(negotiates_crc), text);
+            assert_eq!(Receipt::parse(text, negotiates_crc), Some(receipt));
         }
     }
 }

@@ -13,15 +13,15 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 
 use super::checksum::{CRC_HEADER, Payload, show_crc};
+use super::dialects::Dialect;
 use super::errors::{Failed, may_refuse_crc, refusal_of_tags};
 use super::options::{Header, Options};
 use super::route::Route;
-use super::types::{Dialect, MTIME, Object, is_archive, show_seconds};
+use super::types::{MTIME, Object, is_archive, show_seconds};
 use crate::TransferError;
 use crate::backend::attributes::{AttributeSupport, Attributes};
 use crate::backend::exchange::{Connection, MAX_BUFFERED, Reply, element, is_too_long};
 use crate::backend::http::{DOT_SEGMENT, REQUEST_LIMIT, body_limit, has_dot_segment, retried};
-use crate::credentials::Cloud;
 
 /// How often one attempt changes its route: for the region, and for the style of the address.
 const MAX_CORRECTIONS: u32 = 2;
@@ -58,6 +58,8 @@ pub(super) struct Client {
     pub(super) sends_crc: AtomicBool,
     /// Set once S3 has answered a listing in version 1.
     pub(super) lists_by_markers: AtomicBool,
+    /// Set once the store has refused a write for the quotes in its condition.
+    pub(super) refuses_quoted_etags: AtomicBool,
     pub(super) support: AttributeSupport,
     pub(super) connection: Connection,
 }
@@ -80,10 +82,6 @@ impl Client {
             expects_damage: false,
             needs_result: false,
         }
-    }
-
-    pub(super) fn is_s3(&self) -> bool {
-        self.dialect.cloud == Cloud::Aws
     }
 
     pub(super) fn sends_crc(&self) -> bool {
@@ -196,7 +194,7 @@ impl<'a> Request<'a> {
     }
 
     pub(super) fn crc_header(mut self, name: &'static str, value: impl Into<String>) -> Self {
-        if self.client.is_s3() {
+        if self.client.dialect.negotiates_crc {
             self.crc_headers.push((name.into(), value.into()));
         }
         self
@@ -307,8 +305,8 @@ impl<'a> Request<'a> {
     /// R2 compresses other objects if it does. So only a second request accepts it.
     pub(super) async fn read(&self) -> Result<Reply, TransferError> {
         let first = match self.send().await {
-            Ok(reply) if self.client.is_s3() && may_be_unpacked(&self.method, &reply) => Some(reply),
-            Err(error) if self.client.is_s3() && is_too_long(&error) => None,
+            Ok(reply) if self.client.dialect.may_unpack && may_be_unpacked(&self.method, &reply) => Some(reply),
+            Err(error) if self.client.dialect.may_unpack && is_too_long(&error) => None,
             done => return done,
         };
         let why = "the store sends more bytes than were asked for; it may unpack the object";
@@ -355,7 +353,7 @@ impl<'a> Request<'a> {
     pub(super) async fn send_once(&self, with_crc: bool) -> Result<Reply, TransferError> {
         let Self { client, op, path, .. } = *self;
         let current = || client.current.lock().unwrap_or_else(PoisonError::into_inner);
-        let (bucket, endpoint, is_s3) = (&client.bucket, &client.route.account.endpoint, client.is_s3());
+        let (bucket, endpoint, dialect) = (&client.bucket, &client.route.account.endpoint, client.dialect);
         let (mut corrections, mut may_renew) = (0, true);
         loop {
             let route = current().clone();
@@ -367,12 +365,12 @@ impl<'a> Request<'a> {
             let request = http::Request::from_parts(parts, self.body.clone());
             let mut reply = client.connection.transmit(op, path, request, self.limit, self.most).await?;
             if reply.status.is_success() {
-                if !self.needs_result || is_finished(&reply.text(), is_s3) {
+                if !self.needs_result || is_finished(&reply.text(), dialect) {
                     return Ok(reply);
                 }
                 reply.status = StatusCode::INTERNAL_SERVER_ERROR;
             }
-            if is_s3
+            if dialect.redirects
                 && corrections < MAX_CORRECTIONS
                 && let Some(corrected) = route.corrected(bucket, &reply)
             {
@@ -380,7 +378,7 @@ impl<'a> Request<'a> {
                 corrections += 1;
                 continue;
             }
-            let error = Failed { op, backend: &client.name, bucket, endpoint, path, is_s3 }.with(&reply);
+            let error = Failed { op, backend: &client.name, bucket, endpoint, path, dialect }.with(&reply);
             let is_refused = matches!(error, TransferError::CredentialsRefused { .. });
             if !(is_refused && std::mem::take(&mut may_renew) && route.account.signer.refused(&signed)) {
                 return Err(error);
@@ -415,9 +413,10 @@ impl<'a> Request<'a> {
 }
 
 /// Whether the body after an early 200 reports success. That of S3 may be cut off, and Ceph's may lack the ETag.
-fn is_finished(xml: &str, is_s3: bool) -> bool {
+fn is_finished(xml: &str, dialect: &Dialect) -> bool {
     element(xml, "ETag").is_some_and(|etag| !etag.is_empty())
-        || (element(xml, "Code").is_none() && (!is_s3 || xml.contains("</CompleteMultipartUploadResult>")))
+        || (element(xml, "Code").is_none()
+            && (!dialect.has_partial_results || xml.contains("</CompleteMultipartUploadResult>")))
 }
 
 /// Whether the headers suggest that the store has removed an object's content encoding.

@@ -5,9 +5,11 @@
 
 use serde_json::Value;
 
+use super::dialects::Dialect;
 use crate::TransferError;
 use crate::backend::advice::{
-    ARCHIVED, ARCHIVED_CODE, CLOCK, CUSTOM_DOMAIN, CUSTOMER_KEY, KMS, POLICY, REGION, USER_PROJECT, VIRTUAL_HOST,
+    ARCHIVED, ARCHIVED_CODE, ARCHIVED_TARGET, CLOCK, CUSTOM_DOMAIN, CUSTOMER_KEY, KMS, POLICY, REGION, USER_PROJECT,
+    VIRTUAL_HOST,
 };
 use crate::backend::exchange::{Reply, element};
 
@@ -61,7 +63,7 @@ pub(super) struct Failed<'a> {
     pub(super) bucket: &'a str,
     pub(super) endpoint: &'a str,
     pub(super) path: &'a str,
-    pub(super) is_s3: bool,
+    pub(super) dialect: &'a Dialect,
 }
 
 impl Failed<'_> {
@@ -75,7 +77,7 @@ impl Failed<'_> {
 
     fn classify(&self, status: u16, given: &str, message: &str) -> TransferError {
         let (op, backend, path, code) = (self.op, self.backend.to_owned(), self.path.to_owned(), given.to_owned());
-        let (is_s3, lower) = (self.is_s3, message.to_ascii_lowercase());
+        let (has_s3_errors, lower) = (self.dialect.has_s3_errors, message.to_ascii_lowercase());
         let says = |phrases: &[&str]| phrases.iter().any(|phrase| lower.contains(phrase));
         let is_about_key = given.contains("ustomerEncryptionKey") || given.contains("CustomerSpecifiedEncryption");
         let is_about_kms = given.starts_with("KMS.") || message.contains("kms:") || message.contains("KMS");
@@ -93,18 +95,21 @@ impl Failed<'_> {
                 TransferError::CredentialsRefused { op, backend, code }
             }
             (429 | 500 | 502.., _) => TransferError::Server { op, backend, path, status, code },
+            (_, "BlobArchived" | "BlobBeingRehydrated") if matches!(op, "write" | "complete") => {
+                self.refused("BlobArchived", ARCHIVED_TARGET)
+            }
             (_, ARCHIVED_CODE | "BlobArchived" | "BlobBeingRehydrated") => self.refused(ARCHIVED_CODE, ARCHIVED),
             (_, "RequestTimeTooSkewed") => self.refused(given, CLOCK),
-            _ if is_s3 && says(&["request has expired", "not yet valid", "not valid yet"]) => {
+            _ if has_s3_errors && says(&["request has expired", "not yet valid", "not valid yet"]) => {
                 self.refused(given, CLOCK)
             }
-            _ if is_s3 && is_about_kms => self.refused(given, KMS),
-            _ if is_s3 && PATH_STYLE.contains(&given) => self.refused(given, VIRTUAL_HOST),
+            _ if has_s3_errors && is_about_kms => self.refused(given, KMS),
+            _ if has_s3_errors && PATH_STYLE.contains(&given) => self.refused(given, VIRTUAL_HOST),
             (404, _) => TransferError::NotFound { op, backend, path },
             (_, "PermanentRedirect" | "IllegalLocationConstraintException") => self.refused(given, REGION),
             (403, _) if says(&["using the specified endpoint"]) => self.refused(given, REGION),
-            (_, "PublicEndpointForbidden") if !is_s3 => self.refused(given, CUSTOM_DOMAIN),
-            (400, _) if !is_s3 && says(&["requester pays"]) => self.refused(given, USER_PROJECT),
+            (_, "PublicEndpointForbidden") if !has_s3_errors => self.refused(given, CUSTOM_DOMAIN),
+            (400, _) if !has_s3_errors && says(&["requester pays"]) => self.refused(given, USER_PROJECT),
             _ if is_about_key => self.refused(given, CUSTOMER_KEY),
             (400, _) if says(&["stored using a form of server side encryption"]) => {
                 let code = format!("{code} (it is encrypted with a customer's key: set `sse_customer_key`)");
@@ -112,11 +117,13 @@ impl Failed<'_> {
             }
             _ if BLOCKED.contains(&given) => self.refused(given, POLICY),
             // S3 has one code for a missing permission, and the others have many.
-            (403, _) if is_s3 && !["", "AccessDenied"].contains(&given) => self.refused(given, POLICY),
+            (403, _) if has_s3_errors && !["", "AccessDenied"].contains(&given) => self.refused(given, POLICY),
             (403, _) => TransferError::Denied { op, backend, path },
-            (405, _) if is_s3 => TransferError::ReadOnly { op, backend, path },
+            (405, _) if has_s3_errors => TransferError::ReadOnly { op, backend, path },
             // The JSON API of GCS, and Azurite, have no code of their own for it.
-            (400, _) if DAMAGED.contains(&given) || (!is_s3 && (given == "InvalidDigest" || says(&["md5"]))) => {
+            (400, _)
+                if DAMAGED.contains(&given) || (!has_s3_errors && (given == "InvalidDigest" || says(&["md5"]))) =>
+            {
                 TransferError::Damaged { op, backend, path, code }
             }
             (412, _) if !given.starts_with("Lease") => TransferError::Changed { backend, path },
@@ -158,7 +165,8 @@ mod tests {
 
     #[test]
     fn what_the_services_call_transient_is_retried() {
-        let failed = Failed { op: "write", backend: "gs://b", bucket: "b", endpoint: "", path: "a", is_s3: false };
+        let dialect = &super::super::dialects::GCS;
+        let failed = Failed { op: "write", backend: "gs://b", bucket: "b", endpoint: "", path: "a", dialect };
         for (status, code, transient, throttled) in [
             (408, "", true, false),
             (400, "RequestTimeout", true, false),

@@ -10,47 +10,22 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use fluvial_base::archive::{BucketSettings, RestoreTier};
-use fluvial_base::backends;
 use http::Method;
 use serde::Deserialize;
 
-use super::checksum::{Crc, Payload, Receipt};
+use super::checksum::{Payload, Receipt};
 use super::client::{Client, Request, encoded};
+use super::dialects::GCS;
 use super::multipart;
-use super::names::refused_by_oss_and_gcs;
 use super::resource::{Resource, ResourceCache, describing};
 use super::service::{Service, deepest_first};
-use super::types::{Created, Dialect, MTIME, Object, Page, nanoseconds};
+use super::types::{Created, MTIME, Object, Page, has_retrieval_fee, nanoseconds};
 use crate::TransferError;
-use crate::backend::attributes::{Attributes, HEADER_PUNCTUATION, HeaderNames, Limits};
+use crate::backend::attributes::Attributes;
 use crate::backend::http::COMPLETE_LIMIT;
 use crate::backend::key_ranges::{self, KeyRange};
 use crate::backend::local::blocking;
-use crate::backend::types::{PartLimits, if_present};
-use crate::credentials::Cloud;
-
-pub(super) static DIALECT: Dialect = Dialect {
-    cloud: Cloud::Google,
-    vendor: "x-goog-",
-    class: "x-goog-storage-class",
-    tagging: "",
-    capabilities: backends::GS.capabilities,
-    crc: Some(Crc::Crc32Iscsi),
-    mode: "fluvial-mode",
-    kind: "fluvial-kind",
-    limits: Limits {
-        headers: HeaderNames { content: "", metadata: "x-goog-meta-", tags: "" },
-        name_punctuation: HEADER_PUNCTUATION,
-        names_begin_with_digits: true,
-        metadata_bytes: 8192,
-        tag_punctuation: None,
-        unicode: false,
-    },
-    parts: PartLimits { smallest: 5 << 20, most: 10_000, in_order: false },
-    page: 1000,
-    lists_from_key: true,
-    refuses: refused_by_oss_and_gcs,
-};
+use crate::backend::types::if_present;
 
 /// A page of objects or of folders.
 #[derive(Default, Deserialize)]
@@ -112,18 +87,20 @@ impl Gcs {
             found.map(|(_, value)| value.clone())
         };
         let no_size = |_| self.client.server_error("stat", &resource.name, 200, "with no size");
-        Ok(Object {
+        let object = Object {
             key: resource.name.clone(),
+            has_retrieval_fee: has_retrieval_fee(&resource.storage_class),
             version: resource.generation.clone(),
             size: resource.size.parse().map_err(no_size)?,
             modified_ns: nanoseconds(&resource.updated),
             crc: resource.crc32c.as_deref().and_then(crc_of),
             mtime: own(MTIME),
-            mode: own(DIALECT.mode),
-            kind: own(DIALECT.kind),
+            mode: own(GCS.mode),
+            kind: own(GCS.kind),
             attributes: resource.attributes(),
             ..Object::default()
-        })
+        };
+        Ok(object.noting_foreign_mtime())
     }
 }
 

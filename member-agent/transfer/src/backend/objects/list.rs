@@ -142,14 +142,15 @@ impl Objects {
     /// The entry for a listed object; `None` for the root, and for an object that is skipped or has vanished.
     async fn listed(&self, object: Object, detail: Detail) -> Result<Option<Found>, TransferError> {
         let below = self.client.below(&object.key);
-        let is_s3 = self.client.is_s3();
-        let name = if is_s3 { below.strip_suffix('/').unwrap_or(below) } else { below.trim_end_matches('/') };
-        let is_root = if is_s3 { below.is_empty() } else { name.is_empty() };
+        let has_modes = self.dialect.has_directory_modes;
+        let name = if has_modes { below.strip_suffix('/').unwrap_or(below) } else { below.trim_end_matches('/') };
+        let is_root = if has_modes { below.is_empty() } else { name.is_empty() };
         if is_root || is_probe(below) || self.selector.skips_key(below) {
             return Ok(None);
         }
         let path = RelativePath::parse(name).map_err(|error| error.to_string());
-        let path = match padded(&object.key).filter(|_| !is_s3).map_or(path, |why| Err(why.to_owned())) {
+        let refusal = if self.dialect.has_padded_keys { None } else { padded(&object.key) };
+        let path = match refusal.map_or(path, |why| Err(why.to_owned())) {
             Ok(path) => path,
             Err(why) => {
                 self.skipped.record(below, why);
@@ -157,13 +158,16 @@ impl Objects {
             }
         };
         if object.is_directory || below.ends_with('/') {
-            if is_s3 && object.size > 0 {
+            if has_modes && object.size > 0 {
                 self.skipped.record(below, "its key ends in `/` but it holds data");
             }
             let mode = if detail == Detail::Full { self.directory_mode(&path).await? } else { None };
             // On S3 and OSS, all markers have the ETag of no bytes.
             let tag = Tag(format!("{}@{}", object.version, object.modified_ns));
             return Ok(Some(Found { path, entry: Entry::Directory { mode: mode.unwrap_or(DIRECTORY_MODE) }, tag }));
+        }
+        if object.has_retrieval_fee {
+            self.charged_bytes.fetch_add(object.size, Ordering::Relaxed);
         }
         let archive = if object.archive.is_some() { self.service.archive_of(&object).await? } else { None };
         if let Some(class) = &archive {

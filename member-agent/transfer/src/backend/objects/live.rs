@@ -1,13 +1,16 @@
 //! What only S3 is asked: the listings, markers and copies of writable mounts, and conditional writes.
 
+use std::sync::atomic::Ordering;
+
 use bytes::Bytes;
 use fluvial_base::manifest::{Entry, File, RelativePath};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use http::Method;
 
 use super::checksum::Payload;
+use super::client::Request;
+pub use super::dialects::MAX_SERVER_SIDE_COPY_BYTES;
 use super::s3::copy::Copying;
-pub use super::s3::copy::MAX_SERVER_SIDE_COPY_BYTES;
 use super::s3::listing;
 use super::service::CONCURRENCY;
 use super::types::Object;
@@ -38,7 +41,7 @@ pub struct Level {
 impl Objects {
     /// The backend, if it is S3.
     pub(crate) fn if_s3(backend: &dyn Reader) -> Option<&Self> {
-        backend.downcast_ref::<Self>().filter(|it| it.client.is_s3())
+        backend.downcast_ref::<Self>().filter(|it| it.dialect.has_live_calls)
     }
 
     /// The first `count` keys and common prefixes, or all if there are fewer. A store may spend whole pages on delete markers.
@@ -165,16 +168,33 @@ impl Objects {
     ) -> Result<(), TransferError> {
         let (key, payload) = (self.key(path), Payload::of(data, self.dialect.crc));
         let plain = self.client.request("write", Method::PUT, &key).creating(false).payload(&payload);
-        let conditional = match seen {
+        let written = match seen {
             Precondition::None => return plain.send().await.map(drop),
-            Precondition::Absent => plain.clone().header("if-none-match", "*"),
-            Precondition::Version(tag) => plain.clone().if_match(Some(self.version_in(path, tag)?.0)),
+            Precondition::Absent => plain.clone().header("if-none-match", "*").send().await.map(drop),
+            Precondition::Version(tag) => Box::pin(self.replace(&plain, path, tag)).await,
         };
-        match conditional.send().await {
+        match written {
             // AWS answers 409 to the loser of two writes at once, and 404 if the object was deleted.
             Err(TransferError::Server { status: 409, .. } | TransferError::NotFound { .. }) => Err(self.changed(path)),
             Err(TransferError::Server { status: 400 | 501, .. }) => plain.send().await.map(drop),
-            written => written.map(drop),
+            written => written,
         }
+    }
+
+    /// Sends a write on the condition that the object still has `tag`. Ceph and its like refuse a quoted ETag there, and some stores
+    /// refuse any. A refusal is taken for a race only if the object has indeed changed.
+    async fn replace(&self, write: &Request<'_>, path: &RelativePath, tag: &Tag) -> Result<(), TransferError> {
+        let (etag, refuses_quotes) = (self.version_in(path, tag)?.0, &self.client.refuses_quoted_etags);
+        let spellings = [format!("\"{etag}\""), etag.to_owned()];
+        for spelling in &spellings[usize::from(refuses_quotes.load(Ordering::Relaxed))..] {
+            match write.clone().header("if-match", spelling).send().await {
+                Err(TransferError::Changed { .. }) if self.object(path).await?.tag() == *tag => {}
+                written => {
+                    refuses_quotes.store(spelling == etag, Ordering::Relaxed);
+                    return written.map(drop);
+                }
+            }
+        }
+        write.send().await.map(drop)
     }
 }

@@ -14,9 +14,6 @@ use crate::backend::http::COMPLETE_LIMIT;
 use crate::backend::types::if_present;
 use crate::backend::uploads::{UNRECORDED_COPY, UNRECORDED_UPLOAD};
 
-/// The attribute of the root of S3's documents.
-pub(super) const NAMESPACE: &str = " xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"";
-
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct Listing {
@@ -54,20 +51,24 @@ pub(super) async fn begin(
 /// The first page of an upload's parts.
 async fn list_parts(client: &Client, key: &str, upload: &str) -> Result<Reply, TransferError> {
     let request = client.request("list parts", Method::GET, key).query("uploadId", upload);
-    if client.is_s3() { request.encrypted().send().await } else { request.send().await }
+    if client.dialect.uploads.lists_with_key { request.encrypted().send().await } else { request.send().await }
 }
 
 /// Old journals for GCS and OSS have ids that the store never issued.
 fn is_unknown(client: &Client, error: &TransferError) -> bool {
     matches!(error, TransferError::NotFound { .. })
-        || (!client.is_s3() && matches!(error, TransferError::Server { status: 400, .. }))
+        || (client.dialect.uploads.has_unsure_listing && matches!(error, TransferError::Server { status: 400, .. }))
 }
 
 pub(super) async fn exists(client: &Client, key: &str, upload: &str) -> Result<bool, TransferError> {
     match list_parts(client, key, upload).await {
         Err(error) if is_unknown(client, &error) => Ok(false),
         // Without the right to ask, the next part will tell. On S3, the check of a Storage names the missing right.
-        Err(TransferError::Denied { .. } | TransferError::Server { status: 501, .. }) if !client.is_s3() => Ok(true),
+        Err(TransferError::Denied { .. } | TransferError::Server { status: 501, .. })
+            if client.dialect.uploads.has_unsure_listing =>
+        {
+            Ok(true)
+        }
         listed => listed.map(|_| true),
     }
 }
@@ -96,11 +97,11 @@ pub(super) async fn complete(
     parts: &[Receipt],
 ) -> Result<Reply, TransferError> {
     let mut request = client.request("complete", Method::POST, key).query("uploadId", upload).encrypted();
-    let whole = combined(client.dialect.crc.filter(|_| client.is_s3()), parts);
+    let whole = if client.dialect.negotiates_crc { combined(client.dialect.crc, parts) } else { None };
     if let Some(whole) = whole {
         request = request.header(CRC_HEADER, show_crc(whole)).header("x-amz-checksum-type", "FULL_OBJECT");
     }
-    let namespace = if client.is_s3() { NAMESPACE } else { "" };
+    let namespace = client.dialect.uploads.namespace;
     let mut body = format!("<CompleteMultipartUpload{namespace}>");
     for (number, part) in (1u32..).zip(parts) {
         let crc =

@@ -1,20 +1,20 @@
 //! Opens the locations of object stores. Endpoints and credentials are the business of [`Account`].
 
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex};
 
 use fluvial_base::manifest::RelativePath;
 use tokio::sync::OnceCell;
 
 use super::Objects;
-use super::azblob::{self, Azure};
+use super::azblob::Azure;
 use super::client::Client;
-use super::gcs::{self, Gcs};
+use super::dialects::{self, Dialect};
+use super::gcs::Gcs;
 use super::options::Options;
 use super::route::Route;
-use super::s3::{self, S3};
+use super::s3::S3;
 use super::service::Service;
-use super::types::Dialect;
 use crate::TransferError;
 use crate::backend::attributes::AttributeSupport;
 use crate::backend::exchange::Connection;
@@ -36,7 +36,7 @@ impl Objects {
         if rest.split('/').next().is_some_and(|bucket| bucket.ends_with("--x-s3")) {
             return Err(location.bad("directory buckets (S3 Express) are not supported; use a general purpose bucket"));
         }
-        Self::new(location, client(location, rest, "s3://bucket/prefix", &s3::DIALECT)?, S3::new)
+        Self::new(location, client(location, rest, "s3://bucket/prefix", &dialects::S3)?, S3::new)
     }
 
     /// As a source: if nothing is below the prefix and an object has its name, the tree is that one file.
@@ -46,12 +46,12 @@ impl Objects {
 
     /// Opens `gs://` followed by `rest`.
     pub(crate) fn gcs(location: &Location, rest: &str) -> Result<Self, TransferError> {
-        Self::new(location, client(location, rest, "gs://bucket/prefix", &gcs::DIALECT)?, Gcs::new)
+        Self::new(location, client(location, rest, "gs://bucket/prefix", &dialects::GCS)?, Gcs::new)
     }
 
     /// Opens `oss://` followed by `rest`.
     pub(crate) fn oss(location: &Location, rest: &str) -> Result<Self, TransferError> {
-        Self::new(location, client(location, rest, "oss://bucket/prefix", &s3::OSS)?, S3::new)
+        Self::new(location, client(location, rest, "oss://bucket/prefix", &dialects::OSS)?, S3::new)
     }
 
     /// Opens `azblob://`, `abfs://` or `abfss://` followed by `rest`.
@@ -61,7 +61,7 @@ impl Objects {
             Some((container, host)) => (with_account(location, host)?, format!("{container}/{path}")),
             None => (location.clone(), rest.to_owned()),
         };
-        Self::new(&location, client(&location, &rest, "azblob://container/prefix", &azblob::DIALECT)?, Azure::new)
+        Self::new(&location, client(&location, &rest, "azblob://container/prefix", &dialects::AZURE)?, Azure::new)
     }
 
     fn new<S: Service + 'static>(
@@ -77,6 +77,7 @@ impl Objects {
             without_copies: AtomicBool::new(false),
             single: None,
             has_listed_metadata: location.has_listed_metadata()?,
+            charged_bytes: AtomicU64::new(0),
             skipped: SkipLog::default(),
             selector: Selector::of(location)?,
         })
@@ -140,7 +141,7 @@ fn client(
         RelativePath::parse(prefix).map_err(|error| location.bad(error.to_string()))?;
     }
     let cloud = dialect.cloud;
-    if cloud != Cloud::Aws && prefix.trim_start() != prefix {
+    if !dialect.has_padded_keys && prefix.trim_start() != prefix {
         return Err(location.bad("the prefix must not begin with white space"));
     }
     let (account, name) = (Account::open(location, cloud, bucket)?, location.redacted());
@@ -153,7 +154,8 @@ fn client(
         bucket: bucket.to_owned(),
         prefix: if prefix.is_empty() { String::new() } else { format!("{prefix}/") },
         options: Options::of(location, dialect, &route.account.endpoint)?,
-        sends_crc: AtomicBool::new(cloud == Cloud::Aws),
+        sends_crc: AtomicBool::new(dialect.negotiates_crc),
+        refuses_quoted_etags: AtomicBool::new(false),
         lists_by_markers: AtomicBool::new(false),
         support: AttributeSupport::new(&dialect.limits),
         connection: Connection::new(route.account.http.clone(), name.clone()),

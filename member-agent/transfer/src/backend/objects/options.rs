@@ -8,7 +8,7 @@ use md5::Md5;
 use sha2::Sha256;
 use url::Url;
 
-use super::types::Dialect;
+use super::dialects::Dialect;
 use crate::TransferError;
 use crate::connect::is_loopback;
 use crate::credentials::Cloud;

@@ -16,6 +16,8 @@ pub(super) struct Resource {
     pub(super) generation: String,
     pub(super) size: String,
     pub(super) updated: String,
+    #[serde(skip_serializing)]
+    pub(super) storage_class: String,
     /// Only an old version has it.
     #[serde(skip_serializing)]
     pub(super) time_deleted: Option<String>,

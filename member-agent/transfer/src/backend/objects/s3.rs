@@ -11,73 +11,25 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_base::archive::{BucketSettings, RestoreTier};
-use fluvial_base::backends;
 use http::Method;
 use jiff::{SignedDuration, Timestamp};
 use tokio::sync::OnceCell;
 
 use self::response::{TIERING, created, object};
-use super::checksum::{Crc, Payload, Receipt};
+use super::checksum::{Payload, Receipt};
 use super::client::{Client, Request};
+use super::dialects::S3_NAMESPACE;
 use super::multipart;
-use super::names::refused_by_oss_and_gcs;
 use super::service::Service;
-use super::types::{Created, Dialect, Object, Page};
+use super::types::{Created, Object, Page};
 use crate::TransferError;
-use crate::backend::attributes::{Attributes, HEADER_PUNCTUATION, HeaderNames, Limits};
+use crate::backend::attributes::Attributes;
 use crate::backend::key_ranges::{self, KeyRange};
-use crate::backend::types::{PartLimits, if_possible, if_present};
-use crate::credentials::Cloud;
+use crate::backend::types::{if_possible, if_present};
 
 /// Intelligent-Tiering archives no object that is smaller or younger.
 const MIN_TIERED_BYTES: u64 = 128_000;
 const MIN_TIERED_AGE: SignedDuration = SignedDuration::from_hours(90 * 24);
-
-pub(super) static DIALECT: Dialect = Dialect {
-    cloud: Cloud::Aws,
-    vendor: "x-amz-",
-    class: "x-amz-storage-class",
-    tagging: "tagging",
-    capabilities: backends::S3.capabilities,
-    crc: Some(Crc::Crc64Nvme),
-    mode: "fluvial-mode",
-    kind: "fluvial-kind",
-    limits: Limits {
-        headers: HeaderNames { content: "", metadata: "x-amz-meta-", tags: "x-amz-tagging" },
-        name_punctuation: HEADER_PUNCTUATION,
-        names_begin_with_digits: true,
-        metadata_bytes: 2048,
-        tag_punctuation: Some(" +-=._:/@"),
-        unicode: true,
-    },
-    parts: PartLimits { smallest: 5 << 20, most: 10_000, in_order: false },
-    page: 1000,
-    lists_from_key: true,
-    refuses: |key| (key.len() > 1024).then_some("with its prefix its key is longer than the 1,024 bytes of S3"),
-};
-
-pub(super) static OSS: Dialect = Dialect {
-    cloud: Cloud::Alibaba,
-    vendor: "x-oss-",
-    class: "x-oss-storage-class",
-    tagging: "tagging",
-    capabilities: backends::OSS.capabilities,
-    crc: Some(Crc::Crc64Xz),
-    mode: "fluvial-mode",
-    kind: "fluvial-kind",
-    limits: Limits {
-        headers: HeaderNames { content: "", metadata: "x-oss-meta-", tags: "x-oss-tagging" },
-        name_punctuation: "-",
-        names_begin_with_digits: true,
-        metadata_bytes: 8192,
-        tag_punctuation: Some(" +-=._:/"),
-        unicode: false,
-    },
-    parts: PartLimits { smallest: 1 << 20, most: 10_000, in_order: false },
-    page: 1000,
-    lists_from_key: true,
-    refuses: refused_by_oss_and_gcs,
-};
 
 pub(super) struct S3 {
     client: Arc<Client>,
@@ -94,7 +46,9 @@ impl S3 {
         let request = request.encrypted();
         let reply = match request.read().await {
             // Only the response to a GET has a body with the reason: expired credentials, a skewed clock, another region.
-            Err(TransferError::Denied { .. } | TransferError::Server { status: 400, .. }) if self.client.is_s3() => {
+            Err(TransferError::Denied { .. } | TransferError::Server { status: 400, .. })
+                if self.client.dialect.has_s3_errors =>
+            {
                 self.read(key, None, 0, 1).await?;
                 request.read().await?
             }
@@ -140,7 +94,7 @@ fn restore_request(archive: &str, tier: RestoreTier, days: u32) -> String {
         "ARCHIVE_ACCESS" | "DEEP_ARCHIVE_ACCESS" => glacier,
         _ => format!("<Days>{days}</Days>{glacier}"),
     };
-    let namespace = if archive.ends_with("Archive") { "" } else { multipart::NAMESPACE };
+    let namespace = if archive.ends_with("Archive") { "" } else { S3_NAMESPACE };
     format!("<RestoreRequest{namespace}>{fields}</RestoreRequest>")
 }
 
@@ -164,10 +118,15 @@ impl Service for S3 {
             .await
     }
 
-    /// A listing of S3 shows neither restores nor the tier within Intelligent-Tiering.
+    /// A listing of S3 never shows the tier within Intelligent-Tiering, and only AWS is known to show restores.
     async fn archive_of(&self, listed: &Object) -> Result<Option<String>, TransferError> {
         let class = listed.archive.clone().filter(|class| class != TIERING);
-        if !self.client.is_s3() || (class.is_none() && !self.may_be_tiered(listed).await) {
+        let is_known = match class {
+            _ if !self.client.dialect.s3_api().hides_restores => true,
+            Some(_) => listing::shows_restores(&self.client),
+            None => !self.may_be_tiered(listed).await,
+        };
+        if is_known {
             return Ok(class);
         }
         Ok(if_possible(self.stat(&listed.key).await)?.map_or(class, |object| object.archive))
@@ -180,7 +139,7 @@ impl Service for S3 {
     }
 
     async fn settings(&self) -> BucketSettings {
-        let (lock, sign) = if self.client.is_s3() { ("object-lock", ">Enabled<") } else { ("worm", "<WormId>") };
+        let (lock, sign) = self.client.dialect.s3_api().lock;
         // The status is `Enabled` or `Suspended`, or absent if versioning was never on.
         let (versioning, locks, lifecycle_rules) = futures::join!(
             self.count_in("versioning", "ed</Status>"),
@@ -197,9 +156,8 @@ impl Service for S3 {
 
     async fn read(&self, key: &str, version: Option<&str>, offset: u64, length: u64) -> Result<Bytes, TransferError> {
         let mut request = self.client.request("read", Method::GET, key).encrypted().if_match(version);
-        if !self.client.is_s3() {
-            // OSS would otherwise answer a range beyond the end with the whole object.
-            request = request.header("x-oss-range-behavior", "standard");
+        if let Some((name, value)) = self.client.dialect.strict_ranges {
+            request = request.header(name, value);
         }
         request.range(offset, length).await
     }

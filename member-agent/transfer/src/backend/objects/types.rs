@@ -1,46 +1,20 @@
-//! A store's conventions, and what its responses say about objects.
+//! What a store's responses say about objects.
 
-use fluvial_base::backends::Capabilities;
 use fluvial_base::manifest::File;
 use jiff::Timestamp;
 
-use super::checksum::Crc;
-use crate::backend::attributes::{Attributes, Limits};
+use super::dialects::Dialect;
+use crate::backend::attributes::Attributes;
 use crate::backend::exchange::Reply;
 use crate::backend::key_ranges::{self, Keyed};
-use crate::backend::types::{DEFAULT_MODE, PartLimits, Tag};
-use crate::credentials::Cloud;
+use crate::backend::types::{DEFAULT_MODE, Tag};
 
 /// The kind of an object that holds the target of a link.
 pub(super) const SYMLINK: &str = "symlink";
 /// Metadata: decimal seconds since the epoch.
 pub(super) const MTIME: &str = "mtime";
-
-/// A store's conventions.
-pub(super) struct Dialect {
-    pub(super) cloud: Cloud,
-    /// How the store's own headers begin.
-    pub(super) vendor: &'static str,
-    /// The header with an object's storage class.
-    pub(super) class: &'static str,
-    /// The query that asks for an object's tags.
-    pub(super) tagging: &'static str,
-    pub(super) capabilities: Capabilities,
-    /// The checksum that the store computes of whole objects.
-    pub(super) crc: Option<Crc>,
-    /// Metadata: octal permission bits.
-    pub(super) mode: &'static str,
-    /// Metadata: `symlink` on an object that holds the target of a link.
-    pub(super) kind: &'static str,
-    pub(super) limits: Limits,
-    pub(super) parts: PartLimits,
-    /// Maximum listing page size.
-    pub(super) page: usize,
-    /// Whether a listing can begin at any key.
-    pub(super) lists_from_key: bool,
-    /// Why a key cannot be written, if it cannot.
-    pub(super) refuses: fn(&str) -> Option<&'static str>,
-}
+/// Headers that some stores keep with an object. Others accept and drop them, so a copy reports them and does not send them.
+const UNCOPIED_HEADERS: [&str; 2] = ["expires", "x-amz-website-redirect-location"];
 
 /// One version of an object, as far as a response describes it.
 #[derive(Default)]
@@ -58,6 +32,8 @@ pub(super) struct Object {
     /// The class or tier from which it has to be restored, unless it is known to be readable.
     pub(super) archive: Option<String>,
     pub(super) is_restoring: bool,
+    /// Whether its storage class has a fee for reading. Only listings say so.
+    pub(super) has_retrieval_fee: bool,
     pub(super) has_tags: bool,
     /// Fluvial's own metadata.
     pub(super) mtime: Option<String>,
@@ -72,7 +48,7 @@ impl Object {
     pub(super) fn from_headers(key: &str, reply: &Reply, dialect: &Dialect) -> Self {
         let prefix = dialect.limits.headers.metadata;
         let own = |name| reply.header(&format!("{prefix}{name}")).map(str::to_owned);
-        Self {
+        let mut object = Self {
             key: key.to_owned(),
             version: unquoted(&reply.etag()),
             size: reply.header("content-length").and_then(|size| size.parse().ok()).unwrap_or(reply.body.len() as u64),
@@ -83,7 +59,21 @@ impl Object {
             kind: own(dialect.kind),
             attributes: Attributes::from_headers(&reply.headers, prefix),
             ..Self::default()
+        };
+        // GCS adds `Expires` to its answers by itself.
+        let is_own = |name: &str| name != "expires" || reply.header("x-goog-generation").is_none();
+        for name in UNCOPIED_HEADERS.into_iter().filter(|name| reply.header(name).is_some() && is_own(name)) {
+            object.attributes.note_unread(&format!("its header {name} is left out"));
         }
+        object.noting_foreign_mtime()
+    }
+
+    /// Notes a value of `mtime` that another tool has written in another form, since a copy gets Fluvial's own.
+    pub(super) fn noting_foreign_mtime(mut self) -> Self {
+        if self.mtime.as_deref().is_some_and(|text| parse_seconds(text).is_none()) {
+            self.attributes.note_unread("metadata \"mtime\" is replaced, because it is not a number of seconds");
+        }
+        self
     }
 
     pub(super) fn is_file(&self) -> bool {
@@ -136,6 +126,14 @@ impl Keyed for Object {
 /// Whether objects of this storage class must be restored before they are read. GCS's `ARCHIVE` is readable.
 pub(super) fn is_archive(class: &str) -> bool {
     matches!(class, "GLACIER" | "DEEP_ARCHIVE") || class.ends_with("Archive")
+}
+
+/// Whether objects of this class can be read at once, but for a fee by volume: in S3, OSS, GCS and Azure.
+pub(super) fn has_retrieval_fee(class: &str) -> bool {
+    matches!(
+        class,
+        "STANDARD_IA" | "ONEZONE_IA" | "GLACIER_IR" | "IA" | "NEARLINE" | "COLDLINE" | "ARCHIVE" | "Cool" | "Cold"
+    )
 }
 
 /// Decimal seconds as nanoseconds; `None` for anything else.

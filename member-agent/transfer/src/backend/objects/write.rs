@@ -17,9 +17,22 @@ use crate::backend::types::{PROBE, Written, if_possible, if_present};
 impl Objects {
     /// Writes and deletes an object below the prefix, which is all that a policy may allow. Listings leave it out.
     pub(super) async fn write_probe(&self, payload: Payload) -> Result<(), TransferError> {
-        let key = format!("{}{PROBE}{:016x}", self.client.prefix, rand::random::<u64>());
+        let key = self.probe_key();
         self.service.put(&key, &Attributes::default(), &payload).await?;
         self.service.delete(&key).await
+    }
+
+    /// Whether the store's checksums prove a write, so that nothing has to be read back.
+    pub(super) async fn proves_writes(&self) -> Result<bool, TransferError> {
+        let (key, payload) = (self.probe_key(), self.payload("1".into()).await?);
+        let created = self.service.put(&key, &Attributes::default(), &payload).await?;
+        let written = self.written(&key, created, 1, payload.crc, true).await;
+        self.service.delete(&key).await?;
+        Ok(written?.checked)
+    }
+
+    fn probe_key(&self) -> String {
+        format!("{}{PROBE}{:016x}", self.client.prefix, rand::random::<u64>())
     }
 
     /// Whether the store rejects a body whose checksum is wrong. Some emulators and gateways do not, and a store that forbids
@@ -43,7 +56,7 @@ impl Objects {
             let (backend, path) = (self.client.name.clone(), self.client.below(key).to_owned());
             return Err(TransferError::DigestMismatch { backend, path });
         }
-        if self.client.is_s3() {
+        if self.dialect.negotiates_crc {
             return Ok(crcs.is_some() && self.rejects_wrong_sums().await?);
         }
         Ok(crcs.is_some() || (has_md5 && self.rejects_wrong_sums().await?))
@@ -88,12 +101,13 @@ impl Objects {
         number: u32,
         data: Bytes,
     ) -> Result<String, TransferError> {
-        let (payload, is_s3) = (self.payload(data).await?, self.client.is_s3());
+        let (payload, negotiates_crc) = (self.payload(data).await?, self.dialect.negotiates_crc);
         let part = if_present(self.service.put_part(key, upload, number, &payload).await)?;
         let Created { version: name, crc } = part.ok_or_else(|| self.client.lost_upload(key))?;
         let is_confirmed = self.is_verified(key, payload.crc.zip(crc), false).await?;
-        let sum = (!is_s3 || self.client.sends_crc()).then(|| (payload.crc.unwrap_or(0), payload.data.len() as u64));
-        Ok(Receipt { name, sum, is_confirmed }.text(is_s3))
+        let sum =
+            (!negotiates_crc || self.client.sends_crc()).then(|| (payload.crc.unwrap_or(0), payload.data.len() as u64));
+        Ok(Receipt { name, sum, is_confirmed }.text(negotiates_crc))
     }
 
     pub(super) async fn join_parts(
@@ -103,13 +117,13 @@ impl Objects {
         file: &File,
         receipts: &[String],
     ) -> Result<Written, TransferError> {
-        let (is_s3, lost) = (self.client.is_s3(), || self.client.lost_upload(key));
-        let parts: Option<Vec<_>> = receipts.iter().map(|receipt| Receipt::parse(receipt, is_s3)).collect();
+        let (negotiates_crc, lost) = (self.dialect.negotiates_crc, || self.client.lost_upload(key));
+        let parts: Option<Vec<_>> = receipts.iter().map(|receipt| Receipt::parse(receipt, negotiates_crc)).collect();
         let size: Option<u64> = parts.iter().flatten().map(|part| Some(part.sum?.1)).sum();
         let parts = parts.filter(|_| size.is_none_or(|size| size == file.size)).ok_or_else(lost)?;
         let crc = combined(self.dialect.crc, &parts);
         let (created, has_md5) = match if_present(self.service.complete(key, upload, &parts).await)? {
-            Some(created) if !is_s3 || !created.version.is_empty() => (created, true),
+            Some(created) if !self.dialect.has_partial_results || !created.version.is_empty() => (created, true),
             // The upload is gone, or Ceph gives no ETag. An attempt whose response was lost may have completed it.
             _ => {
                 let is_ours = |there: &Object| {
@@ -146,7 +160,7 @@ impl Objects {
         source: &Object,
         to: &RelativePath,
     ) -> Result<Option<Written>, TransferError> {
-        if !self.client.is_s3() {
+        if !self.dialect.s3_api.as_ref().is_some_and(|api| api.copies_attributes) {
             let attributes = from.client.attributes_of(source).await?;
             // Only a transfer reports attributes that are dropped.
             if self.client.support.dropped(&attributes).is_some() {

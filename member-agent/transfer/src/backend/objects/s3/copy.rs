@@ -17,10 +17,7 @@ use crate::backend::objects::errors::may_refuse_crc;
 use crate::backend::objects::multipart;
 use crate::backend::objects::types::{Created, Object};
 use crate::backend::types::if_present;
-use crate::backend::uploads::MAX_COPY_WITHOUT_PARTS;
 
-/// The largest object that one request copies (Amazon S3 API reference, CopyObject).
-pub const MAX_SERVER_SIDE_COPY_BYTES: u64 = 5 << 30;
 /// Parts of one object that the store copies at a time.
 const CONCURRENT_PARTS: usize = 8;
 /// The size of a copied part, unless the object needs larger ones or has too few.
@@ -58,9 +55,11 @@ impl Copying<'_> {
     /// Without `attributes`, the copy keeps those of the source.
     pub async fn run(&self, attributes: Option<&Attributes>) -> Result<Created, TransferError> {
         let Self { client, from, source, .. } = *self;
-        let most = if client.is_s3() { MAX_SERVER_SIDE_COPY_BYTES } else { MAX_COPY_WITHOUT_PARTS };
+        let most = client.dialect.s3_api().max_copy_bytes;
         // Stores that speak S3 differ in what they say of a copy, so the caller is left to ask.
-        let outcome = |reply: Reply| if client.is_s3() { Created::default() } else { created(client, &reply) };
+        let outcome = |reply: Reply| {
+            if client.dialect.has_partial_results { Created::default() } else { created(client, &reply) }
+        };
         if source.size <= most {
             match self.whole(attributes).await {
                 Err(TransferError::Server { code, .. }) if code == "EntityTooLarge" => {}
@@ -71,7 +70,7 @@ impl Copying<'_> {
             Some(given) => given.clone(),
             None => client.stored(&source.file(), &from.attributes_of(source).await?),
         };
-        let with_crc = client.is_s3() && source.crc.is_some();
+        let with_crc = client.dialect.negotiates_crc && source.crc.is_some();
         match Box::pin(self.in_parts(&attributes, with_crc)).await {
             Err(error) if with_crc && may_refuse_crc(&error) => {
                 Box::pin(self.in_parts(&attributes, false)).await.map(outcome)
@@ -82,7 +81,7 @@ impl Copying<'_> {
 
     /// Names the source. The store may be silent while it copies, at 1 MiB/s or more.
     fn sourced<'r>(&self, mut request: Request<'r>, bytes: u64) -> Request<'r> {
-        let (vendor, slash) = (self.client.dialect.vendor, if self.client.is_s3() { "" } else { "/" });
+        let (vendor, slash) = (self.client.dialect.vendor, self.client.dialect.s3_api().copy_source_prefix);
         if !self.source.version.is_empty() {
             request = request.header(format!("{vendor}copy-source-if-match"), format!("\"{}\"", self.source.version));
         }
@@ -95,11 +94,11 @@ impl Copying<'_> {
     pub async fn whole(&self, attributes: Option<&Attributes>) -> Result<Reply, TransferError> {
         let Self { client, source, key, .. } = *self;
         let mut request = self.sourced(client.request("copy", Method::PUT, key), source.size);
-        if client.is_s3() && source.crc.is_some() {
+        if client.dialect.negotiates_crc && source.crc.is_some() {
             request = request.header("x-amz-checksum-algorithm", "CRC64NVME");
         }
         let Some(attributes) = attributes else { return request.creating(true).send().await };
-        if !client.is_s3() {
+        if !client.dialect.s3_api().copies_attributes {
             request = request.header("x-oss-tagging-directive", "Replace");
         } else if source.has_tags || !attributes.tags.is_empty() {
             request = request.header("x-amz-tagging-directive", "REPLACE");

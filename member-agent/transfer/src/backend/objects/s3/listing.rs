@@ -12,10 +12,17 @@ use super::response::{RESTORED, TIERING};
 use crate::TransferError;
 use crate::backend::key_ranges::{self, KeyRange};
 use crate::backend::objects::client::{Client, Request};
-use crate::backend::objects::types::{Object, Page, is_archive, nanoseconds, unquoted};
+use crate::backend::objects::types::{Object, Page, has_retrieval_fee, is_archive, nanoseconds, unquoted};
 
 /// Begins a token that is a marker of version 1, and joins the two markers of versions. XML cannot carry it.
 const MARKER: char = '\0';
+const OPTIONAL_ATTRIBUTES: &str = "x-amz-optional-object-attributes";
+
+/// Whether the store is AWS itself, whose listings show restores on request. That spares a HEAD for each archived object.
+pub(super) fn shows_restores(client: &Client) -> bool {
+    let host = client.route.account.endpoint.trim_end_matches('/');
+    client.dialect.s3_api().hides_restores && host.trim_end_matches(".cn").ends_with(".amazonaws.com")
+}
 
 #[derive(Default)]
 struct Listing {
@@ -63,6 +70,8 @@ fn parse(xml: &str, root: &str) -> Option<Listing> {
             "Size" => object.size = text.trim().parse().ok()?,
             "LastModified" => object.modified_ns = nanoseconds(&text),
             "StorageClass" if is_archive(&text) || text == TIERING => object.archive = Some(text.into_owned()),
+            "StorageClass" => object.has_retrieval_fee = has_retrieval_fee(&text),
+            "RestoreStatus" => is_restored = raw.contains("<IsRestoreInProgress>false<"),
             "RestoreInfo" => is_restored = text.contains(RESTORED),
             "IsLatest" => is_left_out = text == "true",
             "IsTruncated" => listing.is_truncated = Some(!matches!(text.trim(), "false" | "0")),
@@ -95,6 +104,7 @@ pub(in crate::backend::objects) async fn page(
     delimiter: &str,
     most: usize,
 ) -> Result<Page, TransferError> {
+    let api = client.dialect.s3_api();
     let marker = if token.is_empty() { Some(after.as_str()) } else { token.strip_prefix(MARKER) };
     loop {
         let marker = marker.filter(|_| client.lists_by_markers.load(Ordering::Relaxed));
@@ -104,14 +114,16 @@ pub(in crate::backend::objects) async fn page(
             Some(marker) => request.query("marker", marker),
             None => request
                 .query("continuation-token", token)
-                .query("encoding-type", if client.is_s3() { "url" } else { "" })
+                .query("encoding-type", if api.encodes_listings { "url" } else { "" })
                 .flag("list-type=2")
                 .query("start-after", if token.is_empty() { after } else { "" }),
         };
         let request =
             request.query("delimiter", delimiter).query("max-keys", &most.to_string()).query("prefix", prefix);
         // A policy's condition on `s3:prefix` may match an empty prefix, but not a missing one.
-        let request = if prefix.is_empty() && client.is_s3() { request.flag("prefix=") } else { request };
+        let request = if prefix.is_empty() && api.encodes_listings { request.flag("prefix=") } else { request };
+        let request =
+            if shows_restores(client) { request.header(OPTIONAL_ATTRIBUTES, "RestoreStatus") } else { request };
         let listing = fetch(&request, "ListBucketResult").await?;
         let no_token = || request.malformed("a truncated list and no token");
         let next = match listing.is_truncated {
@@ -122,7 +134,7 @@ pub(in crate::backend::objects) async fn page(
                 format!("{MARKER}{}", next.ok_or_else(no_token)?)
             }
             Some(true) if listing.token.is_empty() => {
-                if !token.is_empty() || !client.is_s3() {
+                if !token.is_empty() || !api.may_list_by_markers {
                     return Err(no_token());
                 }
                 client.lists_by_markers.store(true, Ordering::Relaxed);
@@ -149,6 +161,24 @@ pub(super) async fn old_versions(client: &Client, token: &str) -> Result<key_ran
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_listing_shows_restores_and_classes_with_a_fee() {
+        let status = |is_running| {
+            format!("<RestoreStatus><IsRestoreInProgress>{is_running}</IsRestoreInProgress></RestoreStatus>")
+        };
+        for (class, more, is_archived, has_fee) in [
+            ("STANDARD", String::new(), false, false),
+            ("GLACIER_IR", String::new(), false, true),
+            ("GLACIER", String::new(), true, false),
+            ("GLACIER", status(true), true, false),
+            ("GLACIER", status(false), false, false),
+        ] {
+            let xml = format!("<L><Contents><Key>k</Key><StorageClass>{class}</StorageClass>{more}</Contents></L>");
+            let object = &parse(&xml, "L").unwrap().objects[0];
+            assert_eq!((object.archive.is_some(), object.has_retrieval_fee), (is_archived, has_fee), "{xml}");
+        }
+    }
 
     #[test]
     fn keys_stay_exact_and_no_part_of_a_document_is_a_listing() {

@@ -11,7 +11,7 @@ pub(super) const TIERING: &str = "INTELLIGENT_TIERING";
 pub(super) const RESTORED: &str = "ongoing-request=\"false\"";
 
 fn crc_of(client: &Client, reply: &Reply) -> Option<u64> {
-    if client.is_s3() {
+    if client.dialect.negotiates_crc {
         parse_crc(reply.header(CRC_HEADER)?)
     } else {
         reply.header("x-oss-hash-crc64ecma")?.parse().ok()
@@ -19,14 +19,13 @@ fn crc_of(client: &Client, reply: &Reply) -> Option<u64> {
 }
 
 pub(super) fn object(client: &Client, key: &str, reply: &Reply) -> Object {
-    let either = |s3, oss| reply.header(if client.is_s3() { s3 } else { oss });
-    let (object, restore) =
-        (Object::from_headers(key, reply, client.dialect), either("x-amz-restore", "x-oss-restore"));
+    let header = |name: &str| reply.header(&format!("{}{name}", client.dialect.vendor));
+    let (object, restore) = (Object::from_headers(key, reply, client.dialect), header("restore"));
     let archive = reply.header("x-amz-archive-status").map(str::to_owned).or(object.archive);
     let is_restored = restore.is_some_and(|state| state.contains(RESTORED));
     Object {
         crc: crc_of(client, reply),
-        has_tags: either("x-amz-tagging-count", "x-oss-tagging-count").is_some_and(|count| count != "0"),
+        has_tags: header("tagging-count").is_some_and(|count| count != "0"),
         archive: archive.filter(|_| !is_restored),
         is_restoring: restore.is_some() && !is_restored,
         ..object

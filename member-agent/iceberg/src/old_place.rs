@@ -1,0 +1,108 @@
+//! Searches a file of any format for a dataset's old place, in the spellings that programs use for it.
+
+use std::borrow::Cow;
+use std::io::Read as _;
+
+use flate2::read::MultiGzDecoder;
+use percent_encoding::percent_decode;
+use regex::bytes::Regex;
+use regex::escape;
+
+/// What is searched of a file that is compressed with gzip.
+const MAX_UNPACKED_BYTES: u64 = 256 << 20;
+/// How Avro, Parquet, ORC and Zstandard files begin. Their text may be compressed.
+const COMPRESSED: [&[u8]; 4] = [b"Obj\x01", b"PAR1", b"ORC", b"\x28\xb5\x2f\xfd"];
+/// What cannot continue a name.
+const END: &str = r"(?:[^\w.-]|$)";
+
+/// A directory of a machine, or a prefix of a bucket. Paths begin with a slash unless they are empty, and end without one.
+#[derive(Debug, Clone, Copy)]
+pub enum Place<'a> {
+    Folder { path: &'a str },
+    Bucket { name: &'a str, path: &'a str },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Found {
+    Yes,
+    No,
+    /// It is not in the part that is plain text.
+    Compressed,
+}
+
+/// The spellings of a dataset's old sources.
+#[derive(Debug, Clone)]
+pub struct OldPlace(Regex);
+
+fn pattern(place: Place<'_>) -> String {
+    match place {
+        // In a binary format any byte may precede it, but a short path is often the end of another.
+        Place::Folder { path } if path.matches('/').count() > 1 => format!("{}{END}", escape(path)),
+        Place::Folder { path } => format!(r"(?:^|[^\w.-]){}{END}", escape(path)),
+        // `s3a://BUCKET`, `https://HOST/BUCKET`, `https://BUCKET.s3.HOST` or `abfss://CONTAINER@HOST`.
+        Place::Bucket { name, path } => format!(
+            r#"(?:://|https?://[^/\s"]+/){}(?:(?:@|\.s3[.-]|\.oss-|\.cos\.|\.obs\.|\.storage\.)[\w.:-]+)?{}{END}"#,
+            escape(name),
+            escape(path)
+        ),
+    }
+}
+
+impl OldPlace {
+    /// `None` without places, or if their names are too long to search for.
+    pub fn new<'a>(places: impl IntoIterator<Item = Place<'a>>) -> Option<Self> {
+        // Byte-wise matching lets binary data surround a name.
+        let patterns: Vec<_> = places.into_iter().map(|place| bytewise(&pattern(place))).collect();
+        if patterns.is_empty() { None } else { Regex::new(&format!("(?-u){}", patterns.join("|"))).ok().map(Self) }
+    }
+
+    #[must_use]
+    pub fn search(&self, data: &[u8]) -> Found {
+        let mut unpacked = Vec::new();
+        let is_unpacked = data.starts_with(&[0x1f, 0x8b])
+            && MultiGzDecoder::new(data).take(MAX_UNPACKED_BYTES).read_to_end(&mut unpacked).is_ok();
+        let data = if is_unpacked { &unpacked } else { data };
+        // Some writers of JSON escape slashes, and URIs escape more.
+        let escapes = |at: usize| data[at] == b'\\' && data.get(at + 1) == Some(&b'/');
+        let plain: Vec<u8> = (0..data.len()).filter(|at| !escapes(*at)).map(|at| data[at]).collect();
+        if self.0.is_match(data) || self.0.is_match(&Cow::from(percent_decode(&plain))) {
+            Found::Yes
+        } else if COMPRESSED.iter().any(|start| data.starts_with(start)) {
+            Found::Compressed
+        } else {
+            Found::No
+        }
+    }
+}
+
+/// Spells the characters beyond ASCII as their bytes.
+fn bytewise(pattern: &str) -> String {
+    pattern
+        .bytes()
+        .map(|byte| if byte.is_ascii() { char::from(byte).to_string() } else { format!(r"\x{byte:02x}") })
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_old_place_is_found_in_its_usual_spellings_and_no_other_is() {
+        let places = [Place::Bucket { name: "old", path: "/my läke" }, Place::Bucket { name: "all", path: "" }];
+        let old = OldPlace::new(places.into_iter().chain([Place::Folder { path: "/data" }])).unwrap();
+        for (text, expected) in [
+            ("s3a://old/my läke/t", Found::Yes),
+            (r#"{"path":"s3:\/\/old\/my%20l%C3%A4ke\/t"}"#, Found::Yes),
+            ("https://old.s3.eu-west-1.amazonaws.com/my läke", Found::Yes),
+            ("http://127.0.0.1:9000/old/my läke/t", Found::Yes),
+            ("abfss://all@acme.dfs.core.windows.net/t", Found::Yes),
+            ("\u{12}\u{9}gs://all\u{1a}", Found::Yes),
+            ("file:/data/t", Found::Yes),
+            ("s3://old/my läke2/t s3://all-2/t s3://new/all/t https://all.example.com/ t/data/1 /database", Found::No),
+            ("PAR1", Found::Compressed),
+        ] {
+            assert_eq!(old.search(text.as_bytes()), expected, "{text}");
+        }
+    }
+}

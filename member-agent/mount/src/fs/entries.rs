@@ -1,0 +1,121 @@
+//! The names, numbers and attributes that lookups and listings show.
+
+use std::ffi::OsStr;
+use std::ops::ControlFlow;
+use std::time::{Duration, SystemTime};
+
+use fluvial_base::manifest::preorder::weight;
+use fluvial_base::manifest::{BlockRef, Item};
+use fuser::{Errno, FileAttr, FileType, INodeNo};
+
+use super::{BLOCK_SIZE, DatasetFs, ROOT, follows, number, preorder_of, unreadable, version_of};
+use crate::directories;
+use crate::tree::{Inode, Tree};
+
+const LINK_MODE: u16 = 0o777;
+
+impl DatasetFs {
+    /// A directory as it is now or, if it follows the dataset, in the version `begun_in` of a listing.
+    pub(super) fn directory(&self, ino: INodeNo, begun_in: Option<u32>) -> Result<(Inode, BlockRef), Errno> {
+        let inode = self.shared.inode_in(ino, begun_in)?;
+        match inode.place.item {
+            Item::Directory { block, .. } => Ok((inode, block)),
+            Item::File(_) | Item::Symlink { .. } => Err(Errno::ENOTDIR),
+        }
+    }
+
+    /// The number of an entry of the directory `ino`, which is `parent`.
+    fn child_number(&self, ino: INodeNo, parent: &Inode, preorder: u64, name: &str, item: &Item) -> u64 {
+        if let (Some(directories), Item::Directory { .. }) = (&self.shared.directories, item)
+            && follows(ino)
+            && let Ok(path) = parent.place.path.join(name)
+        {
+            return directories.enter(path);
+        }
+        number(parent.version, preorder)
+    }
+
+    pub(super) fn attributes(&self, ino: u64, tree: &Tree, item: &Item) -> FileAttr {
+        let (size, mtime_ns, kind, perm, nlink) = match item {
+            Item::File(file) => {
+                let perm = u16::try_from(file.mode & 0o7777).unwrap_or_default();
+                (file.size, file.mtime_ns, FileType::RegularFile, perm, 1)
+            }
+            Item::Directory { mode, .. } => (0, 0, FileType::Directory, u16::try_from(*mode).unwrap_or_default(), 2),
+            Item::Symlink { target } => (target.len() as u64, 0, FileType::Symlink, LINK_MODE, 1),
+        };
+        let owner = tree.owner.unwrap_or(self.owner);
+        let for_group = match self.fs_group {
+            None => 0,
+            Some(_) if kind == FileType::Directory || perm & 0o100 != 0 => 0o050,
+            Some(_) => 0o040,
+        };
+        let since = Duration::from_nanos(mtime_ns.unsigned_abs());
+        let time = if mtime_ns < 0 { SystemTime::UNIX_EPOCH - since } else { SystemTime::UNIX_EPOCH + since };
+        FileAttr {
+            ino: INodeNo(ino),
+            size,
+            blocks: size.div_ceil(512),
+            atime: time,
+            mtime: time,
+            ctime: time,
+            crtime: time,
+            kind,
+            perm: perm | for_group,
+            nlink,
+            uid: owner.uid,
+            gid: self.fs_group.unwrap_or(owner.gid),
+            rdev: 0,
+            blksize: BLOCK_SIZE,
+            flags: 0,
+        }
+    }
+
+    pub(super) fn find(&self, parent: INodeNo, name: &OsStr) -> Result<FileAttr, Errno> {
+        let (inode, block) = self.directory(parent, None)?;
+        // A name that is not UTF-8 cannot be in a manifest.
+        let name = name.to_str().ok_or(Errno::ENOENT)?;
+        match inode.tree.child(&block, inode.preorder, name) {
+            Ok(Some((preorder, item))) => {
+                Ok(self.attributes(self.child_number(parent, &inode, preorder, name, &item), &inode.tree, &item))
+            }
+            Ok(None) => Err(Errno::ENOENT),
+            Err(error) => Err(unreadable(&error)),
+        }
+    }
+
+    /// Passes directory entries from `offset` to `add` until it returns true (full). The offset after an entry is 1
+    /// plus the next entry's pre-order index, relative to the directory's. Like an inode number it includes the version,
+    /// so that a listing continues in the version that it began in.
+    pub(super) fn list(
+        &self,
+        ino: INodeNo,
+        offset: u64,
+        mut add: impl FnMut(u64, u64, &OsStr, &FileAttr) -> bool,
+    ) -> Result<(), Errno> {
+        let (version, offset) = (version_of(offset), preorder_of(offset));
+        let (inode, block) = self.directory(ino, (version != 0).then_some(version))?;
+        let own = self.attributes(ino.0, &inode.tree, &inode.place.item);
+        if offset == 0 && add(ino.0, 1, OsStr::new("."), &own) {
+            return Ok(());
+        }
+        if offset <= 1 {
+            let parent = match inode.place.path.parent() {
+                _ if inode.place.parent == 0 => ROOT,
+                Some(path) if follows(ino) => directories::number(&path),
+                _ => number(inode.version, inode.place.parent),
+            };
+            if add(parent, 2, OsStr::new(".."), &FileAttr { ino: INodeNo(parent), ..own }) {
+                return Ok(());
+            }
+        }
+        let from = inode.preorder + offset.max(2) - 1;
+        let listed = inode.tree.entries(&block, inode.preorder, from, &mut |preorder, entry| {
+            let after = number(inode.version, preorder + weight(&entry.item) - inode.preorder + 1);
+            let child = self.child_number(ino, &inode, preorder, &entry.name, &entry.item);
+            let full = add(child, after, OsStr::new(&entry.name), &self.attributes(child, &inode.tree, &entry.item));
+            if full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        });
+        listed.map_err(|error| unreadable(&error))
+    }
+}

@@ -1,0 +1,263 @@
+//! The table of dialects: every way in which the kinds of object stores differ, with one row for each kind.
+//!
+//! No field has a default, so a new store must state each. The row for S3 also covers the many stores that imitate it.
+
+use fluvial_base::backends::{self, Capabilities, Store};
+
+use super::checksum::Crc;
+use super::names::{refused_by_azure, refused_by_oss_and_gcs};
+use crate::backend::attributes::{HEADER_PUNCTUATION, HeaderNames, Limits};
+use crate::backend::types::PartLimits;
+use crate::backend::uploads::MAX_COPY_WITHOUT_PARTS;
+use crate::credentials::Cloud;
+
+/// The largest object that one request copies (Amazon S3 API reference, CopyObject).
+pub const MAX_SERVER_SIDE_COPY_BYTES: u64 = 5 << 30;
+/// The attribute of the root of S3's documents.
+pub(super) const S3_NAMESPACE: &str = " xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"";
+
+/// A store's conventions.
+pub(super) struct Dialect {
+    pub(super) cloud: Cloud,
+    /// How the store's own headers begin.
+    pub(super) vendor: &'static str,
+    /// The header with an object's storage class.
+    pub(super) class: &'static str,
+    /// The query that asks for an object's tags.
+    pub(super) tagging: &'static str,
+    pub(super) capabilities: Capabilities,
+    pub(super) store: Store,
+    /// The checksum that the store computes of whole objects.
+    pub(super) crc: Option<Crc>,
+    /// Metadata: octal permission bits.
+    pub(super) mode: &'static str,
+    /// Metadata: `symlink` on an object that holds the target of a link.
+    pub(super) kind: &'static str,
+    pub(super) limits: Limits,
+    pub(super) parts: PartLimits,
+    /// Maximum listing page size.
+    pub(super) page: usize,
+    /// Whether a listing can begin at any key.
+    pub(super) lists_from_key: bool,
+    /// Why a key cannot be written, if it cannot.
+    pub(super) refuses: fn(&str) -> Option<&'static str>,
+    /// Whether a key may begin or end with white space.
+    pub(super) has_padded_keys: bool,
+    /// Whether a directory's marker has its mode. Such a marker is any key with one `/` at its end.
+    pub(super) has_directory_modes: bool,
+    /// Whether a request chooses its CRC. A store may then refuse or ignore it, so only an echo and a probe prove a write.
+    pub(super) negotiates_crc: bool,
+    /// Whether a store may unpack an object with `Content-Encoding: gzip` unless the request accepts that.
+    pub(super) may_unpack: bool,
+    /// A header without which a range beyond the end returns the whole object.
+    pub(super) strict_ranges: Option<(&'static str, &'static str)>,
+    /// Whether a refusal can name the region or the style of address to use instead.
+    pub(super) redirects: bool,
+    /// Whether refusals have S3's codes: one for a missing permission, and none in the answer to a HEAD.
+    pub(super) has_s3_errors: bool,
+    /// Whether the answer to a copy or to the completion of an upload may be cut off, or lack the ETag.
+    pub(super) has_partial_results: bool,
+    /// Whether the probe for writing lists too, since a policy can allow one without the other.
+    pub(super) probes_listing: bool,
+    /// Whether writable mounts and conditional writes are implemented for it.
+    pub(super) has_live_calls: bool,
+    pub(super) uploads: Uploads,
+    /// `None` unless the store has S3's API.
+    pub(super) s3_api: Option<S3Api>,
+}
+
+/// How S3's multipart uploads differ between the stores that have them.
+pub(super) struct Uploads {
+    /// The attribute of the root of a document.
+    pub(super) namespace: &'static str,
+    /// Whether listing an upload's parts needs the customer's key.
+    pub(super) lists_with_key: bool,
+    /// Whether that listing may be refused for an upload that can continue, and an unknown id gets status 400.
+    pub(super) has_unsure_listing: bool,
+}
+
+/// How the other calls of S3's API differ between the stores that have it.
+pub(super) struct S3Api {
+    /// Whether listings encode keys, and send an empty prefix for policies with a condition on it.
+    pub(super) encodes_listings: bool,
+    /// Whether a store may know only version 1 of ListObjects.
+    pub(super) may_list_by_markers: bool,
+    /// Whether listings hide restores unless asked, and the tier within Intelligent-Tiering.
+    pub(super) hides_restores: bool,
+    /// The query for the bucket's object lock, and the text in the answer that shows one.
+    pub(super) lock: (&'static str, &'static str),
+    /// The largest object that one request copies.
+    pub(super) max_copy_bytes: u64,
+    /// What precedes the bucket in the name of a copy's source.
+    pub(super) copy_source_prefix: &'static str,
+    /// Whether a copy keeps the attributes of its source unless it is given others.
+    pub(super) copies_attributes: bool,
+}
+
+impl Dialect {
+    /// For the requests of [`super::s3`].
+    pub(super) fn s3_api(&self) -> &S3Api {
+        self.s3_api.as_ref().expect("only a dialect with S3's API is opened with its service")
+    }
+}
+
+pub(super) static S3: Dialect = Dialect {
+    cloud: Cloud::Aws,
+    vendor: "x-amz-",
+    class: "x-amz-storage-class",
+    tagging: "tagging",
+    capabilities: backends::S3.capabilities,
+    store: backends::S3.store.expect("it is an object store"),
+    crc: Some(Crc::Crc64Nvme),
+    mode: "fluvial-mode",
+    kind: "fluvial-kind",
+    limits: Limits {
+        headers: HeaderNames { content: "", metadata: "x-amz-meta-", tags: "x-amz-tagging" },
+        name_punctuation: HEADER_PUNCTUATION,
+        names_begin_with_digits: true,
+        metadata_bytes: 2048,
+        tag_punctuation: Some(" +-=._:/@"),
+        unicode: true,
+    },
+    parts: PartLimits { smallest: 5 << 20, most: 10_000, in_order: false },
+    page: 1000,
+    lists_from_key: true,
+    refuses: |key| (key.len() > 1024).then_some("with its prefix its key is longer than the 1,024 bytes of S3"),
+    has_padded_keys: true,
+    has_directory_modes: true,
+    negotiates_crc: true,
+    may_unpack: true,
+    strict_ranges: None,
+    redirects: true,
+    has_s3_errors: true,
+    has_partial_results: true,
+    probes_listing: true,
+    has_live_calls: true,
+    uploads: Uploads { namespace: S3_NAMESPACE, lists_with_key: true, has_unsure_listing: false },
+    s3_api: Some(S3Api {
+        encodes_listings: true,
+        may_list_by_markers: true,
+        hides_restores: true,
+        lock: ("object-lock", ">Enabled<"),
+        max_copy_bytes: MAX_SERVER_SIDE_COPY_BYTES,
+        copy_source_prefix: "",
+        copies_attributes: true,
+    }),
+};
+
+pub(super) static OSS: Dialect = Dialect {
+    cloud: Cloud::Alibaba,
+    vendor: "x-oss-",
+    class: "x-oss-storage-class",
+    tagging: "tagging",
+    capabilities: backends::OSS.capabilities,
+    store: backends::OSS.store.expect("it is an object store"),
+    crc: Some(Crc::Crc64Xz),
+    mode: "fluvial-mode",
+    kind: "fluvial-kind",
+    limits: Limits {
+        headers: HeaderNames { content: "", metadata: "x-oss-meta-", tags: "x-oss-tagging" },
+        name_punctuation: "-",
+        names_begin_with_digits: true,
+        metadata_bytes: 8192,
+        tag_punctuation: Some(" +-=._:/"),
+        unicode: false,
+    },
+    parts: PartLimits { smallest: 1 << 20, most: 10_000, in_order: false },
+    page: 1000,
+    lists_from_key: true,
+    refuses: refused_by_oss_and_gcs,
+    has_padded_keys: false,
+    has_directory_modes: false,
+    negotiates_crc: false,
+    may_unpack: false,
+    strict_ranges: Some(("x-oss-range-behavior", "standard")),
+    redirects: false,
+    has_s3_errors: false,
+    has_partial_results: false,
+    probes_listing: false,
+    has_live_calls: false,
+    uploads: Uploads { namespace: "", lists_with_key: false, has_unsure_listing: true },
+    s3_api: Some(S3Api {
+        encodes_listings: false,
+        may_list_by_markers: false,
+        hides_restores: false,
+        lock: ("worm", "<WormId>"),
+        max_copy_bytes: MAX_COPY_WITHOUT_PARTS,
+        copy_source_prefix: "/",
+        copies_attributes: false,
+    }),
+};
+
+pub(super) static GCS: Dialect = Dialect {
+    cloud: Cloud::Google,
+    vendor: "x-goog-",
+    class: "x-goog-storage-class",
+    tagging: "",
+    capabilities: backends::GS.capabilities,
+    store: backends::GS.store.expect("it is an object store"),
+    crc: Some(Crc::Crc32Iscsi),
+    mode: "fluvial-mode",
+    kind: "fluvial-kind",
+    limits: Limits {
+        headers: HeaderNames { content: "", metadata: "x-goog-meta-", tags: "" },
+        name_punctuation: HEADER_PUNCTUATION,
+        names_begin_with_digits: true,
+        metadata_bytes: 8192,
+        tag_punctuation: None,
+        unicode: false,
+    },
+    parts: PartLimits { smallest: 5 << 20, most: 10_000, in_order: false },
+    page: 1000,
+    lists_from_key: true,
+    refuses: refused_by_oss_and_gcs,
+    has_padded_keys: false,
+    has_directory_modes: false,
+    negotiates_crc: false,
+    may_unpack: false,
+    strict_ranges: None,
+    redirects: false,
+    has_s3_errors: false,
+    has_partial_results: false,
+    probes_listing: false,
+    has_live_calls: false,
+    uploads: Uploads { namespace: "", lists_with_key: false, has_unsure_listing: true },
+    s3_api: None,
+};
+
+/// Azure's ETag changes on every write, including metadata updates. Metadata names cannot contain `-`.
+pub(super) static AZURE: Dialect = Dialect {
+    cloud: Cloud::Azure,
+    vendor: "x-ms-",
+    class: "x-ms-access-tier",
+    tagging: "comp=tags",
+    capabilities: backends::AZBLOB.capabilities,
+    store: backends::AZBLOB.store.expect("it is an object store"),
+    crc: None,
+    mode: "fluvial_mode",
+    kind: "fluvial_kind",
+    limits: Limits {
+        headers: HeaderNames { content: "x-ms-blob-", metadata: "x-ms-meta-", tags: "x-ms-tags" },
+        name_punctuation: "_",
+        names_begin_with_digits: false,
+        metadata_bytes: 8192,
+        tag_punctuation: Some(" +-=._:/"),
+        unicode: false,
+    },
+    parts: PartLimits { smallest: 1 << 20, most: 50_000, in_order: false },
+    page: 5000,
+    lists_from_key: false,
+    refuses: refused_by_azure,
+    has_padded_keys: false,
+    has_directory_modes: false,
+    negotiates_crc: false,
+    may_unpack: false,
+    strict_ranges: None,
+    redirects: false,
+    has_s3_errors: false,
+    has_partial_results: false,
+    probes_listing: false,
+    has_live_calls: false,
+    uploads: Uploads { namespace: "", lists_with_key: false, has_unsure_listing: true },
+    s3_api: None,
+};

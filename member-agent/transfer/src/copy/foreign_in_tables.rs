@@ -1,0 +1,146 @@
+//! Files that Fluvial did not write, inside a table or a marked directory that the source has.
+//!
+//! Programs read such a directory as a whole, so they see these files too. A foreign commit is worse: together with the source's
+//! commits it would make a history that neither side had. Invariant: a pass writes nothing into a table that keeps such a commit.
+
+use std::collections::{BTreeMap, HashMap};
+
+use fluvial_base::file_report::Reason;
+use fluvial_base::manifest::RelativePath;
+use fluvial_base::source_filter::Matcher;
+use fluvial_base::transfer::{Changes, MirrorRules};
+
+use super::shared::Shared;
+use super::steps::Owner;
+use super::tables::{Tables, for_rows_below};
+use crate::TransferError;
+use crate::listing::{Listed, Rows};
+use crate::table_formats::{ICEBERG, Role, is_temporary};
+
+pub(super) const STAYS: &str = "Fluvial did not write it, and readers of its table or marked directory see it";
+pub(super) const REMOVED: &str = "Fluvial did not write it, and the source's table or marked directory lacks it";
+const COMMIT: &str = "Fluvial did not write this commit, so nothing is written to its table";
+const WITHHELD: &str = "withheld, because its table has a commit that Fluvial did not write";
+
+/// What becomes of an entry of the target that is neither the source's nor Fluvial's.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fate {
+    OutsideTables,
+    Stays,
+    Removed,
+}
+
+pub(super) struct ForeignInTables<'a> {
+    shared: &'a Shared,
+    rules: MirrorRules,
+    tables: Tables,
+    /// The sources that have patterns. What those leave out may well be at the source.
+    filters: Vec<(RelativePath, Matcher)>,
+    is_relocated: HashMap<RelativePath, bool>,
+    /// The first foreign commit of each table that has one.
+    commits: BTreeMap<RelativePath, RelativePath>,
+}
+
+impl<'a> ForeignInTables<'a> {
+    pub(super) fn new(shared: &'a Shared) -> Result<Self, TransferError> {
+        let rules = shared.job.mode.rules();
+        let tables = if rules.is_some() { Tables::present_in(&shared.listing)? } else { Tables::default() };
+        let mut filters = Vec::new();
+        for (source, mount) in shared.job.sources.iter().zip(&shared.sources) {
+            let (location, filter) = (&source.location, &source.location.selection.filter);
+            if !tables.is_empty() && !filter.is_empty() {
+                filters.push((mount.path.clone(), filter.compile().map_err(|error| location.bad(error.to_string()))?));
+            }
+        }
+        let (rules, is_relocated, commits) = (rules.unwrap_or_default(), HashMap::new(), BTreeMap::new());
+        Ok(Self { shared, rules, tables, filters, is_relocated, commits })
+    }
+
+    fn is_left_out(&self, there: &Listed) -> bool {
+        let skips = |(top, patterns): &(RelativePath, Matcher)| {
+            // A directory may hold files that the patterns leave out.
+            there
+                .path
+                .strip_prefix(top)
+                .is_some_and(|it| there.entry.is_directory() || patterns.skips(it.as_str(), false))
+        };
+        let path = there.path.as_str();
+        path.split('/').next() == Some("_catalog")
+            || path.split('/').any(|name| name.starts_with(".fluvial-"))
+            || self.filters.iter().any(skips)
+    }
+
+    /// Whether Fluvial has relocated this Iceberg table in the copy. A catalog decides what its readers see, and the next relocation
+    /// starts from the source's commits again.
+    fn is_relocated(&mut self, table: &RelativePath) -> Result<bool, TransferError> {
+        if !self.tables.has_format(table, ICEBERG) {
+            return Ok(false);
+        } else if let Some(known) = self.is_relocated.get(table) {
+            return Ok(*known);
+        }
+        let mut found = false;
+        for start in
+            [table.join("metadata").and_then(|it| it.join("moved-")), table.join("moved-")].into_iter().flatten()
+        {
+            let next = Rows::after(&self.shared.at_target, Some(start.clone())).next()?;
+            found |= next.is_some_and(|row| row.path.as_str().starts_with(start.as_str()));
+        }
+        self.is_relocated.insert(table.clone(), found);
+        Ok(found)
+    }
+
+    /// Counts an entry, or plans its removal.
+    pub(super) fn add(&mut self, there: &Listed, changes: &mut Changes) -> Result<Fate, TransferError> {
+        let (shared, path, is_file) = (self.shared, &there.path, !there.entry.is_directory());
+        let Some(table) = self.tables.around(path).next().cloned() else { return Ok(Fate::OutsideTables) };
+        if self.is_left_out(there) {
+            return Ok(Fate::OutsideTables);
+        }
+        if self.rules.delete_foreign {
+            shared.steps.remove(there, None, false)?;
+            shared.steps.set_owner(path, Owner::Other)?;
+            changes.removed_foreign += u64::from(is_file);
+            if is_file && shared.job.dry_run {
+                shared.report(path, Reason::Removed, REMOVED)?;
+            }
+            return Ok(Fate::Removed);
+        }
+        if is_temporary(&path.as_str()[table.as_str().len()..]) || self.is_relocated(&table)? {
+            return Ok(Fate::OutsideTables);
+        }
+        changes.foreign_in_tables += u64::from(is_file);
+        if let Some(commit) = self.tables.commit(there).filter(|commit| commit.role != Role::Marker) {
+            self.commits.entry(commit.table).or_insert_with(|| path.clone());
+        }
+        Ok(Fate::Stays)
+    }
+
+    /// Notes that a write would replace somebody else's file with other contents.
+    pub(super) fn add_replaced(&mut self, there: &Listed) -> Result<(), TransferError> {
+        if let Some(commit) = self.tables.commit(there).filter(|commit| commit.role.version().is_some())
+            && !self.rules.delete_foreign
+            && !self.is_relocated(&commit.table)?
+        {
+            self.commits.entry(commit.table).or_insert_with(|| there.path.clone());
+        }
+        Ok(())
+    }
+
+    /// Takes the writes into tables with foreign commits out of the plan, and reports them. That holds back the removals too.
+    pub(super) fn stop_tables(self, changes: &mut Changes) -> Result<(), TransferError> {
+        let shared = self.shared;
+        for (table, commit) in self.commits {
+            let mut has_writes = false;
+            for_rows_below(&shared.steps.writes, &[table], |row| {
+                has_writes |= !row.entry.is_directory();
+                shared.steps.writes.remove(&row.path)?;
+                shared.report(&row.path, Reason::Refused, WITHHELD)
+            })?;
+            if has_writes || !self.rules.accepts_later_commits {
+                shared.report(&commit, Reason::Refused, COMMIT)?;
+                changes.stopped_tables += 1;
+            }
+        }
+        Ok(())
+    }
+}

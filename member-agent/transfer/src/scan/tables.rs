@@ -1,0 +1,125 @@
+//! Makes a scan's version hold each commit of a table together with all that it names.
+//!
+//! A listing is no snapshot. So a table whose commits have changed since the last scan is listed again, once its pointers have been
+//! described. That listing has the commits which the pointers name. If it has new commits, a third has their data.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use fluvial_base::manifest::RelativePath;
+
+use super::Scanner;
+use crate::TransferError;
+use crate::backend::local::blocking;
+use crate::copy::tables::{Tables, for_rows_below};
+use crate::listing::{Listed, Listing, PAGE, Rows};
+use crate::table_formats::{DELTA, Role};
+
+/// The outermost tables with a commit that `previous` lacks, sorted.
+fn changed(
+    tables: &Tables,
+    described: &Listing,
+    previous: Option<&Listing>,
+) -> Result<Vec<RelativePath>, TransferError> {
+    let mut changed = BTreeSet::new();
+    for_rows_below(described, &tables.outermost_versioned(), |row| {
+        if tables.commit(&row).is_some_and(|commit| commit.role != Role::Marker)
+            // A previous listing that cannot be read only costs requests.
+            && previous.and_then(|it| it.get(&row.path).ok()?).is_none_or(|known| known.tag != row.tag)
+        {
+            changed.extend(tables.outermost_versioned_around(&row.path).cloned());
+        }
+        Ok(())
+    })?;
+    Ok(changed.into_iter().collect())
+}
+
+impl Scanner<'_> {
+    /// Adds to `described` what the commits of its `tables` may name.
+    pub(super) async fn complete_tables(
+        &self,
+        scratch: &Path,
+        tables: Tables,
+        described: &Listing,
+    ) -> Result<(), TransferError> {
+        if tables.is_empty() {
+            return Ok(());
+        }
+        let (listing, previous) = (described.clone(), self.previous.clone());
+        let (tables, changed) =
+            blocking(move || changed(&tables, &listing, previous.as_ref()).map(|it| (tables, it))).await?;
+        if changed.is_empty() {
+            return Ok(());
+        }
+        let mut missing =
+            Missing { tables, changed, described: described.clone(), rows: Listing::create(&scratch.join("missing"))? };
+        for (name, takes_commits) in [("second", true), ("third", false)] {
+            let fresh = self.list_tables(&scratch.join(name), described, &missing.changed).await?;
+            let has_commits;
+            (missing, has_commits) =
+                blocking(move || missing.add(&fresh, takes_commits).map(|it| (missing, it))).await?;
+            if !has_commits {
+                break;
+            }
+        }
+        let (added, described) = (self.describe_all(missing.rows, true).await?, described.clone());
+        blocking(move || {
+            described.add_report_of(&added)?;
+            for_rows_below(&added, &[RelativePath::root()], |row| {
+                described.imply_above(&row.path)?;
+                described.put(&[row])
+            })
+        })
+        .await
+    }
+
+    async fn list_tables(
+        &self,
+        file: &Path,
+        known: &Listing,
+        tables: &[RelativePath],
+    ) -> Result<Listing, TransferError> {
+        let prefix = |table: &RelativePath| if table.is_root() { String::new() } else { format!("{table}/") };
+        let prefixes: Vec<_> = tables.iter().map(prefix).collect();
+        match known.list_prefixes(file, self.mounts, &prefixes).await {
+            Ok(Some(fresh)) => Ok(fresh),
+            Err(error) if error.is_transient() => Err(error),
+            Ok(None) | Err(_) => Listing::of_sources(file, self.mounts).await,
+        }
+    }
+}
+
+/// What later listings have in the changed tables, and the first does not.
+struct Missing {
+    tables: Tables,
+    changed: Vec<RelativePath>,
+    described: Listing,
+    rows: Listing,
+}
+
+impl Missing {
+    /// Takes the data of a listing, and if it `takes_commits` those too. Returns whether it has taken a commit.
+    fn add(&self, fresh: &Listing, takes_commits: bool) -> Result<bool, TransferError> {
+        let (mut has_commits, mut page) = (false, Vec::new());
+        for_rows_below(fresh, &self.changed, |row| {
+            let is_wanted = match self.tables.commit(&row) {
+                None => true,
+                Some(commit) if matches!(commit.role, Role::Pointer | Role::Marker) => false,
+                // A listing can miss one of Delta's commits and show the next.
+                Some(commit) => takes_commits || (commit.format.name == DELTA && self.has_later_commit(&row)?),
+            };
+            if is_wanted && self.described.get(&row.path)?.is_none() {
+                has_commits |= self.tables.commit(&row).is_some();
+                page.push(row);
+            }
+            if page.len() < PAGE { Ok(()) } else { self.rows.put(&std::mem::take(&mut page)) }
+        })?;
+        self.rows.put(&page).map(|()| has_commits)
+    }
+
+    /// Whether a later commit of a Delta log has been taken. Their names sort as their versions do.
+    fn has_later_commit(&self, row: &Listed) -> Result<bool, TransferError> {
+        let next = Rows::after(&self.rows, Some(row.path.clone())).next()?;
+        Ok(next.is_some_and(|next| next.path.parent() == row.path.parent()))
+    }
+}
