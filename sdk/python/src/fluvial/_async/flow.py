@@ -85,6 +85,7 @@ class AsyncSteps(ABC):
         allow_stale: bool = False,
         keep_foreign: bool = False,
         delete_before: bool = False,
+        delete_foreign: bool = False,
         take_over: bool = False,
         verify: Literal["checksum", "read-back"] = "checksum",
         parallelism: int | None = None,
@@ -106,6 +107,7 @@ class AsyncSteps(ABC):
             allow_stale: If the source cannot be listed, read another copy instead of failing.
             keep_foreign: Stop rather than replace or take over a file that Fluvial did not write.
             delete_before: Remove the files that have left the source before copying, to make room.
+            delete_foreign: Remove the files that Fluvial did not write from the copy's tables and marked directories.
             take_over: Overwrite a copy that another fleet has claimed, or that a restored hub has lost track of.
             verify: Trust the store's checksums and the earlier passes, or read every byte back.
             parallelism: A fixed number of streams. Default: as many as the line and the stores take.
@@ -121,7 +123,11 @@ class AsyncSteps(ABC):
         spec = compact(mode="sync", verify=verify, parallelism=parallelism, maxCost=max_cost, maxDelete=max_delete)
         spec |= {"to": _in_storage(to, path), "dryRun": dry_run}
         spec |= _enabled(
-            allowEmpty=allow_empty, allowStale=allow_stale, keepForeign=keep_foreign, deleteBefore=delete_before
+            allowEmpty=allow_empty,
+            allowStale=allow_stale,
+            keepForeign=keep_foreign,
+            deleteBefore=delete_before,
+            deleteForeign=delete_foreign,
         )
         spec |= _enabled(takeOver=take_over)
         if follow:
@@ -162,6 +168,7 @@ class AsyncSteps(ABC):
         allow_empty: bool = False,
         keep_foreign: bool = False,
         delete_before: bool = False,
+        delete_foreign: bool = False,
         undo: bool = False,
         source_lost: bool = False,
         read_source: bool = False,
@@ -184,6 +191,7 @@ class AsyncSteps(ABC):
             allow_empty: As for `sync`.
             keep_foreign: As for `sync`.
             delete_before: As for `sync`.
+            delete_foreign: As for `sync`.
             undo: Read from the original sources again, unless they are gone or lack more than `max_delete` files.
             source_lost: The source is gone: verify a copy and make it the source as it is. Without `to`, that is
                 the copy with the latest version.
@@ -199,7 +207,9 @@ class AsyncSteps(ABC):
 
         """
         spec = compact(mode="cutover", deadlineSeconds=deadline, maxDelete=max_delete)
-        spec |= _enabled(allowEmpty=allow_empty, keepForeign=keep_foreign, deleteBefore=delete_before)
+        spec |= _enabled(
+            allowEmpty=allow_empty, keepForeign=keep_foreign, deleteBefore=delete_before, deleteForeign=delete_foreign
+        )
         spec |= _enabled(readSource=read_source, allowLeftOut=allow_left_out, sourceLost=source_lost)
         spec |= compact(verify=verify, parallelism=parallelism, maxCost=max_cost)
         spec |= _enabled(relocateTables=relocate_tables) | _classes(storage_class, restore_archived)
