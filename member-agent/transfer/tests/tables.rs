@@ -316,7 +316,7 @@ async fn a_delta_log_is_continued_without_a_gap_and_checkpoints_follow_their_com
     lake.change("+_delta_log/8.json +_delta_log/9.json +_delta_log/9.checkpoint.parquet +_delta_log/10.json");
     assert_eq!(
         lake.sync().await,
-        "+_delta_log/9.json +_delta_log/9.checkpoint.parquet +_delta_log/8.json +_delta_log/10.json"
+        "+_delta_log/9.checkpoint.parquet +_delta_log/9.json +_delta_log/8.json +_delta_log/10.json"
     );
 }
 

@@ -55,6 +55,9 @@ pub(crate) fn to_write(commits: Vec<Planned>, exists: impl Fn(&RelativePath) -> 
 
 /// A checkpoint comes after its commit. If the target's log can be continued it gets no gap, on which streaming readers fail.
 /// Otherwise the newest checkpoint makes the table readable, and the commits before it need no order.
+///
+/// The exception is a log that has fallen too far behind to be continued. There the checkpoint goes just before its commit, since no
+/// reader can cross the gap without it.
 fn delta(table: &[Planned], exists: &impl Fn(&RelativePath) -> bool) -> Waves {
     let of = |role: fn(Role) -> bool| table.iter().filter(move |(_, commit)| role(commit.role));
     let (logs, checkpoints) = (of(|it| matches!(it, Role::Log(_))), of(|it| matches!(it, Role::Snapshot(_))));
@@ -66,7 +69,11 @@ fn delta(table: &[Planned], exists: &impl Fn(&RelativePath) -> bool) -> Waves {
         [vec![paths(present)], in_turn(new), vec![paths(checkpoints)]].concat()
     } else {
         let (is_newest, is_older) = (|it: &&Planned| version(it) == newest, |it: &&Planned| version(it) < newest);
-        let base = [logs.clone().filter(is_newest), checkpoints.clone().filter(is_newest)].map(paths);
+        let mut base = [logs.clone().filter(is_newest), checkpoints.clone().filter(is_newest)].map(paths);
+        let has_older_log = first_new.and_then(|(path, _)| path.parent()).is_some_and(|log| exists(&log));
+        if has_older_log {
+            base.reverse();
+        }
         let older = [logs.clone().filter(is_older), checkpoints.filter(is_older)].map(paths);
         [base.into(), older.into(), in_turn(logs.filter(|it| version(it) > newest))].concat()
     };
