@@ -27,6 +27,8 @@ class Dataset:
     foreign: set[str] = field(default_factory=set)
     # The files that were written to a mirror while it was the source.
     written: Files = field(default_factory=dict)
+    # The last mirror in which a file was replaced while it was the source.
+    changed_mirror: Holder | None = None
     # The files of its source. They stay if the source is lost.
     current: Files = field(default_factory=dict)
     # A rescan has outlasted its command, and accepts an empty source whenever it runs.

@@ -29,6 +29,7 @@ class Change(OnDataset):
         names = sorted(name for name in listing if is_test_file(name))
         require(names)
         world.write(f"{source}/{names[0]}")
+        dataset.changed_mirror = dataset.cutover or dataset.changed_mirror
         if self.also in ("add", "rename"):
             new = f"{source}/d{serial}/f{serial}"
             world.write(new, listing[names[-1]] if self.also == "rename" else None)

@@ -226,7 +226,7 @@ class AdoptInNewFleet(Step):
         old = world.model
         require(list(world.copies()) and list(world.fleet.agents) == ["a"])
         # A mirror that was written to as the source differs from its description, and is rightly adopted as incomplete.
-        written = {dataset.cutover for dataset in old.datasets.values() if dataset.written}
+        written = {dataset.changed_mirror for dataset in old.datasets.values()}
         self._copies = {
             (it.kind, holder) for it, holder in world.copies() if it.kind != "kept" and holder not in written
         }
