@@ -11,7 +11,7 @@ from fluvial import Client, Cluster, CopyRule, Cron, Dataset, Flow, Mount, Place
 
 WITHOUT = {
     "runs or installs a server on this machine; LocalFleet is for trials": "up, down, demo, ui, member, multicluster, "
-    "hub init, hub join, hub run, hub pod, node join, node run, node sidecar, node claims, node shows, "
+    "hub init, hub join, hub run, hub pod, node join, node run, node sidecar, node download, node claims, node shows, "
     "serve-mount, run-process",
     "is for when no hub answers": "hub kubeconfig, hub snapshot restore, hub snapshot inspect, hub snapshot settle",
     "is for a shell": "completion, complete-names, kubectl, kubeconfig",
