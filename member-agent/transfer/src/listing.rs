@@ -445,11 +445,15 @@ impl Listing {
     /// # Errors
     /// When the file cannot be read.
     pub fn has_children(&self, path: &RelativePath) -> Result<bool, TransferError> {
+        Ok(self.path_after(path)?.is_some_and(|next| next.strip_prefix(path).is_some()))
+    }
+
+    /// The first listed path after `path`.
+    pub(crate) fn path_after(&self, path: &RelativePath) -> Result<Option<RelativePath>, TransferError> {
         self.with("read listing", |connection| {
             let mut statement =
                 connection.prepare_cached("SELECT path FROM entries WHERE key > ?1 ORDER BY key LIMIT 1")?;
-            let next = statement.query_row([path.sort_key()], |row| path_at(row, 0)).optional()?;
-            Ok(next.is_some_and(|next| next.strip_prefix(path).is_some()))
+            statement.query_row([path.sort_key()], |row| path_at(row, 0)).optional()
         })
     }
 

@@ -12,7 +12,7 @@ use super::Scanner;
 use crate::TransferError;
 use crate::backend::local::blocking;
 use crate::copy::tables::{Tables, for_rows_below};
-use crate::listing::{Listed, Listing, PAGE, Rows};
+use crate::listing::{Listed, Listing, PAGE};
 use crate::table_formats::{DELTA, Role};
 
 /// The outermost tables with a commit that `previous` lacks, sorted.
@@ -102,14 +102,18 @@ impl Missing {
     fn add(&self, fresh: &Listing, takes_commits: bool) -> Result<bool, TransferError> {
         let (mut has_commits, mut page) = (false, Vec::new());
         for_rows_below(fresh, &self.changed, |row| {
-            let is_wanted = match self.tables.commit(&row) {
+            if self.described.get(&row.path)?.is_some() {
+                return Ok(());
+            }
+            let commit = self.tables.commit(&row);
+            let is_wanted = match &commit {
                 None => true,
                 Some(commit) if matches!(commit.role, Role::Pointer | Role::Marker) => false,
                 // A listing can miss one of Delta's commits and show the next.
                 Some(commit) => takes_commits || (commit.format.name == DELTA && self.has_later_commit(&row)?),
             };
-            if is_wanted && self.described.get(&row.path)?.is_none() {
-                has_commits |= self.tables.commit(&row).is_some();
+            if is_wanted {
+                has_commits |= commit.is_some();
                 page.push(row);
             }
             if page.len() < PAGE { Ok(()) } else { self.rows.put(&std::mem::take(&mut page)) }
@@ -119,7 +123,6 @@ impl Missing {
 
     /// Whether a later commit of a Delta log has been taken. Their names sort as their versions do.
     fn has_later_commit(&self, row: &Listed) -> Result<bool, TransferError> {
-        let next = Rows::after(&self.rows, Some(row.path.clone())).next()?;
-        Ok(next.is_some_and(|next| next.path.parent() == row.path.parent()))
+        Ok(self.rows.path_after(&row.path)?.is_some_and(|next| next.parent() == row.path.parent()))
     }
 }
