@@ -79,11 +79,11 @@ def undone_commits_never_mix_with_the_sources(fleet: Fleet) -> None:
     assert rows("s3://mirror/undone") == [[1, 2, 3, 4]] * 2
 
 
-def upkeep_does_not_stop_a_follower(fleet: Fleet) -> None:
-    source, mirror = "s3://source/upkeep", "s3://mirror/upkeep"
+def vacuum_does_not_stop_a_follower(fleet: Fleet) -> None:
+    source, mirror = "s3://source/vacuum", "s3://mirror/vacuum"
     append(source, *range(12))
-    register(fleet, "upkeep")
-    fleet.run("sync upkeep --to new --follow --interval 1s --name follower --wait")
+    register(fleet, "vacuum")
+    fleet.run("sync vacuum --to new --follow --interval 1s --name follower --wait")
     fleet.run("op pause follower")
     until("the pause", lambda: json.loads(fleet.run("get datamigrate follower -o json"))["status"]["phase"] == "Paused")
     table = deltalake.DeltaTable(f"{source}/delta", storage_options=store_options())
@@ -97,10 +97,10 @@ def upkeep_does_not_stop_a_follower(fleet: Fleet) -> None:
     def status() -> Any:
         return json.loads(fleet.run("get datamigrate follower -o json"))["status"]
 
-    until("the vacuum is copied", lambda: len(names("mirror/upkeep/lance/data")) == 2)
+    until("the vacuum is copied", lambda: len(names("mirror/vacuum/lance/data")) == 2)
     until("the pass ends", lambda: status()["reason"] == "Following")
     assert rows(mirror) == [list(range(13))] * 2
-    assert names("mirror/upkeep/delta") == names("source/upkeep/delta")
+    assert names("mirror/vacuum/delta") == names("source/vacuum/delta")
 
 
 def names(directory: str) -> list[str]:
@@ -143,7 +143,7 @@ def main() -> None:
         try:
             fleet.run(f"storage create new --cluster a --uri s3://mirror {flags()}")
             undone_commits_never_mix_with_the_sources(fleet)
-            upkeep_does_not_stop_a_follower(fleet)
+            vacuum_does_not_stop_a_follower(fleet)
             unusual_tables_are_relocated_or_named(fleet, Path(directory))
         finally:
             fleet.kill()

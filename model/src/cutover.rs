@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+pub use fluvial_base::own_names::CATALOG_DIRECTORY;
 use jiff::SignedDuration;
 
 use crate::endpoint::RESERVED_PATTERNS;
@@ -13,8 +14,6 @@ use crate::kinds::{DatasetStatus, Home, Mount, Storage};
 use crate::source_filter::literal_path;
 use crate::uri::contains;
 
-/// The directory of a Storage that has the exports of the catalog.
-pub const CATALOG_DIRECTORY: &str = "_catalog";
 /// The directories at the top of a Storage that are Fluvial's own.
 pub const RESERVED: [&str; 2] = [kept::DIRECTORY, CATALOG_DIRECTORY];
 /// A creation time is rounded down to this.

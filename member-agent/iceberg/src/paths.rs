@@ -4,6 +4,7 @@
 //! scheme, a link, or a mount point in a container.
 
 use fluvial_base::backends::{self, DefaultServer, Store};
+use fluvial_base::own_names::RELOCATED_PREFIX;
 
 use crate::files::{Error, split_name};
 
@@ -81,6 +82,6 @@ impl<'a> Mapping<'a> {
     pub(crate) fn rewritten(&self, path: &str) -> String {
         let ((directory, name), mut place) = (split_name(path), flate2::Crc::new());
         place.update(self.root.as_bytes());
-        format!("{directory}moved-{:08x}-{name}", place.sum())
+        format!("{directory}{RELOCATED_PREFIX}{:08x}-{name}", place.sum())
     }
 }

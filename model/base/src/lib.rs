@@ -19,6 +19,7 @@ pub mod health;
 pub mod incarnation;
 pub mod limits;
 pub mod manifest;
+pub mod own_names;
 pub mod owner;
 pub mod place;
 pub mod problem;

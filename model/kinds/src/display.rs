@@ -25,6 +25,14 @@ pub fn age(then: Timestamp, now: Timestamp) -> String {
     }
 }
 
+/// The first few of some paths in quotes.
+#[must_use]
+pub fn first_paths(paths: &[impl AsRef<str>]) -> String {
+    const SHOWN: usize = 5;
+    let first: Vec<_> = paths.iter().take(SHOWN).map(|path| format!("{:?}", path.as_ref())).collect();
+    first.join(", ") + if paths.len() > SHOWN { ", …" } else { "" }
+}
+
 /// Formats bytes in binary units, as Fluid does: `1.50GiB`.
 #[must_use]
 #[allow(clippy::cast_precision_loss, reason = "the number is for display only")]

@@ -9,11 +9,11 @@ use std::collections::BTreeSet;
 use jiff::SignedDuration;
 
 use super::context::{Next, State};
-use super::readers::named;
 use super::{follow, location, mirror, old_sources, protection, readers, relocation, rules, start};
 use crate::cutover::{end, exclude_reserved, is_mirror, reserved_in};
 use crate::dataset_controller::{hold, rescan};
 use crate::desired::{MigrateWork, Task};
+use crate::display::first_paths;
 use crate::file_report::Reason;
 use crate::kinds::dataset::{Cutover, OldSources, Patterns, WriteHold};
 use crate::kinds::{Dataset, DatasetStatus, Mount, OperationPhase, Storage};
@@ -198,8 +198,9 @@ fn left_out(state: &State<'_>, work: &MigrateWork, result: &PassResult) -> Optio
         return Some(format!("the source has entries that are not copied ({line}; see `fluvial op report {name}`)"));
     }
     let names = reserved_names(state, work, result);
-    (!names.is_empty())
-        .then(|| format!("the source has entries whose names are reserved at the top of a Storage ({})", named(&names)))
+    (!names.is_empty()).then(|| {
+        format!("the source has entries whose names are reserved at the top of a Storage ({})", first_paths(&names))
+    })
 }
 
 /// The source's own entries that cannot be the dataset's in this mirror.
@@ -317,10 +318,17 @@ fn describe(
         notes.extend((dropped > 0).then(|| format!("{dropped} without some of their metadata")));
     }
     if !excluded.is_empty() {
-        notes.push(format!("{} paths in the copy are left out of the dataset: {}", excluded.len(), named(excluded)));
+        notes.push(format!(
+            "{} paths in the copy are left out of the dataset: {}",
+            excluded.len(),
+            first_paths(excluded)
+        ));
     }
     if !adopted.is_empty() {
-        notes.push(format!("what was written to the copy as the source is in the dataset again: {}", named(adopted)));
+        notes.push(format!(
+            "what was written to the copy as the source is in the dataset again: {}",
+            first_paths(adopted)
+        ));
     }
     if !notes.is_empty() {
         notes.push(format!("see `fluvial op report {operation}`"));

@@ -3,17 +3,10 @@
 use super::context::State;
 use super::rules::{self, DELETE_FOREIGN};
 use crate::desired::MigrateWork;
+use crate::display::first_paths;
 use crate::kinds::MigrateMode;
 use crate::report::PassResult;
 use crate::transfer::Changes;
-
-/// Paths that a result names.
-const NAMED: usize = 5;
-
-pub(super) fn named(paths: &[String]) -> String {
-    let first: Vec<String> = paths.iter().take(NAMED).map(|path| format!("{path:?}")).collect();
-    first.join(", ") + if paths.len() > NAMED { ", …" } else { "" }
-}
 
 /// Takes what a pass before the switch has found out about tables and the old place.
 pub(super) fn record(state: &mut State<'_>, work: &MigrateWork, result: &PassResult) {
@@ -47,13 +40,13 @@ fn iceberg_warning(state: &State<'_>, work: &MigrateWork, result: &PassResult) -
         format!(
             "the Iceberg tables in {} name their files by absolute paths, so they still read and write the old place: before \
              you delete it, run this cutover again with --relocate-tables",
-            named(&result.iceberg_tables)
+            first_paths(&result.iceberg_tables)
         )
     })
 }
 
 fn foreign_files(changes: &Changes, paths: &[String]) -> String {
-    let examples = if paths.is_empty() { String::new() } else { format!(" ({})", named(paths)) };
+    let examples = if paths.is_empty() { String::new() } else { format!(" ({})", first_paths(paths)) };
     format!(
         "the copy's tables or marked directories have {} files that the source lacks and Fluvial did not write{examples}, and \
          programs that read those directories would see them",

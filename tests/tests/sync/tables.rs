@@ -43,7 +43,7 @@ fn old_parts_of_another_tool_stop_a_cutover_until_they_are_removed() {
 
 #[test]
 fn a_follower_copies_new_commits_while_doubtful_removals_wait() {
-    promised("tables/upkeep");
+    promised("tables/vacuum");
     let up = Up::start(1, &["a"]);
     let (api, source, mirror) = (&up.api, small_dataset(&up.api, up.folder()), up.folder().join("one/d"));
     let parts = || (0..40).map(|number| format!("t/part-{number}"));
@@ -70,7 +70,7 @@ fn a_follower_copies_new_commits_while_doubtful_removals_wait() {
 }
 
 #[test]
-fn a_rule_follows_the_upkeep_of_a_table() {
+fn a_rule_follows_the_vacuum_of_a_table() {
     let up = Up::start(1, &["a"]);
     let (api, source, mirror) = (&up.api, small_dataset(&up.api, up.folder()), up.folder().join("one/d"));
     let parts = || (0..40).map(|number| format!("t/data/{number}.lance"));

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use fluvial_iceberg::{Found, OldPlace, Place};
 use fluvial_model::desired::MigrateWork;
+use fluvial_model::display::first_paths;
 use fluvial_model::display::human_bytes;
 use fluvial_model::manifest::RelativePath;
 use fluvial_transfer::TransferError;
@@ -103,10 +104,8 @@ pub(super) fn shown(directory: &RelativePath) -> &str {
 
 /// The first few of some directories, as a list.
 pub(super) fn listed<'a>(directories: impl IntoIterator<Item = &'a RelativePath>) -> String {
-    const FEW: usize = 5;
     let all: BTreeSet<_> = directories.into_iter().collect();
-    let first: Vec<_> = all.iter().take(FEW).map(|directory| format!("{:?}", shown(directory))).collect();
-    first.join(", ") + &if all.len() > FEW { format!(" and {} more", all.len() - FEW) } else { String::new() }
+    first_paths(&all.into_iter().map(shown).collect::<Vec<_>>())
 }
 
 fn warnings(named: &BTreeMap<&RelativePath, String>, unsearched: &[&RelativePath], unlisted: u64) -> Vec<String> {

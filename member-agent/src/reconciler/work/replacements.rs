@@ -20,7 +20,7 @@ use super::context::WorkContext;
 /// What a change takes from a version.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Loss {
-    /// The files that are replaced or removed, and not just renamed or left to the upkeep of a table.
+    /// The files that are replaced or removed, and not just renamed or compacted or vacuumed in a table.
     files: u64,
     /// The size of the files that leave their paths, renamed ones included.
     bytes: u64,
@@ -83,7 +83,7 @@ impl ActiveTables {
     }
 }
 
-/// The second comparison, which looks for renames and for the upkeep of tables, is made only if more than `max` files seem to be lost.
+/// The second comparison, which looks for renames and for compaction and vacuum, is made only if more than `max` files seem to be lost.
 fn loss(before: Root, after: Root, max: u64, blocks: &BlockStore) -> Result<Loss, ReadError> {
     let count = |additions: &mut Additions, tables: &HashSet<RelativePath>| {
         let is_in_table = |path: &RelativePath| {

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use fluvial_base::file_report::Reason;
 use fluvial_base::manifest::RelativePath;
+use fluvial_base::own_names::{self, CATALOG_DIRECTORY, RELOCATED_PREFIX};
 use fluvial_base::source_filter::Matcher;
 use fluvial_base::transfer::{Changes, MirrorRules};
 
@@ -14,7 +15,7 @@ use super::shared::Shared;
 use super::steps::Owner;
 use super::tables::{Tables, for_rows_below};
 use crate::TransferError;
-use crate::listing::{Listed, Rows};
+use crate::listing::Listed;
 use crate::table_formats::{ICEBERG, Role, is_temporary};
 
 pub(super) const STAYS: &str = "Fluvial did not write it, and readers of its table or marked directory see it";
@@ -65,8 +66,8 @@ impl<'a> ForeignInTables<'a> {
                 .is_some_and(|it| there.entry.is_directory() || patterns.skips(it.as_str(), false))
         };
         let path = there.path.as_str();
-        path.split('/').next() == Some("_catalog")
-            || path.split('/').any(|name| name.starts_with(".fluvial-"))
+        path.split('/').next() == Some(CATALOG_DIRECTORY)
+            || own_names::has_prefix(path)
             || self.filters.iter().any(skips)
     }
 
@@ -79,11 +80,10 @@ impl<'a> ForeignInTables<'a> {
             return Ok(*known);
         }
         let mut found = false;
-        for start in
-            [table.join("metadata").and_then(|it| it.join("moved-")), table.join("moved-")].into_iter().flatten()
-        {
-            let next = Rows::after(&self.shared.at_target, Some(start.clone())).next()?;
-            found |= next.is_some_and(|row| row.path.as_str().starts_with(start.as_str()));
+        for directory in [table.join("metadata"), Ok(table.clone())] {
+            let Ok(start) = directory.and_then(|it| it.join(RELOCATED_PREFIX)) else { continue };
+            let next = self.shared.at_target.path_after(&start)?;
+            found |= next.is_some_and(|path| path.as_str().starts_with(start.as_str()));
         }
         self.is_relocated.insert(table.clone(), found);
         Ok(found)

@@ -1,4 +1,4 @@
-//! Keeps the upkeep of tables from stopping a pass that would remove too many files.
+//! Keeps the compaction and vacuum of tables from stopping a pass that would remove too many files.
 //!
 //! A removal from a table is *routine* if the table's commits show that the file is no longer needed. It then does not count against
 //! the default limit. Any other is *doubtful*: a follower leaves it to a later pass, and copies the new commits meanwhile.
@@ -69,7 +69,7 @@ fn defer(shared: &Shared, path: &RelativePath) -> Result<(), TransferError> {
     shared.steps.keep(path)
 }
 
-/// Leaves out the tables that lose their newest commit, since no upkeep removes that.
+/// Leaves out the tables that lose their newest commit, since no vacuum removes that.
 fn losing_tables(shared: &Shared) -> Result<Vec<Losing>, TransferError> {
     let (tables, mut removals) = (Tables::present_in(&shared.listing)?, BTreeMap::<_, Vec<_>>::new());
     if tables.is_empty() {

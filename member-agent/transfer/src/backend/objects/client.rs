@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use fluvial_base::manifest::File;
+use fluvial_base::own_names;
 use http::request::Parts;
 use http::{Method, StatusCode};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -210,9 +211,8 @@ impl<'a> Request<'a> {
     /// Fluvial's records must stay readable.
     pub(super) fn creating(mut self, is_file: bool) -> Self {
         let Client { options, dialect, prefix, .. } = self.client;
-        let is_own = |key: &str| key.split('/').any(|name| name.starts_with(".fluvial-"));
         if let Some(class) = &options.storage_class
-            && (!is_archive(class) || (is_file && !is_own(prefix) && !is_own(self.path)))
+            && (!is_archive(class) || (is_file && !own_names::has_prefix(prefix) && !own_names::has_prefix(self.path)))
         {
             self = self.header(dialect.class, class);
         }
