@@ -72,6 +72,7 @@ impl Bed {
             sources: vec![self.endpoint("source")],
             current_root: None,
             changes: None,
+            leaves_objects: false,
             folders: Default::default(),
         })
     }
@@ -362,6 +363,7 @@ async fn permanent_failure_is_reported_with_a_reason() {
         sources: vec![bed.endpoint("missing")],
         current_root: None,
         changes: None,
+        leaves_objects: false,
         folders: Default::default(),
     };
     let id = bed.hub.assign(Work::Scan(work));

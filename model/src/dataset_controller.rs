@@ -26,7 +26,7 @@ use crate::kinds::{
 };
 use crate::lending::{self, Access};
 use crate::meta::ConditionStatus;
-use crate::report::{CachePhase, Problem, Report, ScanReport, Totals};
+use crate::report::{CachePhase, Problem, Report, ScanReport};
 use crate::versions::{self, Found};
 use crate::{availability, copies, folders, registration, route};
 
@@ -37,6 +37,7 @@ pub(crate) mod changes;
 mod context;
 pub mod descriptions;
 mod eligible;
+pub(crate) mod first_sync;
 mod granted;
 pub mod hold;
 mod identities;
@@ -72,6 +73,7 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
         crate::cutover::end(&mut next.status);
     }
     next.status.write_hold.take_if(|hold| !inputs.active.contains(&hold.operation.as_str()));
+    next.status.first_sync.take_if(|sync| !inputs.active.contains(&sync.as_str()));
     versions::start_history(&mut next.status, inputs.now);
     writes::record_change(inputs, &mut next.status);
     runtimes::plan(inputs, &mut next);
@@ -147,6 +149,7 @@ fn scan(inputs: &Inputs<'_>, next: &mut Plan) {
         allow_empty,
         current_root: next.status.root.clone().filter(|_| known && next.status.digested),
         changes,
+        leaves_objects: first_sync::leaves_objects(inputs, &next.status),
         folders: FolderCheck::default(),
     };
     let (mut reported, mut waiting) = (Vec::new(), false);
@@ -228,10 +231,8 @@ fn scan(inputs: &Inputs<'_>, next: &mut Plan) {
                     break;
                 }
             }
-            Some(ScanReport { listed: Some(totals), .. })
-                if next.status.root.is_none() && !is_unreadable(&next.status) =>
-            {
-                return record_listing(inputs, &mut next.status, cluster, *totals);
+            Some(report @ ScanReport { listed: Some(totals), .. }) if next.status.root.is_none() => {
+                return first_sync::record_listing(inputs, &mut next.status, cluster, (*totals, report));
             }
             _ => {
                 reported.push(format!("waits for {cluster}"));
@@ -300,17 +301,6 @@ fn await_files(inputs: &Inputs<'_>, status: &mut DatasetStatus, has_appeared: bo
         return;
     };
     condition(inputs, status, rescan::AWAITING_FILES, ConditionStatus::True, reason, message);
-}
-
-/// Records what a sync needs to begin before the first scan has ended.
-fn record_listing(inputs: &Inputs<'_>, status: &mut DatasetStatus, cluster: String, totals: Totals) {
-    if rescan::reading_metadata_since(inputs.dataset).is_none() {
-        // The condition gets the time of the listing.
-        status.conditions.retain(|condition| condition.kind != scanned::CONDITION);
-    }
-    let message = format!("{cluster} has listed {} objects, and reads their modes and times", totals.files);
-    condition(inputs, status, scanned::CONDITION, ConditionStatus::False, scanned::READING_METADATA, &message);
-    (status.files, status.total_bytes, status.source_cluster) = (totals.files, totals.bytes, Some(cluster));
 }
 
 fn is_unreadable(status: &DatasetStatus) -> bool {

@@ -82,6 +82,9 @@ pub struct ScanWork {
     /// The root of the last scan, and the prefixes of the paths that have changed since. An agent may list everything instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub changes: Option<(String, Vec<String>)>,
+    /// A sync is about to read the objects, so the scan only lists them if it would have to ask for their metadata.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub leaves_objects: bool,
     #[serde(default, skip_serializing_if = "FolderCheck::is_default")]
     pub folders: FolderCheck,
 }

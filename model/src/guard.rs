@@ -83,6 +83,7 @@ mod tests {
                 allow_empty: false,
                 current_root: None,
                 changes: None,
+                leaves_objects: false,
                 folders: FolderCheck { known: Vec::new(), is_elsewhere, accepts_move },
             });
             assert_eq!(serde_json::from_value::<Work>(serde_json::to_value(&work).unwrap()).unwrap(), work);

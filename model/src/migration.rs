@@ -110,7 +110,7 @@ fn begin(state: &mut State<'_>) -> Next {
         _ if needs_sources && let Some(rollback) = &known.rollback => {
             state.wait(format!("waiting until the dataset's rollback to version {} is released", rollback.version))
         }
-        // The scan takes the objects' metadata from this pass.
+        // The pass makes the first version.
         MigrateMode::Sync
             if reads_sources && !operation.spec.dry_run && rescan::reading_metadata_since(&dataset).is_some() =>
         {
@@ -118,6 +118,7 @@ fn begin(state: &mut State<'_>) -> Next {
         }
         _ if (reads_sources && known.observed_generation != dataset.metadata.generation) || known.root.is_none() => {
             let message = unlisted::waiting_message(known);
+            state.awaits_listing = reads_sources;
             state.wait(message)
         }
         MigrateMode::Copy | MigrateMode::Move | MigrateMode::Sync => begin_copy(state, &dataset),
@@ -153,11 +154,6 @@ fn advance(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Next {
         Ok(report) => report,
         Err(next) => return next,
     };
-    // The scan's older listing, which has no digests, must not replace the version of the pass.
-    if report.version.is_some() && state.inputs.dataset.and_then(rescan::reading_metadata_since).is_some() {
-        "waiting until the first scan has ended".clone_into(&mut state.status.operation.message);
-        return Next::Assign(cluster.to_owned(), Box::new(work));
-    }
     let report = mirror::with_advice(state, &work, report);
     state.status.passes.ended = work.pass_number();
     state.status.passes.estimated = false;

@@ -87,7 +87,7 @@ pub struct ScanReport {
     #[serde(default)]
     pub request: String,
     pub found: Option<Version>,
-    /// Before the result of a first scan: what its listing has, while it reads the metadata of the objects.
+    /// In place of `found`, for a first scan that leaves the objects to a sync: what its listing has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub listed: Option<Totals>,
     /// As [`PassResult::listed_as`], if the version has some digests.

@@ -56,13 +56,14 @@ fn a_target_that_throttles_is_the_bottleneck_and_gets_every_file() {
 }
 
 #[test]
-fn a_sync_of_a_new_bucket_reads_it_before_the_first_scan_has_asked_about_any_object() {
-    const OBJECTS: usize = 500;
-    let read = Arc::new(AtomicUsize::new(0));
+fn a_sync_of_a_new_bucket_and_the_next_scan_ask_about_no_object() {
+    const OBJECTS: usize = 50;
+    let reads = Arc::new(AtomicUsize::new(0));
+    let counted = reads.clone();
     let store = MemoryS3::start_with_gate(move |request| {
         let is_object = request.uri.path().contains("/object-");
-        let read = read.fetch_add(usize::from(is_object && request.method == "GET"), Ordering::Relaxed);
-        if is_object && request.method == "HEAD" && read < OBJECTS { Verdict::Hold } else { Verdict::Pass }
+        counted.fetch_add(usize::from(is_object && request.method == "GET"), Ordering::Relaxed);
+        if is_object && request.method == "HEAD" { Verdict::Hold } else { Verdict::Pass }
     });
     store.generate("bucket", OBJECTS as u64, |number| format!("d/object-{number:03}"), b"1");
     let up = Up::start(1, &["a"]);
@@ -70,7 +71,9 @@ fn a_sync_of_a_new_bucket_reads_it_before_the_first_scan_has_asked_about_any_obj
     let create = ["dataset", "create", "d", "--mount=s3://bucket/d"];
     up.api.fluvial_with(&create, &MemoryS3::options(&store.endpoint())).unwrap();
     up.api.fluvial(&["sync", "d", "--to=disk", "--wait"]).unwrap();
+    up.api.fluvial(&["dataset", "rescan", "d", "--wait"]).unwrap();
     let status = &up.api.get("dataset", "d").unwrap()["status"];
     assert!(status["version"] == 1 && status["digested"] == true && status["files"] == OBJECTS, "{status}");
     assert_eq!(status["homes"][0]["root"], status["root"]);
+    assert_eq!(reads.load(Ordering::Relaxed), OBJECTS);
 }

@@ -26,6 +26,7 @@ fn scan(name: &str, assignment_generation: u64, content: i64) -> Assignment {
         sources: Vec::new(),
         current_root: None,
         changes: None,
+        leaves_objects: false,
         folders: Default::default(),
     });
     Assignment {

@@ -122,6 +122,7 @@ mod tests {
                 sources: sources(uri),
                 current_root: None,
                 changes: None,
+                leaves_objects: false,
                 folders: Default::default(),
             })
         };

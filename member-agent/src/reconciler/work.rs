@@ -40,6 +40,7 @@ use fluvial_model::report::{
     MountReport, Problem, RemoveReport, Report, RepositoryReport, ScanReport, ServeReport, StoredReport, Version,
 };
 use fluvial_transfer::listing::OpenMount;
+use fluvial_transfer::scan::{Copied, Scanned, scan_or_list};
 use fluvial_transfer::{Access, ScanHistory, TransferError};
 use tokio_util::sync::CancellationToken;
 
@@ -226,7 +227,7 @@ impl WorkContext {
             Work::Scan(scan) if !self.env.caches && is_on_machines(scan) => {
                 self.scan_elsewhere(id, generation, scan).await
             }
-            Work::Scan(scan) => self.scan(id, generation, scan, &secrets, cancel).await,
+            Work::Scan(scan) => self.scan(id, scan, &secrets, cancel).await,
             Work::Cache(cache) => self.cache(id, generation, cache, &secrets).await,
             Work::Engine(engine) => Box::pin(self.run_engine(id, generation, engine, &secrets)).await,
             Work::Migrate(migrate) if migrate.cancel => self.discard(migrate, &secrets).await.map(Report::Migrate),
@@ -340,14 +341,11 @@ impl WorkContext {
     async fn scan(
         &self,
         id: &str,
-        generation: u64,
         work: &ScanWork,
         secrets: &Secrets,
         cancel: &CancellationToken,
     ) -> Result<Report, WorkError> {
         let last = self.ledger.last_report(id).map(|last| last.report);
-        // A further attempt must not hide the failure of the last one.
-        let first = last.is_none().then(|| self.first_scans.begin(&work.dataset.uid));
         let has_failed =
             matches!(last, Some(Report::Scan(ScanReport { problem: Some(problem), .. })) if problem.retrying);
         let mut mounts = self.open(&work.dataset, &locate::mounts(&work.sources, secrets)?)?;
@@ -366,27 +364,16 @@ impl WorkContext {
         // The kept listing numbers its mounts, of which some may have been left out just now.
         let changes = work.changes.clone().filter(|_| mounts.len() == work.sources.len());
         let changes = changes.and_then(|(root, prefixes)| Some((root.parse().ok()?, prefixes)));
-        let history =
-            ScanHistory { listing: has_stable_tags.then_some(listing), current, changes, first: first.clone() };
+        let jobs = self.journal.jobs_beginning_with(&migrate::mirror_jobs(&work.dataset))?;
+        let copied = Some(Copied { journal: self.journal.clone(), jobs });
+        let history = ScanHistory { listing: has_stable_tags.then_some(listing), current, changes, copied };
         // Sources that are gone must not take turns at the permits, where each would outwait its store's retries.
         if has_failed {
             failover::check_reachable(&mounts).await?;
         }
         let (found, top_mode) = {
             let _permit = self.scans.acquire().await.map_err(|_| WorkError::Cancelled)?;
-            let mut scan = fluvial_transfer::scan(&mounts, &self.blocks, history, cancel.clone());
-            let scan = async {
-                if let Some(first) = &first {
-                    let listed = tokio::select! {
-                        found = &mut scan => return Ok(found?),
-                        totals = first.listed() => Some(report::totals(totals)),
-                    };
-                    let request = work.request.clone();
-                    let report = ScanReport { generation: work.generation, request, listed, ..ScanReport::default() };
-                    self.publish(id, generation, Report::Scan(report)).await?;
-                }
-                Ok::<_, WorkError>(scan.await?)
-            };
+            let scan = scan_or_list(&mounts, &self.blocks, history, work.leaves_objects, cancel.clone());
             // If both fail, the scan's error says more.
             let both =
                 async { tokio::try_join!(scan, async { Ok(fluvial_transfer::listing::top_mode(&mounts).await) }) };
@@ -395,11 +382,19 @@ impl WorkContext {
                 error = Box::pin(failover::silence(&mounts)) => return Err(error.into()),
             }
         };
+        let (generation, request) = (work.generation, work.request.clone());
+        let top_mode = top_mode?.filter(|mode| *mode != fluvial_model::manifest::DIRECTORY_MODE);
+        let found = match found {
+            Scanned::Complete(found) => found,
+            Scanned::Listed(totals) => {
+                let listed = Some(report::totals(totals));
+                return Ok(Report::Scan(ScanReport { generation, request, listed, top_mode, ..ScanReport::default() }));
+            }
+        };
         blocks::push(&self.link, &self.blocks, found.root).await?;
         blocks::push_report(&self.link, &self.blocks, &found.skipped).await?;
         let totals = report::totals(found.totals);
         let version = Version { root: found.root.to_string(), totals, digested: found.digested };
-        let (generation, request) = (work.generation, work.request.clone());
         Ok(Report::Scan(ScanReport {
             generation,
             request,
@@ -411,7 +406,7 @@ impl WorkContext {
             skipped: found.skipped.line(),
             files: found.skipped.non_empty(),
             folders: self.find_folders(&work.folders, &work.sources).await?,
-            top_mode: top_mode?.filter(|mode| *mode != fluvial_model::manifest::DIRECTORY_MODE),
+            top_mode,
         }))
     }
 

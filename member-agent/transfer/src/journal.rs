@@ -173,6 +173,17 @@ impl Journal {
         })
     }
 
+    /// The jobs whose ids begin with `prefix`.
+    ///
+    /// # Errors
+    /// When the journal cannot be read.
+    pub fn jobs_beginning_with(&self, prefix: &str) -> Result<Vec<String>, TransferError> {
+        self.with("read jobs", |connection| {
+            let mut statement = connection.prepare_cached("SELECT job FROM jobs WHERE job >= ?1 AND job < ?2")?;
+            statement.query_map([prefix, &format!("{prefix}{}", char::MAX)], |row| row.get(0))?.collect()
+        })
+    }
+
     pub(crate) fn start(&self, job: &str, target: &str, source_root: Option<Root>) -> Result<(), TransferError> {
         let root = source_root.map(|root| root.to_string()).unwrap_or_default();
         self.with("start job", |connection| {

@@ -22,7 +22,6 @@ mod digest;
 mod environment;
 pub mod error;
 pub mod fingerprint;
-pub mod first_scan;
 mod flow;
 pub mod gate;
 pub mod journal;
@@ -51,6 +50,6 @@ pub use journal::Journal;
 pub use location::{Access, Location, Selection, SourceMount};
 pub use open::probe;
 pub use remove::{remove_mirror, remove_tree};
-pub use scan::{Scan, ScanHistory, scan};
+pub use scan::{Scan, ScanHistory, Scanned, scan, scan_or_list};
 
 pub use fluvial_base::manifest;

@@ -24,6 +24,7 @@ use tokio::sync::mpsc;
 pub(crate) use self::cursor::{Cursor, HasPath, PAGE};
 use self::sieve::Sieve;
 use crate::backend::local::blocking;
+use crate::backend::objects::Objects;
 use crate::backend::{Detail, Found, LISTING_QUEUE, Reader, Tag};
 use crate::{BlockStore, Location, TransferError};
 
@@ -110,7 +111,7 @@ impl Listed {
     /// [`Detail::Tags`] adds the time of the upload.
     pub(crate) fn revision(&self, detail: Detail) -> Tag {
         match (&self.entry, detail) {
-            (Entry::File(file), Detail::Tags) => Tag(format!("{}@{}", self.tag.0, file.mtime_ns)),
+            (Entry::File(file), Detail::Tags) if !self.tag.is_revision() => self.tag.revision(file.mtime_ns),
             _ => self.tag.clone(),
         }
     }
@@ -130,6 +131,8 @@ pub struct Listing {
     tracks_changes: bool,
     /// What backends list is left out if this knows it.
     sieve: Option<Arc<Sieve>>,
+    /// Buckets are listed with [`Objects::list_described`].
+    takes_metadata: bool,
 }
 
 impl Listing {
@@ -186,6 +189,7 @@ impl Listing {
             connection: Arc::new(Mutex::new(connection)),
             tracks_changes: false,
             sieve: None,
+            takes_metadata: false,
         })
     }
 
@@ -226,6 +230,13 @@ impl Listing {
     /// As [`Listing::of`].
     pub fn of_sources<'a>(file: &'a Path, mounts: &'a [OpenMount]) -> BoxFuture<'a, Result<Self, TransferError>> {
         Self::list(file, mounts, None)
+    }
+
+    /// [`Listing::of_sources`], with whatever metadata the stores list besides. A row that has it has its revision for a tag.
+    pub(crate) async fn to_scan(file: &Path, mounts: &[OpenMount]) -> Result<Self, TransferError> {
+        let listing = Self { takes_metadata: true, ..Self::create(file)? };
+        Box::pin(listing.receive_all(mounts, None)).await?;
+        blocking(move || listing.make_tree().map(|()| listing)).await
     }
 
     fn list<'a>(
@@ -289,7 +300,12 @@ impl Listing {
                 self.clone().store(mount, number, vec![own]).await?;
             }
             let (sender, receiver) = mpsc::channel(LISTING_QUEUE);
-            let list = mount.backend.list(detail.unwrap_or_else(|| mount.backend.source_detail()), sender);
+            let list = match Objects::behind(&*mount.backend) {
+                Some(bucket) if self.takes_metadata && !bucket.capabilities().has_listed_metadata => {
+                    bucket.list_described(sender).boxed()
+                }
+                _ => mount.backend.list(detail.unwrap_or_else(|| mount.backend.source_detail()), sender),
+            };
             futures::try_join!(list, self.receive(mount, number, receiver))?;
         }
         Ok(())

@@ -2,14 +2,14 @@
 //!
 //! A scan keeps its listing for the next one, which then asks only about objects that are new or changed, and after
 //! notifications lists only their keys. Contents are read only of a file whose tag has changed while its size and time have
-//! not: its digest makes that a new version.
+//! not: its digest makes that a new version. No request is made for metadata that the store lists, or that a sync has [`copied`].
 
+mod copied;
 mod tables;
 
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Instant;
 
 use fluvial_base::causes::chain;
 use fluvial_base::file_report::{Reason, ReportedFile, Summary};
@@ -19,11 +19,11 @@ use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
+pub use self::copied::Copied;
 use crate::backend::local::{EXACT, blocking};
 use crate::backend::{Detail, Tag};
 use crate::copy::tables::Tables;
 use crate::digest::read_digest;
-use crate::first_scan::FirstScan;
 use crate::flow::{End, Flow, Limits, Step};
 use crate::listing::kept::Manifests;
 use crate::listing::partial::disjoint;
@@ -44,7 +44,7 @@ struct Scanner<'a> {
     previous: Option<Listing>,
     lookups: Arc<Flow>,
     reads: Semaphore,
-    first: Option<Arc<FirstScan>>,
+    copied: Option<Copied>,
 }
 
 /// What is known from before a scan.
@@ -57,8 +57,15 @@ pub struct ScanHistory {
     /// The root of an earlier scan, and the prefixes of all paths that have changed since. None begins with another or ends with
     /// a slash. If the kept listing is of that scan, only these are listed.
     pub changes: Option<(Root, Vec<String>)>,
-    /// For the first scan of a dataset, which a sync may spare its requests.
-    pub first: Option<Arc<FirstScan>>,
+    pub copied: Option<Copied>,
+}
+
+/// The result of [`scan_or_list`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Scanned {
+    Complete(Scan),
+    /// The totals of a listing that lacks the metadata of its objects.
+    Listed(Totals),
 }
 
 /// What a scan found.
@@ -89,30 +96,55 @@ pub fn scan<'a>(
     cancel: CancellationToken,
 ) -> BoxFuture<'a, Result<Scan, TransferError>> {
     async move {
-        let scanned = cancel.run_until_cancelled(Box::pin(run(mounts, blocks.clone(), history))).await;
+        match scan_or_list(mounts, blocks, history, false, cancel).await? {
+            Scanned::Complete(scan) => Ok(scan),
+            Scanned::Listed(_) => unreachable!("only a scan that leaves the objects to a sync ends early"),
+        }
+    }
+    .boxed()
+}
+
+/// Like [`scan()`]. If it `leaves_objects` to a sync that reads them anyway, it ends where it would ask about each.
+///
+/// # Errors
+/// As [`scan()`].
+pub fn scan_or_list<'a>(
+    mounts: &'a [OpenMount],
+    blocks: &'a BlockStore,
+    history: ScanHistory,
+    leaves_objects: bool,
+    cancel: CancellationToken,
+) -> BoxFuture<'a, Result<Scanned, TransferError>> {
+    async move {
+        let scanned = cancel.run_until_cancelled(Box::pin(run(mounts, blocks.clone(), history, leaves_objects))).await;
         scanned.unwrap_or(Err(TransferError::Cancelled { op: "scan" }))
     }
     .boxed()
 }
 
-async fn run(mounts: &[OpenMount], blocks: BlockStore, history: ScanHistory) -> Result<Scan, TransferError> {
+async fn run(
+    mounts: &[OpenMount],
+    blocks: BlockStore,
+    history: ScanHistory,
+    leaves_objects: bool,
+) -> Result<Scanned, TransferError> {
     let scratch = blocks.scratch()?;
     let previous = history.listing.as_deref().and_then(Listing::open_kept);
-    let flow = Flow::new(LOOKUPS, End::Store, End::Local);
-    let first = history.first.clone().filter(|_| previous.is_none() && mounts.iter().all(asks));
-    let scanner = Scanner { mounts, previous, first, lookups: flow, reads: Semaphore::new(CONCURRENT_READS) };
+    let (lookups, reads) = (Flow::new(LOOKUPS, End::Store, End::Local), Semaphore::new(CONCURRENT_READS));
+    let scanner = Scanner { mounts, previous, copied: history.copied.clone(), lookups, reads };
     if let Some(scan) = Box::pin(scanner.changes(scratch.path(), &history, &blocks)).await? {
-        return Ok(scan);
+        return Ok(Scanned::Complete(scan));
     }
-    let (file, began) = (scratch.path().join("listed"), Instant::now());
-    let listed = scanner.lookups.observe(Step::Source, Listing::of_sources(&file, mounts)).await?;
-    if let Some(first) = &scanner.first {
+    let file = scratch.path().join("listed");
+    let listed = scanner.lookups.observe(Step::Source, Listing::to_scan(&file, mounts)).await?;
+    if leaves_objects && mounts.iter().any(asks) {
         let listed = listed.clone();
-        first.announce(blocking(move || listed.sums()).await?, began.elapsed()).await;
+        if let Some(totals) = blocking(move || totals_if_undescribed(&listed)).await? {
+            return Ok(Scanned::Listed(totals));
+        }
     }
     let tables = Tables::present_in(&listed)?;
     let described = scanner.describe_all(listed, false).await?;
-    let scanner = Scanner { first: None, ..scanner };
     Box::pin(scanner.complete_tables(scratch.path(), tables, &described)).await?;
     let previous = scanner.previous;
     blocking(move || {
@@ -131,9 +163,20 @@ async fn run(mounts: &[OpenMount], blocks: BlockStore, history: ScanHistory) -> 
         let current = history.current.filter(|current| has_same_files(*current, built.root, &blocks));
         let scan = finish(&described, history.listing.as_deref(), (manifests, built.totals), current, &blocks)?;
         drop(scratch);
-        Ok(Scan { has_rewrites, ..scan })
+        Ok(Scanned::Complete(Scan { has_rewrites, ..scan }))
     })
     .await
+}
+
+/// The totals of a listing that has any object without its metadata.
+fn totals_if_undescribed(listed: &Listing) -> Result<Option<Totals>, TransferError> {
+    let mut rows = Rows::of(listed);
+    while let Some(row) = rows.next()? {
+        if !row.entry.is_directory() && !row.tag.is_revision() {
+            return listed.sums().map(Some);
+        }
+    }
+    Ok(None)
 }
 
 /// Stores the report, and keeps the listing under every root of its version.
@@ -248,32 +291,35 @@ impl Scanner<'_> {
         let (described, mut after) = (Listing::create(&listed.file().with_extension("described"))?, None);
         loop {
             let (listing, previous, details) = (listed.clone(), self.previous.clone(), details.clone());
-            let (written, cursor) = (described.clone(), after.take());
+            let (written, cursor, copied) = (described.clone(), after.take(), self.copied.clone());
             let page = blocking(move || {
                 let (page, mut done, mut open) = (listing.page(cursor.as_ref())?, Vec::new(), Vec::new());
                 let Some(last) = page.last().map(|row| row.path.clone()) else { return Ok(None) };
                 let mut known = previous.as_ref().map(|previous| Rows::after(previous, cursor));
-                for row in page {
+                for mut row in page {
                     // A previous listing that cannot be read only costs requests.
                     let known = match &previous {
                         Some(previous) if is_partial => previous.get(&row.path).ok().flatten(),
                         _ => known.as_mut().and_then(|known| known.seek(&row.path).ok()?),
                     };
-                    match without_request(details[row.mount], row, known) {
+                    let (detail, asks) = details[row.mount];
+                    let is_new = known.as_ref().is_none_or(|known| known.tag != row.revision(detail));
+                    if let Some(copied) = &copied
+                        && asks
+                        && is_new
+                        && !is_described(&row)
+                    {
+                        copied.describe(&mut row)?;
+                    }
+                    match without_request((detail, asks), row, known) {
                         Ok(row) => done.push(row),
                         Err(pair) => open.push(pair),
                     }
                 }
                 written.put(&done).map(|()| Some((last, open)))
             });
-            let Some((last, mut open)) = page.await? else { break };
+            let Some((last, open)) = page.await? else { break };
             after = Some(last);
-            if let Some(first) = &self.first {
-                let (copied, others) = first.take(open.into_iter().map(|pair| pair.0).collect()).await?;
-                open = others.into_iter().map(|row| Box::new((row, None))).collect();
-                let described = described.clone();
-                blocking(move || described.put(&copied)).await?;
-            }
             if !open.is_empty() {
                 let lookups: Vec<_> = open.into_iter().map(|pair| self.describe(&listed, *pair)).collect();
                 let rows: Vec<_> = stream::iter(lookups).buffer_unordered(PAGE).try_collect().await?;
@@ -304,7 +350,9 @@ impl Scanner<'_> {
     async fn look_up(&self, row: &mut Listed, known: Option<Listed>) -> Result<(), TransferError> {
         let mount = &self.mounts[row.mount];
         let (backend, path) = (&*mount.backend, mount.below(&row.path));
-        if asks(mount) {
+        if asks(mount) && is_described(row) {
+            row.tag = Tag(tag_in(&row.tag).to_owned());
+        } else if asks(mount) {
             if !row.entry.is_directory() {
                 let found = self.lookups.request(Step::Source, backend.stat(&path)).await?;
                 (row.entry, row.tag) = (found.entry, found.tag);
@@ -333,6 +381,11 @@ fn asks(mount: &OpenMount) -> bool {
     mount.backend.source_detail() == Detail::Tags && !mount.backend.capabilities().has_listed_metadata
 }
 
+/// Whether a listed object has its metadata already.
+fn is_described(row: &Listed) -> bool {
+    matches!(row.entry, Entry::File(_)) && row.tag.is_revision()
+}
+
 /// The described entry, if it is unchanged, or new and complete as it is listed.
 fn without_request((detail, asks): (Detail, bool), row: Listed, known: Option<Listed>) -> Result<Listed, Box<Pair>> {
     let revision = row.revision(detail);
@@ -344,7 +397,7 @@ fn without_request((detail, asks): (Detail, bool), row: Listed, known: Option<Li
         {
             Ok(Listed { mount: row.mount, ..known })
         }
-        None if !asks => Ok(Listed { tag: revision, ..row }),
+        None if !asks || is_described(&row) => Ok(Listed { tag: revision, ..row }),
         known => Err(Box::new((row, known))),
     }
 }

@@ -103,7 +103,12 @@ async fn options_are_sent_or_rejected_with_a_hint() {
     for (code, expected) in
         [("InvalidObjectState", "archived"), ("RequestTimeTooSkewed", "clocks"), ("ExpiredToken", "credentials")]
     {
-        let proxy = Proxy::start(minio.port, move |asked| if asked.object() { error(403, code) } else { Act::Pass });
+        // A store that lists no metadata is asked about each object.
+        let proxy = Proxy::start(minio.port, move |asked| match asked.object() {
+            true => error(403, code),
+            false if asked.target.contains("metadata=true") => error(400, "InvalidArgument"),
+            false => Act::Pass,
+        });
         let refused = match scanned(minio.location_at(proxy.port, "x")).await {
             Ok(found) if expected == "archived" => found.skipped.line(),
             other => other.unwrap_err().to_string(),

@@ -186,7 +186,7 @@ async fn a_rescan_asks_only_about_new_objects(store: &Store, bench: &Bench) {
     scan().await;
     assert_eq!(scan().await, 1);
     source.open().unwrap().put(&path("new"), &file(1), &Attributes::default(), "1".into()).await.unwrap();
-    assert_eq!(scan().await, 2);
+    assert!(scan().await <= 2, "one listing, and one request for the new object unless the listing describes it");
 }
 
 async fn uploads_without_a_known_id_are_found(store: &Store, bench: &Bench) {

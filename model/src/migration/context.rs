@@ -6,14 +6,14 @@ use jiff::Timestamp;
 
 use crate::budget::Cost;
 use crate::chosen_version::Chosen;
-use crate::dataset_controller::derive_size_texts;
+use crate::dataset_controller::{derive_size_texts, first_sync, hold};
 use crate::dependency::DependencyState;
 use crate::desired::{Follows, MigrateWork, Pass, ServeWork, Task};
 use crate::file_report::Reason;
 use crate::kinds::copyrule::FOR_RULE;
 use crate::kinds::dataset::history::Cause;
 use crate::kinds::{
-    Cluster, DataMigrate, DataMigrateStatus, Dataset, DatasetMount, DatasetStatus, Home, HomeState, Link,
+    Cluster, DataMigrate, DataMigrateStatus, Dataset, DatasetMount, DatasetStatus, Home, HomeState, Link, MigrateMode,
     OperationPhase, Storage,
 };
 use crate::neighbours::Registry;
@@ -95,6 +95,8 @@ pub(super) struct State<'a> {
     /// The version that a pass which begins in this step copies, in place of what the sources have.
     pub(super) chosen: Option<Chosen>,
     pub(super) charge: Option<Cost>,
+    /// It would begin if the sources had been listed.
+    pub(super) awaits_listing: bool,
 }
 
 impl<'a> State<'a> {
@@ -106,12 +108,13 @@ impl<'a> State<'a> {
             |dataset: &&Dataset| inputs.assigned.is_none_or(|(_, work)| work.dataset.uid == dataset.metadata.uid);
         let dataset = inputs.dataset.filter(is_ours);
         let known = dataset.and_then(|dataset| dataset.status.clone()).unwrap_or_default();
-        Self { inputs: Inputs { dataset, ..*inputs }, status, known, chosen: None, charge: None }
+        Self { inputs: Inputs { dataset, ..*inputs }, status, known, chosen: None, charge: None, awaits_listing: false }
     }
 
     pub(super) fn into_plan(mut self, next: Next) -> Plan {
         let assignment = if let Next::Assign(cluster, work) = next { Some((cluster, *work)) } else { None };
         self.mark_pass(assignment.as_ref().map(|(_, work)| work));
+        self.mark_first_sync(assignment.as_ref().map(|(_, work)| work));
         let before = self.inputs.dataset.and_then(|dataset| dataset.status.as_ref());
         Plan {
             serving: assignment.as_ref().and_then(|(executor, work)| serving(&self.inputs, work, executor)),
@@ -134,6 +137,24 @@ impl<'a> State<'a> {
             work.filter(|work| work.updates_mirror() || work.imports_kept()).and_then(|work| self.home_of(work))
         {
             home.keeping.pass = Some(name.clone());
+        }
+    }
+
+    /// Records whether this operation is about to make the first version of a dataset in buckets.
+    fn mark_first_sync(&mut self, work: Option<&MigrateWork>) {
+        let DataMigrate { metadata, spec, .. } = self.inputs.operation;
+        self.known.first_sync.take_if(|sync| *sync == metadata.uid);
+        let reads_sources = self.awaits_listing || work.is_some_and(|work| work.root.is_none());
+        let is_in_buckets =
+            |dataset: &Dataset| route::mount_endpoints(dataset).iter().all(|it| it.uri.is_object_store());
+        if self.known.root.is_none()
+            && reads_sources
+            && spec.mode == MigrateMode::Sync
+            && !spec.dry_run
+            && hold::is_active(self.inputs.operation)
+            && self.inputs.dataset.is_some_and(is_in_buckets)
+        {
+            self.known.first_sync.get_or_insert_with(|| metadata.uid.clone());
         }
     }
 
@@ -211,7 +232,7 @@ impl<'a> State<'a> {
 
     /// Makes a copied version the dataset's. A pass that has listed the sources counts as a scan.
     pub(super) fn make_current(&mut self, work: &MigrateWork, report: &MigrateReport, version: &Version) {
-        let found = self.found(report, version);
+        let (is_first, found) = (self.known.root.is_none(), self.found(report, version));
         copies::make_current(&mut self.known, &found);
         derive_size_texts(&mut self.known);
         if let (None, Some(pass), Some(result)) = (&work.root, &work.pass, &report.result)
@@ -225,6 +246,9 @@ impl<'a> State<'a> {
             let left_out = result.files.count(Reason::Unsupported);
             if left_out == 0 || result.files.reasons.len() == 1 {
                 self.known.report = Some(result.files.clone()).filter(|_| left_out > 0);
+            }
+            if is_first && let Some(dataset) = self.inputs.dataset {
+                first_sync::end_scan(dataset, &mut self.known, &self.inputs.operation.metadata.name, self.inputs.now);
             }
         }
     }

@@ -8,7 +8,6 @@ use std::time::Duration;
 use fluvial_engine::Engine;
 use fluvial_model::description::FoundCopy;
 use fluvial_model::report::Problem;
-use fluvial_transfer::first_scan::FirstScans;
 use fluvial_transfer::{BlockStore, Journal};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::MissedTickBehavior;
@@ -95,7 +94,6 @@ pub struct WorkContext {
     pub(crate) env: TaskEnvironment,
     pub(super) scans: Semaphore,
     pub(super) polls: Semaphore,
-    pub(super) first_scans: FirstScans,
     pub(super) copies: Semaphore,
     pub(super) loads: Semaphore,
     pub(super) descriptions: Semaphore,
@@ -132,7 +130,6 @@ impl WorkContext {
             env,
             scans,
             polls: Semaphore::new(POLLS),
-            first_scans: FirstScans::default(),
             copies,
             loads,
             descriptions: Semaphore::new(DESCRIPTIONS),

@@ -32,7 +32,12 @@ use crate::{blocks, locate};
 
 /// The journal's name for a mirror, which all operations on it share.
 fn mirror_job(dataset: &DatasetKey, target: &Endpoint) -> String {
-    format!("mirror {} {} {}", dataset.uid, target.uri, target.server())
+    format!("{}{} {}", mirror_jobs(dataset), target.uri, target.server())
+}
+
+/// How those names begin for all mirrors of a dataset.
+pub(super) fn mirror_jobs(dataset: &DatasetKey) -> String {
+    format!("mirror {} ", dataset.uid)
 }
 
 fn check_job(work: &MigrateWork) -> String {
@@ -169,9 +174,6 @@ impl WorkContext {
             gate.restore_journal(&job.id).await?;
         }
         let backup = Backup { queue: backups.filter(|_| !work.is_dry_run()), job: job.id.clone(), gate: gate.clone() };
-        if work.root.is_none() && matches!(job.mode, Mode::Mirror { .. }) {
-            self.first_scans.offer(&work.dataset.uid, &self.journal, &job.id);
-        }
         job.keep = self.kept_by(work, &job.target, is_partial).await?;
         let parent = job.target.uri.rsplit_once('/').map_or("", |(parent, _)| parent);
         job.series = Some(format!("{} {parent}", work.dataset.uid));

@@ -42,7 +42,7 @@ use self::checksum::Payload;
 use self::client::Client;
 use self::dialects::Dialect;
 use self::service::Service;
-use self::types::{Object, SYMLINK};
+use self::types::{Object, SYMLINK, Wanted};
 use super::attributes::Attributes;
 use super::bucket::Bucket;
 use super::relay::Relay;
@@ -79,6 +79,11 @@ pub struct Objects {
 }
 
 impl Objects {
+    /// The bucket behind a backend, if it is one and is reached directly.
+    pub(crate) fn behind(backend: &dyn Reader) -> Option<&Self> {
+        backend.downcast_ref()
+    }
+
     fn key(&self, path: &RelativePath) -> String {
         format!("{}{path}", self.client.prefix)
     }
@@ -188,7 +193,7 @@ impl Reader for Objects {
     }
 
     async fn list(&self, detail: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
-        self.selector.select(found, |found| self.list_tree(detail, found)).await
+        self.selector.select(found, |found| self.list_tree(Wanted::Only(detail), found)).await
     }
 
     fn take_skipped(&self) -> Vec<ReportedFile> {
@@ -264,7 +269,7 @@ impl Reader for Objects {
         if self.selector.has_include() {
             return Ok(false);
         }
-        let list = |found| async move { self.list_keys(prefixes, Detail::Tags, &found).await.map(drop) };
+        let list = |found| async move { self.list_keys(prefixes, Wanted::Only(Detail::Tags), &found).await.map(drop) };
         self.selector.select(found, list).await.map(|()| true)
     }
 

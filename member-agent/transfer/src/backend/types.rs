@@ -12,6 +12,16 @@ use crate::TransferError;
 pub struct Tag(pub String);
 
 impl Tag {
+    /// An object's tag with the time of its upload. That changes with its metadata too, which an ETag does not.
+    pub(crate) fn revision(&self, uploaded_ns: i64) -> Self {
+        Self(format!("{}@{uploaded_ns}", self.0))
+    }
+
+    /// Whether this is a [`Self::revision`].
+    pub(crate) fn is_revision(&self) -> bool {
+        self.0.rsplit_once('@').is_some_and(|(_, time)| time.parse::<i64>().is_ok())
+    }
+
     /// Splits the `VERSION-SIZE` of an object store.
     pub(super) fn version_and_size(&self) -> Option<(&str, u64)> {
         let (version, size) = self.0.rsplit_once('-')?;

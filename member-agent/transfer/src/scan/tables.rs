@@ -84,7 +84,7 @@ impl Scanner<'_> {
         match known.list_prefixes(file, self.mounts, &prefixes).await {
             Ok(Some(fresh)) => Ok(fresh),
             Err(error) if error.is_transient() => Err(error),
-            Ok(None) | Err(_) => Listing::of_sources(file, self.mounts).await,
+            Ok(None) | Err(_) => Listing::to_scan(file, self.mounts).await,
         }
     }
 }

@@ -300,6 +300,9 @@ pub struct DatasetStatus {
     /// The write state reported by writable mounts when it was last counted in `sourceChanges`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub writes_noticed: String,
+    /// The uid of the sync whose pass is to make the first version, so that the first scan need not ask about each object.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub first_sync: Option<String>,
     /// The permission bits of the top directory at the last scan, unless they are 0755.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub top_mode: Option<u32>,

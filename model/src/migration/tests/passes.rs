@@ -105,7 +105,7 @@ fn a_home_is_taken_for_current_only_after_a_scan_or_with_the_reason_why_there_wa
 }
 
 #[test]
-fn only_a_sync_begins_while_the_first_scan_reads_metadata_and_it_ends_after_that_scan() {
+fn only_a_sync_begins_on_the_listing_of_a_first_scan_and_its_pass_ends_that_scan() {
     let listed = |mode, generation: i64| {
         let mut run = Run::new(mode);
         run.answer_scan("False");
@@ -120,12 +120,10 @@ fn only_a_sync_begins_while_the_first_scan_reads_metadata_and_it_ends_after_that
         assert_eq!(listed(mode, generation).assigned, None);
     }
     let mut run = listed(MigrateMode::Sync, 1);
-    assert_eq!(run.step(Some(passed("full", Changes::default()))).0, OperationPhase::Executing);
-    run.answer_scan("True");
-    let known = run.known();
-    (known.root, known.observed_generation, known.scanned_time) = (Some("older".into()), 1, Some(NOW));
     assert_eq!(run.step(Some(passed("full", Changes::default()))).0, OperationPhase::Complete);
-    assert_eq!(run.known().root.as_deref(), Some("full"));
+    let known = run.known();
+    assert_eq!((known.root.as_deref(), known.observed_generation, &known.first_sync), (Some("full"), 1, &None));
+    assert!(known.is_scanned());
 }
 
 #[test]

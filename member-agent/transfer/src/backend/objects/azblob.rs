@@ -75,7 +75,7 @@ struct Properties {
 impl From<Blob> for Object {
     fn from(Blob { name, properties, metadata, .. }: Blob) -> Self {
         let is_marked = metadata.iter().any(|(name, value)| name.eq_ignore_ascii_case(IS_FOLDER) && value == "true");
-        Self {
+        let mut object = Self {
             key: name,
             version: unquoted(&properties.etag),
             size: properties.size,
@@ -84,7 +84,11 @@ impl From<Blob> for Object {
             has_retrieval_fee: has_retrieval_fee(&properties.access_tier),
             archive: Some(properties.access_tier).filter(|tier| is_archive(tier)),
             ..Self::default()
-        }
+        };
+        object.describe(&AZURE, |wanted| {
+            metadata.iter().find(|(name, _)| name.eq_ignore_ascii_case(wanted)).map(|(_, value)| value.clone())
+        });
+        object
     }
 }
 

@@ -59,6 +59,8 @@ pub(super) struct Client {
     pub(super) sends_crc: AtomicBool,
     /// Set once S3 has answered a listing in version 1.
     pub(super) lists_by_markers: AtomicBool,
+    /// Whether listings ask for the objects' metadata, as MinIO allows: in a scan, until the store refuses that.
+    pub(super) lists_metadata: AtomicBool,
     /// Set once the store has refused a write for the quotes in its condition.
     pub(super) refuses_quoted_etags: AtomicBool,
     pub(super) support: AttributeSupport,

@@ -94,6 +94,7 @@ impl Gcs {
             size: resource.size.parse().map_err(no_size)?,
             modified_ns: nanoseconds(&resource.updated),
             crc: resource.crc32c.as_deref().and_then(crc_of),
+            is_described: true,
             mtime: own(MTIME),
             mode: own(GCS.mode),
             kind: own(GCS.kind),

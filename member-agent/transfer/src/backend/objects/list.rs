@@ -11,8 +11,9 @@ use tokio::sync::mpsc;
 
 use super::Objects;
 use super::names::padded;
+use super::s3::listing;
 use super::service::{CONCURRENCY, deepest_first};
-use super::types::{Object, Page};
+use super::types::{Object, Page, Wanted};
 use crate::TransferError;
 use crate::backend::Reader as _;
 use crate::backend::http::{DOT_SEGMENT, has_dot_segment};
@@ -26,6 +27,13 @@ const SHORT_PAGE: usize = 16;
 const CONCURRENT_PREFIXES: usize = 16;
 
 impl Objects {
+    /// Lists with [`Detail::Tags`], but a file whose metadata the store lists too gets its whole entry, and its revision for a tag.
+    pub(crate) async fn list_described(&self, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
+        let may_be_minio = self.dialect.negotiates_crc && !listing::shows_restores(&self.client);
+        self.client.lists_metadata.store(may_be_minio, Ordering::Relaxed);
+        self.selector.select(found, |found| self.list_tree(Wanted::WhateverIsListed, found)).await
+    }
+
     pub(super) async fn page(&self, range: KeyRange, most: usize) -> Result<Page, TransferError> {
         let page = self.service.list(&range, most).await?;
         if let Some(outside) = page.objects.iter().find(|object| !object.key.starts_with(&range.prefix)) {
@@ -96,7 +104,7 @@ impl Objects {
     pub(super) async fn list_keys(
         &self,
         prefixes: &[&str],
-        detail: Detail,
+        wanted: Wanted,
         found: &mpsc::Sender<Found>,
     ) -> Result<bool, TransferError> {
         let prefixes: Vec<_> = prefixes.iter().map(|below| format!("{}{below}", self.client.prefix)).collect();
@@ -117,14 +125,14 @@ impl Objects {
             if !any.load(Ordering::Relaxed) {
                 any.store(!is_probe(&object.key), Ordering::Relaxed);
             }
-            self.listed(object, detail)
+            self.listed(object, wanted)
         };
         futures::try_join!(list, forward(receiver, entry_of, found))?;
         Ok(any.into_inner())
     }
 
-    pub(super) async fn list_tree(&self, detail: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
-        if self.list_keys(&[""], detail, &found).await? {
+    pub(super) async fn list_tree(&self, wanted: Wanted, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
+        if self.list_keys(&[""], wanted, &found).await? {
             return Ok(());
         }
         self.require_top("list").await?;
@@ -140,7 +148,7 @@ impl Objects {
     }
 
     /// The entry for a listed object; `None` for the root, and for an object that is skipped or has vanished.
-    async fn listed(&self, object: Object, detail: Detail) -> Result<Option<Found>, TransferError> {
+    async fn listed(&self, object: Object, wanted: Wanted) -> Result<Option<Found>, TransferError> {
         let below = self.client.below(&object.key);
         let has_modes = self.dialect.has_directory_modes;
         let name = if has_modes { below.strip_suffix('/').unwrap_or(below) } else { below.trim_end_matches('/') };
@@ -161,7 +169,7 @@ impl Objects {
             if has_modes && object.size > 0 {
                 self.skipped.record(below, "its key ends in `/` but it holds data");
             }
-            let mode = if detail == Detail::Full { self.directory_mode(&path).await? } else { None };
+            let mode = if wanted == Wanted::Only(Detail::Full) { self.directory_mode(&path).await? } else { None };
             // On S3 and OSS, all markers have the ETag of no bytes.
             let tag = Tag(format!("{}@{}", object.version, object.modified_ns));
             return Ok(Some(Found { path, entry: Entry::Directory { mode: mode.unwrap_or(DIRECTORY_MODE) }, tag }));
@@ -174,12 +182,16 @@ impl Objects {
             self.skipped.record_archived(&path, class);
         }
         // Some servers list no ETags: their objects are inspected one by one.
-        if (detail == Detail::Full && !self.has_listed_metadata) || object.version.is_empty() {
+        if (wanted == Wanted::Only(Detail::Full) && !self.has_listed_metadata) || object.version.is_empty() {
             match self.stat(&path).await {
                 // The target of an archived link cannot be read.
                 Err(TransferError::Refused { .. }) if archive.is_some() => {}
                 found => return if_present(found),
             }
+        }
+        if wanted == Wanted::WhateverIsListed && object.is_described && object.is_file() && archive.is_none() {
+            let tag = object.tag().revision(object.modified_ns);
+            return Ok(Some(Found { path, entry: Entry::File(object.file()), tag }));
         }
         let file = File { size: object.size, mtime_ns: object.modified_ns, mode: DEFAULT_MODE, digest: None };
         let entry = if self.has_listed_metadata { listed_file(file.size, file.mtime_ns) } else { Entry::File(file) };

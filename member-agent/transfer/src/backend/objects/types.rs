@@ -7,7 +7,7 @@ use super::dialects::Dialect;
 use crate::backend::attributes::Attributes;
 use crate::backend::exchange::Reply;
 use crate::backend::key_ranges::{self, Keyed};
-use crate::backend::types::{DEFAULT_MODE, Tag};
+use crate::backend::types::{DEFAULT_MODE, Detail, Tag};
 
 /// The kind of an object that holds the target of a link.
 pub(super) const SYMLINK: &str = "symlink";
@@ -35,6 +35,8 @@ pub(super) struct Object {
     /// Whether its storage class has a fee for reading. Only listings say so.
     pub(super) has_retrieval_fee: bool,
     pub(super) has_tags: bool,
+    /// Whether a listing has given Fluvial's own metadata, or shown that there is none.
+    pub(super) is_described: bool,
     /// Fluvial's own metadata.
     pub(super) mtime: Option<String>,
     pub(super) mode: Option<String>,
@@ -74,6 +76,12 @@ impl Object {
             self.attributes.note_unread("metadata \"mtime\" is replaced, because it is not a number of seconds");
         }
         self
+    }
+
+    /// Takes Fluvial's own metadata from a listing, in which `value_of` finds a value by its name.
+    pub(super) fn describe(&mut self, dialect: &Dialect, value_of: impl Fn(&str) -> Option<String>) {
+        (self.mtime, self.mode, self.kind) = (value_of(MTIME), value_of(dialect.mode), value_of(dialect.kind));
+        self.is_described = true;
     }
 
     pub(super) fn is_file(&self) -> bool {
@@ -137,7 +145,7 @@ pub(super) fn has_retrieval_fee(class: &str) -> bool {
 }
 
 /// Decimal seconds as nanoseconds; `None` for anything else.
-fn parse_seconds(text: &str) -> Option<i64> {
+pub(super) fn parse_seconds(text: &str) -> Option<i64> {
     let (negative, text) = text.strip_prefix('-').map_or((false, text), |rest| (true, rest));
     let (seconds, fraction) = text.split_once('.').unwrap_or((text, "0"));
     let digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
@@ -153,6 +161,14 @@ pub(super) fn show_seconds(mtime_ns: i64) -> String {
     let distance = mtime_ns.unsigned_abs();
     let sign = if mtime_ns < 0 { "-" } else { "" };
     format!("{sign}{}.{:09}", distance / 1_000_000_000, distance % 1_000_000_000)
+}
+
+/// What a listing says of each object.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Wanted {
+    Only(Detail),
+    /// Its tag, and its whole entry if the store lists that too.
+    WhateverIsListed,
 }
 
 #[cfg(test)]

@@ -12,14 +12,17 @@ use super::response::{RESTORED, TIERING};
 use crate::TransferError;
 use crate::backend::key_ranges::{self, KeyRange};
 use crate::backend::objects::client::{Client, Request};
-use crate::backend::objects::types::{Object, Page, has_retrieval_fee, is_archive, nanoseconds, unquoted};
+use crate::backend::objects::dialects::S3;
+use crate::backend::objects::types::{
+    Object, Page, has_retrieval_fee, is_archive, nanoseconds, parse_seconds, unquoted,
+};
 
 /// Begins a token that is a marker of version 1, and joins the two markers of versions. XML cannot carry it.
 const MARKER: char = '\0';
 const OPTIONAL_ATTRIBUTES: &str = "x-amz-optional-object-attributes";
 
 /// Whether the store is AWS itself, whose listings show restores on request. That spares a HEAD for each archived object.
-pub(super) fn shows_restores(client: &Client) -> bool {
+pub(in crate::backend::objects) fn shows_restores(client: &Client) -> bool {
     let host = client.route.account.endpoint.trim_end_matches('/');
     client.dialect.s3_api().hides_restores && host.trim_end_matches(".cn").ends_with(".amazonaws.com")
 }
@@ -61,6 +64,10 @@ fn parse(xml: &str, root: &str) -> Option<Listing> {
         }
         let span = reader.read_to_end(start.name()).ok()?;
         let raw = xml.get(span.start as usize..span.end as usize)?;
+        if name == "UserMetadata" {
+            describe(&mut object, raw);
+            continue;
+        }
         let literal = raw.strip_prefix("<![CDATA[").and_then(|rest| rest.strip_suffix("]]>"));
         let text = literal.map(Cow::Borrowed).or_else(|| unescape(raw).ok())?;
         match name {
@@ -89,6 +96,22 @@ fn parse(xml: &str, root: &str) -> Option<Listing> {
         }
     }
     Some(listing)
+}
+
+/// Reads MinIO's `UserMetadata`, which has an element for each header. Only a request shows whether a customer's key fits.
+fn describe(object: &mut Object, elements: &str) {
+    let lowercase = elements.to_ascii_lowercase();
+    if lowercase.contains("<x-amz-server-side-encryption-customer") {
+        return;
+    }
+    object.describe(&S3, |name| {
+        let tag = format!("<x-amz-meta-{name}>");
+        let value = &elements[lowercase.find(&tag)? + tag.len()..];
+        Some(value[..value.find('<')?].to_owned())
+    });
+    // Listings have milliseconds, which the response to a HEAD lacks.
+    object.mtime = object.mtime.take().filter(|text| parse_seconds(text).is_some());
+    object.mtime.get_or_insert_with(|| object.modified_ns.div_euclid(1_000_000_000).to_string());
 }
 
 async fn fetch(request: &Request<'_>, root: &str) -> Result<Listing, TransferError> {
@@ -124,7 +147,16 @@ pub(in crate::backend::objects) async fn page(
         let request = if prefix.is_empty() && api.encodes_listings { request.flag("prefix=") } else { request };
         let request =
             if shows_restores(client) { request.header(OPTIONAL_ATTRIBUTES, "RestoreStatus") } else { request };
-        let listing = fetch(&request, "ListBucketResult").await?;
+        let asks_metadata = client.lists_metadata.load(Ordering::Relaxed);
+        let request = if asks_metadata { request.flag("metadata=true") } else { request };
+        let listing = match fetch(&request, "ListBucketResult").await {
+            // Most stores ignore a query that they do not know, and some refuse it.
+            Err(TransferError::Server { status: 200 | 400 | 405 | 501, .. }) if asks_metadata => {
+                client.lists_metadata.store(false, Ordering::Relaxed);
+                continue;
+            }
+            listing => listing?,
+        };
         let no_token = || request.malformed("a truncated list and no token");
         let next = match listing.is_truncated {
             Some(false) => String::new(),
@@ -178,6 +210,25 @@ mod tests {
             let object = &parse(&xml, "L").unwrap().objects[0];
             assert_eq!((object.archive.is_some(), object.has_retrieval_fee), (is_archived, has_fee), "{xml}");
         }
+    }
+
+    #[test]
+    fn minios_listing_describes_an_object_as_a_head_request_would() {
+        let listed = |metadata: &str| {
+            let xml = format!(
+                "<L><Contents><Key>k</Key><LastModified>1970-01-01T00:00:07.250Z</LastModified>{metadata}</Contents></L>"
+            );
+            let object = parse(&xml, "L").unwrap().objects.remove(0);
+            object.is_described.then(|| (object.file().mtime_ns, object.file().mode, object.is_file()))
+        };
+        let with = |name: &str, value: &str| listed(&format!("<UserMetadata><{name}>{value}</{name}></UserMetadata>"));
+        assert_eq!(listed(""), None);
+        assert_eq!(with("X-Amz-Meta-A&B", "&lt;x-amz-meta-mtime&gt;1"), Some((7_000_000_000, 0o644, true)));
+        assert_eq!(with("X-Amz-Meta-Mtime", "2.5"), Some((2_500_000_000, 0o644, true)));
+        assert_eq!(with("X-Amz-Meta-Mtime", "yesterday"), Some((7_000_000_000, 0o644, true)));
+        assert_eq!(with("X-Amz-Meta-Fluvial-Mode", "755"), Some((7_000_000_000, 0o755, true)));
+        assert_eq!(with("X-Amz-Meta-Fluvial-Kind", "symlink"), Some((7_000_000_000, 0o644, false)));
+        assert_eq!(with("X-Amz-Server-Side-Encryption-Customer-Algorithm", "AES256"), None);
     }
 
     #[test]

@@ -1,0 +1,66 @@
+//! Takes the metadata of objects from the records of syncs that have read them, which spares a scan a request for each.
+//!
+//! A record counts only if it is of the listed revision, so the manifest is the same either way.
+
+use fluvial_base::manifest::Entry;
+
+use crate::backend::Detail;
+use crate::listing::Listed;
+use crate::{Journal, TransferError};
+
+/// The jobs of a journal that have copied the scanned sources.
+#[derive(Clone)]
+pub struct Copied {
+    pub journal: Journal,
+    pub jobs: Vec<String>,
+}
+
+impl std::fmt::Debug for Copied {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Copied").field("jobs", &self.jobs).finish_non_exhaustive()
+    }
+}
+
+impl Copied {
+    /// Gives a listed object its whole entry, and its revision for a tag, if a job has recorded it as a file.
+    pub(super) fn describe(&self, row: &mut Listed) -> Result<(), TransferError> {
+        let revision = row.revision(Detail::Tags);
+        for job in &self.jobs {
+            if let Some(done) = self.journal.done_file(job, &row.path)?
+                && done.source_tag == revision
+                && matches!(done.entry, Entry::File(_))
+            {
+                (row.entry, row.tag) = (done.entry.without_digest(), revision);
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fluvial_base::manifest::{File, RelativePath};
+
+    use super::*;
+    use crate::backend::Tag;
+    use crate::journal::{Done, DoneFile};
+
+    #[test]
+    fn only_a_record_of_the_listed_revision_counts() {
+        let file = |mtime_ns, mode| Entry::File(File { size: 1, mtime_ns, mode, digest: None });
+        let (path, tag) = (RelativePath::parse("a").unwrap(), Tag("etag-1".into()));
+        let listed = |uploaded| Listed { path: path.clone(), entry: file(uploaded, 0o644), tag: tag.clone(), mount: 0 };
+        let folder = tempfile::tempdir().unwrap();
+        let journal = Journal::open(folder.path().join("journal")).unwrap();
+        let source_tag = tag.revision(7);
+        let done = DoneFile { path: path.clone(), entry: file(1, 0o755), source_tag, target_tag: tag.clone() };
+        journal.record("job", &[Done::File(done)]).unwrap();
+        let copied = Copied { journal, jobs: vec!["other".into(), "job".into()] };
+        let [mut same, mut replaced] = [listed(7), listed(8)];
+        copied.describe(&mut same).unwrap();
+        copied.describe(&mut replaced).unwrap();
+        assert_eq!((same.entry, same.tag), (file(1, 0o755), tag.revision(7)));
+        assert_eq!(replaced, listed(8));
+    }
+}
