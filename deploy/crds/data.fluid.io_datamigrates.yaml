@@ -271,6 +271,9 @@ spec:
               deleteForeign:
                 type: boolean
                 description: 'With mode `sync` or `cutover`: remove the files that Fluvial did not write from the copy''s tables and marked directories.'
+              serverSide:
+                type: boolean
+                description: 'With mode `sync` or `cutover`: have the store copy the objects that its own checksums can prove. They get no digests.'
               follow:
                 type: object
                 properties:
@@ -1000,7 +1003,7 @@ spec:
               Fluid's fields, plus `to.storage`, `to.storages`, `to.externalStorage.options`, `mode`, `verify`, `maxCost`, `dryRun`, `pause`,
               `cancel`, `priority`, `trigger`, `maxDelete`, `follow`, `repair`, `undo`, `deadlineSeconds`,
               `allowEmpty`, `allowStale`, `keepForeign`, `deleteBefore`, `allowLeftOut`, `oldSource`, `readSource`, `sourceLost`, `maxReplace`,
-              `deleteForeign`, `relocateTables`, `restoreArchived`, `storageClass`.
+              `deleteForeign`, `relocateTables`, `restoreArchived`, `storageClass`, `serverSide`.
             required:
             - from
             - to
@@ -1436,6 +1439,9 @@ spec:
                     items:
                       type: string
                     description: 'In a dry run from a whole bucket: what it has that is not copied.'
+                  serverSide:
+                    type: string
+                    description: 'For a sync: how many bytes the store copies by itself and how many go through the agent, or that `serverSide` would apply.'
                   reasons:
                     type: array
                     items:
@@ -1473,6 +1479,10 @@ spec:
                     type: integer
                     format: int64
                     description: The size of the added and changed files.
+                  serverSide:
+                    type: integer
+                    format: int64
+                    description: How many of those bytes the store copies by itself, with `serverSide`.
                   comparedBytes:
                     type: integer
                     format: int64
@@ -1825,6 +1835,9 @@ spec:
                           type: array
                           items:
                             type: string
+                        serverSide:
+                          description: 'For a sync: how many bytes the store copies by itself and how many go through the agent, or that `serverSide` would apply.'
+                          type: string
                         reasons:
                           description: Why this route, and why not the others.
                           type: array
@@ -1857,6 +1870,10 @@ spec:
                           format: int64
                         bytes:
                           description: The size of the added and changed files.
+                          type: integer
+                          format: int64
+                        serverSide:
+                          description: How many of those bytes the store copies by itself, with `serverSide`.
                           type: integer
                           format: int64
                         comparedBytes:

@@ -805,6 +805,9 @@ spec:
               writesNoticed:
                 type: string
                 description: The write state reported by writable mounts when it was last counted in `sourceChanges`.
+              firstSync:
+                type: string
+                description: The uid of the sync whose pass is to make the first version, so that the first scan need not ask about each object.
               topMode:
                 type: integer
                 format: int64

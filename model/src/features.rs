@@ -15,6 +15,8 @@ pub const DIRECT_WRITES: &str = "direct-writes";
 pub const SYNC: &str = "sync";
 /// The option `deleteForeign` of a sync.
 pub const DELETE_FOREIGN: &str = "delete-foreign";
+/// The option `serverSide` of a sync.
+pub const SERVER_SIDE: &str = "server-side";
 /// The options `allowEmpty`, `keepForeign` and `deleteBefore` of a sync.
 pub const MIRROR_RULES: &str = "mirror-rules";
 /// Files that are set aside for earlier versions, and copies of a chosen version.
@@ -92,6 +94,7 @@ const SUPPORTED: &[&str] = &[
     VERSIONS,
     VOLUME_OWNERS,
     DELETE_FOREIGN,
+    SERVER_SIDE,
     WATCHES,
 ];
 
@@ -156,6 +159,7 @@ fn of_pass(pass: &Pass) -> Vec<&'static str> {
         comparison,
         restore,
         relocation,
+        server_side,
         number: _,
         dry_run: _,
         max_bytes: _,
@@ -172,6 +176,7 @@ fn of_pass(pass: &Pass) -> Vec<&'static str> {
         (matches!(task, Task::Mirror { rules, .. } if rules.delete_foreign), DELETE_FOREIGN),
         (replace_limit.is_some(), REPLACE_LIMIT),
         (*reads_source || comparison.is_some(), SOURCE_COMPARISON),
+        (*server_side, SERVER_SIDE),
         (*imports_kept, KEPT_IMPORTS),
         (restore.is_some(), ARCHIVES),
         (relocation.as_ref().is_some_and(|step| *step != Relocation::Warn), TABLE_RELOCATION),

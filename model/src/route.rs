@@ -175,14 +175,17 @@ pub(crate) fn copies(
     homes.into_iter().filter_map(source).collect()
 }
 
-/// The damaged homes with files of a version. Each file that is read from one is checked by its digest first.
+/// The damaged homes with files of a version. Each file that is read from one is checked by its digest or checksum first.
 pub(crate) fn damaged_copies(
     status: &DatasetStatus,
     storages: &BTreeMap<String, Storage>,
     version: &Version,
 ) -> Vec<Source> {
     let is_damaged = |home: &&Home| home.state == HomeState::Damaged && home.absence.is_none();
-    let homes = status.homes.iter().filter(is_damaged).filter(|home| version.digested && home.has_files_of(version));
+    let homes = status.homes.iter().filter(is_damaged).filter(|home| {
+        home.has_files_of(version)
+            && (version.digested || home.root == version.root || home.kept.contains(&version.root))
+    });
     homes.filter_map(|home| version_source(home, storages, &version.root)).collect()
 }
 
@@ -258,20 +261,19 @@ pub fn refreshed_sources(
     Some(known.iter().zip(found).map(|(old, new)| Endpoint { version: old.version.clone(), ..new }).collect())
 }
 
-/// Whether a server-side copy is possible: the source is a home in the target's object store and region.
+/// Whether a server-side copy is possible: the source is in the target's object store and region.
 /// `Some(true)` if the credentials are also the same; `Some(false)` if they are in different Secrets, whose values only
 /// the agent can compare. The agent also detects whether the store supports it.
 #[must_use]
 pub fn server_side(source: &Source, target: &Endpoint) -> Option<bool> {
     let [from] = source.endpoints.as_slice() else { return None };
-    let is_plain = |it: &Endpoint| it.uri.is_object_store() && it.path.is_empty() && it.version.is_none();
+    let is_plain = |it: &Endpoint| it.uri.is_object_store() && it.path.is_empty();
     let option = |key: &str| from.options.get(key) == target.options.get(key);
     let same_store =
         from.uri.scheme() == target.uri.scheme() && ["endpoint", "region", "account_name"].into_iter().all(option);
     let same_identity = from.identity.is_some() == target.identity.is_some()
         && ["profile", "role_arn", "impersonate_service_account", "client_id"].into_iter().all(option);
-    (source.root.is_some() && is_plain(from) && is_plain(target) && same_store && same_identity)
-        .then(|| from.secrets == target.secrets)
+    (is_plain(from) && is_plain(target) && same_store && same_identity).then(|| from.secrets == target.secrets)
 }
 
 /// The clusters whose Storages hold local endpoints.
@@ -592,7 +594,6 @@ mod tests {
         let endpoint = |uri: &str| source("b", uri).endpoints.remove(0);
         let target = endpoint("s3://two/y");
         assert_eq!(server_side(&home, &target), Some(true), "buckets may differ");
-        assert_eq!(server_side(&source("a", "s3://one/x"), &target), None, "unread files have no digests");
         assert_eq!(server_side(&home, &endpoint("file:///y")), None);
         for key in ["endpoint", "region"] {
             let mut other = target.clone();

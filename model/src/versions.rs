@@ -7,6 +7,7 @@ mod record;
 pub mod requests;
 pub(crate) mod restore_points;
 pub mod retention;
+pub(crate) mod shared_root;
 #[cfg(test)]
 mod tests;
 

@@ -11,6 +11,7 @@ mod ownership;
 mod protection;
 mod restore_points;
 mod rules;
+mod server_side;
 mod tables;
 mod volumes;
 mod writers;

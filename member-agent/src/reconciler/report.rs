@@ -217,7 +217,7 @@ pub fn copied(copied: &CopyReport, target: &Endpoint) -> MigrateReport {
         bytes_total: totals.bytes,
         ..kinds::Progress::default()
     };
-    let version = Some(Version { root: copied.root.to_string(), totals, digested: true });
+    let version = Some(Version { root: copied.root.to_string(), totals, digested: !copied.lacks_digests });
     MigrateReport {
         phase: MigratePhase::Done,
         progress,

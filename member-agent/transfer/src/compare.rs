@@ -11,7 +11,7 @@ use futures::{StreamExt as _, stream};
 use crate::backend::local::blocking;
 use crate::backend::{Detail, Tag};
 use crate::listing::{Listed, Listing, OpenMount, PAGE, Rows};
-use crate::{BlockStore, Journal, TransferError, read_digest};
+use crate::{BlockStore, Journal, TransferError, digest};
 
 const CONCURRENT_READS: usize = 16;
 
@@ -107,7 +107,10 @@ fn by_listing(
         let done = baseline.copied_by.as_ref().map(|(journal, job)| journal.done_file(job, &path)).transpose()?;
         let (detail, expected) = (details[row.mount], Listed { entry, ..row.clone() });
         let has_revision = |tag: &Tag| !tag.0.is_empty() && *tag == row.revision(detail);
-        if done.flatten().is_some_and(|done| done.entry == expected.entry && has_revision(&done.source_tag)) {
+        if done
+            .flatten()
+            .is_some_and(|done| is_recorded_as(&done.entry, &expected.entry) && has_revision(&done.source_tag))
+        {
             changes.unchanged += 1;
         } else if row.size() == expected.size() {
             page.push(expected);
@@ -125,6 +128,11 @@ fn by_listing(
     Ok(Changes { added, ..changes })
 }
 
+/// Another copy may have given the version the digests that the record of a server-side copy lacks.
+fn is_recorded_as(recorded: &Entry, expected: &Entry) -> bool {
+    recorded == expected || *recorded == expected.without_digest()
+}
+
 /// Whether a path may exist although the listing lacks it.
 fn is_unlisted(listing: &Listing, path: &RelativePath) -> Result<bool, TransferError> {
     for path in std::iter::successors(Some(path.clone()), RelativePath::parent) {
@@ -139,7 +147,7 @@ fn is_unlisted(listing: &Listing, path: &RelativePath) -> Result<bool, TransferE
 async fn has_contents(mount: &OpenMount, expected: &Listed) -> Result<bool, TransferError> {
     let (backend, path) = (&*mount.backend, mount.below(&expected.path));
     match &expected.entry {
-        Entry::File(file) => Ok(Some(read_digest(backend, &path, &expected.tag, file.size).await?) == file.digest),
+        Entry::File(file) => digest::has_contents(backend, &path, &expected.tag, file).await,
         link => Ok(backend.describe(&path).await?.entry == *link),
     }
 }

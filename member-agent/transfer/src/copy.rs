@@ -39,6 +39,7 @@ mod removal;
 mod restored;
 mod resume;
 mod reuse;
+mod server_side;
 mod shared;
 mod spool;
 mod steps;

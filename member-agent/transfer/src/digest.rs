@@ -1,10 +1,11 @@
 //! BLAKE3 of a file from its parts: every part is a subtree, hashed on its own, merged at the end.
 
 use blake3::hazmat::{ChainingValue, HasherExt, Mode, left_subtree_len, merge_subtrees_non_root, merge_subtrees_root};
-use fluvial_base::manifest::{Digest, RelativePath};
+use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
 
 use crate::TransferError;
 use crate::backend::local::blocking;
+use crate::backend::objects::Objects;
 use crate::backend::{Reader, Tag};
 
 /// Reads one version of a file from front to back, and returns its digest.
@@ -28,6 +29,29 @@ pub async fn read_digest(
         .await?;
     }
     Ok(Digest::from_bytes(*hasher.finalize().as_bytes()))
+}
+
+/// Whether the version `tag` at a path is `file`, by reading it. A file that its store has copied may have no digest. It must then
+/// have its size and time, and the store's own checksum if there is one.
+pub(crate) async fn has_contents(
+    backend: &dyn Reader,
+    path: &RelativePath,
+    tag: &Tag,
+    file: &File,
+) -> Result<bool, TransferError> {
+    if let Some(digest) = file.digest {
+        return Ok(read_digest(backend, path, tag, file.size).await? == digest);
+    }
+    let Entry::File(found) = backend.describe(path).await?.entry else { return Ok(false) };
+    if (found.size, found.mtime_ns) != (file.size, backend.capabilities().stored_time(file.mtime_ns)) {
+        return Ok(false);
+    }
+    if let Some(bucket) = Objects::behind(backend)
+        && let Some(is_intact) = Box::pin(bucket.has_own_checksum(path, tag)).await?
+    {
+        return Ok(is_intact);
+    }
+    read_digest(backend, path, tag, file.size).await.map(|_| true)
 }
 
 /// The chaining value of the part at `offset`, a multiple of the part size, which is a power of two of at least 1 KiB.

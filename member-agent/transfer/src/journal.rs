@@ -48,7 +48,7 @@ pub(crate) enum Stage {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct DoneFile {
     pub(crate) path: RelativePath,
-    /// With digest.
+    /// A file has its digest, unless its store has copied it.
     pub(crate) entry: Entry,
     pub(crate) source_tag: Tag,
     pub(crate) target_tag: Tag,
@@ -95,6 +95,7 @@ CREATE TABLE IF NOT EXISTS files (
   mtime INTEGER NOT NULL, mode INTEGER NOT NULL, target TEXT NOT NULL, digest BLOB NOT NULL,
   source_tag TEXT NOT NULL, target_tag TEXT NOT NULL, PRIMARY KEY (job, key)
 ) WITHOUT ROWID;
+CREATE INDEX IF NOT EXISTS undigested ON files (job) WHERE kind = 0 AND length(digest) = 0;
 CREATE TABLE IF NOT EXISTS uploads (
   job TEXT NOT NULL, key BLOB NOT NULL, path TEXT NOT NULL, upload TEXT NOT NULL, part_size INTEGER NOT NULL,
   source_tag TEXT NOT NULL, PRIMARY KEY (job, key)
@@ -290,6 +291,11 @@ impl Journal {
                        UNION ALL SELECT 1 FROM uploads WHERE job = ?1 AND part_size > 0)";
             connection.query_row(sql, [job], |row| row.get(0))
         })
+    }
+
+    pub(crate) fn has_undigested_files(&self, job: &str) -> Result<bool, TransferError> {
+        let sql = "SELECT 1 FROM files INDEXED BY undigested WHERE job = ?1 AND kind = 0 AND length(digest) = 0";
+        self.with("read progress", |connection| connection.prepare_cached(sql)?.exists([job]))
     }
 
     /// Records things that are durable at the target, in one commit.

@@ -2,7 +2,8 @@
 
 use std::sync::{Arc, Mutex};
 
-use fluvial_transfer::{CopyJob, CopyReport, Verify, copy};
+use fluvial_transfer::copy::Mode;
+use fluvial_transfer::{CopyJob, CopyReport, Location, Verify, copy};
 
 use crate::support::proxy::{Act, ProxiedRequest, Proxy};
 use crate::support::*;
@@ -87,4 +88,71 @@ async fn files_without_digest_are_not_copied_server_side() {
     let minio = Minio::start();
     let seen = copied(&minio, false, Verify::Checksum, |_| Act::Pass).await;
     assert_eq!((seen.copies, seen.report.bytes_server_side), (0, 0));
+}
+
+fn server_side(source: &Location, target: &Location, previous: Option<&CopyReport>) -> CopyJob {
+    CopyJob { server_side: true, ..mirror(source, target, previous) }
+}
+
+/// Uploads the folder `source` of a bench to the prefix of that name.
+async fn upload(bench: &Bench, minio: &Minio) {
+    let job = CopyJob { id: "upload".into(), ..mirror(&local(&bench.path("source")), &minio.location("source"), None) };
+    copy(job, bench.context()).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mirror_downloads_only_what_the_store_cannot_prove() {
+    let (minio, bench) = (Minio::start(), Bench::new());
+    make_tree(&bench.path("source"));
+    write(&bench.path("source"), "in parts", &bytes(1, 17 << 20), 0o600, 1);
+    upload(&bench, &minio).await;
+    for (prefix, hides_checksums) in [("proven", false), ("unproven", true)] {
+        let proxy = Proxy::start(minio.port, move |asked| {
+            if !hides_checksums || asked.method != "HEAD" {
+                return Act::Pass;
+            }
+            // As for objects that are encrypted with KMS, and were uploaded without a checksum.
+            Act::EditAnswer(Box::new(|line| match line.to_ascii_lowercase() {
+                name if name.starts_with("x-amz-checksum") => None,
+                name if name.starts_with("accept-ranges") => Some("x-amz-server-side-encryption: aws:kms".to_owned()),
+                _ => Some(line.to_owned()),
+            }))
+        });
+        let (from, to) = (minio.location_at(proxy.port, "source"), minio.location_at(proxy.port, prefix));
+        let report =
+            copy(CopyJob { id: prefix.into(), ..server_side(&from, &to, None) }, bench.context()).await.unwrap();
+        let inside = if hides_checksums { 0 } else { report.totals.bytes };
+        assert_eq!((report.changes.server_side, report.lacks_digests), (inside, !hides_checksums));
+
+        let check = CopyJob::new(format!("check {prefix}"), Vec::new(), to);
+        let check = CopyJob { mode: Mode::Check, source_root: Some(report.root), verify: Verify::ReadBack, ..check };
+        assert!(copy(CopyJob { reports_failures: true, ..check }, bench.context()).await.unwrap().is_complete());
+        let back = format!("back from {prefix}");
+        copy(job(&back, minio.location(prefix), local(&bench.path(&back))), bench.context()).await.unwrap();
+        assert_same(&bench.path("source"), &bench.path(&back));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn renames_are_no_losses_and_a_rewrite_of_the_same_size_and_time_gets_a_digest() {
+    let (minio, bench) = (Minio::start(), Bench::new());
+    let (folder, from, to) = (bench.path("source"), minio.location("source"), minio.location("mirror"));
+    ["a", "b", "c"].into_iter().for_each(|name| write(&folder, name, name.as_bytes(), 0o644, 1));
+    upload(&bench, &minio).await;
+    let first = copy(server_side(&from, &to, None), bench.context()).await.unwrap();
+    assert_eq!(Some(first.root), first.listed_root);
+
+    ["a", "b"].into_iter().for_each(|name| std::fs::rename(folder.join(name), folder.join(name.repeat(2))).unwrap());
+    upload(&bench, &minio).await;
+    let renamed = copy(server_side(&from, &to, Some(&first)), bench.context()).await.unwrap();
+    assert_eq!((renamed.changes.renamed, renamed.changes.removed, renamed.stopped_by), (2, 0, None));
+
+    write(&folder, "c", b"C", 0o644, 1);
+    upload(&bench, &minio).await;
+    let rewritten = copy(server_side(&from, &to, Some(&renamed)), bench.context()).await.unwrap();
+    assert!(rewritten.has_rewrites && rewritten.root != renamed.root && rewritten.listed_root == renamed.listed_root);
+
+    let job = CopyJob { verify: Verify::ReadBack, ..server_side(&from, &to, Some(&rewritten)) };
+    let read = copy(job, bench.context()).await.unwrap();
+    assert!(!read.lacks_digests && !read.has_rewrites && read.changes.bytes == 0, "{read:?}");
 }

@@ -49,6 +49,9 @@ pub struct Changes {
     pub unchanged: u64,
     /// The size of the added and changed files.
     pub bytes: u64,
+    /// How many of those bytes the store copies by itself, with `serverSide`.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub server_side: u64,
     /// In a plan: the bytes that comparing reads from the source at most.
     pub compared_bytes: u64,
     /// The files of the dataset that the target had before.

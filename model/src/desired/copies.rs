@@ -138,6 +138,9 @@ pub struct Pass {
     /// Read every file at both ends, whatever the journal has recorded.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reads_source: bool,
+    /// Have the store copy the files that it can prove.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub server_side: bool,
     /// The version can be read elsewhere too, so the pass ends if its sources do not answer.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_fallback: bool,

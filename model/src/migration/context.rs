@@ -19,7 +19,7 @@ use crate::kinds::{
 use crate::neighbours::Registry;
 use crate::report::{MigrateReport, Problem, Version};
 use crate::residency::Scope;
-use crate::versions::{self, Found};
+use crate::versions::{self, Found, shared_root};
 use crate::watch::WatchReport;
 use crate::{copies, home_state, kept, route};
 
@@ -201,7 +201,11 @@ impl<'a> State<'a> {
 
     /// Whether the dataset has moved on from the version that a pass has copied.
     pub(super) fn is_superseded(&self, work: &MigrateWork, report: &MigrateReport) -> bool {
-        let (Some(dataset), None) = (self.inputs.dataset, &work.root) else { return self.known.root != work.root };
+        let (Some(dataset), None) = (self.inputs.dataset, &work.root) else {
+            // The version may have got another root from this very pass.
+            return self.known.root != work.root
+                && self.known.root.as_ref() != report.version.as_ref().map(|it| &it.root);
+        };
         let listed = report.result.as_ref().and_then(|result| result.listed_as.as_ref());
         let is_same = self.known.root.as_ref() == report.version.as_ref().map(|version| &version.root)
             || self.known.scanned_root.as_ref() == listed;
@@ -210,6 +214,19 @@ impl<'a> State<'a> {
             work.pass.as_ref().is_some_and(|pass| self.known.scanned_time > Some(pass.assigned) || !knows_all(pass));
         route::refreshed_sources(&work.sources, dataset, self.inputs.storages).is_none()
             || (was_listed_since && !is_same)
+    }
+
+    /// The manifest by which the copy of a complete pass is recorded.
+    pub(super) fn share_root(&mut self, work: &MigrateWork, report: &MigrateReport, manifest: &Version) -> Version {
+        let result = report.result.as_deref();
+        let listed_as = result.and_then(|result| result.listed_as.as_deref());
+        let pass = shared_root::Pass {
+            operation: &self.inputs.operation.metadata.name,
+            source_root: work.root.as_deref(),
+            has_rewrites: result.is_some_and(|result| result.has_rewrites),
+        };
+        let found = Found { manifest, listed_as, cause: Cause::Sync, time: self.inputs.now };
+        shared_root::share_root(&mut self.known, &found, pass)
     }
 
     /// Prepares the history for the manifest of a pass.

@@ -349,6 +349,7 @@ impl Round<'_> {
             allow_stale: spec.allow_stale,
             keep_foreign: spec.keep_foreign,
             delete_foreign: spec.delete_foreign,
+            server_side: spec.server_side,
             delete_before: spec.delete_before,
             take_over: spec.take_over && status.follow.as_ref().is_none_or(|follow| follow.passes == 0),
             parallelism: spec.parallelism,

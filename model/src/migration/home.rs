@@ -178,14 +178,15 @@ fn complete(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -
     let version = report.version.as_ref().ok_or_else(|| ("Internal", "the agent reported no version".to_owned()))?;
     let (dataset, totals, now) = (dataset_of(state)?, version.totals, state.inputs.now);
     // A source that is a home was read at a known root: the copy must have the same one.
-    // A chosen version gains its digests by the copy; the agent has compared the rest.
+    // A version without digests gains them by the copy; the agent has compared the rest.
     let gains_digests = |root: &str| {
-        state.status.version.is_some()
-            && state.known.version_of(root).is_some_and(|it| !it.digested || it.has_root(&version.root))
+        let is_chosen = state.status.version.is_some();
+        state.known.version_of(root).is_some_and(|it| !it.digested || (is_chosen && it.has_root(&version.root)))
     };
     if let Some(root) = work.root.as_ref().filter(|root| **root != version.root && !gains_digests(root)) {
         return Err(("Corrupt", format!("the copy has root {}, but its source has {root}", version.root)));
     }
+    let version = &state.share_root(work, report, version);
     let is_superseded = state.is_superseded(work, report);
     if totals.files == 0 && !is_superseded && rescan::expects_files(dataset) {
         return Err((Problem::SOURCE_EMPTY, UNEXPECTEDLY_EMPTY.to_owned()));

@@ -211,10 +211,14 @@ pub(super) fn ended(
     // A chosen version may be one that another target has taken from a copy.
     let may_be_behind = is_stale(state, work) || (spec.allow_stale && !spec.version.is_empty());
     protection::ended(state, work, report);
+    let version = report.version.as_ref().map(|version| match state.home_of(work) {
+        Some(_) if is_complete => state.share_root(work, report, version),
+        _ => version.clone(),
+    });
     let Some(home) = state.home_of(work) else {
         return Err(("StorageNotFound".to_owned(), "the dataset or the Storage was deleted meanwhile".to_owned()));
     };
-    match &report.version {
+    match &version {
         // The limit on deletions cannot catch an unmounted volume in a first pass.
         Some(version) if is_complete && version.totals.files == 0 && expects_files => {
             return Err((

@@ -209,7 +209,12 @@ pub(super) fn describe(changes: &Changes) -> String {
         (unchanged, "unchanged"),
     ];
     let counts = counts.into_iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{count} {what}, "));
-    format!("{}{} transferred", counts.collect::<String>(), human_bytes(bytes))
+    let inside = match changes.server_side {
+        0 => String::new(),
+        inside => format!("{} copied inside the store, ", human_bytes(inside)),
+    };
+    let transferred = human_bytes(bytes.saturating_sub(changes.server_side));
+    format!("{}{inside}{transferred} transferred", counts.collect::<String>())
 }
 
 fn lacks_room(state: &State<'_>, Request { target, uri, .. }: &Request<'_>) -> Option<String> {
@@ -260,6 +265,7 @@ pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> M
         follows: follow::changes(state).filter(|_| route.source.root.is_none()),
         // The later passes of a cutover only look for writers, and must fit its deadline.
         reads_source: operation.spec.read_source && state.status.passes.deadline.is_none(),
+        server_side: operation.spec.server_side && matches!(request.task, Task::Mirror { .. }),
         has_fallback: false,
         replace_limit: route.source.root.clone().or_else(|| state.known.root.clone()).zip(operation.spec.max_replace),
         replace_base: accepted_root(state).filter(|_| route.source.root.is_none()),
@@ -310,16 +316,47 @@ fn measure(
     if estimate.is_none() && state.known.homes.iter().any(|home| home.is_in(request.target)) {
         plan.reasons.push(UPPER_BOUND.to_owned());
     }
+    let spec = &state.inputs.operation.spec;
     let traffic = estimate.and(state.status.passes.traffic.clone()).unwrap_or_else(|| {
-        // Files without digests must be read to compute them, which rules out a server-side copy.
-        let may_copy = state.known.digested && state.inputs.operation.spec.mode.makes_new_copy();
+        let may_copy = if spec.mode.makes_new_copy() {
+            state.known.digested
+        } else {
+            spec.server_side && request.verify == MigrateVerify::Checksum && proves_copies(&request.uri)
+        };
         expected_traffic(prices, request, route, Payload::of_totals(plan.bytes, plan.files), may_copy, plan)
     });
     if traffic.copied.bytes > 0 {
         plan.reasons.insert(0, format!("server-side copy, directed by {}", plan.executor));
         "server-side".clone_into(&mut plan.route);
     }
+    if matches!(request.task, Task::Mirror { .. }) && plan.bytes > 0 {
+        plan.server_side = server_side_note(spec.server_side, request, route, &traffic).unwrap_or_default();
+    }
     traffic
+}
+
+fn proves_copies(uri: &Uri) -> bool {
+    uri.backend().and_then(|backend| backend.store).is_some_and(|store| store.proves_copies)
+}
+
+/// How many bytes a sync leaves to the store, or that it could.
+fn server_side_note(is_asked: bool, request: &Request<'_>, route: &Route, traffic: &Traffic) -> Option<String> {
+    let (inside, through) = (human_bytes(traffic.copied.bytes), human_bytes(traffic.written.bytes));
+    let has_checksums = proves_copies(&request.uri);
+    let target = route::storage_endpoint(request.target, request.uri.clone());
+    let is_one_store = route.relay.is_none() && route::server_side(&route.source, &target).is_some();
+    let why = match request.verify {
+        _ if !is_asked => {
+            return (is_one_store && has_checksums && traffic.written.bytes > 0).then(|| {
+                format!("source and target are in one store: with --server-side, it copies up to {through} by itself")
+            });
+        }
+        _ if traffic.copied.bytes > 0 => "",
+        MigrateVerify::ReadBack => ", since every byte is to be read back",
+        _ if is_one_store && !has_checksums => ", since this store has no checksums of whole objects",
+        _ => ", unless source and target are in one store and have the same keys",
+    };
+    Some(format!("{inside} copied inside the store, and {through} through the agent{why}"))
 }
 
 /// The traffic of a pass that no agent has estimated. `may_copy` says that its store may do the work.
@@ -332,6 +369,9 @@ pub(super) fn expected_traffic(
     plan: &mut MigratePlan,
 ) -> Traffic {
     let inside = route::server_side(&route.source, &route::storage_endpoint(request.target, request.uri.clone()));
+    // A new copy must read the files whose digests are not known, which is so of all but a plain copy's.
+    let is_plain_copy = route.source.root.is_some() && route.source.endpoints.iter().all(|it| it.version.is_none());
+    let may_copy = may_copy && (is_plain_copy || matches!(request.task, Task::Mirror { .. }));
     match inside.filter(|_| may_copy) {
         Some(true) => return Traffic { copied: Payload { requests: plan.files, ..payload }, ..Traffic::default() },
         Some(false) => {

@@ -197,6 +197,8 @@ fn new_operation(state: &State<'_>, storage: &str, rule: &str, need: Need, urgen
         Need::Version(number) | Need::Import(number) => spec.version = number.to_string(),
         Need::Verification => (spec.mode, spec.repair, spec.keep_foreign) = (MigrateMode::Verify, true, false),
     }
+    spec.server_side = spec.mode == MigrateMode::Sync
+        && state.inputs.rules.iter().any(|it| it.metadata.name == rule && it.spec.server_side);
     let unique = short_hash(&format!("{} {storage} {}", meta.uid, state.inputs.now), 8);
     let name = format!("{:.40}-{}-{unique}", meta.name, if rule.is_empty() { "drain" } else { "protect" });
     let mut operation = DataMigrate::new(&meta.namespace, &name, spec);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::record::is_held;
 use crate::kinds::dataset::history::Version;
 use crate::kinds::{Dataset, DatasetStatus, Home, HomeState};
 
@@ -65,6 +66,7 @@ pub(crate) fn may_have_files_of(status: &DatasetStatus, home: &Home, version: &V
     status.version_of(&home.root).is_some_and(has_grown)
         && !home.has_files_of(version)
         && !version.lacks_manifest
+        && (version.digested || !is_held(status, version))
         && !home.keeping.fills_storage
         && home.absence.is_none()
         && home.claim.conflict.is_none()

@@ -41,7 +41,10 @@ pub fn start_history(status: &mut DatasetStatus, now: Timestamp) {
 /// The version that has the manifest's content.
 fn find<'a>(status: &'a DatasetStatus, found: &Found<'_>) -> Option<&'a Version> {
     let report::Version { root, totals, digested } = found.manifest;
-    if !digested {
+    if !digested && found.cause == Cause::Sync {
+        // The root of a copy that its store has made has been shared already.
+        return status.version_of(root);
+    } else if !digested {
         // A scan adds digests only where a listing would hide a change, and then its root is no version's listing.
         return status.version_listed_as(root).or_else(|| status.version_of(root));
     }
@@ -53,7 +56,7 @@ fn find<'a>(status: &'a DatasetStatus, found: &Found<'_>) -> Option<&'a Version>
         }
         None => None,
     };
-    status.version_of(root).or(similar.filter(|it| !it.digested && it.aliases.is_empty()))
+    status.version_of(root).or(similar.filter(|it| !it.digested && it.aliases.is_empty() && !is_held(status, it)))
 }
 
 /// Makes the manifest's root a name of the version with its content, which is added if there is none. Returns its number.
@@ -153,4 +156,9 @@ pub(crate) fn switch_to(status: &mut DatasetStatus, number: u64, now: Timestamp)
         }
     }
     status.version = number;
+}
+
+/// Whether any copy goes by the root of a version.
+pub(super) fn is_held(status: &DatasetStatus, version: &Version) -> bool {
+    status.homes.iter().any(|home| home.root == version.root || home.kept.contains(&version.root))
 }

@@ -61,6 +61,9 @@ pub struct Arguments {
     /// Keep earlier versions for this long, thinned to about ten restore points; 0 keeps none. Default: 7d.
     #[arg(long, value_name = "DURATION")]
     keep: Option<String>,
+    /// Where one store has both ends, have it copy the objects that its own checksums can prove. They get no digests.
+    #[arg(long)]
+    server_side: bool,
     /// The rule's name; one that exists is replaced. Default: that of the dataset, or of the labels.
     #[arg(long)]
     name: Option<String>,
@@ -106,6 +109,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         verify_every: arguments.verify_every,
         interval: arguments.interval,
         keep: arguments.keep,
+        server_side: arguments.server_side,
     };
     for dataset in spec.datasets.names.iter().filter(|name| !name.contains('@')) {
         objects::check_exists::<Dataset>(&client, namespace, dataset).await?;

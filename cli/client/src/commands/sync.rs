@@ -140,12 +140,15 @@ struct MirrorArgs {
     /// Remove the files that Fluvial did not write from the copy's tables and marked directories. --dry-run lists them.
     #[arg(long, conflicts_with = "keep_foreign")]
     delete_foreign: bool,
+    /// If source and target are in one store, have it copy the objects that its own checksums can prove. They get no digests.
+    #[arg(long)]
+    server_side: bool,
 }
 
 impl MirrorArgs {
     fn apply(&self, spec: DataMigrateSpec) -> DataMigrateSpec {
-        let Self { allow_empty, keep_foreign, delete_before, delete_foreign } = *self;
-        DataMigrateSpec { allow_empty, keep_foreign, delete_before, delete_foreign, ..spec }
+        let Self { allow_empty, keep_foreign, delete_before, delete_foreign, server_side } = *self;
+        DataMigrateSpec { allow_empty, keep_foreign, delete_before, delete_foreign, server_side, ..spec }
     }
 }
 

@@ -58,6 +58,7 @@ fn apply_options(pass: &Pass, job: &mut CopyJob) {
         dry_run,
         max_bytes,
         restore,
+        server_side,
         number: _,
         assigned: _,
         task: _,
@@ -74,6 +75,7 @@ fn apply_options(pass: &Pass, job: &mut CopyJob) {
         relocation: _,
     } = *pass;
     (job.reports_failures, job.dry_run, job.max_bytes, job.restore) = (true, dry_run, max_bytes, restore);
+    job.server_side = server_side;
 }
 
 /// What a user can do about a full target, with a separator before it.

@@ -20,6 +20,7 @@ mod multipart;
 mod names;
 mod open;
 mod options;
+mod proven;
 mod resource;
 mod route;
 mod s3;
@@ -29,7 +30,7 @@ mod write;
 
 use std::any::Any;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -69,6 +70,8 @@ pub struct Objects {
     compares: OnceCell<bool>,
     /// Set once the store has rejected a server-side copy.
     without_copies: AtomicBool,
+    /// The copies in a row that the store has refused or not [`proven`].
+    failed_copies: AtomicU32,
     /// For a source: set once the location turned out to name one object and not a prefix.
     single: Option<AtomicBool>,
     has_listed_metadata: bool,

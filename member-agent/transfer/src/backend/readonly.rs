@@ -32,6 +32,10 @@ pub trait Source: Send + Sync + 'static {
     fn as_relay(&self) -> Option<&dyn Relay> {
         None
     }
+    /// [`Reader::as_any`].
+    fn as_any(&self) -> Option<&dyn Any> {
+        None
+    }
     /// [`Reader::as_bucket`].
     fn as_bucket(&self) -> Option<&dyn Bucket> {
         None
@@ -177,7 +181,7 @@ impl<S: Source> Reader for ReadOnly<S> {
     }
 
     fn as_any(&self) -> Option<&dyn Any> {
-        None
+        self.0.as_any()
     }
 
     fn as_bucket(&self) -> Option<&dyn Bucket> {

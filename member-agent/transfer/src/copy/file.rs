@@ -21,6 +21,7 @@ use super::foreign;
 use super::job::Mode;
 use super::leased::Offered;
 use super::reuse::Candidates;
+use super::server_side::Copied;
 use super::shared::{FileError, Shared, hash, settle};
 use super::steps::Owner;
 use crate::TransferError;
@@ -147,6 +148,13 @@ impl Shared {
 
     /// Copies the listed version.
     async fn attempt(self: &Arc<Self>, row: &Listed, candidates: &Candidates) -> Result<Outcome, FileError> {
+        if self.job.server_side {
+            match Box::pin(self.copy_in_store(row, candidates)).await? {
+                Some(Copied::New) => return Ok(Outcome::Written),
+                Some(Copied::Known) => return Ok(Outcome::Reused),
+                None => {}
+            }
+        }
         if self.reuse_without_download(row, candidates).await? {
             return Ok(Outcome::Reused);
         }
@@ -349,7 +357,7 @@ impl Shared {
         self.shows_tags.get_or_try_init(ask).await.copied()
     }
 
-    async fn report_dropped(&self, row: &Listed, attributes: &Attributes) -> Result<(), TransferError> {
+    pub(super) async fn report_dropped(&self, row: &Listed, attributes: &Attributes) -> Result<(), TransferError> {
         const TAGS_NOT_SHOWN: &str =
             "its tags were sent, but the store keeps none, or the credentials may not read them";
         let mut dropped = self.target.keeps_attributes().then(|| self.target.dropped_attributes(attributes)).flatten();

@@ -97,6 +97,8 @@ pub struct CopyJob {
     pub verify: Verify,
     /// Every file of a mirror is read at both ends, whatever the journal and the stores' checksums say.
     pub rereads_source: bool,
+    /// A mirror's files are copied by the store wherever it can prove the result. Those get no digests.
+    pub server_side: bool,
     /// Names successive copies of one dataset in one store. Files that have not changed since the last complete copy of the
     /// series are copied from it inside the store, not read from the sources.
     pub series: Option<String>,
@@ -136,6 +138,7 @@ impl CopyJob {
             part_size: DEFAULT_PART_SIZE,
             verify: Verify::default(),
             rereads_source: false,
+            server_side: false,
             series: None,
             mode: Mode::Create,
             reports_failures: false,
@@ -244,6 +247,9 @@ impl CopyContext {
 pub struct CopyReport {
     /// The manifest of the copy, with digests. A job that wrote nothing by design or by a limit gives that of no files.
     pub root: Root,
+    /// Some of its files have no digest after all, because their store has copied them.
+    #[serde(default)]
+    pub lacks_digests: bool,
     /// The manifest's totals.
     pub totals: Totals,
     /// Bytes that the last run brought to the target.

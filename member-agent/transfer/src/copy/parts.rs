@@ -137,7 +137,7 @@ impl Shared {
     }
 
     /// Records that a store is about to begin an upload. Whoever finds the placeholder aborts it.
-    fn announce(&self, path: &RelativePath, placeholder: &str) -> Result<(), TransferError> {
+    pub(super) fn announce(&self, path: &RelativePath, placeholder: &str) -> Result<(), TransferError> {
         let (path, upload) = (path.clone(), placeholder.to_owned());
         self.journal.begin(&self.job.id, &Upload { path, upload, part_size: 0, source_tag: Tag(String::new()) })
     }

@@ -373,6 +373,7 @@ fn report(
             .map(|(path, _)| if path.is_root() { ".".to_owned() } else { path.to_string() })
             .collect(),
         root,
+        lacks_digests: manifest.is_some() && shared.journal.has_undigested_files(&shared.job.id)?,
         totals,
         bytes_copied: meter.copied.load(Ordering::Relaxed),
         bytes_server_side: meter.server_side.load(Ordering::Relaxed),
@@ -395,8 +396,14 @@ fn report(
 
 fn has_rewrites(shared: &Shared, root: Root) -> bool {
     let Mode::Mirror { previous: Some(previous), .. } = shared.job.mode else { return false };
+    // A pass that reads all files, or copies a known version, gives files their digests without replacing them.
+    let adds_digests = shared.job.rereads() || shared.job.source_root.is_some();
     let compared = diff(previous, root, &shared.blocks.getter(), &mut |difference| match difference.change {
-        Change::Changed { what, .. } if matches!(what[..], [Aspect::Digest] | [Aspect::Digest, Aspect::Mode]) => {
+        Change::Changed { before, after, what }
+            if matches!(what[..], [Aspect::Digest] | [Aspect::Digest, Aspect::Mode])
+                && after.digest().is_some()
+                && (before.digest().is_some() || !adds_digests) =>
+        {
             ControlFlow::Break(())
         }
         _ => ControlFlow::Continue(()),

@@ -57,11 +57,17 @@ fn record_manifest(shared: &Shared, root: Root) -> Result<(), TransferError> {
         let is_same_kind = |there: &Listed| there.entry.is_directory() == entry.is_directory();
         let Some(there) = at_target.seek(&path)?.filter(is_same_kind) else { continue };
         // The journal may also be ahead of the manifest, if the result of a pass was lost.
-        if !journal.has_intent(job, &path)?
-            && journal.done_file(job, &path)?.is_none_or(|done| done.entry != entry && done.target_tag != there.tag)
-        {
-            let (source_tag, target_tag) = (Tag(String::new()), Tag(String::new()));
-            page.push(Done::File(DoneFile { path, entry, source_tag, target_tag }));
+        match journal.done_file(job, &path)? {
+            _ if journal.has_intent(job, &path)? => {}
+            // Another copy of the version has found the digest of a file that the store had copied.
+            Some(done) if entry.digest().is_some() && done.entry == entry.without_digest() => {
+                page.push(Done::File(DoneFile { entry, ..done }));
+            }
+            Some(done) if done.entry == entry || done.target_tag == there.tag => {}
+            _ => {
+                let (source_tag, target_tag) = (Tag(String::new()), Tag(String::new()));
+                page.push(Done::File(DoneFile { path, entry, source_tag, target_tag }));
+            }
         }
         if page.len() == PAGE {
             journal.record(job, &std::mem::take(&mut page))?;
@@ -252,8 +258,8 @@ impl Planner<'_> {
         let looks_whole = (shared.job.mode, shared.job.verify) == (Mode::Check, Verify::Checksum)
             && same_size.is_some()
             && previous.as_ref().is_none_or(is_intact);
-        let has_digest = done.as_ref().is_some_and(|done| done.entry.digest().is_some());
-        if looks_whole || (is_copied && !(shared.job.rereads() && has_digest)) {
+        let is_file = done.as_ref().is_some_and(|done| matches!(done.entry, Entry::File(_)));
+        if looks_whole || (is_copied && !(shared.job.rereads() && is_file)) {
             self.changes.unchanged += 1;
             shared.tally().unchanged += 1;
             shared.meter.reused(1, row.entry.totals().bytes);
@@ -267,20 +273,26 @@ impl Planner<'_> {
                 self.estimate.take_from_previous(row);
             }
             Some(there) if is_copied || !done.as_ref().is_some_and(is_intact) => {
-                if shared.job.rereads_source || (!is_known && !shared.has_same_checksum(row, there)) {
-                    self.changes.compared_bytes += row.size();
-                    self.estimate.read(row);
+                if shared.proving_store(row).is_some() {
+                    self.estimate.transfer(row);
+                } else {
+                    if shared.job.rereads_source || (!is_known && !shared.has_same_checksum(row, there)) {
+                        self.changes.compared_bytes += row.size();
+                        self.estimate.read(row);
+                    }
+                    self.estimate.compare(row);
                 }
-                self.estimate.compare(row);
                 self.count(row, Reason::Compared, "the target has a file of this name and size")?;
             }
             _ if there.is_some() || previous.is_some() => self.count(row, Reason::Changed, "")?,
             _ => match self.pair(row)? {
                 Some((old, true)) => self.count(row, Reason::Renamed, &format!("from {old}"))?,
                 Some((old, false)) => {
-                    self.estimate.read(row);
+                    if shared.proving_store(row).is_none() {
+                        self.estimate.read(row);
+                        self.changes.compared_bytes += row.size();
+                    }
                     self.estimate.reuse(row);
-                    self.changes.compared_bytes += row.size();
                     self.count(row, Reason::Compared, &format!("it may be {old} renamed, which is removed otherwise"))?;
                 }
                 None => self.count(row, Reason::Added, "")?,
@@ -359,6 +371,7 @@ impl Planner<'_> {
         } += 1;
         if matches!(reason, Reason::Added | Reason::Changed) {
             changes.bytes += row.entry.totals().bytes;
+            changes.server_side += self.shared.proving_store(row).map_or(0, |_| row.size());
             self.estimate.transfer(row);
         } else if reason == Reason::Renamed {
             self.estimate.reuse(row);

@@ -112,8 +112,14 @@ impl Shared {
         row: &Listed,
         candidates: &Candidates,
     ) -> Result<bool, FileError> {
-        if !matches!(row.entry, Entry::File(_)) {
-            return self.adopt_link(row, candidates).await;
+        let Entry::File(listed) = &row.entry else { return self.adopt_link(row, candidates).await };
+        if self.job.mode == Mode::Check && listed.digest.is_none() {
+            return match &candidates.there {
+                Some(there) if Box::pin(self.has_undigested(row, listed, candidates)).await? => {
+                    self.adopt(row, listed, &there.tag).await
+                }
+                _ => Ok(false),
+            };
         }
         // An unfinished upload is resumed.
         if candidates.is_empty() || self.journal.upload(&self.job.id, &row.path)?.is_some() {
@@ -123,6 +129,7 @@ impl Shared {
         let is_unchanged = |done: &&DoneFile| !self.job.rereads_source && self.is_unchanged(row, done);
         if let Some(done) = candidates.recorded.as_ref().filter(is_unchanged)
             && let (Entry::File(file), Some(there)) = (done.entry.clone(), &candidates.there)
+            && at_target.is_some()
             && file.digest == at_target
         {
             return self.adopt(row, &file, &there.tag).await;
@@ -145,7 +152,9 @@ impl Shared {
     ) -> Result<Option<Digest>, FileError> {
         let fits = |there: &&Listed| matches!(there.entry, Entry::File(file) if file.size == row.size());
         let Some(there) = candidates.there.as_ref().filter(fits) else { return Ok(None) };
-        if let Some(done) = candidates.intact().filter(|done| !self.job.rereads() || done.entry.digest().is_none()) {
+        if let Some(done) =
+            candidates.intact().filter(|done| !self.job.rereads() || !matches!(done.entry, Entry::File(_)))
+        {
             return Ok(done.entry.digest());
         }
         // What a killed run left in a new copy may lack its metadata, and is quicker to write again.
@@ -174,7 +183,9 @@ impl Shared {
             return Ok(row.entry.digest());
         }
         let (backend, path) = self.source(row);
-        if self.job.rereads_source {
+        // The store's checksums say nothing of what is on its disks by now.
+        let lacks_digest = candidates.recorded.as_ref().is_some_and(|done| done.entry.digest().is_none());
+        if self.job.rereads_source || (self.job.rereads() && lacks_digest) {
             let digest = match backend.remote_digest(&path, &row.tag, row.size()).await {
                 Ok(None) => self.digest_at(backend, &path, &row.tag, row.size()).await,
                 digest => digest,
@@ -268,7 +279,8 @@ impl Shared {
         if !self.target.keeps_attributes() {
             return Ok(false);
         }
-        if candidates.intact().is_some_and(|done| done.entry != Entry::File(*file)) {
+        let entry = Entry::File(*file);
+        if candidates.intact().is_some_and(|done| done.entry != entry && done.entry != entry.without_digest()) {
             return Ok(true);
         }
         // A killed pass may have written the same contents with another mode or time, which the journal does not know.

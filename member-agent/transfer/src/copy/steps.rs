@@ -206,6 +206,11 @@ impl Steps {
         self.path(sql, params![digest.as_bytes()])
     }
 
+    /// Records that the contents of a file that is to be removed have got another name.
+    pub(super) fn mark_renamed(&self, old: &RelativePath) -> Result<(), TransferError> {
+        self.execute("UPDATE removals SET renamed = 1 WHERE key = ?1", params![old.sort_key()]).map(drop)
+    }
+
     /// Keeps the file that `to` was paired with, because `to` could not be written. Returns whether there is one.
     pub(super) fn keep_old_name(&self, to: &RelativePath) -> Result<bool, TransferError> {
         self.old_name(to)?.map_or(Ok(false), |old| self.keep(&old).map(|()| true))

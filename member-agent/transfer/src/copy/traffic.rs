@@ -75,6 +75,8 @@ impl<'a> Estimate<'a> {
         let is_same_store = || sources.get(row.mount).is_some_and(|source| target.copies_from(&*source.backend));
         if row.entry.digest().is_some() && !job.mode.is_in_place() && is_same_store() {
             self.traffic.copied += Payload { requests: 1, ..file };
+        } else if self.shared.proving_store(row).is_some() {
+            self.traffic.copied += file;
         } else {
             self.read(row);
             self.traffic.written += file;

@@ -1,4 +1,4 @@
-//! The area of a copy: files that are named by their digests, and appear whole.
+//! The area of a copy: files that are named by their keys, and appear whole.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -7,9 +7,11 @@ use std::sync::Arc;
 use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
 use tokio::sync::{OnceCell, Semaphore, SemaphorePermit};
 
+use crate::backend::objects::Objects;
 use crate::backend::uploader::Uploader;
 use crate::backend::{Detail, Found, Reader, StorageBackend, Written};
-use crate::listing::{Listing, OpenMount};
+use crate::digest::has_contents;
+use crate::listing::{Listed, Listing, OpenMount};
 use crate::{Location, TransferError, read_digest};
 
 /// Files that pass through the agent together. Each holds one part, on top of the memory of a pass.
@@ -22,6 +24,29 @@ pub(crate) enum Method {
     Link,
     /// As a file of its own, because the original lives on.
     Copy,
+}
+
+/// A file of a version, with the key by which an area names it.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Wanted {
+    pub(super) key: Digest,
+    pub(super) file: File,
+}
+
+impl Wanted {
+    /// The key is the file's digest, or else a hash of its path, size and time. Areas are stored, so that must not change.
+    pub(super) fn at(path: &RelativePath, file: File) -> Self {
+        let described = || Digest::of(format!("no digest\0{path}\0{}\0{}", file.size, file.mtime_ns).as_bytes());
+        Self { key: file.digest.unwrap_or_else(described), file }
+    }
+
+    pub(super) fn of(row: &Listed) -> Option<Self> {
+        if let Entry::File(file) = row.entry { Some(Self::at(&row.path, file)) } else { None }
+    }
+
+    pub(super) fn name(&self) -> RelativePath {
+        name_of(self.key)
+    }
 }
 
 pub(super) fn name_of(digest: Digest) -> RelativePath {
@@ -72,15 +97,18 @@ impl Area {
         read_digest(backend, &found.path, &found.tag, found.entry.totals().bytes).await
     }
 
-    /// The file at a path of any backend, if reading it gives this digest.
+    /// The file at a path of any backend, if reading it shows that it is the wanted one.
     pub(super) async fn verified(
         &self,
         backend: &dyn Reader,
         path: &RelativePath,
-        digest: Digest,
+        wanted: &File,
     ) -> Result<Option<Found>, TransferError> {
         let Some(found) = file_at(backend, path).await? else { return Ok(None) };
-        Ok((self.digest(backend, &found).await? == digest).then_some(found))
+        let _buffer = self.buffer().await?;
+        let is_wanted =
+            found.entry.totals().bytes == wanted.size && has_contents(backend, path, &found.tag, wanted).await?;
+        Ok(is_wanted.then_some(found))
     }
 
     /// Only the agent may enter a directory area, since its files have left the directories that protected them.
@@ -94,21 +122,28 @@ impl Area {
         Ok(())
     }
 
-    /// Stores a file that is known to have this digest, verified and durably. It replaces one of that name, which a power
+    /// Stores a file that is known to be the wanted one, verified and durably. It replaces one of that name, which a power
     /// failure may have left unfinished.
     pub(super) async fn store(
         &self,
         from: &dyn Reader,
         found: &Found,
-        digest: Digest,
+        wanted: Wanted,
         method: Method,
     ) -> Result<(), TransferError> {
         self.created.get_or_try_init(|| self.create()).await?;
-        let name = name_of(digest);
-        let is_linked = method == Method::Link && self.backend.hard_link(&name, from, found).await?;
-        if !is_linked
-            && !self.copy(from, found, digest).await?.checked
-            && self.verified(&*self.backend, &name, digest).await?.is_none()
+        let name = wanted.name();
+        if (method == Method::Link && self.backend.hard_link(&name, from, found).await?)
+            || (wanted.file.digest.is_none() && Box::pin(self.copy_proven(from, found, wanted)).await?)
+        {
+            return self.backend.sync(&[name]).await;
+        }
+        let digest = match wanted.file.digest {
+            Some(digest) => digest,
+            None => self.digest(from, found).await?,
+        };
+        if !self.copy(from, found, (name.clone(), digest)).await?.checked
+            && self.verified(&*self.backend, &name, &File { digest: Some(digest), ..wanted.file }).await?.is_none()
         {
             self.backend.remove(&name).await?;
             let (backend, path) = (self.backend.name().to_owned(), found.path.to_string());
@@ -117,9 +152,22 @@ impl Area {
         self.backend.sync(&[name]).await
     }
 
+    /// Returns whether the store has made the copy, and proven it.
+    async fn copy_proven(&self, from: &dyn Reader, found: &Found, wanted: Wanted) -> Result<bool, TransferError> {
+        let buckets = Objects::behind(&*self.backend).zip(Objects::behind(from));
+        let Some((to, from)) = buckets.filter(|(to, from)| to.proves_copies_from(from)) else { return Ok(false) };
+        let Some(source) = from.provable(&found.path, &found.tag).await? else { return Ok(false) };
+        Ok(to.copy_proven((from, &source), &wanted.name(), &wanted.file).await?.is_some())
+    }
+
     /// Copies inside the store, or else through this process.
-    async fn copy(&self, from: &dyn Reader, found: &Found, digest: Digest) -> Result<Written, TransferError> {
-        let (to, name, Found { path, tag, entry }) = (&self.backend, name_of(digest), found);
+    async fn copy(
+        &self,
+        from: &dyn Reader,
+        found: &Found,
+        (name, digest): (RelativePath, Digest),
+    ) -> Result<Written, TransferError> {
+        let (to, Found { path, tag, entry }) = (&self.backend, found);
         let changed = || TransferError::Changed { backend: from.name().to_owned(), path: path.to_string() };
         let Entry::File(file) = *entry else { return Err(changed()) };
         let file = File { digest: Some(digest), ..file };

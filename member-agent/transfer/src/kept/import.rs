@@ -3,11 +3,11 @@
 use std::cmp::Ordering;
 use std::sync::OnceLock;
 
-use fluvial_base::manifest::{Built, Digest, Entry, File, RelativePath, Root, TreeBuilder, walk};
+use fluvial_base::manifest::{Built, Entry, File, RelativePath, Root, TreeBuilder, walk};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
-use super::area::Method;
+use super::area::{Method, Wanted};
 use super::keeper::{Inventory, Keep, Keeper};
 use crate::backend::Reader;
 use crate::gate::Permit;
@@ -29,9 +29,9 @@ pub fn import<'a>(
     async move {
         let keeper = &Keeper::open(&Keep { area: permit.target().clone(), roots: vec![root] }, blocks)?;
         let lost = &OnceLock::new();
-        let fetch = |row: Listed, digest| {
+        let fetch = |row: Listed, wanted| {
             async move {
-                if !import_file(keeper, source, &row.path, digest).await? {
+                if !import_file(keeper, source, &row.path, wanted).await? {
                     lost.get_or_init(|| row.path.to_string());
                 }
                 Ok(true)
@@ -49,19 +49,19 @@ async fn import_file(
     keeper: &Keeper,
     source: &dyn Reader,
     path: &RelativePath,
-    digest: Digest,
+    wanted: Wanted,
 ) -> Result<bool, TransferError> {
-    let _lock = keeper.lock(digest).await;
-    if keeper.has_verified(digest).await? {
+    let _lock = keeper.lock(wanted.key).await;
+    if keeper.has_verified(wanted).await? {
         return Ok(true);
     }
-    let found = match keeper.area.verified(source, path, digest).await {
+    let found = match keeper.area.verified(source, path, &wanted.file).await {
         Ok(Some(found)) => found,
         Err(error) if !is_lost(&error) => return Err(error),
         _ => return Ok(false),
     };
-    keeper.area.store(source, &found, digest, Method::Copy).await?;
-    keeper.index.set_stored(digest).map(|()| true)
+    keeper.area.store(source, &found, wanted, Method::Copy).await?;
+    keeper.index.set_stored(wanted.key).map(|()| true)
 }
 
 /// Whether a read has failed because the source no longer has the file's bytes. A relay passes that on as a change or a refusal.

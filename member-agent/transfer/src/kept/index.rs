@@ -7,13 +7,42 @@ use fluvial_base::manifest::{Change, Difference, Digest, Entry, File, Item, Rela
 use rusqlite::{ToSql, params};
 use tempfile::TempDir;
 
+use super::area::Wanted;
 use crate::backend::Tag;
 use crate::listing::{Listed, Listing, PAGE};
 use crate::{BlockStore, TransferError};
 
 const SCHEMA: &str = "
-    CREATE TABLE needed (path TEXT, digest BLOB, PRIMARY KEY (path, digest)) WITHOUT ROWID;
+    CREATE TABLE needed (path TEXT, digest BLOB, is_digest INTEGER, PRIMARY KEY (path, digest)) WITHOUT ROWID;
     CREATE TABLE stored (digest BLOB PRIMARY KEY) WITHOUT ROWID;";
+
+/// The keys of the files that the versions have at one path.
+#[derive(Default)]
+pub(super) struct Needed {
+    pub(super) digests: Vec<Digest>,
+    /// Those of files without a digest.
+    pub(super) others: Vec<Digest>,
+}
+
+impl Needed {
+    fn add(&mut self, key: Digest, is_digest: bool) {
+        if is_digest { &mut self.digests } else { &mut self.others }.push(key);
+    }
+}
+
+fn has_other_key(base: &Entry, wanted: &Entry) -> bool {
+    base.digest() != wanted.digest() || has_other_contents(base, wanted)
+}
+
+/// A wanted file without a digest goes by its size and time.
+fn has_other_contents(base: &Entry, wanted: &Entry) -> bool {
+    match (base, wanted) {
+        (Entry::File(base), Entry::File(wanted)) if wanted.digest.is_none() => {
+            (base.size, base.mtime_ns) != (wanted.size, wanted.mtime_ns)
+        }
+        _ => wanted.digest().is_none() || base.digest() != wanted.digest(),
+    }
+}
 
 pub(super) struct Index {
     tables: Listing,
@@ -39,21 +68,21 @@ impl Index {
         let insert = |page: &[Listed]| {
             self.tables.with("index kept versions", |connection| {
                 let transaction = connection.transaction()?;
-                for row in page {
-                    let values = params![row.path.as_str(), row.entry.digest().map(|digest| *digest.as_bytes())];
-                    transaction.prepare_cached("INSERT OR IGNORE INTO needed VALUES (?1, ?2)")?.execute(values)?;
+                for (row, Wanted { key, file }) in page.iter().filter_map(|row| Some((row, Wanted::of(row)?))) {
+                    let values = params![row.path.as_str(), key.as_bytes(), file.digest.is_some()];
+                    transaction.prepare_cached("INSERT OR IGNORE INTO needed VALUES (?1, ?2, ?3)")?.execute(values)?;
                 }
                 transaction.commit()
             })
         };
         let mut previous = None;
-        roots.iter().try_for_each(|root| self.visit_files(*root, previous.replace(*root), insert))
+        roots.iter().try_for_each(|root| self.visit_files(*root, previous.replace(*root), has_other_key, insert))
     }
 
     /// The files of `root` whose contents `base` does not have at their paths.
     pub(super) fn differences(&self, root: Root, base: Root) -> Result<Listing, TransferError> {
         let listing = Listing::create(&self.scratch_file("differences"))?;
-        self.visit_files(root, Some(base), |page| listing.put(page))?;
+        self.visit_files(root, Some(base), has_other_contents, |page| listing.put(page))?;
         Ok(listing)
     }
 
@@ -61,6 +90,7 @@ impl Index {
         &self,
         root: Root,
         base: Option<Root>,
+        differs: fn(&Entry, &Entry) -> bool,
         visit: impl Fn(&[Listed]) -> Result<(), TransferError>,
     ) -> Result<(), TransferError> {
         let unreadable = |source| TransferError::Manifest { op: "read a kept version", source };
@@ -76,7 +106,7 @@ impl Index {
             let mut compare = |Difference { path, change }| {
                 pushed = match change {
                     Change::Added(entry) => push(path, entry),
-                    Change::Changed { before, after, .. } if before.digest() != after.digest() => push(path, after),
+                    Change::Changed { before, after, .. } if differs(&before, &after) => push(path, after),
                     _ => Ok(()),
                 };
                 if pushed.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
@@ -93,25 +123,29 @@ impl Index {
     }
 
     /// The contents that the versions have at a path.
-    pub(super) fn needed_at(&self, path: &RelativePath) -> Result<Vec<Digest>, TransferError> {
+    pub(super) fn needed_at(&self, path: &RelativePath) -> Result<Needed, TransferError> {
         self.tables.with("look up kept files", |connection| {
-            let mut statement = connection.prepare_cached("SELECT digest FROM needed WHERE path = ?1")?;
-            statement.query_map([path.as_str()], |row| row.get(0).map(Digest::from_bytes))?.collect()
+            let mut statement = connection.prepare_cached("SELECT digest, is_digest FROM needed WHERE path = ?1")?;
+            let (mut rows, mut needed) = (statement.query([path.as_str()])?, Needed::default());
+            while let Some(row) = rows.next()? {
+                needed.add(Digest::from_bytes(row.get(0)?), row.get(1)?);
+            }
+            Ok(needed)
         })
     }
 
     /// [`Self::needed_at`] for versions that have not been added, from their manifests.
-    pub(super) fn look_up(&self, roots: &[Root], path: &RelativePath) -> Result<Vec<Digest>, TransferError> {
-        let mut digests = Vec::new();
+    pub(super) fn look_up(&self, roots: &[Root], path: &RelativePath) -> Result<Needed, TransferError> {
+        let mut needed = Needed::default();
         for root in roots {
             let found = lookup(*root, path, &self.blocks.getter());
-            if let Some(Item::File(File { size: 1.., digest, .. })) =
+            if let Some(Item::File(file @ File { size: 1.., .. })) =
                 found.map_err(|source| TransferError::Manifest { op: "read a kept version", source })?
             {
-                digests.extend(digest);
+                needed.add(Wanted::at(path, file).key, file.digest.is_some());
             }
         }
-        Ok(digests)
+        Ok(needed)
     }
 
     /// Whether any version has these contents anywhere. The first call sorts all digests.

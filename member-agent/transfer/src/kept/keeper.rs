@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use fluvial_base::manifest::{Digest, RelativePath, Root};
+use fluvial_base::manifest::{Digest, Entry, File, RelativePath, Root};
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, MutexGuard, OnceCell};
 
-use super::area::{Area, Method, file_at, name_of};
+use super::area::{Area, Method, Wanted, file_at};
 use super::index::Index;
 use crate::backend::StorageBackend;
 use crate::backend::local::blocking;
@@ -27,7 +27,7 @@ const MAX_LOOKUPS: usize = 1000;
 pub struct Keep {
     /// Where their files are set aside.
     pub area: Location,
-    /// Manifests with digests, oldest first. Their blocks are in the block store.
+    /// Their manifests, oldest first. Their blocks are in the block store.
     pub roots: Vec<Root>,
 }
 
@@ -98,30 +98,44 @@ impl Keeper {
             self.index_versions().await?;
             self.index.needed_at(path)?
         };
-        needed.retain(|digest| Some(*digest) != replacement);
-        if needed.is_empty() {
+        needed.digests.retain(|digest| Some(*digest) != replacement);
+        if needed.digests.is_empty() && needed.others.is_empty() {
             return Ok(());
         }
         let Some(found) = file_at(copy, path).await? else { return Ok(()) };
-        let digest = match recorded.filter(|done| done.target_tag == found.tag).and_then(|done| done.entry.digest()) {
+        let entry = recorded.filter(|done| done.target_tag == found.tag).map_or(found.entry.clone(), |done| done.entry);
+        let Entry::File(file) = entry else { return Ok(()) };
+        let undigested = Wanted::at(path, File { digest: None, ..file });
+        if needed.others.contains(&undigested.key) {
+            let _lock = self.lock(undigested.key).await;
+            // The copy may have other contents of that size and time by now, which must not replace the earlier ones.
+            let stored = file_at(&*self.area.backend, &undigested.name()).await?;
+            if stored.is_none_or(|stored| stored.entry.totals().bytes != file.size) {
+                self.area.store(copy, &found, undigested, Method::Copy).await?;
+            }
+        }
+        if needed.digests.is_empty() {
+            return Ok(());
+        }
+        let digest = match file.digest {
             Some(digest) => digest,
             None => self.area.digest(copy, &found).await?,
         };
         let _lock = self.lock(digest).await;
-        if needed.contains(&digest) && !self.index.is_stored(digest)? {
-            self.area.store(copy, &found, digest, method).await?;
+        if needed.digests.contains(&digest) && !self.index.is_stored(digest)? {
+            self.area.store(copy, &found, Wanted::at(path, File { digest: Some(digest), ..file }), method).await?;
             self.index.set_stored(digest)?;
         }
         Ok(())
     }
 
-    /// Whether the area has these contents, by reading them once. The caller holds the digest's lock.
-    pub(super) async fn has_verified(&self, digest: Digest) -> Result<bool, TransferError> {
-        if !self.index.is_stored(digest)? {
-            if self.area.verified(&*self.area.backend, &name_of(digest), digest).await?.is_none() {
+    /// Whether the area has a file, by reading it once. The caller holds the lock of its key.
+    pub(super) async fn has_verified(&self, wanted: Wanted) -> Result<bool, TransferError> {
+        if !self.index.is_stored(wanted.key)? {
+            if self.area.verified(&*self.area.backend, &wanted.name(), &wanted.file).await?.is_none() {
                 return Ok(false);
             }
-            self.index.set_stored(digest)?;
+            self.index.set_stored(wanted.key)?;
         }
         Ok(true)
     }
@@ -131,14 +145,14 @@ impl Keeper {
         &self,
         root: Root,
         base: Root,
-        has: impl Fn(Listed, Digest) -> BoxFuture<'a, Result<bool, TransferError>>,
+        has: impl Fn(Listed, Wanted) -> BoxFuture<'a, Result<bool, TransferError>>,
     ) -> Result<Option<String>, TransferError> {
         let index = self.index.clone();
         let differences = blocking(move || index.differences(root, base)).await?;
         let mut page = differences.page(None)?;
         while let Some(last) = page.last() {
-            let ask = |row: &Listed| match row.entry.digest() {
-                Some(digest) => has(row.clone(), digest),
+            let ask = |row: &Listed| match Wanted::of(row) {
+                Some(wanted) => has(row.clone(), wanted),
                 None => std::future::ready(Ok(false)).boxed(),
             };
             let questions: Vec<_> = page.iter().map(ask).collect();
@@ -160,13 +174,13 @@ impl Keeper {
         reads: bool,
     ) -> Result<Inventory, TransferError> {
         let stored = &self.list().await?;
-        let has = |row: Listed, digest| {
+        let has = |row: Listed, wanted: Wanted| {
             async move {
-                let _lock = self.lock(digest).await;
-                let is_listed = stored.get(&name_of(digest))?.is_some_and(|there| there.size() == row.size());
+                let _lock = self.lock(wanted.key).await;
+                let is_listed = stored.get(&wanted.name())?.is_some_and(|there| there.size() == row.size());
                 // The manifest of an incomplete pass leaves out files that the copy may still have.
-                Ok((is_listed && (!reads || self.has_verified(digest).await?))
-                    || self.area.verified(copy, &row.path, digest).await?.is_some())
+                Ok((is_listed && (!reads || self.has_verified(wanted).await?))
+                    || self.area.verified(copy, &row.path, &wanted.file).await?.is_some())
             }
             .boxed()
         };

@@ -1,10 +1,10 @@
 //! Work on an area between passes: removes what no version needs, and takes over versions from other copies.
 
-use fluvial_base::manifest::{Digest, RelativePath, Root};
+use fluvial_base::manifest::{RelativePath, Root};
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 
-use super::area::{Method, name_of};
+use super::area::{Method, Wanted, name_of};
 use super::keeper::{CONCURRENT_FILES, Inventory, Keep, Keeper};
 use super::reader::KeptVersion;
 use crate::backend::local::blocking;
@@ -35,7 +35,7 @@ pub fn maintain<'a>(
         collect_garbage(keeper).await?;
         let mut versions = Vec::new();
         for from in imports {
-            let has = |row: Listed, digest| import(keeper, from, row.path, digest).boxed();
+            let has = |row: Listed, wanted| import(keeper, from, row.path, wanted).boxed();
             versions.push((from.root, keeper.first_missing(from.root, base, has).await?));
         }
         Ok(Inventory { bytes: keeper.list().await?.sums()?.bytes, versions })
@@ -71,17 +71,17 @@ async fn import(
     keeper: &Keeper,
     from: &KeptVersion,
     path: RelativePath,
-    digest: Digest,
+    wanted: Wanted,
 ) -> Result<bool, TransferError> {
-    let _lock = keeper.lock(digest).await;
-    if keeper.has_verified(digest).await? {
+    let _lock = keeper.lock(wanted.key).await;
+    if keeper.has_verified(wanted).await? {
         return Ok(true);
     }
-    let (origin, found) = match keeper.area.verified(&*from.area, &name_of(digest), digest).await? {
-        None => (&from.copy, keeper.area.verified(&*from.copy, &path, digest).await?),
+    let (origin, found) = match keeper.area.verified(&*from.area, &wanted.name(), &wanted.file).await? {
+        None => (&from.copy, keeper.area.verified(&*from.copy, &path, &wanted.file).await?),
         found => (&from.area, found),
     };
     let Some(found) = found else { return Ok(false) };
-    keeper.area.store(&**origin, &found, digest, Method::Copy).await?;
-    keeper.index.set_stored(digest).map(|()| true)
+    keeper.area.store(&**origin, &found, wanted, Method::Copy).await?;
+    keeper.index.set_stored(wanted.key).map(|()| true)
 }

@@ -2,8 +2,9 @@
 //!
 //! A pass may run meanwhile. It sets a file aside before replacing it, so a reader notes the tag at the copy first, then looks
 //! in the area, and reads the copy only under that tag. Against other writers, a file that is read in one piece is checked by
-//! its digest, and so is any file of the copy that has another time than in the version.
+//! its digest, and so is any file of the copy that has another time than in the version. A file without a digest must have its time.
 
+use std::any::Any;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -13,11 +14,11 @@ use fluvial_base::manifest::{BlockHash, Digest, Entry, File, ReadError, Relative
 use quick_cache::sync::Cache;
 use tokio::sync::{Mutex, mpsc};
 
-use super::area::{file_at, is_gone, name_of};
+use super::area::{Wanted, file_at, is_gone, name_of};
 use crate::backend::local::blocking;
 use crate::backend::readonly::Source;
 use crate::backend::{Attributes, Detail, Found, Reader, Tag};
-use crate::{BlockStore, TransferError};
+use crate::{BlockStore, TransferError, digest};
 
 /// Files whose entries and places are remembered.
 const KNOWN_FILES: usize = 1024;
@@ -52,9 +53,9 @@ pub struct KeptVersion {
     hashers: Cache<(RelativePath, Tag), Arc<Mutex<blake3::Hasher>>>,
 }
 
-/// The tag is the digest, which stays the same when the file moves into the area.
+/// The tag is the file's key, which stays the same when it moves into the area.
 fn listed(path: RelativePath, entry: &Entry) -> Found {
-    let tag = Tag(entry.digest().map(|digest| digest.to_string()).unwrap_or_default());
+    let tag = Tag(if let Entry::File(file) = entry { Wanted::at(&path, *file).key.to_string() } else { String::new() });
     Found { path, entry: entry.without_digest(), tag }
 }
 
@@ -71,7 +72,7 @@ async fn if_equal(data: Bytes, digest: Digest) -> Result<Option<Bytes>, Transfer
 }
 
 impl KeptVersion {
-    /// Opens a version whose manifest has digests. Makes no request.
+    /// Opens a version. Makes no request.
     pub fn new(
         root: Root,
         copy: Arc<dyn Reader>,
@@ -97,6 +98,15 @@ impl KeptVersion {
     #[must_use]
     pub fn of_damaged_copy(self, is_damaged: bool) -> Self {
         Self { is_damaged, ..self }
+    }
+
+    /// The version behind a backend, if it is one.
+    pub(crate) fn behind(backend: &dyn Reader) -> Option<&Self> {
+        backend.as_any()?.downcast_ref()
+    }
+
+    pub(crate) fn copy(&self) -> &dyn Reader {
+        &*self.copy
     }
 
     fn missing(&self, path: &RelativePath) -> TransferError {
@@ -129,29 +139,36 @@ impl KeptVersion {
         self.entries.get_or_insert_async(path, look_up).await
     }
 
-    async fn file(&self, path: &RelativePath) -> Result<(File, Digest), TransferError> {
+    async fn file(&self, path: &RelativePath) -> Result<File, TransferError> {
         match self.entry(path).await? {
-            Entry::File(file @ File { digest: Some(digest), .. }) => Ok((file, digest)),
+            Entry::File(file) => Ok(file),
             _ => Err(self.missing(path)),
         }
     }
 
-    async fn locate(&self, path: &RelativePath) -> Result<Place, TransferError> {
-        let (file, digest) = self.file(path).await?;
+    pub(crate) async fn locate(&self, path: &RelativePath) -> Result<Place, TransferError> {
+        let file = self.file(path).await?;
         let fits = |found: &Found| found.entry.totals().bytes == file.size;
         let in_copy = file_at(&*self.copy, path).await;
-        if let Some(found) = file_at(&*self.area, &name_of(digest)).await?.filter(fits)
-            && (!self.is_damaged || self.digest_of(&*self.area, &found).await? == digest)
+        if let Some(found) = file_at(&*self.area, &Wanted::at(path, file).name()).await?.filter(fits)
+            && (!self.is_damaged || self.has_contents(&*self.area, &found, &file).await?)
         {
             return Ok((self.area.clone(), found));
         }
         let found = in_copy?.filter(fits).ok_or_else(|| self.lost(path))?;
         let stored_time = self.copy.capabilities().stored_time(file.mtime_ns);
         let has_time = matches!(found.entry, Entry::File(there) if there.mtime_ns == stored_time);
-        if (has_time && !self.is_damaged) || self.digest_of(&*self.copy, &found).await? == digest {
+        if (has_time && !self.is_damaged) || self.has_contents(&*self.copy, &found, &file).await? {
             return Ok((self.copy.clone(), found));
         }
         Err(self.lost(path))
+    }
+
+    async fn has_contents(&self, place: &dyn Reader, found: &Found, file: &File) -> Result<bool, TransferError> {
+        match file.digest {
+            Some(digest) => Ok(self.digest_of(place, found).await? == digest),
+            None => Box::pin(digest::has_contents(place, &found.path, &found.tag, file)).await,
+        }
     }
 
     async fn digest_of(&self, place: &dyn Reader, Found { path, tag, entry }: &Found) -> Result<Digest, TransferError> {
@@ -211,6 +228,10 @@ impl Source for KeptVersion {
         &self.name
     }
 
+    fn as_any(&self) -> Option<&dyn Any> {
+        Some(self)
+    }
+
     /// Either the copy or the area may rightly be absent.
     async fn probe(&self) -> Result<(), TransferError> {
         match self.copy.probe(crate::Access::Read).await {
@@ -251,9 +272,9 @@ impl Source for KeptVersion {
 
     /// Manifests have none, so these are the attributes of the object that has the contents.
     async fn attributes(&self, path: &RelativePath) -> Result<Attributes, TransferError> {
-        let Some(digest) = self.entry(path).await?.digest() else { return Ok(Attributes::default()) };
+        let Entry::File(file) = self.entry(path).await? else { return Ok(Attributes::default()) };
         let in_copy = self.copy.attributes(path).await;
-        match (self.area.attributes(&name_of(digest)).await, in_copy) {
+        match (self.area.attributes(&Wanted::at(path, file).name()).await, in_copy) {
             (Err(TransferError::NotFound { .. }), Err(TransferError::NotFound { .. })) => Ok(Attributes::default()),
             (Err(TransferError::NotFound { .. }), found) | (found, _) => found,
         }
@@ -266,10 +287,15 @@ impl Source for KeptVersion {
         offset: u64,
         length: u64,
     ) -> Result<Bytes, TransferError> {
-        let (file, digest) = self.file(path).await?;
+        let file = self.file(path).await?;
         match length.min(file.size.saturating_sub(offset)) {
             0 => Ok(Bytes::new()),
-            length if length == file.size => self.read_whole(path, length, digest).await,
+            length
+                if length == file.size
+                    && let Some(digest) = file.digest =>
+            {
+                self.read_whole(path, length, digest).await
+            }
             length => self.read_range(path, offset, length).await,
         }
     }

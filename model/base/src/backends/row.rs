@@ -35,6 +35,8 @@ pub struct Store {
     pub has_recent_classes: bool,
     /// Whether a restore moves an object out of the archive, in place of making a temporary copy.
     pub restores_in_place: bool,
+    /// Whether it has checksums of whole objects, which can prove a copy that it makes by itself.
+    pub proves_copies: bool,
 }
 
 /// The server of a location without the option `endpoint`.

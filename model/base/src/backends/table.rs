@@ -125,6 +125,7 @@ pub const S3: Backend = Backend {
         finds_uploads: true,
         has_recent_classes: false,
         restores_in_place: false,
+        proves_copies: true,
     }),
 };
 
@@ -143,6 +144,7 @@ pub const COS: Backend = Backend {
         finds_uploads: true,
         has_recent_classes: false,
         restores_in_place: false,
+        proves_copies: true,
     }),
     ..S3
 };
@@ -159,6 +161,7 @@ pub const OBS: Backend = Backend {
         finds_uploads: true,
         has_recent_classes: false,
         restores_in_place: false,
+        proves_copies: true,
     }),
     ..COS
 };
@@ -194,6 +197,7 @@ pub const OSS: Backend = Backend {
         finds_uploads: true,
         has_recent_classes: true,
         restores_in_place: false,
+        proves_copies: true,
     }),
 };
 
@@ -228,6 +232,7 @@ pub const GS: Backend = Backend {
         finds_uploads: true,
         has_recent_classes: true,
         restores_in_place: false,
+        proves_copies: true,
     }),
 };
 
@@ -266,6 +271,7 @@ pub const AZBLOB: Backend = Backend {
         finds_uploads: false,
         has_recent_classes: true,
         restores_in_place: true,
+        proves_copies: false,
     }),
 };
 

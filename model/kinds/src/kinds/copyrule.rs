@@ -59,6 +59,9 @@ pub struct CopyRuleSpec {
     /// How long the copies keep earlier versions, thinned to about ten restore points. Defaults to `7d`; `0` keeps none.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "text_or_number")]
     pub keep: Option<String>,
+    /// Have a store copy the objects that its own checksums can prove, where it has both ends. They get no digests.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub server_side: bool,
 }
 
 /// YAML makes a number of `keep: 0`.

@@ -95,7 +95,7 @@ impl MigrateVerify {
 /// Fluid's fields, plus `to.storage`, `to.storages`, `to.externalStorage.options`, `mode`, `verify`, `maxCost`, `dryRun`, `pause`,
 /// `cancel`, `priority`, `trigger`, `maxDelete`, `follow`, `repair`, `undo`, `deadlineSeconds`,
 /// `allowEmpty`, `allowStale`, `keepForeign`, `deleteBefore`, `allowLeftOut`, `oldSource`, `readSource`, `sourceLost`, `maxReplace`,
-/// `deleteForeign`, `relocateTables`, `restoreArchived`, `storageClass`.
+/// `deleteForeign`, `relocateTables`, `restoreArchived`, `storageClass`, `serverSide`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 #[schemars(extend("required" = ["from", "to"]))]
@@ -134,6 +134,9 @@ pub struct DataMigrateSpec {
     /// With mode `sync` or `cutover`: remove the files that Fluvial did not write from the copy's tables and marked directories.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub delete_foreign: bool,
+    /// With mode `sync` or `cutover`: have the store copy the objects that its own checksums can prove. They get no digests.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub server_side: bool,
     /// With mode `sync`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub follow: Option<Follow>,
@@ -474,6 +477,7 @@ impl DataMigrate {
             ("keepForeign", spec.keep_foreign),
             ("deleteBefore", spec.delete_before),
             ("deleteForeign", spec.delete_foreign),
+            ("serverSide", spec.server_side),
         ] {
             if is_set && !matches!(spec.mode, MigrateMode::Sync | MigrateMode::Cutover) {
                 errors.push(&at.key(field), "needs mode sync or cutover");
@@ -660,7 +664,7 @@ impl Resource for DataMigrate {
                 DataMigrateSpec, old, self, errors;
                 fixed: from, to, mode, verify, repair, allow_stale, keep_foreign, delete_foreign, undo, source_lost, allow_left_out,
                     old_source, read_source, version, take_over, dry_run, run_after, relocate_tables, restore_archived,
-                    storage_class;
+                    storage_class, server_side;
                 editable: max_cost, max_delete, max_replace, allow_empty, delete_before, follow, deadline_seconds,
                     pause, parallelism, priority, ttl_seconds_after_finished, block, image, image_tag,
                     image_pull_policy, runtime_type, options, schedule, trigger, parallel_options, pod_metadata,

@@ -21,6 +21,7 @@ class RuleOptions(TypedDict, total=False):
         verify_every: How often each copy is read, compared and repaired. Default: `7d`.
         interval: The pause between two listings of a source. Default: from 10 s to 10 min, by how often it changes.
         keep: How long earlier versions are kept as restore points. Default: `7d`; `0` keeps none.
+        server_side: Have a store copy what its own checksums can prove. Those files get no digests.
 
     """
 
@@ -30,6 +31,7 @@ class RuleOptions(TypedDict, total=False):
     verify_every: str | None
     interval: str | None
     keep: str | Literal[0] | None
+    server_side: bool
 
 
 def rule_spec(datasets: Choice, copies: int, options: RuleOptions) -> Json:
@@ -48,6 +50,7 @@ def rule_spec(datasets: Choice, copies: int, options: RuleOptions) -> Json:
         verifyEvery=options.get("verify_every"),
         interval=options.get("interval"),
         keep=None if (keep := options.get("keep")) is None else str(keep),
+        serverSide=options.get("server_side") or None,
     )
 
 

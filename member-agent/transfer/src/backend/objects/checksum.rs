@@ -111,6 +111,12 @@ impl Receipt {
     }
 }
 
+/// The ETag that S3 gives an object whose parts have these MD5s.
+pub(super) fn etag_of_parts(sums: &[impl AsRef<[u8]>]) -> String {
+    let whole = sums.iter().fold(Md5::new(), |md5, sum| md5.chain_update(sum));
+    format!("{}-{}", hex::encode(whole.finalize()), sums.len())
+}
+
 /// The CRC of the object that these parts make, if each has one.
 pub(super) fn combined(crc: Option<Crc>, parts: &[Receipt]) -> Option<u64> {
     let crc = crc?;

@@ -35,6 +35,8 @@ pub(super) struct Object {
     /// Whether its storage class has a fee for reading. Only listings say so.
     pub(super) has_retrieval_fee: bool,
     pub(super) has_tags: bool,
+    /// It is encrypted with a key of KMS or of the customer, so its ETag is no MD5 of its contents.
+    pub(super) has_opaque_etag: bool,
     /// Whether a listing has given Fluvial's own metadata, or shown that there is none.
     pub(super) is_described: bool,
     /// Fluvial's own metadata.

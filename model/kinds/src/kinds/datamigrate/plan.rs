@@ -47,6 +47,9 @@ pub struct MigratePlan {
     /// In a dry run from a whole bucket: what it has that is not copied.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub stays_behind: Vec<String>,
+    /// For a sync: how many bytes the store copies by itself and how many go through the agent, or that `serverSide` would apply.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub server_side: String,
     /// Why this route, and why not the others.
     pub reasons: Vec<String>,
 }

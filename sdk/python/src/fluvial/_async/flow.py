@@ -86,6 +86,7 @@ class AsyncSteps(ABC):
         keep_foreign: bool = False,
         delete_before: bool = False,
         delete_foreign: bool = False,
+        server_side: bool = False,
         take_over: bool = False,
         verify: Literal["checksum", "read-back"] = "checksum",
         parallelism: int | None = None,
@@ -108,6 +109,7 @@ class AsyncSteps(ABC):
             keep_foreign: Stop rather than replace or take over a file that Fluvial did not write.
             delete_before: Remove the files that have left the source before copying, to make room.
             delete_foreign: Remove the files that Fluvial did not write from the copy's tables and marked directories.
+            server_side: Have the store copy what its own checksums can prove. Those files get no digests.
             take_over: Overwrite a copy that another fleet has claimed, or that a restored hub has lost track of.
             verify: Trust the store's checksums and the earlier passes, or read every byte back.
             parallelism: A fixed number of streams. Default: as many as the line and the stores take.
@@ -129,7 +131,7 @@ class AsyncSteps(ABC):
             deleteBefore=delete_before,
             deleteForeign=delete_foreign,
         )
-        spec |= _enabled(takeOver=take_over)
+        spec |= _enabled(takeOver=take_over, serverSide=server_side)
         if follow:
             spec["follow"] = compact(intervalSeconds=interval)
         return self._migration("sync", spec | _classes(storage_class, restore_archived), options)
@@ -169,6 +171,7 @@ class AsyncSteps(ABC):
         keep_foreign: bool = False,
         delete_before: bool = False,
         delete_foreign: bool = False,
+        server_side: bool = False,
         undo: bool = False,
         source_lost: bool = False,
         read_source: bool = False,
@@ -192,6 +195,7 @@ class AsyncSteps(ABC):
             keep_foreign: As for `sync`.
             delete_before: As for `sync`.
             delete_foreign: As for `sync`.
+            server_side: As for `sync`.
             undo: Read from the original sources again, unless they are gone or lack more than `max_delete` files.
             source_lost: The source is gone: verify a copy and make it the source as it is. Without `to`, that is
                 the copy with the latest version.
@@ -212,7 +216,8 @@ class AsyncSteps(ABC):
         )
         spec |= _enabled(readSource=read_source, allowLeftOut=allow_left_out, sourceLost=source_lost)
         spec |= compact(verify=verify, parallelism=parallelism, maxCost=max_cost)
-        spec |= _enabled(relocateTables=relocate_tables) | _classes(storage_class, restore_archived)
+        spec |= _enabled(relocateTables=relocate_tables, serverSide=server_side)
+        spec |= _classes(storage_class, restore_archived)
         return self._migration("cutover", {"to": _in_storage(to, path), "undo": undo, **spec}, options)
 
     def _migration(self, name: str, spec: dict[str, Any], options: StepOptions) -> AsyncFlow:

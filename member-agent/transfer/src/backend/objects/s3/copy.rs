@@ -11,7 +11,7 @@ use crate::TransferError;
 use crate::backend::attributes::Attributes;
 use crate::backend::exchange::Reply;
 use crate::backend::http::COMPLETE_LIMIT;
-use crate::backend::objects::checksum::Receipt;
+use crate::backend::objects::checksum::{Receipt, etag_of_parts};
 use crate::backend::objects::client::{Client, Request, encoded_path};
 use crate::backend::objects::errors::may_refuse_crc;
 use crate::backend::objects::multipart;
@@ -20,6 +20,8 @@ use crate::backend::types::if_present;
 
 /// Parts of one object that the store copies at a time.
 const CONCURRENT_PARTS: usize = 8;
+/// The same for small parts, which wait for round trips.
+const MOST_CONCURRENT_PARTS: u64 = 32;
 /// The size of a copied part, unless the object needs larger ones or has too few.
 const PART_BYTES: u64 = 256 << 20;
 
@@ -108,20 +110,50 @@ impl Copying<'_> {
     }
 
     async fn in_parts(&self, attributes: &Attributes, with_crc: bool) -> Result<Reply, TransferError> {
+        let (size, limits) = (self.source.size, self.client.dialect.parts);
+        let step = (size / CONCURRENT_PARTS as u64).clamp(limits.smallest, PART_BYTES).max(size.div_ceil(limits.most));
+        let copied = self.upload(attributes, with_crc, (step, CONCURRENT_PARTS), |_| true).await?;
+        copied.ok_or_else(|| self.client.lost_upload(self.key))
+    }
+
+    /// Copies in one request, and returns what the response says of the copy.
+    pub async fn at_once(&self, attributes: &Attributes) -> Result<Created, TransferError> {
+        Ok(created(self.client, &self.whole(Some(attributes)).await?))
+    }
+
+    /// Copies in parts of the size in which the source was uploaded. Nothing is replaced unless their MD5s make its ETag.
+    pub async fn in_same_parts(&self, attributes: &Attributes, size: u64) -> Result<Option<Created>, TransferError> {
+        let makes_etag = |parts: &[Receipt]| {
+            let sums: Option<Vec<_>> = parts.iter().map(|part| hex::decode(part.name.trim_matches('"')).ok()).collect();
+            sums.is_some_and(|sums| etag_of_parts(&sums) == self.source.version)
+        };
+        let at_once = (PART_BYTES / size).clamp(CONCURRENT_PARTS as u64, MOST_CONCURRENT_PARTS) as usize;
+        Ok(self.upload(attributes, false, (size, at_once), makes_etag).await?.map(|reply| created(self.client, &reply)))
+    }
+
+    /// Copies parts of `step` bytes into an upload, and completes it if `are_right` accepts them.
+    async fn upload(
+        &self,
+        attributes: &Attributes,
+        with_crc: bool,
+        (step, at_once): (u64, usize),
+        are_right: impl Fn(&[Receipt]) -> bool,
+    ) -> Result<Option<Reply>, TransferError> {
         let id = multipart::begin(self.client, self.key, attributes, with_crc).await?;
         let mut upload = Upload { client: self.client.clone(), key: self.key.to_owned(), id: Some(id.clone()) };
-        let copied = self.fill(&id).await;
-        if copied.is_ok() || multipart::abort(self.client, self.key, &id).await.is_ok() {
+        let copied = match self.copy_parts(&id, step, at_once).await {
+            Ok(parts) if are_right(&parts) => multipart::complete(self.client, self.key, &id, &parts).await.map(Some),
+            other => other.map(|_| None),
+        };
+        if matches!(copied, Ok(Some(_))) || multipart::abort(self.client, self.key, &id).await.is_ok() {
             upload.id = None;
         }
         // The store has dropped either the upload or the source. The next attempt finds out which.
         if_present(copied)?.ok_or_else(|| self.client.lost_upload(self.key))
     }
 
-    /// Copies every part of an upload, and completes it.
-    async fn fill(&self, upload: &str) -> Result<Reply, TransferError> {
-        let (client, size, limits) = (self.client, self.source.size, self.client.dialect.parts);
-        let step = (size / CONCURRENT_PARTS as u64).clamp(limits.smallest, PART_BYTES).max(size.div_ceil(limits.most));
+    async fn copy_parts(&self, upload: &str, step: u64, at_once: usize) -> Result<Vec<Receipt>, TransferError> {
+        let (client, size) = (self.client, self.source.size);
         let copies = stream::iter(0..size.div_ceil(step)).map(|number| async move {
             let (start, end) = (number * step, size.min((number + 1) * step));
             let request = self.sourced(multipart::part(client, self.key, upload, number), end - start);
@@ -131,7 +163,6 @@ impl Copying<'_> {
             let sum = crc.map(|crc| (crc, end - start));
             Ok::<_, TransferError>(Receipt { name: format!("\"{version}\""), sum, is_confirmed: false })
         });
-        let parts: Vec<_> = copies.buffered(CONCURRENT_PARTS).try_collect().await?;
-        multipart::complete(client, self.key, upload, &parts).await
+        copies.buffered(at_once).try_collect().await
     }
 }

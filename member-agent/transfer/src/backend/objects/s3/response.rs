@@ -26,6 +26,8 @@ pub(super) fn object(client: &Client, key: &str, reply: &Reply) -> Object {
     Object {
         crc: crc_of(client, reply),
         has_tags: header("tagging-count").is_some_and(|count| count != "0"),
+        has_opaque_etag: header("server-side-encryption").is_some_and(|kind| kind.contains("kms"))
+            || header("server-side-encryption-customer-algorithm").is_some(),
         archive: archive.filter(|_| !is_restored),
         is_restoring: restore.is_some() && !is_restored,
         ..object

@@ -1,0 +1,165 @@
+//! Copies that the store makes and proves, and the check of an object against the store's own checksum.
+//!
+//! The proof is a checksum of the whole object that is the same for the source and the copy: a CRC, or on S3 an ETag that is an MD5.
+//! The ETag of an object that was uploaded in parts depends on their size, so its copy is made in the same parts. Azure has no
+//! such checksum.
+
+use std::sync::atomic::Ordering;
+
+use crc_fast::Digest as CrcDigest;
+use fluvial_base::manifest::{File, RelativePath};
+use http::Method;
+use md5::{Digest as _, Md5};
+
+use super::Objects;
+use super::checksum::etag_of_parts;
+use super::s3::copy::Copying;
+use super::types::{Created, Object, tag};
+use crate::TransferError;
+use crate::backend::Reader as _;
+use crate::backend::attributes::Attributes;
+use crate::backend::local::blocking;
+use crate::backend::types::{Tag, if_possible, is_md5_tag};
+
+/// After this many copies in a row that the store has refused or not proven, no more are tried.
+const MAX_FAILURES: u32 = 16;
+/// How much of an object a check reads at a time.
+const STEP: u64 = 4 << 20;
+
+/// The checksum that a store keeps of a whole object.
+#[derive(Clone, Copy)]
+enum Checksum {
+    Crc(u64),
+    /// The ETag.
+    Md5,
+    /// The ETag of an upload whose parts had this size.
+    Md5OfParts(u64),
+}
+
+/// One version of an object, of which the store can prove a copy.
+pub(crate) struct Provable {
+    object: Object,
+    checksum: Checksum,
+    pub(crate) attributes: Attributes,
+}
+
+impl Provable {
+    pub(crate) fn file(&self) -> File {
+        self.object.file()
+    }
+
+    fn is_proven_by(&self, copy: &Created) -> bool {
+        match (self.object.crc.zip(copy.crc), self.checksum) {
+            (Some((source, copy)), _) => source == copy,
+            (None, Checksum::Crc(_)) => false,
+            (None, Checksum::Md5 | Checksum::Md5OfParts(_)) => self.object.version == copy.version,
+        }
+    }
+}
+
+impl Objects {
+    /// Whether the store is expected to prove its copies from `from`. This makes no request.
+    pub(crate) fn proves_copies_from(&self, from: &Self) -> bool {
+        self.dialect.store.proves_copies
+            && self.reaches(from)
+            && self.failed_copies.load(Ordering::Relaxed) < MAX_FAILURES
+    }
+
+    /// The version `listed` of a file, with its checksum; `None` if the store has none, or has another version by now.
+    pub(crate) async fn provable(&self, path: &RelativePath, listed: &Tag) -> Result<Option<Provable>, TransferError> {
+        let key = self.key_to_read(path).await?;
+        let (object, part_size) = tokio::join!(self.service.stat_with_crc(&key), self.part_size(&key, listed));
+        let is_readable = |it: &Object| it.is_file() && it.archive.is_none() && it.tag() == *listed;
+        let Some(object) = if_possible(object)?.filter(is_readable) else { return Ok(None) };
+        let has_md5 = self.dialect.negotiates_crc && is_md5_tag(listed) && !object.has_opaque_etag;
+        let checksum = match (part_size?, object.crc) {
+            _ if has_md5 && !object.version.contains('-') => Checksum::Md5,
+            (Some(size), _) if has_md5 => Checksum::Md5OfParts(size),
+            (_, Some(crc)) => Checksum::Crc(crc),
+            _ => return Ok(None),
+        };
+        Ok(Some(Provable { attributes: self.client.attributes_of(&object).await?, object, checksum }))
+    }
+
+    /// The size of the parts in which an object of S3 was uploaded, if that of the first fits their number.
+    async fn part_size(&self, key: &str, listed: &Tag) -> Result<Option<u64>, TransferError> {
+        let Some((version, size)) = listed.version_and_size().filter(|_| self.dialect.negotiates_crc) else {
+            return Ok(None);
+        };
+        let Some(count) = version.split_once('-').and_then(|(_, count)| count.parse::<u64>().ok()) else {
+            return Ok(None);
+        };
+        let request = self.client.request("stat", Method::HEAD, key).encrypted().query("partNumber", "1");
+        let first = if_possible(request.send().await)?;
+        let length = first.and_then(|reply| reply.header("content-length")?.parse::<u64>().ok());
+        Ok(length.filter(|length| *length > 0 && size.div_ceil(*length) == count))
+    }
+
+    /// Has the store copy an object of `from` to `to`, with the mode and time of `file`. Returns the tag of the copy if it is proven.
+    /// Otherwise `to` may have been replaced with an unproven one.
+    pub(crate) async fn copy_proven(
+        &self,
+        (from, source): (&Self, &Provable),
+        to: &RelativePath,
+        file: &File,
+    ) -> Result<Option<Tag>, TransferError> {
+        let (key, stored) = (&self.new_key(to)?, &self.client.stored(file, &source.attributes));
+        let copying = Copying { client: &self.client, from: &from.client, source: &source.object, key };
+        let is_small = self.dialect.s3_api.as_ref().is_some_and(|api| source.object.size <= api.max_copy_bytes);
+        let copied = match source.checksum {
+            Checksum::Md5OfParts(size) => Box::pin(copying.in_same_parts(stored, size)).await,
+            _ if is_small => Box::pin(copying.at_once(stored)).await.map(Some),
+            _ => self.service.copy(&from.client, &source.object, key, stored).await,
+        };
+        let mut copy = match copied {
+            Err(error) if error.lost_part() => None,
+            copied => if_possible(copied)?.flatten(),
+        };
+        // Stores differ in what their response says of a copy.
+        if copy.as_ref().is_some_and(|copy| copy.version.is_empty() || !source.is_proven_by(copy)) {
+            let found = if_possible(self.service.stat_with_crc(key).await)?.filter(|it| it.size == source.object.size);
+            copy =
+                found.map(|Object { version, crc, .. }| Created { version, crc }).filter(|it| source.is_proven_by(it));
+        }
+        if copy.is_some() {
+            self.failed_copies.store(0, Ordering::Relaxed);
+        } else if self.failed_copies.fetch_add(1, Ordering::Relaxed) + 1 == MAX_FAILURES {
+            tracing::info!(
+                backend = self.name(),
+                "the store does not make or prove copies, so the rest is transferred"
+            );
+        }
+        Ok(copy.map(|copy| tag(&copy.version, source.object.size)))
+    }
+
+    /// Reads the version `listed` of a file, and returns whether it has the store's checksum; `None`, without reading, if there is none.
+    pub(crate) async fn has_own_checksum(
+        &self,
+        path: &RelativePath,
+        listed: &Tag,
+    ) -> Result<Option<bool>, TransferError> {
+        let Some(Provable { object, checksum, .. }) = self.provable(path, listed).await? else { return Ok(None) };
+        let part_size = if let Checksum::Md5OfParts(size) = checksum { size } else { object.size.max(1) };
+        let (mut crc, mut sums) = (self.dialect.crc.map(|crc| Box::new(CrcDigest::new(crc))), Vec::new());
+        for start in (0..object.size.max(1)).step_by(part_size as usize) {
+            let (end, mut md5) = (object.size.min(start + part_size), Md5::new());
+            for offset in (start..end).step_by(STEP as usize) {
+                let data = self.read(path, Some(listed), offset, STEP.min(end - offset)).await?;
+                let add = move || {
+                    match (checksum, &mut crc) {
+                        (Checksum::Crc(_), Some(crc)) => crc.update(&data),
+                        _ => md5.update(&data),
+                    }
+                    Ok((crc, md5))
+                };
+                (crc, md5) = blocking(add).await?;
+            }
+            sums.push(md5.finalize());
+        }
+        Ok(Some(match checksum {
+            Checksum::Crc(expected) => crc.is_some_and(|crc| crc.finalize() == expected),
+            Checksum::Md5 => hex::encode(sums[0]) == object.version,
+            Checksum::Md5OfParts(_) => etag_of_parts(&sums) == object.version,
+        }))
+    }
+}

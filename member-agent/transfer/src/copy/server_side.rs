@@ -1,0 +1,167 @@
+//! With [`CopyJob::server_side`](super::CopyJob::server_side), has the store copy the files of a mirror that it can prove. Nobody
+//! reads those, so they get no digest.
+//!
+//! Invariant: a file without a digest never replaces one with other contents and the same size and time. Nothing would tell the
+//! two versions apart, so such a file is transferred.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use fluvial_base::causes::chain;
+use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
+
+use super::reuse::Candidates;
+use super::shared::{FileError, Shared};
+use crate::TransferError;
+use crate::backend::objects::Objects;
+use crate::backend::uploads::UNRECORDED_COPY;
+use crate::backend::{Detail, Reader, Tag, is_md5_tag};
+use crate::digest::has_contents;
+use crate::flow::{Load, Step};
+use crate::journal::DoneFile;
+use crate::kept::{KeptVersion, Method};
+use crate::listing::{Listed, tag_in};
+
+/// What a copy by the store has meant for the mirror.
+pub(super) enum Copied {
+    New,
+    /// It had these contents already, at this path or at an old one.
+    Known,
+}
+
+impl Shared {
+    /// The target, if its store is expected to copy and prove this file. This makes no request, so plans rely on it.
+    pub(super) fn proving_store(&self, row: &Listed) -> Option<&Objects> {
+        if !self.job.server_side || self.job.mode.rules().is_none() || self.job.rereads() {
+            return None;
+        }
+        let (source, target) = (&*self.sources.get(row.mount)?.backend, Objects::behind(&*self.target)?);
+        let source = KeptVersion::behind(source).map_or(source, KeptVersion::copy);
+        (matches!(row.entry, Entry::File(_)) && target.proves_copies_from(Objects::behind(source)?)).then_some(target)
+    }
+
+    /// The backend, path and tag of the object that has a row's contents.
+    async fn place_of(&self, row: &Listed) -> Result<(Arc<dyn Reader>, RelativePath, Tag), TransferError> {
+        let (backend, path) = self.source(row);
+        match KeptVersion::behind(&**backend) {
+            Some(version) => version.locate(&path).await.map(|(backend, found)| (backend, found.path, found.tag)),
+            None => Ok((backend.clone(), path, row.tag.clone())),
+        }
+    }
+
+    /// Returns `None` if the file is to be transferred.
+    pub(super) async fn copy_in_store(
+        &self,
+        row: &Listed,
+        candidates: &Candidates,
+    ) -> Result<Option<Copied>, FileError> {
+        let Some(target) = self.proving_store(row) else { return Ok(None) };
+        // A transfer that has begun is resumed.
+        if self.journal.upload(&self.job.id, &row.path)?.is_some() {
+            return Ok(None);
+        }
+        let find = async {
+            let (backend, path, tag) = self.place_of(row).await?;
+            let Some(bucket) = Objects::behind(&*backend) else { return Ok(None) };
+            Ok(bucket.provable(&path, &tag).await?.map(|source| (backend.clone(), tag, source)))
+        };
+        let found = self.flow.request(Step::Source, find).await.map_err(|error| self.source_error(error))?;
+        let Some((backend, tag, source)) = found else { return Ok(None) };
+        let (Some(from), Some(file)) = (Objects::behind(&*backend), self.file_to_copy(row, source.file(), candidates))
+        else {
+            return Ok(None);
+        };
+
+        self.set_aside(&row.path, file.digest, Method::Link).await?;
+        let may_use_parts = file.size > self.target.part_limits().smallest;
+        if may_use_parts {
+            self.announce(&row.path, UNRECORDED_COPY)?;
+        }
+        let copied = self.flow.request(Step::Target, target.copy_proven((from, &source), &row.path, &file)).await?;
+        let Some(target_tag) = copied else {
+            // The file may have been replaced, so it is written whatever it was thought to be.
+            let _ = candidates.there_digest.set(None);
+            return Ok(self.journal.forget_upload(&self.job.id, &row.path).map(|()| None)?);
+        };
+        self.meter.copied(file.size);
+        self.meter.server_side.fetch_add(file.size, Ordering::Relaxed);
+        self.done(row, Entry::File(file), target_tag).await?;
+        self.report_dropped(row, &source.attributes).await?;
+        Ok(Some(self.count_copied(row, (&file, &tag), candidates)?))
+    }
+
+    /// What is recorded of a row whose object is `found`; `None` if only its digest can show which contents it has.
+    fn file_to_copy(&self, row: &Listed, found: File, candidates: &Candidates) -> Option<File> {
+        if self.detail(row) == Detail::Full && row.entry.without_digest() != Entry::File(found) {
+            return None;
+        }
+        let mut records = candidates.recorded.iter().chain(&candidates.old_name);
+        let digest =
+            row.entry.digest().or_else(|| records.find(|done| self.has_same_contents(row, None, done))?.entry.digest());
+        let looks_the_same = |done: &DoneFile| matches!(done.entry, Entry::File(old) if (old.size, old.mtime_ns) == (found.size, found.mtime_ns));
+        let is_rewritten = candidates.recorded.as_ref().is_some_and(|done| {
+            // A record without a tag is from a manifest. The target's own checksum speaks for it.
+            let is_equal = self.has_same_contents(row, digest, done)
+                || candidates.there.as_ref().is_some_and(|there| self.has_same_checksum(row, there));
+            looks_the_same(done) && !is_equal
+        });
+        (digest.is_some() || !is_rewritten).then_some(File { digest, ..found })
+    }
+
+    /// Whether a record, of this path or another, is of the contents that a row has.
+    fn has_same_contents(&self, row: &Listed, digest: Option<Digest>, done: &DoneFile) -> bool {
+        let names_contents = done.path == row.path || self.source(row).0.tag_identifies_contents(&row.tag);
+        (digest.is_some() && digest == done.entry.digest())
+            || (names_contents && !row.tag.0.is_empty() && tag_in(&done.source_tag) == row.tag.0)
+    }
+
+    /// `tag` is that of the object which was copied.
+    fn count_copied(
+        &self,
+        row: &Listed,
+        (file, tag): (&File, &Tag),
+        candidates: &Candidates,
+    ) -> Result<Copied, TransferError> {
+        let has_etag = |other: &Tag| is_md5_tag(tag) && other == tag;
+        let is_old_name =
+            |done: &&DoneFile| self.has_same_contents(row, file.digest, done) || has_etag(&done.target_tag);
+        if let Some(old) = candidates.old_name.as_ref().filter(is_old_name) {
+            self.steps.mark_renamed(&old.path)?;
+            // A table needs the old name until its commits have changed.
+            if self.tables.around(&old.path).next().is_none() {
+                self.steps.confirm_rename(&old.path)?;
+            }
+            self.tally().renamed += 1;
+            return Ok(Copied::Known);
+        }
+        let is_intact = |done: &DoneFile| candidates.there.as_ref().is_some_and(|there| there.tag == done.target_tag);
+        if candidates.there.as_ref().is_some_and(|there| has_etag(&there.tag))
+            && !candidates.recorded.as_ref().is_some_and(is_intact)
+        {
+            self.tally().compared += 1;
+            return Ok(Copied::Known);
+        }
+        self.tally().server_side += file.size;
+        Ok(Copied::New)
+    }
+
+    /// For a check: whether the target has a file of which the version has no digest.
+    pub(super) async fn has_undigested(
+        &self,
+        row: &Listed,
+        file: &File,
+        candidates: &Candidates,
+    ) -> Result<bool, FileError> {
+        let Some(there) = candidates.there.as_ref().filter(|there| there.size() == file.size) else { return Ok(false) };
+        let _slot = self.flow.admit(Load::File, file.size.min(self.job.part_size)).await?;
+        match has_contents(&*self.target, &row.path, &there.tag, file).await {
+            Err(TransferError::Changed { .. } | TransferError::NotFound { .. }) => Ok(false),
+            Err(error) => match error.unreadable_file() {
+                Some(reason) if self.job.is_read_only() => Err(FileError::Skipped(reason, chain(&error))),
+                Some(_) => Ok(false),
+                None => Err(error.into()),
+            },
+            Ok(is_intact) => Ok(is_intact),
+        }
+    }
+}
