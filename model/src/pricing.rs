@@ -65,10 +65,10 @@ impl Prices<'_> {
         self.sites.of_agent(route.relay.as_ref().map_or(&route.executor, |relay| &relay.cluster))
     }
 
-    /// What comes back from the target. Only object stores confirm checksums.
+    /// What comes back from the target. Object stores confirm checksums, and a folder is compared as it is written.
     fn read_back(&self, target: &Storage, traffic: &Traffic) -> Payload {
         if self.verify == MigrateVerify::Checksum
-            && sites::endpoint_of(target).is_some_and(|it| it.uri.is_object_store())
+            && sites::endpoint_of(target).is_some_and(|it| it.uri.is_object_store() || it.uri.is_folder())
         {
             traffic.compared
         } else {

@@ -189,7 +189,7 @@ pub trait StorageBackend: Reader {
     /// Whether an upload that was started can still be continued.
     async fn can_continue(&self, path: &RelativePath, upload: &str) -> Result<bool, TransferError>;
 
-    /// Writes one part and returns its receipt. Parts may be repeated and in any order.
+    /// Writes one part and returns its receipt. Parts may be repeated and in any order. On this machine they are not durable yet.
     async fn put_part(
         &self,
         path: &RelativePath,

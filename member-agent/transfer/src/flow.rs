@@ -116,7 +116,7 @@ pub(crate) struct Flow {
     pub(crate) adapts: bool,
     /// The source and the target.
     ends: [End; 2],
-    /// The most parts that are ever in flight.
+    /// The most parts that are ever in flight, or on a disk and waiting for their common sync.
     pub(crate) most_parts: usize,
 }
 
@@ -143,7 +143,7 @@ impl Flow {
             part_size,
             adapts: most.is_some(),
             ends: [source, target],
-            most_parts: streams.max(parts as usize),
+            most_parts: streams.max(parts as usize) * if most.is_some() && target == End::Local { 2 } else { 1 },
         })
     }
 

@@ -11,6 +11,7 @@ pub(super) mod in_place;
 mod threads;
 mod walk;
 mod write;
+mod writers;
 
 use std::any::Any;
 use std::fs::{File as FsFile, Metadata};
@@ -41,6 +42,12 @@ use super::{Reader, StorageBackend, read_if_listed};
 use crate::TransferError;
 use crate::location::{Access, Location};
 use crate::protected::{self, Protected};
+
+/// The file that has the parts of an unfinished upload to `path`. They are durable once it is synced.
+pub(crate) fn file_of_upload(path: &RelativePath, upload: &str) -> RelativePath {
+    let beside = path.parent().filter(|_| is_temporary(upload)).and_then(|directory| directory.join(upload).ok());
+    beside.unwrap_or_else(|| path.clone())
+}
 
 /// A directory, as a source or as the target of a copy.
 pub struct LocalBackend {
@@ -152,6 +159,14 @@ impl LocalBackend {
     async fn list_visible(&self, visible: mpsc::Sender<Found>) -> Result<Vec<Found>, TransferError> {
         let inner = self.inner.clone();
         blocking(move || walk::walk(&inner, &visible)).await
+    }
+
+    /// Makes the next read of a file come from the disk. Whatever keeps it from being opened is left to that read.
+    pub(crate) async fn evict(&self, path: &RelativePath) -> Result<(), TransferError> {
+        self.run("sync", path, |inner, full| {
+            inner.resolved(full, write::open_inside).map_or(Ok(()), |file| write::evict(&file))
+        })
+        .await
     }
 
     /// Feeds a range of the version `tag` to `hasher` without holding it in memory; less at the end of the file.
@@ -394,11 +409,11 @@ impl StorageBackend for LocalBackend {
         let file = *file;
         self.run("write", path, move |inner, full| {
             let out = write::create(&inner.root, full, write::initial_size(file.size, &data))?;
-            write::write_sparse(&out, 0, &data)?;
+            write::write_and_compare(&out, 0, &data)?;
             write::finish(&out, &file, inner.visible.is_some())
         })
         .await
-        .map(Written::unchecked)
+        .map(Written::checked)
     }
 
     async fn begin(&self, path: &RelativePath, file: &File, _: &Attributes) -> Result<String, TransferError> {
@@ -428,10 +443,7 @@ impl StorageBackend for LocalBackend {
     ) -> Result<String, TransferError> {
         self.run("write", path, move |inner, full| {
             let out = write::open_for_writing(&inner.root, full)?;
-            write::write_sparse(&out, offset, &data)?;
-            // A part must be durable before it is journaled.
-            out.sync_data()?;
-            Ok(String::new())
+            write::write_and_compare(&out, offset, &data).map(|()| write::COMPARED.to_owned())
         })
         .await
     }
@@ -441,7 +453,7 @@ impl StorageBackend for LocalBackend {
         path: &RelativePath,
         _upload: &str,
         file: &File,
-        _receipts: &[String],
+        receipts: &[String],
     ) -> Result<Written, TransferError> {
         let file = *file;
         self.run("write", path, move |inner, full| {
@@ -449,7 +461,7 @@ impl StorageBackend for LocalBackend {
             write::finish(&out, &file, inner.visible.is_some())
         })
         .await
-        .map(Written::unchecked)
+        .map(|tag| Written { tag, checked: receipts.iter().all(|receipt| receipt == write::COMPARED) })
     }
 
     async fn abort(&self, path: &RelativePath, _upload: &str) -> Result<(), TransferError> {

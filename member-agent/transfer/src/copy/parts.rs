@@ -95,9 +95,15 @@ impl Shared {
                 completed?
             }
         };
-        let again = if self.trusts(checked) { 0 } else { count };
+        let mut again: Vec<usize> = (0..count).collect();
+        if self.trusts(checked) {
+            // Since an earlier run, anybody may have written to an unfinished file in a directory.
+            again.retain(|number| !self.target_is_store() && missing.binary_search(number).is_err());
+        } else {
+            self.bypass_page_cache(&row.path).await?;
+        }
         let same = self
-            .for_parts((0..again).collect(), None, |shared, number| {
+            .for_parts(again, None, |shared, number| {
                 let (path, tag, value) = (row.path.clone(), target_tag.clone(), values[number]);
                 let (offset, length) = (number as u64 * part_size, part_length(file.size, part_size, number));
                 async move { shared.same_part(&path, &tag, offset, length, value).await }

@@ -2,15 +2,17 @@
 //!
 //! A stream waits until its part, file or batch of local files is recorded, so that a kill loses one per stream at most.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use fluvial_base::manifest::RelativePath;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 use crate::TransferError;
 use crate::backend::StorageBackend;
-use crate::backend::local::blocking;
+use crate::backend::local::{blocking, file_of_upload};
 use crate::flow::Flow;
 use crate::journal::{Done, Journal};
 
@@ -66,16 +68,11 @@ pub(super) fn recorder(
             }
             let (done, waiting): (Vec<_>, Vec<_>) = std::mem::take(&mut batch).into_iter().unzip();
             let done: Vec<_> = done.into_iter().flatten().collect();
-            let files: Vec<_> = done
-                .iter()
-                .filter_map(|done| match done {
-                    Done::File(file) => Some(file.path.clone()),
-                    // Parts are durable when they are written.
-                    Done::Part(_) => None,
-                })
-                .collect();
-            if let Some(target) = target.as_ref().filter(|_| !files.is_empty()) {
-                target.sync(&files).await?;
+            if let Some(target) = &target {
+                let files = written_files(&done, &**target, (&journal, &job))?;
+                if !files.is_empty() {
+                    target.sync(&files).await?;
+                }
             }
             let (journal, job) = (journal.clone(), job.clone());
             blocking(move || journal.record(&job, &done)).await?;
@@ -87,4 +84,24 @@ pub(super) fn recorder(
         Ok(())
     };
     (Recorder { sender }, run)
+}
+
+/// The files that must be synced before `done` is recorded. Parts that went to a server are durable already.
+fn written_files(
+    done: &[Done],
+    target: &dyn StorageBackend,
+    (journal, job): (&Journal, &str),
+) -> Result<Vec<RelativePath>, TransferError> {
+    let (mut files, mut unfinished) = (Vec::new(), BTreeSet::new());
+    for done in done {
+        match done {
+            Done::File(file) => files.push(file.path.clone()),
+            Done::Part(part) if target.capabilities().is_local => drop(unfinished.insert(&part.path)),
+            Done::Part(_) => {}
+        }
+    }
+    for path in unfinished {
+        files.extend(journal.upload(job, path)?.map(|upload| file_of_upload(path, &upload.upload)));
+    }
+    Ok(files)
 }

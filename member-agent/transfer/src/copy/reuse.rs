@@ -91,6 +91,7 @@ impl Shared {
 
     /// Whether a file of one part at the target has the digest of `file`. The caller holds the memory for it.
     pub(super) async fn reads_back(&self, path: &RelativePath, tag: &Tag, file: &File) -> Result<bool, TransferError> {
+        self.bypass_page_cache(path).await?;
         // One extra byte shows trailing data.
         let back = self.target.read(path, Some(tag), 0, file.size + 1).await?;
         Ok(Some(hash(back, Digest::of).await?) == file.digest)

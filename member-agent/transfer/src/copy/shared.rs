@@ -21,7 +21,7 @@ use super::spool::Spool;
 use super::steps::Steps;
 use super::tables::Tables;
 use super::top_modes::TopModes;
-use crate::backend::local::blocking;
+use crate::backend::local::{LocalBackend, blocking};
 use crate::backend::{Detail, Reader, StorageBackend, Tag};
 use crate::digest::{merge, part_value};
 use crate::flow::{Flow, Load, Step, Turn};
@@ -227,6 +227,14 @@ impl Shared {
         checked && self.job.verify == Verify::Checksum
     }
 
+    /// Precedes the read-back of a file. One that the job asks for reads the disk.
+    pub(super) async fn bypass_page_cache(&self, path: &RelativePath) -> Result<(), TransferError> {
+        match self.target.as_any().and_then(|target| target.downcast_ref::<LocalBackend>()) {
+            Some(directory) if self.job.verify == Verify::ReadBack => directory.evict(path).await,
+            _ => Ok(()),
+        }
+    }
+
     /// The part size of a file: the job's, larger when the target allows fewer or only larger parts.
     pub(super) fn part_size(&self, size: u64) -> u64 {
         let limits = self.target.part_limits();
@@ -242,6 +250,9 @@ impl Shared {
         size: u64,
     ) -> Result<Option<Digest>, TransferError> {
         let end = if std::ptr::addr_eq(&**backend, &*self.target) { Step::Target } else { Step::Source };
+        if end == Step::Target {
+            self.bypass_page_cache(path).await?;
+        }
         if size <= self.job.part_size {
             let slot = self.flow.admit(Load::File, size).await?;
             let back = slot.run(end, backend.read(path, version(tag), 0, size)).await?;

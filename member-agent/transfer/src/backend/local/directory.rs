@@ -100,7 +100,7 @@ impl Directory {
 
     /// Creates a sparse file of `size` bytes that only its owner can open.
     pub(super) fn create(&self, name: &str, size: u64) -> io::Result<FsFile> {
-        let flags = OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_CLOEXEC;
+        let flags = OFlag::O_RDWR | OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_CLOEXEC;
         let file = FsFile::from(changing(&[self], || openat(&self.0, name, flags, Mode::S_IRUSR | Mode::S_IWUSR))?);
         if size > 0 {
             file.set_len(size)?;

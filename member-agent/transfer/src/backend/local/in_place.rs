@@ -21,6 +21,8 @@ use tokio::sync::mpsc;
 
 use super::directory::{Directory, if_inside};
 use super::files::{is_temporary, tag_of, temporary_name};
+use super::threads::has_own_thread;
+use super::writers::{OpenDirectory, Writers};
 use super::{LocalBackend, write};
 use crate::TransferError;
 use crate::backend::attributes::Attributes;
@@ -36,6 +38,7 @@ use crate::location::Access;
 pub(crate) struct InPlace {
     tree: LocalBackend,
     temporaries: Temporaries,
+    writers: Writers,
 }
 
 impl InPlace {
@@ -44,10 +47,10 @@ impl InPlace {
         tree.inner.view.folder_access = access;
         tree = tree.protecting();
         tree.inner.calls = Calls::of(&tree.inner.name);
-        Self { tree, temporaries: Temporaries::default() }
+        Self { tree, temporaries: Temporaries::default(), writers: Writers::default() }
     }
 
-    /// Runs a blocking call with the root and `path`. An entry that is in the way is a refusal of this path only.
+    /// Runs a blocking call with the root and `path`.
     async fn run<T: Send + 'static>(
         &self,
         op: &'static str,
@@ -56,16 +59,22 @@ impl InPlace {
     ) -> Result<T, TransferError> {
         self.tree.inner.check_open(path)?;
         let below = path.clone();
-        self.tree.run(op, path, move |inner, _| call(&inner.root, &below)).await.map_err(|error| {
-            let TransferError::Io { source, .. } = &error else { return error };
-            let advice = match source.kind() {
-                ErrorKind::NotADirectory => advice::FILE_IN_THE_WAY,
-                ErrorKind::DirectoryNotEmpty => advice::DIRECTORY_IN_THE_WAY,
-                _ => return error,
-            };
-            let (backend, code) = (self.name().to_owned(), format!("{:?}", source.kind()));
-            TransferError::Refused { op, backend, path: path.to_string(), code, advice }
-        })
+        self.tree
+            .run(op, path, move |inner, _| call(&inner.root, &below))
+            .await
+            .map_err(|error| self.refusal(op, path, error))
+    }
+
+    /// An entry that is in the way is a refusal of this path only.
+    fn refusal(&self, op: &'static str, path: &RelativePath, error: TransferError) -> TransferError {
+        let TransferError::Io { source, .. } = &error else { return error };
+        let advice = match source.kind() {
+            ErrorKind::NotADirectory => advice::FILE_IN_THE_WAY,
+            ErrorKind::DirectoryNotEmpty => advice::DIRECTORY_IN_THE_WAY,
+            _ => return error,
+        };
+        let (backend, code) = (self.name().to_owned(), format!("{:?}", source.kind()));
+        TransferError::Refused { op, backend, path: path.to_string(), code, advice }
     }
 
     /// Removes the listed temporary files in `directory`, or all, unless somebody still writes them.
@@ -88,9 +97,29 @@ fn with_temporary<T>(
     path: &RelativePath,
     fill: impl FnOnce(&Directory, &str, &str) -> io::Result<T>,
 ) -> io::Result<T> {
-    let ((directory, name), temporary) = (Directory::holding(root, path, true)?, temporary_name());
+    let (directory, name) = Directory::holding(root, path, true)?;
+    with_temporary_in(&directory, |temporary| fill(&directory, temporary, name))
+}
+
+fn with_temporary_in<T>(directory: &Directory, fill: impl FnOnce(&str) -> io::Result<T>) -> io::Result<T> {
+    let temporary = temporary_name();
     // If the removal fails too, the next pass finds a leftover.
-    fill(&directory, &temporary, name).inspect_err(|_| drop(directory.remove(&temporary)))
+    fill(&temporary).inspect_err(|_| drop(directory.remove(&temporary)))
+}
+
+fn write_whole(
+    open: &mut OpenDirectory,
+    root: &Path,
+    path: &RelativePath,
+    file: &File,
+    data: &[u8],
+) -> io::Result<Tag> {
+    let (directory, name) = open.holding(root, path)?;
+    with_temporary_in(directory, |temporary| {
+        let out = directory.create(temporary, write::initial_size(file.size, data))?;
+        write::write_and_compare(&out, 0, data)?;
+        publish(directory, temporary, name, &out, file)
+    })
 }
 
 /// Gives a written file its mode, time and name.
@@ -106,7 +135,7 @@ fn open_upload(directory: &Directory, upload: &str) -> io::Result<FsFile> {
     if !is_temporary(upload) {
         return Err(ErrorKind::NotFound.into());
     }
-    let out = directory.entry(upload, OFlag::O_WRONLY)?;
+    let out = directory.entry(upload, OFlag::O_RDWR)?;
     let found = out.metadata()?;
     if found.is_file() && found.nlink() == 1 { Ok(out) } else { Err(ErrorKind::NotFound.into()) }
 }
@@ -239,15 +268,31 @@ impl StorageBackend for InPlace {
     ) -> Result<Written, TransferError> {
         self.tree.inner.check_replaceable(path)?;
         let file = *file;
-        self.run("write", path, move |root, path| {
-            with_temporary(root, path, |directory, temporary, name| {
-                let out = directory.create(temporary, write::initial_size(file.size, &data))?;
-                write::write_sparse(&out, 0, &data)?;
-                publish(directory, temporary, name, &out, &file)
+        if has_own_thread() {
+            let write = move |root: &Path, path: &RelativePath| {
+                write_whole(&mut OpenDirectory::default(), root, path, &file, &data)
+            };
+            return self.run("write", path, write).await.map(Written::checked);
+        }
+        let inner = &self.tree.inner;
+        inner.check_open(path)?;
+        let (root, below, under_way) = (inner.root.clone(), path.clone(), inner.calls.begin());
+        let written = self.writers.run(move |open| {
+            let _under_way = under_way;
+            // The directory may have been removed since the last file.
+            write_whole(open, &root, &below, &file, &data).or_else(|error| {
+                *open = OpenDirectory::default();
+                if error.kind() == ErrorKind::NotFound {
+                    write_whole(open, &root, &below, &file, &data)
+                } else {
+                    Err(error)
+                }
             })
-        })
-        .await
-        .map(Written::unchecked)
+        });
+        let written = written.await.ok_or(TransferError::Cancelled { op: "write" })?;
+        written
+            .map(Written::checked)
+            .map_err(|error| self.refusal("write", path, inner.failed("write", path.as_str(), error)))
     }
 
     async fn copy_server_side(
@@ -337,10 +382,7 @@ impl StorageBackend for InPlace {
         let upload = upload.to_owned();
         self.run("write", path, move |root, path| {
             let out = open_upload(&Directory::holding(root, path, false)?.0, &upload)?;
-            write::write_sparse(&out, offset, &data)?;
-            // A part must be durable before it is journaled.
-            out.sync_data()?;
-            Ok(String::new())
+            write::write_and_compare(&out, offset, &data).map(|()| write::COMPARED.to_owned())
         })
         .await
     }
@@ -350,7 +392,7 @@ impl StorageBackend for InPlace {
         path: &RelativePath,
         upload: &str,
         file: &File,
-        _receipts: &[String],
+        receipts: &[String],
     ) -> Result<Written, TransferError> {
         self.temporaries.ended(upload);
         let (upload, file) = (upload.to_owned(), *file);
@@ -359,7 +401,7 @@ impl StorageBackend for InPlace {
             publish(&directory, &upload, name, &open_upload(&directory, &upload)?, &file)
         })
         .await
-        .map(Written::unchecked)
+        .map(|tag| Written { tag, checked: receipts.iter().all(|receipt| receipt == write::COMPARED) })
     }
 
     async fn abort(&self, path: &RelativePath, upload: &str) -> Result<(), TransferError> {

@@ -24,6 +24,11 @@ pub(crate) async fn blocking<T: Send + 'static>(
     }
 }
 
+/// Whether the caller is within [`on_one_thread`].
+pub(super) fn has_own_thread() -> bool {
+    SERIES.try_with(|_| ()).is_ok()
+}
+
 /// Runs `series` on a blocking thread, which also makes its [`blocking`] calls. None begins once this future is dropped.
 pub(crate) async fn on_one_thread<T: Send + 'static>(
     series: impl Future<Output = Result<T, TransferError>> + Send + 'static,

@@ -8,10 +8,13 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use fluvial_base::manifest::File;
 use jiff::Timestamp;
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 
 use super::files::{is_sparse, mtime_of, read_range, tag_of};
 use crate::backend::types::{PROBE, Tag, written_mode};
 
+/// The receipt of a part that [`write_and_compare`] has written.
+pub(super) const COMPARED: &str = "compared";
 /// Runs of zeros of this size are not written: one block of the common file systems.
 const ZERO_RUN: usize = 4096;
 /// For a write of megabytes the page cache takes huge pages, which a virtual machine may first have to get back from its host.
@@ -48,7 +51,7 @@ pub(super) fn stat_inside(root: &Path, full: &Path) -> io::Result<fs::Metadata> 
 /// Opens a file that [`create`] made.
 pub(super) fn open_for_writing(root: &Path, full: &Path) -> io::Result<FsFile> {
     check_ancestors(root, full)?;
-    OpenOptions::new().write(true).custom_flags(nix::libc::O_NOFOLLOW).open(full)
+    OpenOptions::new().read(true).write(true).custom_flags(nix::libc::O_NOFOLLOW).open(full)
 }
 
 /// Creates the parent directory of `full`.
@@ -134,7 +137,7 @@ pub(super) fn clear(full: &Path) -> io::Result<()> {
 pub(super) fn create(root: &Path, full: &Path, size: u64) -> io::Result<FsFile> {
     make_parents(root, full)?;
     // Owner-only until the final mode is set.
-    let open = || OpenOptions::new().write(true).create_new(true).mode(0o600).open(full);
+    let open = || OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(full);
     let file = match open() {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => clear(full).and_then(|()| open())?,
         file => file?,
@@ -149,6 +152,29 @@ pub(super) fn create(root: &Path, full: &Path, size: u64) -> io::Result<FsFile> 
 pub(super) fn initial_size(size: u64, data: &[u8]) -> u64 {
     let reaches_end = data.len() as u64 == size && data.last().is_some_and(|last| *last != 0);
     if reaches_end { 0 } else { size }
+}
+
+/// Like [`write_sparse`], and then compares what the file has with the data. That reads the page cache and not the disk.
+pub(super) fn write_and_compare(file: &FsFile, offset: u64, data: &[u8]) -> io::Result<()> {
+    write_sparse(file, offset, data)?;
+    let mut buffer = vec![0; data.len().min(LONGEST_WRITE)];
+    for (at, written) in (offset..).step_by(LONGEST_WRITE).zip(data.chunks(LONGEST_WRITE)) {
+        let found = &mut buffer[..written.len()];
+        file.read_exact_at(found, at)?;
+        if found != written {
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                "the file does not have the bytes that were written",
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Writes a file to the disk and drops it from the page cache, so that the next read comes from the disk.
+pub(super) fn evict(file: &FsFile) -> io::Result<()> {
+    file.sync_data()?;
+    Ok(posix_fadvise(file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED)?)
 }
 
 /// Writes data at `offset`, skipping whole runs of zeros, since the file starts out zero-filled.

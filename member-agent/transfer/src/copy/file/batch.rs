@@ -87,7 +87,7 @@ async fn copy_file(shared: &Shared, row: &Listed, slot: &Slot) -> Result<Option<
         let Ok(written) = shared.target.put(&row.path, &file, &Attributes::default(), data).await else {
             return Ok(None);
         };
-        if !shared.reads_back(&row.path, &written.tag, &file).await? {
+        if !shared.trusts(written.checked) && !shared.reads_back(&row.path, &written.tag, &file).await? {
             return Err(shared.mismatch(&row.path));
         }
         let (path, source_tag) = (row.path.clone(), row.revision(shared.detail(row)));

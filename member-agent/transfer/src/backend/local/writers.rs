@@ -1,0 +1,130 @@
+//! The threads that write whole files into one directory tree.
+//!
+//! Hundreds of files may arrive at once. A thread for each would spend its time on being woken and on the directory's lock, so a few
+//! take them in turn and keep the directory open. A slow file system, such as NFS, gets more.
+
+use std::collections::VecDeque;
+use std::io;
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use fluvial_base::manifest::RelativePath;
+use tokio::sync::oneshot;
+
+use super::directory::Directory;
+
+const FEWEST_THREADS: usize = 2;
+const MOST_THREADS: usize = 64;
+/// There are enough threads to finish a file in this time.
+const PACE: Duration = Duration::from_micros(250);
+/// A directory is looked up again after this many files, since it may have been moved.
+const FILES_PER_LOOKUP: u32 = 32;
+
+type Write = Box<dyn FnOnce(&mut OpenDirectory) + Send>;
+
+/// The directory into which a thread has written last.
+#[derive(Default)]
+pub(super) struct OpenDirectory {
+    last: Option<(RelativePath, Directory)>,
+    uses: u32,
+}
+
+impl OpenDirectory {
+    /// Opens or makes the directory that holds `path` in the tree at `root`, and returns the name in it.
+    pub(super) fn holding<'a>(&mut self, root: &Path, path: &'a RelativePath) -> io::Result<(&Directory, &'a str)> {
+        let (parent, name) = path.parent().zip(path.name()).ok_or(io::ErrorKind::InvalidInput)?;
+        self.uses += 1;
+        let open = match self.last.take() {
+            Some(last) if last.0 == parent && self.uses < FILES_PER_LOOKUP => last,
+            _ => {
+                self.uses = 0;
+                let directory = Directory::open(root, &parent, true)?;
+                (parent, directory)
+            }
+        };
+        Ok((&self.last.insert(open).1, name))
+    }
+}
+
+#[derive(Default)]
+struct State {
+    /// Bounded by the callers, which each wait for their file.
+    queue: VecDeque<Write>,
+    threads: usize,
+    /// A moving average of the time for one file.
+    mean: Duration,
+}
+
+impl State {
+    fn wanted_threads(&self) -> usize {
+        (self.mean.div_duration_f64(PACE) as usize).clamp(FEWEST_THREADS, MOST_THREADS)
+    }
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Writers(Arc<Mutex<State>>);
+
+impl Writers {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Runs `write` on one of the threads, unless this future is dropped first. Returns `None` if the runtime shuts down.
+    pub(super) async fn run<T: Send + 'static>(
+        &self,
+        write: impl FnOnce(&mut OpenDirectory) -> T + Send + 'static,
+    ) -> Option<T> {
+        let (sender, receiver) = oneshot::channel();
+        let write: Write = Box::new(move |directory| {
+            if !sender.is_closed() {
+                let _ = sender.send(write(directory));
+            }
+        });
+        let needs_thread = {
+            let mut state = self.state();
+            state.queue.push_back(write);
+            let needs_thread = state.threads < state.wanted_threads();
+            state.threads += usize::from(needs_thread);
+            needs_thread
+        };
+        if needs_thread {
+            let writers = self.clone();
+            drop(fluvial_runtime::spawn_blocking(move || writers.drain()));
+        }
+        receiver.await.ok()
+    }
+
+    fn drain(&self) {
+        let (mut directory, mut state) = (OpenDirectory::default(), self.state());
+        while let Some(write) = state.queue.pop_front() {
+            drop(state);
+            let began = Instant::now();
+            write(&mut directory);
+            state = self.state();
+            state.mean = (state.mean * 7 + began.elapsed()) / 8;
+        }
+        state.threads -= 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_file_system_gets_more_threads() {
+        let threads = |micros| State { mean: Duration::from_micros(micros), ..State::default() }.wanted_threads();
+        assert_eq!([0, 150, 5_000, 1_000_000].map(threads), [2, 2, 20, 64]);
+    }
+
+    #[tokio::test]
+    async fn every_write_runs_once_and_the_threads_end() {
+        let writers = Writers::default();
+        let results = futures::future::join_all((0..500).map(|number| writers.run(move |_| number))).await;
+        assert!(results.into_iter().eq((0..500).map(Some)));
+        while writers.state().threads > 0 {
+            tokio::task::yield_now().await;
+        }
+    }
+}
