@@ -8,29 +8,33 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::time::{Instant, sleep_until};
 
 use crate::Journal;
 use crate::backend::local::blocking;
 use crate::listing::Listed;
 
-/// A target that takes data within this time causes no disk traffic.
-const DELAY: Duration = Duration::from_secs(1);
+/// A target that takes any data within this time is slow at most, and causes no disk traffic.
+const STALL: Duration = Duration::from_secs(3);
 
 /// The spool of one job. It holds about as much as the job's memory.
 pub(super) struct Spool {
     directory: PathBuf,
     is_used: bool,
     has_leftovers: bool,
+    /// When the target last took a range.
+    last_delivery: Mutex<Instant>,
 }
 
 impl Spool {
     /// `is_used` is false for sources that cost nothing to read again.
     pub(super) fn open(journal: &Journal, job: &str, is_used: bool) -> Self {
         let directory = directory(journal, job);
-        Self { has_leftovers: is_used && directory.exists(), directory, is_used }
+        Self { has_leftovers: is_used && directory.exists(), directory, is_used, last_delivery: Instant::now().into() }
     }
 
     /// `None` for a row without a version.
@@ -55,28 +59,47 @@ impl Spool {
         blocking(move || Ok(read())).await.ok()?
     }
 
-    /// Runs the delivery of a range, and spools the range if that takes long. It stays there if the delivery fails.
+    /// Returns when the target has taken nothing for a while.
+    async fn stalled(&self) {
+        let mut since = Instant::now();
+        loop {
+            sleep_until(since + STALL).await;
+            let last = *self.last_delivery.lock().unwrap_or_else(PoisonError::into_inner);
+            if last <= since {
+                return;
+            }
+            since = last;
+        }
+    }
+
+    /// Runs the delivery of a range. If the target stalls meanwhile, the range is spooled until it is delivered.
     pub(super) async fn during<T, E>(
         &self,
         (row, offset, data): (&Listed, u64, &Bytes),
         delivery: impl Future<Output = Result<T, E>>,
     ) -> Result<T, E> {
-        let mut delivery = pin!(delivery);
-        let Some(file) = self.file(row, offset, data.len() as u64) else { return delivery.await };
-        let delivered = match tokio::time::timeout(DELAY, &mut delivery).await {
-            Ok(delivered) if !self.has_leftovers => return delivered,
-            Ok(delivered) => delivered,
-            Err(_) => {
-                let (file, data) = (file.clone(), data.clone());
-                let (delivered, spooled) = tokio::join!(delivery, blocking(move || Ok(write(&file, &data))));
-                if let Ok(Err(error)) = spooled {
-                    tracing::debug!(%error, "cannot spool data that waits for the target");
-                }
-                delivered
+        if !self.is_used {
+            return delivery.await;
+        }
+        let (mut delivery, file) = (pin!(delivery), || self.file(row, offset, data.len() as u64));
+        let spool = async || {
+            let (Some(file), data) = (file(), data.clone()) else { return };
+            if let Ok(Err(error)) = blocking(move || Ok(write(&file, &data))).await {
+                tracing::debug!(%error, "cannot spool data that waits for the target");
             }
         };
+        let (delivered, is_spooled) = tokio::select! {
+            biased;
+            delivered = &mut delivery => (delivered, false),
+            () = self.stalled() => (tokio::join!(delivery, spool()).0, true),
+        };
         if delivered.is_ok() {
-            let _ = blocking(move || Ok(fs::remove_file(file))).await;
+            *self.last_delivery.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+            if (is_spooled || self.has_leftovers)
+                && let Some(file) = file()
+            {
+                let _ = blocking(move || Ok(fs::remove_file(file))).await;
+            }
         }
         delivered
     }
@@ -102,4 +125,33 @@ fn write(file: &Path, data: &[u8]) -> io::Result<()> {
 pub fn clear_spool(journal: &Journal, job: &str) {
     // Most jobs have none.
     let _ = fs::remove_dir_all(directory(journal, job));
+}
+
+#[cfg(test)]
+mod tests {
+    use fluvial_base::manifest::{Entry, RelativePath};
+    use tokio::time::sleep;
+
+    use super::*;
+    use crate::backend::Tag;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_target_causes_no_spooling_and_a_stalled_one_does() {
+        let folder = tempfile::tempdir().unwrap();
+        let spool = Spool::open(&Journal::open(folder.path().join("journal")).unwrap(), "job", true);
+        let row =
+            Listed { path: RelativePath::parse("a").unwrap(), entry: Entry::DIRECTORY, tag: Tag("1".into()), mount: 0 };
+        let data = Bytes::from("data");
+        let deliver = async |seconds: u64, result: Result<(), ()>| {
+            let delivery = async {
+                sleep(Duration::from_secs(seconds)).await;
+                result
+            };
+            spool.during((&row, seconds, &data), delivery).await
+        };
+        futures::future::join_all((1..20).map(|part| deliver(2 * part, Ok(())))).await;
+        assert!(!spool.directory.exists());
+        deliver(10, Err(())).await.unwrap_err();
+        assert_eq!(fs::read_dir(&spool.directory).unwrap().count(), 1);
+    }
 }
