@@ -1,7 +1,7 @@
 //! ② Catalog queries: resource-limited, read-only SQL over the tables of `fluvial_kinds::catalog`.
 //!
 //! Reading order: [`guard`] opens a connection restricted to the public tables, with SQLite's limits set; this file
-//! pools connections and limits time, rows and bytes; [`output`] encodes the result. [`files`] computes the tables
+//! takes one from the [`pool`] and limits time, rows and bytes; [`output`] encodes the result. [`files`] computes the tables
 //! that come from manifests. The dialect is in `fluvial_hub_sql`.
 //!
 //! Invariants: a statement reads only public columns of rows that its caller may list ([`row_filter`]) and ends by its
@@ -17,6 +17,7 @@ mod files;
 mod guard;
 mod hints;
 mod output;
+mod pool;
 mod query;
 pub mod row_filter;
 
@@ -36,7 +37,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use self::comparison::Fingerprint;
 pub use self::files::{FileIndex, run_indexer};
-use self::guard::GuardedConnection;
+use self::guard::{GuardedConnection, Scope};
+use self::pool::Pool;
 pub use self::query::{CatalogSource, Failure, Format, Limits, QueryError};
 use self::query::{Deadline, lock};
 pub use self::row_filter::RowFilter;
@@ -54,11 +56,6 @@ pub struct Answer {
     pub rows: usize,
 }
 
-struct Pooled {
-    connection: GuardedConnection,
-    generation: u64,
-}
-
 /// Executes SQL queries.
 #[derive(Clone)]
 pub struct QueryEngine {
@@ -71,7 +68,7 @@ pub struct QueryEngine {
     /// Those of the user that this handle is for.
     own_permits: Option<Arc<Semaphore>>,
     user: String,
-    idle: Arc<Mutex<Vec<Pooled>>>,
+    idle: Arc<Pool>,
 }
 
 impl QueryEngine {
@@ -243,16 +240,19 @@ impl QueryEngine {
         let task = fluvial_runtime::spawn_blocking(move || {
             let _permits = (permit, own_permit);
             let translation = translate()?;
-            // A filtered connection serves one statement, because EXPLAIN shows the secret names of its views.
-            let is_shared = row_filter == RowFilter::All;
-            let generation = source.generation();
-            let kept = if is_shared { lock(&idle).pop() } else { None };
-            let connection = match kept.filter(|pooled| pooled.generation == generation) {
-                Some(pooled) => pooled.connection,
-                None => GuardedConnection::open(&source.path(), &limits, &row_filter, files)?,
+            let is_filtered = row_filter != RowFilter::All;
+            let is_inlined = is_filtered && translation.only_compares();
+            let scope = Scope { generation: source.generation(), row_filter, is_inlined };
+            let connection = match idle.take(&scope) {
+                Some(connection) => connection,
+                None => GuardedConnection::open(&source.path(), &limits, &scope, files)?,
             };
             connection.begin(Deadline { time: Instant::now() + limits.time, cancelled });
-            let result = select(&connection, &translation).and_then(|mut statement| read(&mut statement, &translation));
+            let mut is_explain = false;
+            let result = select(&connection, &translation).and_then(|mut statement| {
+                is_explain = statement.is_explain() != 0;
+                read(&mut statement, &translation)
+            });
             let cause = connection.end();
             let result = result.map_err(|error| match error {
                 Failure::Sql(error) => cause.unwrap_or_else(|| connection.explain(&translation.sql, error, &limits)),
@@ -263,8 +263,10 @@ impl QueryEngine {
                 result,
                 Ok(_) | Err(QueryError::Refused { .. } | QueryError::Limit { .. } | QueryError::Sql { .. })
             );
-            if is_shared && is_sound {
-                lock(&idle).push(Pooled { connection, generation });
+            // EXPLAIN shows the secret names of a filtered connection's views, and so might an error.
+            let has_shown_names = is_filtered && (is_explain || result.is_err());
+            if is_sound && !has_shown_names {
+                idle.put(scope, connection);
             }
             result
         });

@@ -17,6 +17,7 @@ mod expression;
 mod from;
 mod introspection;
 mod operators;
+mod plain;
 mod rollup;
 mod select;
 mod signatures;

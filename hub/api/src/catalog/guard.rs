@@ -161,6 +161,16 @@ const FUNCTIONS: &[&str] = &[
     "randomblob",
 ];
 
+/// What decides the rows that a connection shows. It serves any statement with the same scope.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Scope {
+    /// Of the catalog's file.
+    pub generation: u64,
+    pub row_filter: RowFilter,
+    /// The statement only compares, so its conditions may be applied before the filter, and can use indexes.
+    pub is_inlined: bool,
+}
+
 /// A guarded connection.
 pub struct GuardedConnection {
     connection: Connection,
@@ -175,24 +185,24 @@ fn set<T>(cell: &Mutex<T>, value: T) {
 }
 
 impl GuardedConnection {
-    /// Opens a catalog for reading the rows that `row_filter` shows.
+    /// Opens a catalog for reading the rows of a scope.
     ///
     /// # Errors
     /// If the file cannot be opened, or SQLite does not take a setting.
     pub fn open(
         path: &Path,
         limits: &Limits,
-        row_filter: &RowFilter,
+        scope: &Scope,
         index: Option<Arc<FileIndex>>,
     ) -> Result<Self, QueryError> {
-        Self::prepare_connection(path, limits, row_filter, index)
+        Self::prepare_connection(path, limits, scope, index)
             .map_err(|source| QueryError::Open { path: path.to_owned(), source })
     }
 
     fn prepare_connection(
         path: &Path,
         limits: &Limits,
-        row_filter: &RowFilter,
+        scope: &Scope,
         index: Option<Arc<FileIndex>>,
     ) -> rusqlite::Result<Self> {
         let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
@@ -204,13 +214,13 @@ impl GuardedConnection {
         let until = Arc::clone(&deadline);
         let is_late = move || until.lock().unwrap_or_else(PoisonError::into_inner).has_passed();
         functions::register(&connection, &is_late)?;
-        let files = index.map(|index| FileAccess::new(index, row_filter.clone(), Arc::clone(&deadline)));
+        let files = index.map(|index| FileAccess::new(index, scope.row_filter.clone(), Arc::clone(&deadline)));
         if let Some(access) = &files {
             files::register(&connection, access)?;
         }
-        let window = match row_filter {
+        let window = match &scope.row_filter {
             RowFilter::All => None,
-            RowFilter::Some(visible) => Some(FilterViews::put(&connection, visible)?),
+            RowFilter::Some(visible) => Some(FilterViews::put(&connection, visible, scope.is_inlined)?),
         };
         connection.pragma_update(None, "query_only", true)?;
         connection.pragma_update(None, "trusted_schema", false)?;

@@ -4,8 +4,8 @@
 //! with an unguessable name. The name must be secret because SQLite tells the authorizer only the accessing view's
 //! name, and a CTE could take any name.
 //!
-//! Invariants: stored tables are read only through these views; no expression of the caller's is evaluated on a hidden
-//! row, where its error message could quote a value.
+//! Invariants: stored tables are read only through these views; no expression of the caller's but a plain comparison is
+//! evaluated on a hidden row, where its error message could quote a value.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -82,12 +82,14 @@ impl RowFilter {
 pub(super) struct FilterViews {
     /// The random prefix of the hidden names.
     secret: String,
+    /// Whether the conditions of a statement may reach the stored tables.
+    is_inlined: bool,
 }
 
 impl FilterViews {
     /// Creates the views.
-    pub(super) fn put(connection: &Connection, visible: &Visible) -> rusqlite::Result<Self> {
-        let views = Self { secret: format!("fv_{}_", hex(rand::random())) };
+    pub(super) fn put(connection: &Connection, visible: &Visible, is_inlined: bool) -> rusqlite::Result<Self> {
+        let views = Self { secret: format!("fv_{}_", hex(rand::random())), is_inlined };
         let seen = views.seen();
         connection.execute_batch(&format!(
             "BEGIN; CREATE TEMP TABLE {seen} (resource TEXT, namespace TEXT, name TEXT, \
@@ -113,14 +115,18 @@ impl FilterViews {
     fn visible_rows(&self, table: &Table, visible: &Visible) -> String {
         let columns: Vec<String> = table.columns.iter().map(|column| format!("\"{}\"", column.name)).collect();
         let select = format!("SELECT {} FROM main.fv_row_{}", columns.join(", "), table.name);
+        // This condition reads a column and cannot be constant-folded. Otherwise a count would read no column, and
+        // the authorizer would see only the table, not the accessing view.
+        let always = format!("({0} IS NULL OR {0} IS NOT NULL)", columns[0]);
         if table.rows.iter().all(|rows| visible.objects(rows).is_some_and(|reach| reach.contains("", ""))) {
-            // This condition reads a column and cannot be constant-folded. Otherwise a count would read no column, and
-            // the authorizer would see only the table, not the accessing view.
-            return format!("{select} WHERE {0} IS NULL OR {0} IS NOT NULL", columns[0]);
+            return format!("{select} WHERE {always}");
         }
         let reaches = table.rows.iter().filter_map(|rows| Some((rows, visible.objects(rows)?)));
         let conditions: Vec<String> = reaches.flat_map(|(rows, reach)| self.conditions(rows, reach)).collect();
         let condition = if conditions.is_empty() { "0".to_owned() } else { conditions.join(" OR ") };
+        if self.is_inlined && !conditions.is_empty() {
+            return format!("{select} WHERE ({condition}) AND {always}");
+        }
         // SQLite moves no condition of the outer query into a materialized table.
         format!("WITH {0} AS MATERIALIZED ({select} WHERE {condition}) SELECT * FROM {0}", self.hidden(table.name))
     }

@@ -42,6 +42,12 @@ impl Translation {
         }
     }
 
+    /// Whether it only compares columns and constants, so that no row can make it fail or show in its time.
+    #[must_use]
+    pub fn only_compares(&self) -> bool {
+        super::plain::only_compares(&self.sql)
+    }
+
     /// Whether two translations differ in more than the names of their columns.
     #[must_use]
     pub fn differs_from(&self, other: &Self) -> bool {

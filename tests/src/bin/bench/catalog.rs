@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
-use fluvial_tests::connection::{Call, Connection, Protocol};
+use fluvial_tests::connection::{Call, Connection, Protocol, kubeconfig_tls};
 use http::Method;
 use http_body_util::BodyExt as _;
 use serde_json::{Value, json};
@@ -22,6 +22,7 @@ use fluvial_tests::postgres::Postgres;
 const AREA: &str = "catalog";
 const QUERY: &str = "/apis/fluvial.io/v1alpha1/query";
 const DATASETS: &str = "/apis/data.fluid.io/v1alpha1/namespaces/default/datasets";
+const BINDINGS: &str = "/apis/rbac.authorization.k8s.io/v1/namespaces/default/rolebindings";
 /// Page size for copying tables: the query row limit.
 const PAGE: usize = 100_000;
 /// Timeout for each step.
@@ -256,6 +257,7 @@ impl Catalog<'_> {
                 self.add("indexed-p99-limit", Unit::Milliseconds, &[ours], (&[20.0], DESIGN), Some(1.0), note)?;
             }
         }
+        self.compare_with_team(&points.map(|(_, sql)| sql), times).await?;
         let scan = "select cluster, count(*) as n, sum(cached_bytes) as b from cache_locations where phase = 'Ready' group by cluster order by b desc";
         let (mut ours, mut theirs) = (Vec::new(), Vec::new());
         for _ in 0..5 {
@@ -263,6 +265,51 @@ impl Catalog<'_> {
             ours.push(self.ask(scan).await?.1);
         }
         self.add("scan", Unit::Milliseconds, &ours, (&theirs, &peer), Some(1.0), "bytes by cluster, over all locations")
+    }
+
+    /// Runs the indexed queries as an administrator, and as a member of the team that has all the datasets.
+    async fn compare_with_team(&mut self, statements: &[&str], times: usize) -> Result<()> {
+        let kubeconfig = self.hubs.folder().join("member.kubeconfig");
+        let mut create = self.hubs.command();
+        create.args(["user", "create", "member", "-f"]).arg(&kubeconfig).stdout(Stdio::null());
+        ensure!(create.status()?.success(), "failed to create a user");
+        let binding = json!({
+            "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "RoleBinding", "metadata": { "name": "member" },
+            "roleRef": { "apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "view" },
+            "subjects": [{ "apiGroup": "rbac.authorization.k8s.io", "kind": "User", "name": "member" }],
+        });
+        self.api().await?.succeed(call(Method::POST, BINDINGS, "application/json", &binding)).await?;
+        let address = &self.hubs.side().await.addresses[0];
+        let mut member = Connection::open(address, &kubeconfig_tls(&kubeconfig)?, Protocol::Http1).await?;
+        let mut ask_member = async |sql: &str| {
+            let started = Instant::now();
+            let answer = member.succeed(call(Method::POST, QUERY, "application/json", &json!({ "sql": sql }))).await?;
+            Ok::<_, anyhow::Error>((serde_json::from_slice::<Value>(&answer)?, milliseconds(started.elapsed())))
+        };
+        let started = Instant::now();
+        while !ask_member("select name from datasets limit 1").await.is_ok_and(|(rows, _)| rows[0].is_object()) {
+            ensure!(started.elapsed() < LIMIT, "the member sees no dataset within {LIMIT:?}");
+        }
+        let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+        for sql in statements.iter().cycle().take(times * statements.len()) {
+            let sql = sql.replace("NAME", &format!("'{}'", name(rand::random_range(0..self.datasets))));
+            // The second would find the pages in memory.
+            let (member, administrator) = if ours.len() % 2 == 0 {
+                (ask_member(&sql).await?, self.ask(&sql).await?)
+            } else {
+                let administrator = self.ask(&sql).await?;
+                (ask_member(&sql).await?, administrator)
+            };
+            ensure!(member.0 == administrator.0, "the member has got other rows for `{sql}`");
+            ours.push(member.1);
+            theirs.push(administrator.1);
+        }
+        for (case, percent) in [("team-p99", 99), ("team-p50", 50)] {
+            let (ours, theirs, note) =
+                (at(&ours, percent), at(&theirs, percent), "the indexed queries with a row filter");
+            self.add(case, Unit::Milliseconds, &[ours], (&[theirs], "an administrator"), Some(1.0), note)?;
+        }
+        Ok(())
     }
 
     /// Runs a query, returning its result and latency in milliseconds.
