@@ -117,7 +117,7 @@ pub fn home_source(home: &Home, storages: &BTreeMap<String, Storage>) -> Option<
         root: Some(home.root.clone()),
         maybe_shared: false,
         is_mirror: home.mirror,
-        is_absent: home.absence.is_some(),
+        is_absent: home.absence.is_some() || storage.outage().is_some(),
         what: format!("copy in {}", home.storage),
     })
 }
@@ -165,7 +165,8 @@ pub(crate) fn copies(
 ) -> Vec<Source> {
     let mut homes: Vec<&Home> = status.homes.iter().filter(|home| home.holds(root)).collect();
     homes.sort_by_key(|home| {
-        (home.absence.is_some(), !home.holds_whole(root), home.keeping.replaced_by.is_some(), home.mirror)
+        let is_absent = home.absence.is_some() || storages.get(&home.storage).is_some_and(|it| it.outage().is_some());
+        (is_absent, !home.holds_whole(root), home.keeping.replaced_by.is_some(), home.mirror)
     });
     let source = |home: &Home| {
         let plain = || home_source(home, storages).filter(|_| home.is_ready_with(root));

@@ -100,15 +100,19 @@ async fn corruption_is_detected_or_harmless() {
     for number in 0..KEYS {
         commit(&store, put(format!("key/{}", number % 50), vec![b'v'; 300 + number])).await.unwrap();
     }
-    within("the log to be purged", || async { store.metrics().purged_index }).await;
+    // When a snapshot is due depends on the size of the catalog, so the test asks for one.
+    within("a snapshot of all writes", || async {
+        let metrics = store.metrics();
+        if metrics.snapshot_index < metrics.applied_index {
+            store.snapshot().await.unwrap();
+            return None;
+        }
+        metrics.purged_index
+    })
+    .await;
     for number in 0..30 {
         commit(&store, put(format!("key/{number}"), format!("after the snapshot {number}"))).await.unwrap();
     }
-    within("the snapshots that are due", || async {
-        let metrics = store.metrics();
-        (metrics.applied_index? < metrics.snapshot_index? + SNAPSHOT_AFTER).then_some(())
-    })
-    .await;
     let expected = all(&store).await;
     // One image of an idle node that was killed, and one after a clean shutdown.
     let images = [dir.path().join("killed"), dir.path().join("stopped")];

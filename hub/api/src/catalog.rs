@@ -16,6 +16,7 @@ mod comparison;
 mod files;
 mod guard;
 mod hints;
+mod outages;
 mod output;
 mod pool;
 mod query;
@@ -38,6 +39,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use self::comparison::Fingerprint;
 pub use self::files::{FileIndex, run_indexer};
 use self::guard::{GuardedConnection, Scope};
+pub use self::outages::Outage;
+use self::outages::Outages;
 use self::pool::Pool;
 pub use self::query::{CatalogSource, Failure, Format, Limits, QueryError};
 use self::query::{Deadline, lock};
@@ -69,6 +72,7 @@ pub struct QueryEngine {
     own_permits: Option<Arc<Semaphore>>,
     user: String,
     idle: Arc<Pool>,
+    outages: Arc<Outages>,
 }
 
 impl QueryEngine {
@@ -85,6 +89,7 @@ impl QueryEngine {
             own_permits: None,
             user: String::new(),
             idle: Arc::default(),
+            outages: Arc::default(),
         }
     }
 
@@ -119,6 +124,15 @@ impl QueryEngine {
     pub async fn is_file_index_ready(&self) -> bool {
         let Some(files) = self.files.clone() else { return false };
         fluvial_runtime::spawn_blocking(move || files.is_ready()).await.unwrap_or(false)
+    }
+
+    /// The outages of Storages that the statuses of some datasets do not show yet.
+    ///
+    /// # Errors
+    /// If the catalog cannot be read.
+    pub async fn pending_outages(&self) -> Result<Vec<Outage>, QueryError> {
+        let (outages, source) = (Arc::clone(&self.outages), Arc::clone(&self.source));
+        fluvial_runtime::spawn_blocking(move || outages.pending(&*source)).await.map_err(|_| QueryError::Ended)?
     }
 
     /// The tables and their columns.
@@ -235,14 +249,14 @@ impl QueryEngine {
         let permit = acquire(&self.permits, self.limits.connections, self.limits.wait).await?;
         let (source, limits, idle, row_filter) =
             (Arc::clone(&self.source), self.limits, Arc::clone(&self.idle), row_filter.clone());
-        let files = self.files.clone();
+        let (files, outages) = (self.files.clone(), Arc::clone(&self.outages));
         // If the caller goes away, the task still ends by its deadline, and releases its permit only then.
         let task = fluvial_runtime::spawn_blocking(move || {
             let _permits = (permit, own_permit);
             let translation = translate()?;
-            let is_filtered = row_filter != RowFilter::All;
-            let is_inlined = is_filtered && translation.only_compares();
-            let scope = Scope { generation: source.generation(), row_filter, is_inlined };
+            let is_inlined = row_filter != RowFilter::All && translation.only_compares();
+            let scope =
+                Scope { generation: source.generation(), row_filter, is_inlined, outages: outages.pending(&*source)? };
             let connection = match idle.take(&scope) {
                 Some(connection) => connection,
                 None => GuardedConnection::open(&source.path(), &limits, &scope, files)?,
@@ -264,7 +278,7 @@ impl QueryEngine {
                 Ok(_) | Err(QueryError::Refused { .. } | QueryError::Limit { .. } | QueryError::Sql { .. })
             );
             // EXPLAIN shows the secret names of a filtered connection's views, and so might an error.
-            let has_shown_names = is_filtered && (is_explain || result.is_err());
+            let has_shown_names = scope.has_own_views() && (is_explain || result.is_err());
             if is_sound && !has_shown_names {
                 idle.put(scope, connection);
             }

@@ -8,13 +8,15 @@ use fluvial_hub_core::objects::PAGE;
 use fluvial_hub_core::path::Target;
 use fluvial_hub_core::status::{ApiError, Subject, json_response};
 use fluvial_hub_core::stored;
+use fluvial_kinds::kinds::{Absence, Dataset};
 use fluvial_kinds::readiness::{self, Server};
-use fluvial_kinds::resource::Kind;
+use fluvial_kinds::resource::{Kind, Resource as _};
 use fluvial_raft::{Consistency, ListRequest, StoreError};
 use http::{HeaderMap, StatusCode};
 use serde_json::{Value, json};
 
 use super::as_written;
+use super::catalog::Outage;
 use super::continuation::Continuation;
 use super::negotiate::{Shape, shape};
 use super::options::{Options, VersionMatch};
@@ -27,6 +29,21 @@ pub(super) fn shown(kind: &Kind, mut object: Value) -> Value {
     as_written::restore(kind, &mut object);
     readiness::derive(kind.info.kind, Server::Hub, &mut object);
     object
+}
+
+/// Gives the copies of datasets the outages of their Storages, which the planner writes into each status only later.
+async fn add_outages(state: &ApiState, kind: &Kind, objects: &mut [Value]) {
+    if kind.info.kind != Dataset::INFO.kind || objects.iter().all(|object| object["status"]["homes"].is_null()) {
+        return;
+    }
+    // If the catalog cannot be read, the stored status is the best that is known.
+    let outages = state.catalog.pending_outages().await.unwrap_or_default();
+    let homes = objects.iter_mut().filter_map(|object| object.pointer_mut("/status/homes")?.as_array_mut());
+    for home in homes.flatten().filter(|home| home["absence"].is_null()) {
+        if let Some(Outage { message, since, .. }) = outages.iter().find(|outage| home["storage"] == outage.storage) {
+            home["absence"] = json!({ "reason": Absence::UNREACHABLE, "message": message, "since": since });
+        }
+    }
 }
 
 /// Renders one object in the requested representation.
@@ -97,7 +114,8 @@ pub async fn get(
     let key = target.kind.info.key(target.namespace_text(), name);
     let consistency = consistency(state, options.resource_version()?).await?;
     let held = stored::get(&state.objects, target.kind, &key, consistency).await?;
-    let held = held.ok_or_else(|| ApiError::NotFound(Subject::new(&target.kind.info, name)))?;
+    let mut held = held.ok_or_else(|| ApiError::NotFound(Subject::new(&target.kind.info, name)))?;
+    add_outages(state, target.kind, std::slice::from_mut(&mut held.object)).await;
     answer(state, target, headers, options, StatusCode::OK, &held.object)
 }
 
@@ -121,7 +139,8 @@ pub async fn list(
     headers: &HeaderMap,
 ) -> Result<Response, ApiError> {
     let shape = shape(headers)?;
-    let listed = collect(state, target, options).await?;
+    let mut listed = collect(state, target, options).await?;
+    add_outages(state, target.kind, &mut listed.objects).await;
     let mut metadata = json!({ "resourceVersion": listed.revision.to_string() });
     if !listed.next.is_empty() {
         metadata["continue"] = json!(listed.next);

@@ -17,6 +17,7 @@ use rusqlite::{Connection, ErrorCode, OpenFlags, Statement};
 
 use super::files::{self, FileAccess, FileIndex};
 use super::hints;
+use super::outages::Outage;
 use super::query::{Deadline, Limits, QueryError};
 use super::row_filter::{FilterViews, RESERVED, RowFilter, TABLE_FUNCTIONS};
 
@@ -169,6 +170,14 @@ pub struct Scope {
     pub row_filter: RowFilter,
     /// The statement only compares, so its conditions may be applied before the filter, and can use indexes.
     pub is_inlined: bool,
+    pub outages: Vec<Outage>,
+}
+
+impl Scope {
+    /// Whether its connection has views with secret names.
+    pub fn has_own_views(&self) -> bool {
+        self.row_filter != RowFilter::All || !self.outages.is_empty()
+    }
 }
 
 /// A guarded connection.
@@ -218,10 +227,8 @@ impl GuardedConnection {
         if let Some(access) = &files {
             files::register(&connection, access)?;
         }
-        let window = match &scope.row_filter {
-            RowFilter::All => None,
-            RowFilter::Some(visible) => Some(FilterViews::put(&connection, visible, scope.is_inlined)?),
-        };
+        let views = || FilterViews::put(&connection, &scope.row_filter, scope.is_inlined, &scope.outages);
+        let window = scope.has_own_views().then(views).transpose()?;
         connection.pragma_update(None, "query_only", true)?;
         connection.pragma_update(None, "trusted_schema", false)?;
         connection.pragma_update(None, "cell_size_check", true)?;

@@ -12,8 +12,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use fluvial_hub_core::access::{Caller, Verb};
 use fluvial_hub_core::rights::AuthorizationCache;
 use fluvial_kinds::access::Reach;
-use fluvial_kinds::catalog::{Rows, TABLES, Table};
+use fluvial_kinds::catalog::{Column, Rows, TABLES, Table};
 use rusqlite::Connection;
+
+use super::outages::{self, Outage};
 
 /// Table-valued functions that read only their arguments; `labels` are JSON text.
 pub(super) const TABLE_FUNCTIONS: &[&str] = &["json_each", "json_tree"];
@@ -39,6 +41,12 @@ pub struct Visible {
 }
 
 impl Visible {
+    fn everything() -> Self {
+        let all = || [("", "")].into_iter().collect::<Reach>();
+        let resources = TABLES.iter().flat_map(|table| table.rows);
+        Self { objects: resources.map(|rows| ((rows.group, rows.resource), all())).collect(), trees: all() }
+    }
+
     fn objects(&self, rows: &Rows) -> Option<&Reach> {
         self.objects.get(&(rows.group, rows.resource))
     }
@@ -84,17 +92,31 @@ pub(super) struct FilterViews {
     secret: String,
     /// Whether the conditions of a statement may reach the stored tables.
     is_inlined: bool,
+    has_outages: bool,
 }
 
 impl FilterViews {
     /// Creates the views.
-    pub(super) fn put(connection: &Connection, visible: &Visible, is_inlined: bool) -> rusqlite::Result<Self> {
-        let views = Self { secret: format!("fv_{}_", hex(rand::random())), is_inlined };
+    pub(super) fn put(
+        connection: &Connection,
+        filter: &RowFilter,
+        is_inlined: bool,
+        outages: &[Outage],
+    ) -> rusqlite::Result<Self> {
+        let visible = match filter {
+            RowFilter::All => &Visible::everything(),
+            RowFilter::Some(visible) => visible,
+        };
+        let views =
+            Self { secret: format!("fv_{}_", hex(rand::random())), is_inlined, has_outages: !outages.is_empty() };
         let seen = views.seen();
         connection.execute_batch(&format!(
             "BEGIN; CREATE TEMP TABLE {seen} (resource TEXT, namespace TEXT, name TEXT, \
              PRIMARY KEY (resource, namespace, name)) WITHOUT ROWID"
         ))?;
+        if views.has_outages {
+            outages::create_table(connection, &views.outages(), outages)?;
+        }
         let mut insert = connection.prepare(&format!("INSERT INTO {seen} VALUES (?1 || '/' || ?2, ?3, ?4)"))?;
         for ((group, resource), reach) in &visible.objects {
             for (namespace, name) in reach.entries() {
@@ -113,11 +135,18 @@ impl FilterViews {
 
     /// The query of a hidden view.
     fn visible_rows(&self, table: &Table, visible: &Visible) -> String {
-        let columns: Vec<String> = table.columns.iter().map(|column| format!("\"{}\"", column.name)).collect();
-        let select = format!("SELECT {} FROM main.fv_row_{}", columns.join(", "), table.name);
+        let shown = |Column { name, kind, .. }: &Column| {
+            match self.has_outages.then(|| outages::column(table.name, name, &self.outages())).flatten() {
+                // The cast keeps the column's affinity.
+                Some(value) => format!("CAST({value} AS {}) AS \"{name}\"", kind.declared()),
+                None => format!("\"{name}\""),
+            }
+        };
+        let columns: Vec<String> = table.columns.iter().map(shown).collect();
+        let select = format!("SELECT {} FROM main.fv_row_{} t", columns.join(", "), table.name);
         // This condition reads a column and cannot be constant-folded. Otherwise a count would read no column, and
         // the authorizer would see only the table, not the accessing view.
-        let always = format!("({0} IS NULL OR {0} IS NOT NULL)", columns[0]);
+        let always = format!("(t.\"{0}\" IS NULL OR t.\"{0}\" IS NOT NULL)", table.columns[0].name);
         if table.rows.iter().all(|rows| visible.objects(rows).is_some_and(|reach| reach.contains("", ""))) {
             return format!("{select} WHERE {always}");
         }
@@ -152,6 +181,10 @@ impl FilterViews {
         format!("{}seen", self.secret)
     }
 
+    fn outages(&self) -> String {
+        format!("{}outages", self.secret)
+    }
+
     fn hidden(&self, table: &str) -> String {
         format!("{}{table}", self.secret)
     }
@@ -160,9 +193,9 @@ impl FilterViews {
     pub(super) fn may_read(&self, accessor: Option<&str>, in_main: bool, table: &str, column: &str) -> bool {
         let contract = |name: &str| TABLES.iter().find(|contract| contract.name == name);
         let hidden = accessor.and_then(|accessor| accessor.strip_prefix(&self.secret)).and_then(contract);
-        if let Some(hidden) = hidden {
-            // A hidden view may read its own table and the table of visible namespaces.
-            return table == self.seen() || table.strip_prefix("fv_row_") == Some(hidden.name);
+        if hidden.is_some() {
+            // Only the queries of this file and of `outages` have that name.
+            return table == self.seen() || table == self.outages() || table.starts_with("fv_row_");
         }
         if table.starts_with(&self.secret) {
             // A count over the materialized rows reads no column, and names no view.

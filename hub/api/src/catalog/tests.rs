@@ -314,3 +314,39 @@ async fn a_users_third_statement_waits_and_leaves_a_connection_to_others() {
     drop(releases);
     futures::future::try_join_all(statements).await.unwrap();
 }
+
+#[tokio::test]
+async fn the_outage_of_a_storage_shows_before_any_dataset_is_written() {
+    let dir = tempfile::tempdir().unwrap();
+    let (engine, file) = engine_with(dir.path(), small());
+    let db = Connection::open(file.path()).unwrap();
+    db.execute_batch(
+        "INSERT INTO fv_row_storages (fv_key, name, state) VALUES (x'00', 'lost', 'Ready'), (x'00', 'other', 'Ready');
+         INSERT INTO fv_row_datasets (fv_key, namespace, name, places, copies, wanted_copies, at_risk)
+           VALUES (x'00', 'n', 'ruled', 3, 2, 2, 0), (x'00', 'n', 'spare', 3, 2, NULL, 0), (x'00', 'n', 'safe', 2, 1, 1, 0);
+         INSERT INTO fv_row_homes (fv_key, namespace, dataset, storage, uri, state)
+           VALUES (x'00', 'n', 'ruled', 'lost', 'a', 'Ready'), (x'00', 'n', 'ruled', 'other', 'b', 'Ready'),
+             (x'00', 'n', 'spare', 'lost', 'c', 'Ready'), (x'00', 'n', 'spare', 'other', 'd', 'Ready'),
+             (x'00', 'n', 'safe', 'other', 'e', 'Ready');
+         INSERT INTO fv_row_copies (fv_key, namespace, dataset, storage, uri, state, current, rule)
+           SELECT fv_key, namespace, dataset, storage, uri, state, 1, dataset FROM fv_row_homes;
+         INSERT INTO fv_row_copy_rules (fv_key, namespace, name, protected) VALUES (x'00', 'n', 'ruled', 1);",
+    )
+    .unwrap();
+    let rows = async |sql: &str| text(&engine, sql, Format::Csv).await.lines().skip(1).collect::<Vec<_>>().join(" ");
+    let datasets = "SELECT name, places, copies, at_risk, risk FROM datasets ORDER BY name";
+    let before = rows(datasets).await;
+
+    let outage = "state = 'Unreachable', problem = 'refused', unreachable_since = '2026-01-01T00:00:00Z'";
+    db.execute_batch(&format!("UPDATE fv_row_storages SET {outage} WHERE name = 'lost'")).unwrap();
+    assert_eq!(rows(datasets).await, "ruled,2,1,1,the copy in lost is unreachable safe,2,1,0, spare,2,1,0,");
+    assert_eq!(rows("SELECT count(*) FROM homes WHERE state = 'Ready'").await, "3");
+    let copy = "SELECT state, problem, absent_since FROM copies WHERE uri = 'a'";
+    assert_eq!(rows(copy).await, "Unreachable,refused,2026-01-01T00:00:00Z");
+    assert_eq!(rows("SELECT protected FROM copy_rules").await, "0");
+    let stored = engine.query("SELECT state FROM fv_row_copies", Format::Csv, &RowFilter::All).await;
+    assert!(matches!(stored, Err(QueryError::Refused { .. } | QueryError::Sql { .. })));
+
+    db.execute_batch("UPDATE fv_row_storages SET state = 'Ready'").unwrap();
+    assert_eq!(rows(datasets).await, before);
+}

@@ -78,7 +78,7 @@ table! {
 table! {
     HOMES = "homes", "The copies that migrations, syncs and restores made in Storages.",
     rows: [Rows::DATASET],
-    indexes: [[namespace, dataset], [storage, namespace, dataset, uri], [cluster]],
+    indexes: [[namespace, dataset], [storage, namespace, dataset, uri], [storage, state], [cluster]],
     fn home_row(meta: &ObjectMeta, home: &Home) {
         namespace: Text "The dataset's namespace." = &meta.namespace;
         dataset: Text "The dataset's name." = &meta.name;

@@ -30,7 +30,7 @@ table! {
 table! {
     STORAGES = "storages", "The places that hold copies.",
     rows: [Rows::fleet(FLUVIAL_GROUP, "storages").named("name")],
-    indexes: [[name]],
+    indexes: [[name], [state]],
     fn storage_row(storage: &Storage, status: &StorageStatus) {
         name: Text "The Storage's name." = &storage.metadata.name;
         cluster: Text "The cluster that reaches it." = &storage.spec.cluster;

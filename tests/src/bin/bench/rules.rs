@@ -200,7 +200,7 @@ impl Fleet<'_> {
         let note = format!(
             "from the record of the outage, {noticed:.1?} after the failure, until none of the Storage's {affected} copies counts"
         );
-        self.add("loss-counted", Unit::Seconds, discounted, 60.0, &note)?;
+        self.add("loss-counted", Unit::Seconds, discounted, 5.0, &note)?;
         let note = format!(
             "until each has a replacement chosen, with replaceAfter {REPLACE_AFTER}; the hub took {cpu:.1} CPU seconds"
         );

@@ -1,0 +1,105 @@
+//! ②⑧ Shows the outage of a Storage in the rows of its copies, from the one write that records it.
+//!
+//! The planner updates each dataset's status too, for those who watch it, which takes minutes with 100,000 of them. Until it has,
+//! the views of a query compute the columns that depend on the outage. At all other times they read the stored rows.
+
+use std::path::Path;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use fluvial_raft::database::DATABASE_VFS;
+use rusqlite::{Connection, OpenFlags};
+
+use super::query::{CatalogSource, QueryError, lock};
+
+const PENDING: &str = "SELECT name, problem, unreachable_since FROM fv_row_storages s WHERE state = 'Unreachable' \
+    AND EXISTS (SELECT 1 FROM fv_row_homes h WHERE h.storage = s.name AND h.state IN ('Ready', 'Incomplete', 'Damaged')) \
+    ORDER BY name";
+const BUSY: Duration = Duration::from_secs(2);
+
+/// An outage that the statuses of some datasets do not show yet.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Outage {
+    pub storage: String,
+    pub message: String,
+    /// In RFC 3339.
+    pub since: String,
+}
+
+/// Reads the outages over a connection of its own, which it keeps with the generation of its file.
+#[derive(Default)]
+pub(super) struct Outages(Mutex<Option<(u64, Connection)>>);
+
+impl Outages {
+    /// Blocks the thread, shortly.
+    pub(super) fn pending(&self, source: &dyn CatalogSource) -> Result<Vec<Outage>, QueryError> {
+        let (mut kept, generation) = (lock(&self.0), source.generation());
+        let mut read = || {
+            let connection = match kept.take() {
+                Some((known, connection)) if known == generation => connection,
+                _ => open(&source.path())?,
+            };
+            let outage =
+                |row: &rusqlite::Row<'_>| Ok(Outage { storage: row.get(0)?, message: row.get(1)?, since: row.get(2)? });
+            let outages = connection.prepare_cached(PENDING)?.query_map([], outage)?.collect::<Result<_, _>>()?;
+            *kept = Some((generation, connection));
+            Ok(outages)
+        };
+        read().map_err(|error| QueryError::Open { path: source.path(), source: error })
+    }
+}
+
+fn open(path: &Path) -> rusqlite::Result<Connection> {
+    let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
+    let connection = Connection::open_with_flags_and_vfs(path, flags, DATABASE_VFS)?;
+    connection.busy_timeout(BUSY).map(|()| connection)
+}
+
+/// Fills the temporary table `name` for [`column()`].
+pub(super) fn create_table(connection: &Connection, name: &str, outages: &[Outage]) -> rusqlite::Result<()> {
+    connection
+        .execute_batch(&format!("CREATE TEMP TABLE {name} (storage TEXT PRIMARY KEY, message TEXT, since TEXT)"))?;
+    let mut insert = connection.prepare(&format!("INSERT INTO {name} VALUES (?1, ?2, ?3)"))?;
+    outages.iter().try_for_each(|it| insert.execute([&it.storage, &it.message, &it.since]).map(drop))
+}
+
+/// The value of a column in the stored row `t`, if it depends on the outages in the table `outages`.
+pub(super) fn column(table: &str, column: &str, outages: &str) -> Option<String> {
+    let is_down = |row: &str| format!("{row}.storage IN (SELECT storage FROM {outages})");
+    let of_outage =
+        |field: &str| format!("coalesce(t.{column}, (SELECT {field} FROM {outages} o WHERE o.storage = t.storage))");
+    let still_counted = format!(
+        "FROM main.fv_row_copies c WHERE c.namespace = t.namespace AND +c.state = 'Ready' AND {}",
+        is_down("c")
+    );
+    let lost = format!("{still_counted} AND c.dataset = t.name AND c.current");
+    let lost_places = format!("(SELECT count(DISTINCT c.storage || ' ' || c.uri) {lost})");
+    // After a cutover, one of them is the source.
+    let is_copy =
+        "c.uri NOT IN (SELECT s.uri FROM main.fv_row_sources s WHERE s.namespace = t.namespace AND s.dataset = t.name)";
+    let lost_copies = format!("(SELECT count(DISTINCT c.storage || ' ' || c.uri) {lost} AND {is_copy})");
+    let has_new_risk = format!(
+        "{lost_places} > 0 AND iif(t.wanted_copies IS NULL, t.places - {lost_places} <= 1, t.copies - {lost_copies} < t.wanted_copies)"
+    );
+    Some(match (table, column) {
+        ("copies" | "homes", "state") => {
+            format!("iif({} AND t.state NOT IN ('Missing', 'Removing'), 'Unreachable', t.state)", is_down("t"))
+        }
+        ("copies", "absent_since") => of_outage("since"),
+        ("copies", "problem") => of_outage("message"),
+        ("datasets", "places") => format!("max(0, t.places - {lost_places})"),
+        ("datasets", "copies") => format!("max(0, t.copies - {lost_copies})"),
+        ("datasets", "at_risk") => format!("t.at_risk OR ({has_new_risk})"),
+        ("datasets", "risk") => {
+            format!(
+                "coalesce(t.risk, iif({has_new_risk}, (SELECT 'the copy in ' || c.storage || ' is unreachable' {lost}), NULL))"
+            )
+        }
+        ("copy_rules", "protected") => {
+            format!(
+                "max(0, t.protected - (SELECT count(DISTINCT c.dataset) {still_counted} AND c.rule = t.name AND c.current))"
+            )
+        }
+        _ => return None,
+    })
+}
