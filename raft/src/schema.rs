@@ -5,9 +5,9 @@
 //! Every other table of the [`Projection`] is stored as `fv_row_<name>`, with the object's key, behind a view `<name>`.
 //!
 //! Invariants: `fv_state` is written in the same transaction as the data it describes; projected rows match the current
-//! objects, and are rebuilt when the projection changes.
+//! objects, and are rebuilt when their columns or the projection's version change.
 
-use std::fmt::Write as _;
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use fluvial_base::table::{AUDIT_TABLE, Cell, Projection, Row, RowChanges, Table};
@@ -68,9 +68,12 @@ pub fn open(path: &Path, projection: Projection) -> rusqlite::Result<Connection>
         ));
     }
     let current: String = db.query_row("SELECT projection FROM fv_state", [], |row| row.get(0))?;
-    if current != fingerprint(projection.tables) {
+    if current != fingerprint(projection) {
         rebuild(&mut db, projection)?;
     }
+    let txn = db.transaction()?;
+    create_indexes_and_views(&txn, projection.tables)?;
+    txn.commit()?;
     Ok(db)
 }
 
@@ -82,10 +85,15 @@ pub fn open_reader(path: &Path) -> rusqlite::Result<Connection> {
     Ok(db)
 }
 
-/// A fingerprint of the table definitions and the crate version.
-fn fingerprint(tables: &[Table]) -> String {
-    let digest = crc32c::crc32c(format!("{tables:?}").as_bytes());
-    format!("{}-{}-{digest:08x}", env!("CARGO_PKG_VERSION"), tables.len())
+/// A fingerprint of whatever decides the stored rows. A release that changes none of it starts without computing them again.
+fn fingerprint(Projection { tables, version, .. }: Projection) -> String {
+    let definitions: String = projected(tables).map(table_sql).collect();
+    format!("rows-{version}-{:08x}", crc32c::crc32c(definitions.as_bytes()))
+}
+
+/// The audit log has its own table and is not projected.
+fn projected(tables: &[Table]) -> impl Iterator<Item = &Table> {
+    tables.iter().filter(|table| table.stored && table.name != AUDIT_TABLE)
 }
 
 fn quoted(name: &str) -> String {
@@ -96,46 +104,51 @@ fn row_table(name: &str) -> String {
     quoted(&format!("fv_row_{name}"))
 }
 
-fn create_projection(db: &Connection, tables: &[Table]) -> rusqlite::Result<()> {
-    for table in tables.iter().filter(|table| table.stored) {
-        // The audit log has its own table and is not projected.
-        let mut sql = if table.name == AUDIT_TABLE { String::new() } else { table_sql(table) };
-        // Writing to a String cannot fail.
-        let _ = write!(sql, "CREATE VIEW {} AS {};", quoted(table.name), table.view_of(&row_table(table.name)));
-        db.execute_batch(&sql)?;
-    }
-    Ok(())
-}
-
-/// The statements that create a projected table and its indexes.
+/// The statement that creates a projected table.
 fn table_sql(table: &Table) -> String {
-    let rows = row_table(table.name);
-    let mut sql = format!("CREATE TABLE {rows} (fv_key BLOB NOT NULL");
-    for column in table.columns {
-        let _ = write!(sql, ", {} {}", quoted(column.name), column.kind.declared());
-    }
-    sql.push_str(");");
-    for (number, index) in table.indexes.iter().enumerate() {
-        let columns: Vec<String> = index.iter().map(|column| quoted(column)).collect();
-        let name = quoted(&format!("fv_row_{}_{number}", table.name));
-        let _ = write!(sql, "CREATE INDEX {name} ON {rows} ({});", columns.join(", "));
-    }
-    sql
+    let columns = table.columns.iter().map(|column| format!(", {} {}", quoted(column.name), column.kind.declared()));
+    format!("CREATE TABLE {} (fv_key BLOB NOT NULL{});", row_table(table.name), columns.collect::<String>())
 }
 
-/// Drops all projected tables and views, and rebuilds them from the objects.
+/// Replaces the indexes and views that are not as the tables define them.
+fn create_indexes_and_views(db: &Connection, tables: &[Table]) -> rusqlite::Result<()> {
+    let mut wanted = BTreeSet::new();
+    for table in tables.iter().filter(|table| table.stored) {
+        wanted.insert(format!("CREATE VIEW {} AS {}", quoted(table.name), table.view_of(&row_table(table.name))));
+    }
+    for table in projected(tables) {
+        for (number, index) in table.indexes.iter().enumerate() {
+            let columns: Vec<String> = index.iter().map(|column| quoted(column)).collect();
+            let name = quoted(&format!("fv_row_{}_{number}", table.name));
+            wanted.insert(format!("CREATE INDEX {name} ON {} ({})", row_table(table.name), columns.join(", ")));
+        }
+    }
+    let found: Vec<(String, String, String)> = db
+        .prepare(
+            "SELECT type, name, sql FROM sqlite_schema
+             WHERE type = 'view' OR (type = 'index' AND name GLOB 'fv_row_*' AND tbl_name <> ?1)",
+        )?
+        .query_map([audit_log::TABLE], |row| row.try_into())?
+        .collect::<Result<_, _>>()?;
+    for (kind, name, sql) in found {
+        if !wanted.remove(&sql) {
+            db.execute_batch(&format!("DROP {kind} {}", quoted(&name)))?;
+        }
+    }
+    wanted.iter().try_for_each(|sql| db.execute_batch(sql))
+}
+
+/// Drops all projected tables, and fills them again from the objects. Their indexes are made afterwards, which is faster.
 fn rebuild(db: &mut Connection, projection: Projection) -> rusqlite::Result<()> {
     let txn = db.transaction()?;
-    let old: Vec<(String, String)> = txn
-        .prepare(
-            "SELECT type, name FROM sqlite_schema WHERE type = 'view' OR (type = 'table' AND name GLOB 'fv_row_*' AND name <> ?1)",
-        )?
-        .query_map([audit_log::TABLE], |row| Ok((row.get(0)?, row.get(1)?)))?
+    let old: Vec<String> = txn
+        .prepare("SELECT name FROM sqlite_schema WHERE type = 'table' AND name GLOB 'fv_row_*' AND name <> ?1")?
+        .query_map([audit_log::TABLE], |row| row.get(0))?
         .collect::<Result<_, _>>()?;
-    for (kind, name) in old {
-        txn.execute_batch(&format!("DROP {kind} {}", quoted(&name)))?;
+    for name in old {
+        txn.execute_batch(&format!("DROP TABLE {}", quoted(&name)))?;
     }
-    create_projection(&txn, projection.tables)?;
+    projected(projection.tables).try_for_each(|table| txn.execute_batch(&table_sql(table)))?;
     {
         let mut objects = txn.prepare("SELECT key, value FROM fv_objects")?;
         let mut rows = objects.query([])?;
@@ -145,7 +158,7 @@ fn rebuild(db: &mut Connection, projection: Projection) -> rusqlite::Result<()> 
             replace_rows(&txn, projection, &String::from_utf8_lossy(&key), None, Some(&value))?;
         }
     }
-    txn.execute("UPDATE fv_state SET projection = ?1", [fingerprint(projection.tables)])?;
+    txn.execute("UPDATE fv_state SET projection = ?1", [fingerprint(projection)])?;
     txn.commit()
 }
 
@@ -198,7 +211,7 @@ pub fn replace_rows(
     for row in &removed {
         if !delete_row(db, projection.tables, key, row)? {
             // Another build with the same fingerprint computed other values.
-            for table in projection.tables.iter().filter(|table| table.stored && table.name != AUDIT_TABLE) {
+            for table in projected(projection.tables) {
                 db.execute(&format!("DELETE FROM {} WHERE fv_key = ?1", row_table(table.name)), [key.as_bytes()])?;
             }
             return replace_rows(db, projection, key, None, new);
@@ -245,6 +258,25 @@ mod tests {
     use fluvial_model::catalog::PROJECTION;
 
     use super::*;
+
+    #[test]
+    fn rows_are_computed_again_for_a_new_version_and_not_for_other_words_or_indexes() {
+        let folder = tempfile::tempdir().unwrap();
+        let (path, key) = (folder.path().join("catalog.db"), "/registry/data.fluid.io/datasets/n/d");
+        let db = open(&path, PROJECTION).unwrap();
+        db.execute("INSERT INTO fv_objects VALUES (?1, ?2, 1, 1)", [key.as_bytes(), b"{}"]).unwrap();
+        replace_rows(&db, PROJECTION, key, None, Some(b"{}")).unwrap();
+        db.execute("UPDATE fv_row_datasets SET engine = 'stale'", []).unwrap();
+        drop(db);
+        let engine = |projection| -> String {
+            open(&path, projection).unwrap().query_row("SELECT engine FROM datasets", [], |row| row.get(0)).unwrap()
+        };
+        let reword =
+            |table: &Table| Table { description: "", indexes: &table.indexes[..table.indexes.len().min(1)], ..*table };
+        let tables = PROJECTION.tables.iter().map(reword).collect::<Vec<_>>().leak();
+        assert_eq!(engine(Projection { tables, ..PROJECTION }), "stale");
+        assert_eq!(engine(Projection { version: PROJECTION.version + 1, ..PROJECTION }), "nodecache");
+    }
 
     #[test]
     fn rows_with_unexpected_values_are_replaced_too() {

@@ -12,6 +12,8 @@ type Stored<'a> = Option<&'a [u8]>;
 #[derive(Debug, Clone, Copy)]
 pub struct Projection {
     pub tables: &'static [Table],
+    /// Changes when `changes` computes other rows from the same values. All rows are then computed again.
+    pub version: u32,
     /// How the rows change when a key goes from the first value to the second.
     pub changes: fn(&str, Stored<'_>, Stored<'_>) -> RowChanges,
 }

@@ -53,8 +53,8 @@ pub const TABLES: &[Table] = &[
     logs::AUDIT,
 ];
 
-/// The catalog of a hub.
-pub const PROJECTION: Projection = Projection { tables: TABLES, changes };
+/// The catalog of a hub. Raise its version with any change to the value of a column.
+pub const PROJECTION: Projection = Projection { tables: TABLES, version: 1, changes };
 
 /// The rows of the value stored at `key`. Unknown keys and invalid values have none.
 #[must_use]
