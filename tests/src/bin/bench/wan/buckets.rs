@@ -7,7 +7,7 @@ use fluvial_tests::line::Line;
 use fluvial_tests::minio::Minio;
 
 use super::deployment::{CLUSTER, Deployment, TARGET};
-use super::peers::Peer;
+use super::peers::{self, Peer};
 use super::results::{OURS, Results, Served};
 use super::settings::{BUCKET, FAR, Run};
 use super::workload::{Place, Workload};
@@ -44,6 +44,38 @@ pub(super) fn copy_with_minio(run: &mut Run<'_>, direction: Direction, workload:
         Ok(Served { connections, cpu_seconds: now - used.replace(now), ..Served::default() })
     };
     compare(run, direction, workload, Place::Minio(&minio, &line, "tree"), &served)
+}
+
+/// Between two prefixes of one MinIO, which every program leaves to the store if it can.
+pub(super) fn copy_inside_minio(run: &mut Run<'_>, workload: Workload) -> Result<()> {
+    let (settings, folder) = (run.settings, run.settings.folder()?);
+    let (minio, shape) = (Minio::start_in(folder.path()), settings.shape(FAR));
+    minio.create_bucket(BUCKET);
+    let line = Line::start(&minio.endpoint, shape);
+    let [source, target] = ["source", "target"].map(|prefix| Place::Minio(&minio, &line, prefix));
+    workload.write(&source)?;
+    let mut results = Results::new(run.name, workload, Some(shape));
+    let mut add = |program, usage| {
+        results.add(program, usage, Served::default());
+        workload.compare(&source, &target).and_then(|()| target.clear())
+    };
+    for _ in 0..settings.rounds {
+        let ours = Deployment::start(settings)?;
+        ours.create_storage(TARGET, CLUSTER, &target)?;
+        add(
+            OURS,
+            ours.measure(|| {
+                ours.create_dataset(&source, &["--wait"]).and_then(|()| ours.sync_with(&["--server-side"]))
+            })?,
+        )?;
+        drop(ours);
+        if !settings.no_peers {
+            let mut rclone = Peer::Rclone.command("sync", &[&source, &target])?;
+            rclone.args(["--checksum", "--fast-list", "--s3-no-check-bucket", "--transfers=128", "--checkers=128"]);
+            add(Peer::Rclone.name(), peers::measure(rclone)?)?;
+        }
+    }
+    results.print(run, Some(0.9))
 }
 
 /// `served` returns what the store has done since its last call.

@@ -80,8 +80,13 @@ impl<'a> Deployment<'a> {
     }
 
     pub(super) fn sync(&self) -> Result<()> {
+        self.sync_with(&[])
+    }
+
+    pub(super) fn sync_with(&self, flags: &[&str]) -> Result<()> {
         let parallelism = self.settings.parallelism.map(|streams| format!("--parallelism={streams}"));
-        self.fluvial(&["sync", DATASET, "--to", TARGET, "--path=/", "--wait", "--timeout=30m"], parallelism.as_slice())
+        let sync = ["sync", DATASET, "--to", TARGET, "--path=/", "--wait", "--timeout=30m"];
+        self.fluvial(&[&sync[..], flags].concat(), parallelism.as_slice())
     }
 
     /// Starts a sync that follows its source.
@@ -91,7 +96,8 @@ impl<'a> Deployment<'a> {
 
     /// Measures from `dataset create` to the verified copy.
     pub(super) fn first_copy(&self, source: &Place<'_>) -> Result<Usage> {
-        self.measure(|| self.create_dataset(source, &[]).and_then(|()| self.sync()))
+        let flags: &[&str] = if self.settings.wait { &["--wait"] } else { &[] };
+        self.measure(|| self.create_dataset(source, flags).and_then(|()| self.sync()))
     }
 
     /// Counts the hub, the agents, their mount processes and the commands.

@@ -36,6 +36,9 @@ pub(super) struct Settings {
     /// Let the store refuse requests beyond this many a second.
     #[arg(long, value_name = "REQUESTS", value_parser = clap::value_parser!(u32).range(1..))]
     throttle: Option<u32>,
+    /// Let the first scan end before the sync begins.
+    #[arg(long)]
+    pub(super) wait: bool,
     /// Passed to `fluvial sync`.
     #[arg(long)]
     pub(super) parallelism: Option<u32>,
