@@ -19,7 +19,7 @@ use crate::size::Size;
 use crate::{files, programs};
 use fluvial_tests::postgres::Postgres;
 
-const AREA: &str = "catalog";
+pub(crate) const AREA: &str = "catalog";
 const QUERY: &str = "/apis/fluvial.io/v1alpha1/query";
 const DATASETS: &str = "/apis/data.fluid.io/v1alpha1/namespaces/default/datasets";
 const BINDINGS: &str = "/apis/rbac.authorization.k8s.io/v1/namespaces/default/rolebindings";
@@ -45,6 +45,18 @@ pub(crate) struct Arguments {
 enum Part {
     Datasets,
     Files,
+    /// Not part of a whole run.
+    Starts,
+}
+
+impl Arguments {
+    pub(crate) fn datasets(&self, size: Size) -> usize {
+        self.datasets.unwrap_or(if size == Size::Small { 100_000 } else { 1_000_000 })
+    }
+
+    pub(crate) fn is_for_starts(&self) -> bool {
+        self.only == Some(Part::Starts)
+    }
 }
 
 struct Catalog<'a> {
@@ -57,7 +69,7 @@ struct Catalog<'a> {
 
 /// Runs the benchmark.
 pub(crate) async fn run(size: Size, arguments: Arguments, report: &mut Report) -> Result<()> {
-    let datasets = arguments.datasets.unwrap_or(if size == Size::Small { 100_000 } else { 1_000_000 });
+    let datasets = arguments.datasets(size);
     if arguments.only != Some(Part::Files) {
         run_datasets(datasets, report).await?;
     }
@@ -81,13 +93,35 @@ async fn run_datasets(datasets: usize, report: &mut Report) -> Result<()> {
     catalog.fail_over().await
 }
 
-fn fill(data_dir: PathBuf, datasets: usize) -> Result<()> {
+pub(crate) fn fill(data_dir: PathBuf, datasets: usize) -> Result<()> {
     let started = Instant::now();
     let mut fill = Command::new(std::env::current_exe()?);
     fill.args(["fill", "--datasets", &datasets.to_string(), "--data-dir"]).arg(data_dir).stdin(Stdio::null());
     ensure!(fill.status()?.success(), "failed to populate the catalog");
     eprintln!("filled in {:.0?}", started.elapsed());
     Ok(())
+}
+
+/// How long the planner takes to see a new dataset.
+pub(crate) async fn planned(hubs: &Hubs, name: &str) -> Result<Duration> {
+    let started = Instant::now();
+    let side = hubs.side().await;
+    let mut api = Connection::open(&side.addresses[0], &side.tls, Protocol::Http1).await?;
+    let dataset = json!({
+        "apiVersion": "data.fluid.io/v1alpha1", "kind": "Dataset",
+        "metadata": { "name": name, "namespace": "default" }, "spec": { "mounts": [{ "mountPoint": "s3://bench/new" }] },
+    });
+    api.succeed(call(Method::POST, DATASETS, "application/json", &dataset)).await?;
+    loop {
+        let found =
+            api.succeed(call(Method::GET, &format!("{DATASETS}/{name}"), "application/json", &Value::Null)).await?;
+        let found: Value = serde_json::from_slice(&found)?;
+        if found["status"]["phase"].is_string() {
+            return Ok(started.elapsed());
+        }
+        ensure!(started.elapsed() < LIMIT, "no plan within {LIMIT:?}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
 }
 
 impl Catalog<'_> {
@@ -128,7 +162,7 @@ impl Catalog<'_> {
         )?;
         let mut waits = Vec::new();
         while !self.is_bound(&name(self.datasets - 1)).await? {
-            waits.push(milliseconds(self.planned(&format!("first-{}", waits.len())).await?));
+            waits.push(milliseconds(planned(&self.hubs, &format!("first-{}", waits.len())).await?));
         }
         let all = started.elapsed().as_secs_f64();
         let note = "from startup until the planner has reconciled all datasets";
@@ -141,13 +175,13 @@ impl Catalog<'_> {
             waits.len() - 1
         );
         self.add("plan-meanwhile", Unit::Milliseconds, &[meanwhile], (&[2000.0], DESIGN), None, &note)?;
-        let again = milliseconds(self.planned("second").await?);
+        let again = milliseconds(planned(&self.hubs, "second").await?);
         self.add("plan", Unit::Milliseconds, &[again], (&[2000.0], DESIGN), None, "until one more dataset is planned")?;
         let mut api = self.api().await?;
         let patch = json!({ "metadata": { "labels": { "touched": "yes" } } });
         let path = "/apis/fluvial.io/v1alpha1/clusters/c-07";
         api.succeed(call(Method::PATCH, path, "application/merge-patch+json", &patch)).await?;
-        let after = milliseconds(self.planned("third").await?);
+        let after = milliseconds(planned(&self.hubs, "third").await?);
         let note = "until one more dataset is planned, after a change to a cluster that holds 2% of the datasets";
         self.add("plan-after-cluster", Unit::Milliseconds, &[after], (&[2000.0], DESIGN), None, note)?;
         let held = self.resident()? as f64 / 1024.0;
@@ -175,7 +209,7 @@ impl Catalog<'_> {
             ensure!(killed.elapsed() < LIMIT, "no new leader within {LIMIT:?}");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        self.planned("after-failover").await?;
+        planned(&self.hubs, "after-failover").await?;
         let note = "from killing the leader of three hubs until a new dataset is planned";
         self.add(
             "plan-after-failover",
@@ -192,27 +226,6 @@ impl Catalog<'_> {
         let path = format!("{DATASETS}/{name}");
         let found = self.api().await?.succeed(call(Method::GET, &path, "application/json", &Value::Null)).await?;
         Ok(serde_json::from_slice::<Value>(&found)?["status"]["phase"] == "Bound")
-    }
-
-    /// How long the planner takes to see a new dataset.
-    async fn planned(&self, name: &str) -> Result<Duration> {
-        let started = Instant::now();
-        let mut api = self.api().await?;
-        let dataset = json!({
-            "apiVersion": "data.fluid.io/v1alpha1", "kind": "Dataset",
-            "metadata": { "name": name, "namespace": "default" }, "spec": { "mounts": [{ "mountPoint": "s3://bench/new" }] },
-        });
-        api.succeed(call(Method::POST, DATASETS, "application/json", &dataset)).await?;
-        loop {
-            let found =
-                api.succeed(call(Method::GET, &format!("{DATASETS}/{name}"), "application/json", &Value::Null)).await?;
-            let found: Value = serde_json::from_slice(&found)?;
-            if found["status"]["phase"].is_string() {
-                return Ok(started.elapsed());
-            }
-            ensure!(started.elapsed() < LIMIT, "no plan within {LIMIT:?}");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
     }
 
     /// Runs the same queries against the hub and PostgreSQL.

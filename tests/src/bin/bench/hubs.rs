@@ -13,6 +13,9 @@ use fluvial_tests::federation::{DEADLINE, Process, stdout_of};
 use fluvial_tests::line::{Line, Shape};
 use fluvial_tests::wait::wait_for_async;
 use http::Method;
+use nix::sys::signal::{Signal, kill};
+use nix::sys::wait::{Id, WaitPidFlag, waitid};
+use nix::unistd::Pid;
 use rustls::ClientConfig;
 use serde_json::Value;
 use tempfile::TempDir;
@@ -100,6 +103,24 @@ impl Hubs {
         if let Some(process) = self.hubs.remove(&hub) {
             process.kill();
         }
+    }
+
+    /// SIGTERM, and waits until it has closed its catalog.
+    pub(crate) fn stop(&mut self, hub: usize) -> Result<()> {
+        let Some(process) = self.hubs.remove(&hub) else { return Ok(()) };
+        let id = Pid::from_raw(process.id().cast_signed());
+        kill(id, Signal::SIGTERM)?;
+        // The process is reaped when it is dropped.
+        Ok(waitid(Id::Pid(id), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT).map(drop)?)
+    }
+
+    /// Whether a hub answers a linearizable read.
+    pub(crate) async fn is_ready(&self, hub: usize) -> bool {
+        let Ok(mut connection) = Connection::open(&self.address(hub), &self.tls, Protocol::Http1).await else {
+            return false;
+        };
+        let path = "/api/v1/namespaces/default".to_owned();
+        connection.succeed(Call { method: Method::GET, path, content_type: "", body: Bytes::new() }).await.is_ok()
     }
 
     /// Returns the leader, once every running hub responds.

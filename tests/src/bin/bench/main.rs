@@ -41,6 +41,7 @@ mod resync;
 mod rules;
 mod side;
 mod size;
+mod starts;
 mod transfer;
 mod wan;
 mod watchers;
@@ -125,6 +126,9 @@ async fn run() -> Result<()> {
             Area::Place => place::run(size, &mut report).await,
             Area::Model => model::run(size, &mut report).await,
             Area::Fleet(arguments) => fleet::run(size, arguments, &mut report).await,
+            Area::Catalog(arguments) if arguments.is_for_starts() => {
+                Box::pin(starts::run(arguments.datasets(size), &mut report)).await
+            }
             Area::Catalog(arguments) => catalog::run(size, arguments, &mut report).await,
             Area::Fill(arguments) => return fill::run(arguments).await,
             Area::FillProtected(arguments) => return fill_protected::run(arguments).await,

@@ -1,0 +1,62 @@
+//! The cases of the `catalog` benchmark that start a hub with many datasets: after a stop, an upgrade and a crash.
+
+use std::fs::{self, File};
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+use serde_json::json;
+
+use crate::catalog::{AREA, fill, planned};
+use crate::figures::{Case, DESIGN, Report, Unit};
+use crate::hubs::Hubs;
+use crate::programs;
+
+const TARGET_SECONDS: f64 = 20.0;
+const LIMIT: Duration = Duration::from_secs(1800);
+
+pub(crate) async fn run(datasets: usize, report: &mut Report) -> Result<()> {
+    let mut hubs = Hubs::start(programs::fluvial()?, 1).await?;
+    hubs.kill(0);
+    fill(hubs.data_dir(0), datasets)?;
+    let mut start = async |hubs: &mut Hubs, case: &str, what: &str| {
+        let started = Instant::now();
+        hubs.run(0);
+        while !hubs.is_ready(0).await {
+            ensure!(started.elapsed() < LIMIT, "the hub has not started within {LIMIT:?}");
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        let answers = started.elapsed();
+        planned(hubs, case).await?;
+        let note =
+            format!("{datasets} datasets; {what}, until a new dataset is planned; it answered after {answers:.1?}");
+        let (case, ours, peer) = (case.to_owned(), &[started.elapsed().as_secs_f64()], &[TARGET_SECONDS]);
+        report.add(Case { area: AREA, case, unit: Unit::Seconds, ours, peer, peer_name: DESIGN, bar: Some(1.0), note })
+    };
+    start(&mut hubs, "start-first", "the first start, which also builds the file index").await?;
+    hubs.stop(0)?;
+    start(&mut hubs, "start-again", "after a stop").await?;
+    hubs.stop(0)?;
+    outdate_rows(&hubs.data_dir(0))?;
+    start(&mut hubs, "start-upgraded", "after an upgrade that changes a column").await?;
+    hubs.kill(0);
+    start(&mut hubs, "start-crashed", "after SIGKILL").await
+}
+
+/// Makes the catalog of a stopped hub look as if a release with other columns had closed it.
+fn outdate_rows(data_dir: &Path) -> Result<()> {
+    let seal = find_seal(data_dir).context("the hub has not closed its catalog cleanly")?;
+    let catalog = seal.with_extension("db");
+    rusqlite::Connection::open(&catalog)?.execute("UPDATE fv_state SET projection = 'earlier'", [])?;
+    let (mut file, mut buffer, mut crc32c) = (File::open(&catalog)?, vec![0; 1 << 20], 0);
+    while let read @ 1.. = file.read(&mut buffer)? {
+        crc32c = crc32c::crc32c_append(crc32c, &buffer[..read]);
+    }
+    Ok(fs::write(seal, json!({ "bytes": file.metadata()?.len(), "crc32c": crc32c }).to_string())?)
+}
+
+fn find_seal(directory: &Path) -> Option<PathBuf> {
+    let mut paths = fs::read_dir(directory).ok()?.flatten().map(|entry| entry.path());
+    paths.find_map(|path| if path.extension().is_some_and(|it| it == "seal") { Some(path) } else { find_seal(&path) })
+}
