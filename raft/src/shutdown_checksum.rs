@@ -6,12 +6,16 @@
 //! Invariants: the seal is removed before its catalog is opened; a catalog without a seal is never read.
 
 use std::fs::File;
-use std::io::{self, Write as _};
+use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
 use crate::snapshot::copy;
+
+/// A large catalog is read in this many ranges at once, which keeps the disk and several cores busy.
+const READERS: u64 = 8;
+const SMALLEST_RANGE: u64 = 64 << 20;
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Checksum {
@@ -24,8 +28,27 @@ fn path_of(catalog: &Path) -> PathBuf {
 }
 
 fn measure(catalog: &Path) -> io::Result<Checksum> {
-    let (bytes, crc32c) = copy(&mut File::open(catalog)?, None)?;
-    Ok(Checksum { bytes, crc32c })
+    let length = catalog.metadata()?.len();
+    measure_in_ranges(catalog, length, length.div_ceil(READERS).max(SMALLEST_RANGE))
+}
+
+fn measure_in_ranges(catalog: &Path, length: u64, range: u64) -> io::Result<Checksum> {
+    let read = |number: u64| {
+        let mut file = File::open(catalog)?;
+        file.seek(SeekFrom::Start(number * range))?;
+        copy(&mut file.take(range), None)
+    };
+    std::thread::scope(|scope| {
+        let readers: Vec<_> = (1..length.div_ceil(range)).map(|number| scope.spawn(move || read(number))).collect();
+        let (mut bytes, mut crc32c) = read(0)?;
+        for reader in readers {
+            let (more, checksum) =
+                reader.join().map_err(|_| io::Error::other("a reader of the catalog panicked"))??;
+            crc32c = crc32c::crc32c_combine(crc32c, checksum, usize::try_from(more).map_err(io::Error::other)?);
+            bytes += more;
+        }
+        Ok(Checksum { bytes, crc32c })
+    })
 }
 
 /// Writes the checksum of a catalog that has no writers and no write-ahead log.
@@ -60,6 +83,17 @@ pub fn open(catalog: &Path) -> io::Result<bool> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn ranges_add_up_to_the_checksum_of_the_whole_file() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let contents: Vec<u8> = (0..=255).cycle().take(1000).collect();
+        std::fs::write(&file, &contents).unwrap();
+        for range in [77, 250, 999, 1000, 4096] {
+            let whole = Checksum { bytes: 1000, crc32c: crc32c::crc32c(&contents) };
+            assert_eq!(measure_in_ranges(file.path(), 1000, range).unwrap(), whole, "{range}");
+        }
+    }
 
     #[test]
     fn a_seal_is_valid_once_and_only_for_unchanged_bytes() {
