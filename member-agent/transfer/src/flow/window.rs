@@ -12,6 +12,9 @@ use std::time::Duration;
 const HEADROOM: f64 = 2.0;
 /// Growth in a round until the first sign of a queue.
 const RAMP: f64 = 4.0;
+/// Both of these after a head start. Each further transfer then costs a connection, and a copy of small files is over before
+/// a window that has grown too far would shrink again.
+const CAREFUL_GAIN: f64 = 1.5;
 /// Transfers that take this many times their unloaded time have queued.
 const QUEUED: f64 = 1.25;
 /// No round trip takes this long, so there was a queue from the start.
@@ -52,6 +55,8 @@ pub(super) struct Window {
     ceiling: f64,
     recovery: f64,
     is_ramping: bool,
+    ramp: f64,
+    headroom: f64,
     /// The shortest mean time of a round since the window was last at its initial value.
     unloaded: Duration,
     spacing: Option<Duration>,
@@ -72,6 +77,8 @@ impl Window {
             ceiling: f64::INFINITY,
             recovery: 0.0,
             is_ramping: true,
+            ramp: RAMP,
+            headroom: HEADROOM,
             unloaded: Duration::MAX,
             spacing: None,
             in_flight: 0,
@@ -86,6 +93,7 @@ impl Window {
         if let Some(largest) = self.largest {
             self.limit = largest.min(self.initial * RAMP);
             (self.unloaded, self.handshake) = (round_trip, round_trip);
+            (self.ramp, self.headroom) = (CAREFUL_GAIN, CAREFUL_GAIN);
         }
     }
 
@@ -164,9 +172,9 @@ impl Window {
         self.unloaded = if self.limit <= self.initial { mean } else { self.unloaded.min(mean) };
         let slowdown = mean.div_duration_f64(self.unloaded);
         self.is_ramping &= slowdown < QUEUED && mean < SLOW;
-        let aim = used * if self.is_ramping { RAMP } else { HEADROOM / slowdown };
+        let aim = used * if self.is_ramping { self.ramp } else { self.headroom / slowdown };
         // A window that was not used up is no reason for a smaller one.
-        let aim = if slowdown < HEADROOM { aim.max(self.limit) } else { aim };
+        let aim = if slowdown < self.headroom { aim.max(self.limit) } else { aim };
         self.limit = aim.clamp(self.initial, largest).min(self.ceiling);
         self.spacing = Some(mean.div_f64(used.max(self.initial) * RAMP));
     }

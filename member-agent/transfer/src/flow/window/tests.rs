@@ -93,7 +93,7 @@ fn a_head_start_opens_few_further_connections_to_a_busy_store() {
         let share = simulate(&mut window, path(100, rate), 3000).share;
         let on_the_path = f64::from(rate) / 10.0;
         assert!(
-            share > 0.9 && window.limit < 2.5 * on_the_path && window.connections < 500,
+            share > 0.9 && window.limit < 2.0 * on_the_path && window.connections < 400,
             "{rate}/s: {share}, {window:?}"
         );
     }
