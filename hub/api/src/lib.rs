@@ -46,6 +46,7 @@ mod sql;
 mod state;
 mod table;
 mod trust;
+mod visible;
 pub mod watch;
 pub mod watches;
 pub mod write;
@@ -197,6 +198,9 @@ async fn answer(state: &ApiState, request: Request) -> Result<Response, ApiError
     let body = match allowed(&parts.extensions, verb, target.on(), Some(Subject::new(&target.kind.info, name))) {
         Ok(()) => body,
         Err(_) if fleet_keys::allows(&parts.extensions, &target, verb) => body,
+        Err(denied) if matches!(verb, Verb::Get | Verb::List) && options.flag("visible")? => {
+            return Box::pin(visible::answer(state, &target, &options, &parts)).await?.ok_or(denied);
+        }
         Err(denied) => {
             Box::pin(shared_mounts::admit(&state.objects, &parts, &target, verb, body)).await?.ok_or(denied)?
         }

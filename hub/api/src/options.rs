@@ -45,6 +45,14 @@ impl Options {
         Ok(Self { values })
     }
 
+    /// The same parameters, for a list that is answered at once.
+    #[must_use]
+    pub fn without_paging(&self) -> Self {
+        let mut values = self.values.clone();
+        values.retain(|key, _| !["limit", "continue"].contains(&key.as_str()));
+        Self { values }
+    }
+
     /// A parameter's text, if it is present and not empty.
     #[must_use]
     pub fn text(&self, key: &str) -> Option<&str> {

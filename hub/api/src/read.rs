@@ -138,8 +138,19 @@ pub async fn list(
     options: &Options,
     headers: &HeaderMap,
 ) -> Result<Response, ApiError> {
+    shape(headers)?;
+    answer_list(state, target, options, headers, collect(state, target, options).await?).await
+}
+
+/// Renders a list in the requested representation.
+pub(super) async fn answer_list(
+    state: &ApiState,
+    target: &Target,
+    options: &Options,
+    headers: &HeaderMap,
+    mut listed: Listed,
+) -> Result<Response, ApiError> {
     let shape = shape(headers)?;
-    let mut listed = collect(state, target, options).await?;
     add_outages(state, target.kind, &mut listed.objects).await;
     let mut metadata = json!({ "resourceVersion": listed.revision.to_string() });
     if !listed.next.is_empty() {

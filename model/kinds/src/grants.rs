@@ -1,7 +1,7 @@
 //! ①③ Which clusters, Storages, repositories and folders a namespace may use.
 //!
 //! Invariants: grants only add; a store without [`SEEDED_KEY`] is older than grants, and allows everything; a selector never
-//! chooses a place that lacks its label; no message names a place other than those that were asked for.
+//! chooses a place that lacks its label; no message names a place other than those that were asked for or are granted.
 
 mod fields;
 mod need;
@@ -28,6 +28,8 @@ use crate::selector::{LabelSelector, Labels, Operator};
 pub const SEEDED_KEY: &str = "/grants/seeded";
 /// The status reason of what lacks a grant.
 pub const NOT_GRANTED: &str = "NotGranted";
+/// The granted places that a refusal names.
+const NAMED_PLACES: usize = 10;
 
 /// Whether an administrator made the object and no user has changed its places, so that it needs no grant.
 #[must_use]
@@ -227,6 +229,51 @@ impl Grants {
     /// A [`Self::refusal`] that calls the needs `what`, for places that must not be named.
     #[must_use]
     pub fn refusal_of(&self, namespace: &str, what: &str, needs: &[Need]) -> String {
+        self.refusal_with(namespace, what, needs, "")
+    }
+
+    /// Like [`Self::check`], for a user of the namespace: the refusal says first what they may use instead.
+    ///
+    /// # Errors
+    /// If the namespace lacks any of the needs.
+    pub fn admit(&self, namespace: &str, needs: &[Need]) -> Result<(), String> {
+        let missing = self.missing(namespace, needs);
+        let instead: BTreeSet<String> = missing.iter().filter_map(|need| self.instead(namespace, need)).collect();
+        let instead: String = instead.into_iter().map(|text| format!("{text}; ")).collect();
+        if missing.is_empty() {
+            Ok(())
+        } else {
+            Err(self.refusal_with(namespace, &listed(&missing), &missing, &instead))
+        }
+    }
+
+    /// What the namespace may use in place of something that it lacks.
+    fn instead(&self, namespace: &str, need: &Need) -> Option<String> {
+        let granted = |all: &BTreeMap<String, Labels>, allows: fn(&Self, &str, &str) -> bool| -> Vec<String> {
+            all.keys().filter(|name| allows(self, namespace, name)).cloned().collect()
+        };
+        let (kind, names) = match need {
+            Need::StoragePath { storage, .. } | Need::DefaultMirror { storage, .. }
+                if self.allows_storage(namespace, storage) =>
+            {
+                return Some(format!("it may use the paths that begin with {namespace}/"));
+            }
+            Need::Storage(_) | Need::StoragePath { .. } | Need::DefaultMirror { .. } => {
+                ("Storages", granted(&self.storages, Self::allows_storage))
+            }
+            Need::Cluster(_) => ("clusters", granted(&self.clusters, Self::allows_cluster)),
+            Need::Repository(_) => ("repositories", granted(&self.repositories, Self::allows_repository)),
+            Need::Folder { .. } => {
+                let folders = self.of(namespace).flat_map(|(_, spec)| &spec.folders);
+                ("folders", folders.map(|it| format!("{}:{}", it.cluster, it.path)).collect())
+            }
+        };
+        let more = if names.len() > NAMED_PLACES { ", and more" } else { "" };
+        let named = names[..names.len().min(NAMED_PLACES)].join(", ");
+        (!names.is_empty()).then(|| format!("it may use the {kind} {named}{more}"))
+    }
+
+    fn refusal_with(&self, namespace: &str, what: &str, needs: &[Need], instead: &str) -> String {
         let names: Vec<&str> = self.of(namespace).map(|(name, _)| name.as_str()).collect();
         let held = if names.is_empty() {
             "it has no AccessGrant".to_owned()
@@ -234,7 +281,10 @@ impl Grants {
             format!("its AccessGrants: {}", names.join(", "))
         };
         let command = command(namespace, needs);
-        format!("namespace {namespace} is not granted {what} ({held}); an administrator grants it with `{command}`")
+        let rest = if instead.is_empty() { "it" } else { "the rest" };
+        format!(
+            "namespace {namespace} is not granted {what} ({held}); {instead}an administrator grants {rest} with `{command}`"
+        )
     }
 }
 

@@ -42,7 +42,12 @@ impl Choice {
     /// Why there are too few.
     pub(super) fn shortage(&self, request: &Request) -> Option<String> {
         let selected = self.reasons.iter().filter(|(_, why)| *why != NOT_SELECTED);
-        let mut reasons: Vec<String> = selected.map(|(name, why)| format!("{name}: {why}")).collect();
+        // The reason for `*` names the other Storages itself.
+        let explain = |(name, why): (&String, &String)| match why.strip_prefix(NOT_GRANTED).filter(|_| name == "*") {
+            Some(rest) => rest.trim_start_matches(": ").to_owned(),
+            None => format!("{name}: {why}"),
+        };
+        let mut reasons: Vec<String> = selected.map(explain).collect();
         let more = reasons.len().saturating_sub(NAMED);
         reasons.truncate(NAMED);
         reasons.extend((more > 0).then(|| format!("and {more} more")));

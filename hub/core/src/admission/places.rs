@@ -64,7 +64,7 @@ pub(crate) async fn check(
         return Ok(());
     }
     let (grants, namespace) = (load(objects).await?, stored::meta(object, "namespace"));
-    grants.check(namespace, &needs).map_err(|message| AdmissionError::Forbidden { message })?;
+    grants.admit(namespace, &needs).map_err(|message| AdmissionError::Forbidden { message })?;
     if declares && !grants.is_open_to(namespace) {
         return Err(AdmissionError::Forbidden { message: format!("{DECLARED_SITE}: leave out `cloud` and `region`") });
     }

@@ -1,0 +1,117 @@
+//! ① Answers a read with `visible=true` that the caller's roles do not allow in full, with the part that is the caller's own.
+//!
+//! A list over all namespaces shows those in which the caller may list. A team sees the clusters, Storages, repositories and
+//! AccessGrants of its namespaces, which are those whose datasets it may list.
+//!
+//! Invariant: of such a place, only the fields named here are shown. None has keys or tells of another team.
+
+use axum::response::Response;
+use fluvial_hub_core::access::Verb;
+use fluvial_hub_core::admission::is;
+use fluvial_hub_core::path::{Part, Target};
+use fluvial_hub_core::status::ApiError;
+use fluvial_hub_core::{grants, stored};
+use fluvial_kinds::grants::Grants;
+use fluvial_kinds::kinds::{AccessGrant, BackupRepository, Cluster, Dataset, Storage};
+use fluvial_kinds::resource::{KindInfo, Resource as _, Scope};
+use http::request::Parts;
+use http::{Extensions, StatusCode};
+use serde_json::{Value, json};
+
+use super::checks::caller;
+use super::options::Options;
+use super::read::{self, Listed};
+use super::state::ApiState;
+
+const METADATA: &str = "apiVersion kind metadata/name metadata/uid metadata/labels metadata/creationTimestamp";
+const CLUSTER: &str = "status/state status/platform status/agentVersion status/engines status/machine";
+const STORAGE: &str = "spec/uri spec/cluster spec/cloud spec/region spec/draining spec/pricePerGbMonth spec/options/endpoint \
+                       spec/options/account_name status/site status/outage/reason status/outage/since";
+const REPOSITORY: &str = "spec/uri spec/cluster spec/retention status/listHandled";
+const GRANT: &str = "spec/clusters spec/clusterSelector spec/storages spec/storageSelector spec/repositories \
+                     spec/repositorySelector spec/folders spec/storagePaths";
+
+/// The namespaces in which the caller may list a kind. The empty name stands for all.
+fn namespaces(extensions: &Extensions, info: &KindInfo) -> Vec<String> {
+    let (caller, rights) = caller(extensions);
+    let Some(who) = caller.user_info() else { return Vec::new() };
+    let reach = rights.policy().reach(who, Verb::List.as_str(), info.group, info.plural, "");
+    reach.entries().filter(|(_, name)| name.is_empty()).map(|(namespace, _)| namespace.to_owned()).collect()
+}
+
+/// The answer, or `None` if nothing of the target can be the caller's.
+pub(super) async fn answer(
+    state: &ApiState,
+    target: &Target,
+    options: &Options,
+    request: &Parts,
+) -> Result<Option<Response>, ApiError> {
+    let info = &target.kind.info;
+    let is_place =
+        is::<Cluster>(info) || is::<Storage>(info) || is::<BackupRepository>(info) || is::<AccessGrant>(info);
+    let is_everywhere = info.scope == Scope::Namespaced && target.namespace.is_none();
+    let own = namespaces(&request.extensions, if is_place { &Dataset::INFO } else { info });
+    if target.part != Part::Whole || !(is_place || is_everywhere) || own.is_empty() {
+        return Ok(None);
+    }
+    let mut listed =
+        Listed { objects: Vec::new(), revision: state.objects.store.revision(), next: String::new(), remaining: None };
+    let options = &options.without_paging();
+    if is_everywhere {
+        for namespace in own {
+            let there = Target { kind: target.kind, namespace: Some(namespace), name: None, part: Part::Whole };
+            listed.objects.extend(read::collect(state, &there, options).await?.objects);
+        }
+        return read::answer_list(state, target, options, &request.headers, listed).await.map(Some);
+    }
+    let grants = grants::load_all(&state.objects, fluvial_raft::Consistency::Linearizable).await?;
+    let own = if own.contains(&String::new()) { grants.namespaces.keys().cloned().collect() } else { own };
+    let all = read::collect(state, target, options).await?.objects;
+    let is_asked = |object: &&Value| target.name.as_ref().is_none_or(|name| name == stored::meta(object, "name"));
+    listed.objects = all.iter().filter(is_asked).filter_map(|object| team_view(info, object, &grants, &own)).collect();
+    if target.name.is_none() {
+        return read::answer_list(state, target, options, &request.headers, listed).await.map(Some);
+    }
+    // A place that does not exist is refused like another team's.
+    let found = listed.objects.first();
+    found.map(|object| read::answer(state, target, &request.headers, options, StatusCode::OK, object)).transpose()
+}
+
+/// What the teams of these namespaces see of a place or a grant, if it is theirs.
+fn team_view(info: &KindInfo, object: &Value, grants: &Grants, namespaces: &[String]) -> Option<Value> {
+    let name = stored::meta(object, "name");
+    let (fields, is_granted): (&str, &dyn Fn(&str) -> bool) = if is::<Cluster>(info) {
+        (CLUSTER, &|namespace| grants.allows_cluster(namespace, name))
+    } else if is::<Storage>(info) {
+        (STORAGE, &|namespace| grants.allows_storage(namespace, name))
+    } else if is::<BackupRepository>(info) {
+        (REPOSITORY, &|namespace| grants.allows_repository(namespace, name))
+    } else {
+        (GRANT, &|namespace| grants.of(namespace).any(|(grant, _)| grant == name))
+    };
+    let users: Vec<&String> = namespaces.iter().filter(|namespace| is_granted(namespace)).collect();
+    if users.is_empty() {
+        return None;
+    }
+    let mut view = json!({ "spec": {} });
+    for field in METADATA.split(' ').chain(fields.split_whitespace()) {
+        if let Some(value) = object.pointer(&format!("/{field}")) {
+            *field.split('/').fold(&mut view, |parent, key| &mut parent[key]) = value.clone();
+        }
+    }
+    if let Some(Value::String(endpoint)) = view.pointer_mut("/spec/options/endpoint") {
+        *endpoint = fluvial_kinds::uri::redacted(endpoint);
+    }
+    if is::<AccessGrant>(info) {
+        view["spec"]["namespaces"] = json!(users);
+    } else if is::<BackupRepository>(info) {
+        let namespace_of = |snapshot: &Value| Some(snapshot["dataset"].as_str()?.split_once('/')?.0.to_owned());
+        let snapshots = object["status"]["snapshots"].as_array().into_iter().flatten();
+        let own: Vec<&Value> = snapshots.filter(|it| namespace_of(it).is_some_and(|it| users.contains(&&it))).collect();
+        view["status"]["snapshotCount"] = json!(own.len());
+        view["status"]["snapshots"] = json!(own);
+    } else if view["status"]["outage"].is_object() {
+        view["status"]["outage"]["message"] = json!("no agent can read it at present");
+    }
+    Some(view)
+}
