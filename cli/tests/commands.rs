@@ -156,7 +156,7 @@ fn get_supports_every_format_and_kind_alias() {
     assert!(
         bed.run(&["get", "dataset", "../../secrets"])
             .unwrap_err()
-            .starts_with("error: dataset \"../../secrets\": must be")
+            .starts_with("error: dataset \"../../secrets\": must have")
     );
     assert_eq!(
         bed.run(&["get", "dataset", "nobody"]).unwrap_err(),

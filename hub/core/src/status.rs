@@ -66,6 +66,8 @@ pub enum ApiError {
     Forbidden { subject: Option<Subject>, message: String },
     #[error("the server could not find the requested resource: {path}")]
     NoSuchPath { path: String },
+    #[error("the dataset has no file or directory {path:?}")]
+    NoSuchFile { path: String },
     #[error("dataset \"{dataset}\" {why}")]
     NoSuchVersion { dataset: String, why: UnknownVersion },
     #[error("{message}")]
@@ -146,7 +148,7 @@ impl ApiError {
                 (StatusCode::UNAUTHORIZED, "Unauthorized")
             }
             Self::Forbidden { .. } => (StatusCode::FORBIDDEN, "Forbidden"),
-            Self::NoSuchPath { .. } | Self::NoSuchVersion { .. } | Self::NotFound(_) => {
+            Self::NoSuchPath { .. } | Self::NoSuchFile { .. } | Self::NoSuchVersion { .. } | Self::NotFound(_) => {
                 (StatusCode::NOT_FOUND, "NotFound")
             }
             Self::MethodNotAllowed { .. } => (StatusCode::METHOD_NOT_ALLOWED, "MethodNotAllowed"),

@@ -137,7 +137,7 @@ pub(super) async fn read(
 /// looked for first.
 async fn follow(state: &ViewsState, root: Root, path: RelativePath) -> Result<(RelativePath, Item), ApiError> {
     match tree::look_up(state, root, &path).await {
-        Ok(Item::Symlink { .. }) | Err(ApiError::NoSuchPath { .. } | ApiError::BadRequest(_)) => {}
+        Ok(Item::Symlink { .. }) | Err(ApiError::NoSuchFile { .. } | ApiError::BadRequest(_)) => {}
         found => return Ok((path, found?)),
     }
     let (get, link) = (state.blocks.getter(), path.clone());

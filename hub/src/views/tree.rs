@@ -91,9 +91,7 @@ pub(super) async fn reading<T: Send + 'static>(
 pub(super) async fn look_up(state: &ViewsState, root: Root, path: &RelativePath) -> Result<Item, ApiError> {
     let (get, owned) = (state.blocks.getter(), path.clone());
     let found = reading(state, move || lookup(root, &owned, &get)).await?;
-    found.ok_or_else(|| ApiError::NoSuchPath {
-        path: format!("the dataset has no file or directory {:?}", path.as_str()),
-    })
+    found.ok_or_else(|| ApiError::NoSuchFile { path: path.as_str().to_owned() })
 }
 
 /// `GET tree`: the entries of one directory, and after which name the next page begins.

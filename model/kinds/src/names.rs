@@ -36,12 +36,26 @@ impl NameRule {
         if name.is_empty() {
             return Some("must not be empty".to_owned());
         }
-        match self {
+        let rule = match self {
             Self::Dns1035Label => dns1035_problem(name),
             Self::Dns1123Label => dns1123_problem(name),
             Self::Dns1123Subdomain => subdomain_problem(name),
-            Self::PathSegment => segment_problem(name),
+            Self::PathSegment => return segment_problem(name),
+        }?;
+        Some(format!("{rule}, such as '{}'", self.closest(name).as_deref().unwrap_or("my-name")))
+    }
+
+    /// The valid name that is most like a text, if that has any letter or digit of ASCII.
+    #[must_use]
+    pub fn closest(self, text: &str) -> Option<String> {
+        let words: Vec<&str> =
+            text.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty()).collect();
+        let mut name = words.join("-").to_ascii_lowercase();
+        if self == Self::Dns1035Label && name.starts_with(|c: char| c.is_ascii_digit()) {
+            name.insert(0, 'n');
         }
+        name.truncate(MAX_LABEL);
+        (!name.is_empty()).then(|| name.trim_end_matches('-').to_owned())
     }
 
     /// The longest name, in bytes.
@@ -59,22 +73,20 @@ fn label_characters(label: &str) -> bool {
 }
 
 fn dns1035_problem(name: &str) -> Option<String> {
-    let rule = "must be a DNS-1035 label: lower-case letters, digits and '-', starting with a letter, ending with a \
-                letter or digit, at most 63 characters (for example 'my-name')";
+    let rule =
+        "must have at most 63 lower-case letters, digits and '-', start with a letter, and end with a letter or digit";
     let starts = name.bytes().next().is_some_and(|b| b.is_ascii_lowercase());
     let ends = !name.ends_with('-');
     (name.len() > MAX_LABEL || !starts || !ends || !label_characters(name)).then(|| rule.to_owned())
 }
 
 fn dns1123_problem(name: &str) -> Option<String> {
-    let rule = "must be a DNS-1123 label: lower-case letters, digits and '-', starting and ending with a letter or \
-                digit, at most 63 characters (for example '3d-vision')";
+    let rule = "must have at most 63 lower-case letters, digits and '-', and start and end with a letter or digit";
     (name.len() > MAX_LABEL || name.contains('.') || subdomain_problem(name).is_some()).then(|| rule.to_owned())
 }
 
 fn subdomain_problem(name: &str) -> Option<String> {
-    let rule = "must be a DNS-1123 subdomain: lower-case letters, digits, '-' and '.', each part starting and ending \
-                with a letter or digit, at most 253 characters (for example 'my.name-1')";
+    let rule = "must have at most 253 lower-case letters, digits, '-' and '.', with a letter or digit at both ends of each part";
     let part_ok =
         |part: &str| !part.is_empty() && !part.starts_with('-') && !part.ends_with('-') && label_characters(part);
     (name.len() > MAX_SUBDOMAIN || !name.split('.').all(part_ok)).then(|| rule.to_owned())
@@ -95,7 +107,7 @@ pub fn label_key_problem(key: &str) -> Option<String> {
         None => (None, key),
     };
     if prefix.is_some_and(|p| subdomain_problem(p).is_some()) {
-        return Some("the part before '/' must be a DNS-1123 subdomain".to_owned());
+        return Some("the part before '/' must be a domain name in lower case".to_owned());
     }
     if name.is_empty() || !qualified_text(name) {
         return Some(

@@ -17,8 +17,14 @@ use crate::{folders, route};
 fn guard(state: &State<'_>, dataset: &Dataset, endpoint: &Endpoint, cluster: &str) -> Result<Guard, String> {
     let (inputs, meta) = (state.inputs, &dataset.metadata);
     let spec = &inputs.operation.spec;
+    let is_in_source = |storage: &Storage| {
+        dataset.sources().iter().any(|source| crate::uri::contains(&source.mount_point, &storage.spec.uri))
+    };
     let advice = match spec.mode {
         _ if spec.to.external_storage.is_some() => "choose another location",
+        MigrateMode::Sync | MigrateMode::Cutover if state.storage().is_some_and(is_in_source) => {
+            "choose another Storage, or exclude this one from the source"
+        }
         MigrateMode::Sync | MigrateMode::Cutover => "choose another --path",
         MigrateMode::Copy | MigrateMode::Move => "choose another Storage",
         MigrateMode::Verify => "it is not repaired while that is so",

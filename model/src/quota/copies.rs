@@ -46,7 +46,7 @@ pub fn allow(usage: &Usage<'_>, request: Request) -> Allowance {
     }
     let refusal = (is_listed && growth > free).then(|| {
         let (limit, stored) = (usage.limit.describe("storageBytes"), human_bytes(usage.stored));
-        format!("{limit}, and {stored} are in use: remove copies or tags, or have the quota raised")
+        format!("{limit}, and {stored} are in use: remove copies or tags (`fluvial dataset remove-copy`, `fluvial dataset untag`), or have the quota raised")
     });
     Allowance { bytes: own, reserved: 0, refusal }
 }

@@ -27,7 +27,7 @@ pub(super) async fn reconcile<O: Handler>(
     let reason = if is_ending || refusal.is_some() {
         refusal.clone()
     } else if operation.is_pause_requested() {
-        Some("progress is kept; it resumes when `spec.pause` is cleared".to_owned())
+        Some("progress is kept; it goes on when it is resumed".to_owned())
     } else {
         operation.pause_reason(informer, context.clock.now())
     };

@@ -31,7 +31,7 @@ const RETRIES: u32 = 3;
 const MAX_RETRIES: u32 = 100;
 
 /// The status message for a paused process that runs in pods, which cannot be suspended.
-pub const PODS_END: &str = "its pods are stopped, and restart from the beginning when `spec.pause` is cleared";
+pub const PODS_END: &str = "its pods are stopped, and restart from the beginning when it is resumed";
 
 /// What is run over which dataset. Fluid's fields, plus `cluster`, `retries`, `timeoutSeconds`, `dryRun`, `pause`,
 /// `cancel`, `priority`, `trigger`.
