@@ -158,6 +158,23 @@ impl QueryEngine {
         .await
     }
 
+    /// Like [`Self::query`], but a statement that does not choose its rules gets PostgreSQL's.
+    ///
+    /// # Errors
+    /// See [`QueryError`].
+    pub async fn query_as_postgres(
+        &self,
+        sql: &str,
+        format: Format,
+        row_filter: &RowFilter,
+    ) -> Result<Answer, QueryError> {
+        let limits = self.limits;
+        self.run(self.translator(sql, Rules::Postgres), row_filter, Arc::default(), move |statement, translation| {
+            collect(statement, translation, format, &limits, |_| {})
+        })
+        .await
+    }
+
     /// Like [`Self::query`], with a warning if the statement does not choose its rules and they change its rows.
     ///
     /// # Errors

@@ -59,8 +59,11 @@ pub async fn query(
         state.objects.store.get("/registry", fluvial_raft::Consistency::Linearizable).await?;
     }
     let catalog = state.catalog.for_user(user);
-    // Not a field of the body, which earlier hubs would refuse.
-    let (answer, warning) = if request.uri.query().unwrap_or_default().split('&').any(|pair| pair == "compare=true") {
+    // These are not fields of the body, which earlier hubs would refuse.
+    let is_asked = |option| request.uri.query().unwrap_or_default().split('&').any(|pair| pair == option);
+    let (answer, warning) = if is_asked("rules=postgresql") {
+        (catalog.query_as_postgres(&question.sql, question.format, row_filter).await?, None)
+    } else if is_asked("compare=true") {
         catalog.query_and_compare(&question.sql, question.format, row_filter).await?
     } else {
         (catalog.query(&question.sql, question.format, row_filter).await?, None)

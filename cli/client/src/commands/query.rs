@@ -96,7 +96,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         Consistency::Linearizable => "linearizable",
         Consistency::Stale => "stale",
     };
-    let path = format!("{QUERY}?compare=true");
+    // Scripts keep SQLite's rules. An earlier hub ignores `rules`, and warns of a difference.
+    let path = format!("{QUERY}?compare=true{}", if terminal { "&rules=postgresql" } else { "" });
     let response = client::open(&client, call(&path, &sql, form, consistency)).await?;
     client::print_warnings(response.headers());
     let answer = client::collect(QUERY, response).await?;
