@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::time::Duration;
 
-use clap::Args;
+use clap::{Arg, ArgAction, Args, Command};
 use kube::Client;
 
 /// The program's arguments. A statement for `query` that begins with a `--` comment gets a leading space, because the
@@ -34,6 +34,28 @@ impl Namespace {
     pub fn of<'a>(&'a self, client: &'a Client) -> &'a str {
         self.namespace.as_deref().unwrap_or_else(|| client.default_namespace())
     }
+}
+
+/// Lets every command take `-n` and `-A`, so that a script or an alias can always pass them. As in kubectl, they have no effect
+/// on what belongs to the whole fleet.
+#[must_use]
+pub fn accept_namespaces(command: Command) -> Command {
+    if command.has_subcommands() {
+        return command.mut_subcommands(accept_namespaces);
+    }
+    let has =
+        |short, long| command.get_arguments().any(|it| it.get_short() == Some(short) || it.get_long() == Some(long));
+    // -A would be misleading on a command that works in one namespace, and `kubectl` passes its arguments on.
+    if (has('n', "namespace") && command.get_name() != "search")
+        || command.is_hide_set()
+        || command.get_name() == "kubectl"
+    {
+        return command;
+    }
+    let namespace = (!has('n', "namespace")).then(|| Arg::new("any_namespace").short('n').long("namespace"));
+    let all = Arg::new("any_namespaces").short('A').long("all-namespaces").action(ArgAction::SetTrue);
+    let all = (!has('A', "all-namespaces")).then_some(all);
+    command.args(namespace.into_iter().chain(all).map(|option| option.hide(true)))
 }
 
 /// Parses a duration such as `90`, `90s`, `15m` or `1h` into seconds.

@@ -95,6 +95,12 @@ pub(crate) fn is_forbidden(error: &anyhow::Error) -> bool {
 fn refusal(status: &Status) -> String {
     let causes = status.details.as_ref().map(|details| details.causes.as_slice()).unwrap_or_default();
     let fields: Vec<_> = causes.iter().filter(|cause| !cause.field.is_empty()).collect();
+    if let (Some(details), Some(name)) = (&status.details, fields.iter().find(|cause| cause.field == "metadata.name"))
+        && fields.len() == 1
+        && name.message.starts_with("invalid value")
+    {
+        return format!("the name of the {}: {}", details.kind, name.message);
+    }
     if fields.len() < 2 {
         return status.message.clone();
     }
@@ -339,6 +345,9 @@ pub async fn post(client: &Client, path: &str, body: &Value) -> Result<String> {
 
 /// The query parameter that makes the hub refuse an operation whose dataset, Storage or repository does not exist.
 pub(crate) const REQUIRE_REFERENCES: (&str, &str) = ("requireReferences", "true");
+
+/// The query parameter with which a team reads its own places, and lists in its own namespaces.
+pub(crate) const VISIBLE: (&str, &str) = ("visible", "true");
 
 /// A path with a query string.
 pub(crate) fn with_query<'a>(path: &str, pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {

@@ -130,9 +130,19 @@ impl Kind {
 /// # Errors
 /// If it is not a valid object name.
 pub fn in_path<'a>(what: &str, name: &'a str) -> Result<&'a str> {
-    match NameRule::Dns1123Subdomain.problem(name) {
-        Some(problem) => bail!("{what} \"{}\": {problem}", printable(name)),
-        None => Ok(name),
+    let Some(problem) = NameRule::Dns1123Subdomain.problem(name) else { return Ok(name) };
+    let is_valid = |part: &str| NameRule::Dns1123Label.problem(part).is_none();
+    match name.split_once('/') {
+        Some((namespace, own)) if what == "dataset" && is_valid(namespace) && is_valid(own) => {
+            bail!("dataset \"{name}\": give the namespace by itself, as in `{own} -n {namespace}`")
+        }
+        _ if what == "dataset" && (name.starts_with(['/', '~']) || name.starts_with("./") || name.contains("://")) => {
+            bail!(
+                "this command takes the name of a dataset, not a location: `fluvial dataset list -o wide` shows the names \
+             with their sources, and `fluvial dataset create NAME --source LOCATION` makes one"
+            )
+        }
+        _ => bail!("{what} \"{}\": {problem}", printable(name)),
     }
 }
 

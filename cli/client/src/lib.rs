@@ -6,10 +6,12 @@
 //! Deliberately absent: the hub, agent and model crates, so that changing them does not recompile this one.
 
 /// Shadows the standard macro in this crate: warnings and progress quote file names and messages that others have chosen.
+/// It also does not panic if the reader has gone.
 macro_rules! eprintln {
-    ($($argument:tt)+) => {
-        std::eprintln!("{}", fluvial_base::text::plain_lines(&format!($($argument)+)))
-    };
+    ($($argument:tt)+) => {{
+        let line = fluvial_base::text::plain_lines(&format!($($argument)+)) + "\n";
+        let _ = std::io::Write::write_all(&mut std::io::stderr(), line.as_bytes());
+    }};
 }
 
 pub mod args;

@@ -77,7 +77,16 @@ pub async fn get<R: Resource>(client: &Client, namespace: &str, name: &str) -> R
 /// # Errors
 /// If the API call fails.
 pub async fn list<R: Resource>(client: &Client, namespace: &str) -> Result<Vec<R>> {
-    let all = client::get(client, &path(&R::INFO, namespace, None), JSON).await?;
+    list_at(client, &path(&R::INFO, namespace, None)).await
+}
+
+/// The clusters, Storages or repositories that the user may see. A team sees a few fields of those that it is granted.
+pub(crate) async fn list_visible<R: Resource>(client: &Client) -> Result<Vec<R>> {
+    list_at(client, &client::with_query(&path(&R::INFO, "", None), [client::VISIBLE])).await
+}
+
+async fn list_at<R: Resource>(client: &Client, path: &str) -> Result<Vec<R>> {
+    let all = client::get(client, path, JSON).await?;
     let items = all.get("items").and_then(Value::as_array).into_iter().flatten();
     items.map(decode).collect::<Result<_>>().with_context(|| format!("reading the {}", R::INFO.plural))
 }

@@ -32,7 +32,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
 pub(crate) async fn show(client: &Client, kind: &str, namespace: &str, name: &str) -> Result<()> {
     let kinds = Kinds::discover(client).await?;
     let kind = kinds.named(kind)?;
-    let mut object = client::get(client, &kind.one(namespace, name)?, JSON).await?;
+    let mut object =
+        client::get(client, &client::with_query(&kind.one(namespace, name)?, [client::VISIBLE]), JSON).await?;
     if kind.is_secret() {
         output::hide_secrets(&mut object);
     }

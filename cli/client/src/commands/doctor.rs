@@ -75,6 +75,9 @@ async fn examine(client: &Client, only: &[String], examination: &mut Examination
     let rights = "it needs the role fluvial:fleet-view";
     match hubs::details(client).await {
         Ok(hubs) => examination.hubs(hubs, Timestamp::now()),
+        Err(failure) if failure.code() == Some(403) => {
+            examination.unchecked(Severity::Note, "hubs", "hubs and agents were not checked".to_owned(), rights);
+        }
         Err(failure) => examination.unchecked(Severity::Error, "hubs", failure.to_string(), rights),
     }
     let listed = async {

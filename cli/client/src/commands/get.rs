@@ -172,7 +172,7 @@ async fn fetch_visible(
     }
     names.retain(|(namespace, _)| which.namespace.is_none_or(|wanted| wanted == namespace));
     if names.is_empty() {
-        anyhow::bail!("{refusal:#}; add -A for the datasets that you may read in other namespaces");
+        anyhow::bail!("your datasets are in other namespaces: choose one with -n, or add -A for all ({refusal:#})");
     }
     convert(shared_datasets::list(client, kind, names, which.labels, accept).await?)
 }
@@ -200,10 +200,13 @@ async fn fetch_as(
 ) -> Result<Value> {
     if let Some(name) = which.name {
         let namespace = which.namespace.unwrap_or_else(|| client.default_namespace());
-        return convert(client::get(client, &kind.one(namespace, name)?, accept).await?);
+        let path = client::with_query(&kind.one(namespace, name)?, [client::VISIBLE]);
+        return convert(client::get(client, &path, accept).await?);
     }
     let path = kind.collection(which.namespace)?;
     let mut query = vec![("limit", PAGE)];
+    // The catalog knows more of a user's datasets: also those that are shared one by one.
+    query.extend((kind.kind != Dataset::INFO.kind).then_some(client::VISIBLE));
     query.extend(which.labels.map(|labels| ("labelSelector", labels)));
     query.extend(which.fields.map(|fields| ("fieldSelector", fields)));
     let mut all = convert(client::get(client, &client::with_query(&path, query.clone()), accept).await?)?;

@@ -91,7 +91,10 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Mount) -> Result
     };
     let cluster = match arguments.cluster {
         Some(cluster) => objects::check_exists::<Cluster>(&client, "", &cluster).await.map(|()| cluster)?,
-        None => best_cluster(&client, &namespace, dataset, here.clone()).await?,
+        None => {
+            let granted = with_folder(&client, &namespace, dataset, shown, &here).await;
+            best_cluster(&client, &namespace, dataset, granted).await?
+        }
     };
     if here.contains(&cluster) && arguments.node.is_none() {
         check_directory(&directory)?;
@@ -298,6 +301,28 @@ async fn local_clusters(client: &Client, namespace: &str, dataset: &str, states:
         cluster.machine() == Some(machine.as_str()) && (any_state || cluster.state() == ClusterState::Ready)
     });
     Ok(here.into_iter().map(|cluster| cluster.metadata.name).collect())
+}
+
+/// Those of the clusters on which the user may mount in a directory, or all of them if that holds for none.
+async fn with_folder(
+    client: &Client,
+    namespace: &str,
+    dataset: &str,
+    directory: &str,
+    clusters: &[String],
+) -> Vec<String> {
+    let path = client::with_query(&objects::path(&DatasetMount::INFO, namespace, None), [("dryRun", "All")]);
+    let mut granted = Vec::new();
+    for cluster in clusters.iter().filter(|_| clusters.len() > 1) {
+        let (dataset, directory) = (dataset.to_owned(), directory.to_owned());
+        let spec =
+            DatasetMountSpec { dataset, cluster: cluster.clone(), directory, read_only: true, ..Default::default() };
+        let trial = serde_json::json!(DatasetMount::new(namespace, &name_of(&spec), spec));
+        if !client::post(client, &path, &trial).await.is_err_and(|error| client::is_forbidden(&error)) {
+            granted.push(cluster.clone());
+        }
+    }
+    if granted.is_empty() { clusters.to_vec() } else { granted }
 }
 
 /// Of the clusters that can mount here, the one that has most of the dataset cached, or else the first by name.

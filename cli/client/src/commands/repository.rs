@@ -16,6 +16,7 @@ use http::Method;
 use kube::Client;
 use secrecy::ExposeSecret as _;
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use super::dataset::target_uri;
 use super::get::{self, ObjectFilter};
@@ -28,6 +29,7 @@ use crate::{objects, output};
 
 /// How long `snapshots` waits for the listing that follows each backup.
 const CATCH_UP: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The key of the password in the Secret.
 const PASSWORD: &str = "password";
 
@@ -46,6 +48,12 @@ pub enum Command {
         /// Read the repository again, to see snapshots that others wrote.
         #[arg(long)]
         refresh: bool,
+        /// Only the snapshots of this namespace's datasets. A team sees only its own in any case.
+        #[arg(short, long)]
+        namespace: Option<String>,
+        /// Those of all namespaces, which is the default.
+        #[arg(short = 'A', long, conflicts_with = "namespace", hide = true)]
+        all_namespaces: bool,
         /// How long to wait for that.
         #[arg(long, default_value = "10m", value_parser = duration)]
         timeout: Duration,
@@ -119,14 +127,16 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     match command {
         Command::Create(arguments) => create(&client, *arguments).await,
         Command::List { output } => get::one_kind(&client, "backuprepositories", ObjectFilter::default(), output).await,
-        Command::Snapshots { name, refresh, timeout, output } => {
-            let status = if refresh {
+        Command::Snapshots { name, refresh, namespace, timeout, output, .. } => {
+            let mut status = if refresh {
                 let text = request("");
                 let listed = move |status: &BackupRepositoryStatus, text: &str| status.list_handled.ends_with(text);
                 request_and_wait(&client, &name, LIST_REQUESTED, &text, timeout, listed).await?
             } else {
                 listed_since_last_backup(&client, &name, timeout.min(CATCH_UP)).await?
             };
+            let prefix = namespace.map(|namespace| format!("{namespace}/")).unwrap_or_default();
+            status.snapshots.retain(|snapshot| snapshot.dataset.starts_with(&prefix));
             match output {
                 output::Form::Table => output::print(&table(&status)),
                 form => output::value(&serde_json::to_value(&status.snapshots).context("writing the snapshots")?, form),
@@ -238,15 +248,17 @@ fn request(prefix: &str) -> String {
 }
 
 async fn read(client: &Client, name: &str) -> Result<BackupRepository> {
-    let found = objects::get(client, "", in_path("repository", name)?).await?;
-    found.with_context(|| format!("there is no BackupRepository \"{name}\""))
+    let path = objects::path(&BackupRepository::INFO, "", Some(in_path("repository", name)?));
+    match client::get(client, &client::with_query(&path, [client::VISIBLE]), client::JSON).await {
+        Err(failure) if failure.is_not_found() => bail!("there is no BackupRepository \"{name}\""),
+        found => objects::decode(&found?),
+    }
 }
 
 /// The status, once it includes the last finished backup: an agent lists the repository shortly after each one.
 async fn listed_since_last_backup(client: &Client, name: &str, within: Duration) -> Result<BackupRepositoryStatus> {
-    let known = read(client, name).await?.status.unwrap_or_default();
     let info = &DataBackup::INFO;
-    let everywhere = format!("/apis/{}/{}/{}", info.group, info.version, info.plural);
+    let everywhere = format!("/apis/{}/{}/{}?visible=true", info.group, info.version, info.plural);
     let backups = match client::get(client, &everywhere, client::JSON).await {
         Ok(backups) => backups,
         Err(_) => client::get(client, &objects::path(info, client.default_namespace(), None), client::JSON)
@@ -256,18 +268,22 @@ async fn listed_since_last_backup(client: &Client, name: &str, within: Duration)
     let ours = backups["items"].as_array().into_iter().flatten().filter(|backup| backup["spec"]["repository"] == name);
     let written = ours.map(|backup| &backup["status"]).filter(|status| status["snapshot"].is_object());
     let last = written.filter_map(|status| status["finishedTime"].as_str()?.parse::<jiff::Timestamp>().ok()).max();
-    let caught_up = |found: Option<BackupRepository>| {
+    let deadline = Instant::now() + within;
+    loop {
+        let status = read(client, name).await?.status.unwrap_or_default();
         // A listing is named `list/GENERATION/END OF THE LAST BACKUP/REQUEST`.
-        let status = found.and_then(|found| found.status).unwrap_or_default();
         let covered = status.list_handled.split('/').nth(2).and_then(|time| time.parse::<jiff::Timestamp>().ok());
-        Ok((covered >= last).then_some(status))
-    };
-    Ok(objects::until(client, "", name, within, "the listing", caught_up).await.unwrap_or_else(|_| {
-        eprintln!(
-            "warning: the repository has not been listed since the last backup: the newest snapshot may be missing"
-        );
-        known
-    }))
+        if covered >= last {
+            return Ok(status);
+        }
+        if Instant::now() >= deadline {
+            eprintln!(
+                "warning: the repository has not been listed since the last backup: the newest snapshot may be missing"
+            );
+            return Ok(status);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// Sets an annotation, and waits until the request is handled.

@@ -55,6 +55,9 @@ pub struct Credential {
     /// Write the kubeconfig to this file, which only its owner may read.
     #[arg(short = 'f', long, value_name = "FILE")]
     file: Option<PathBuf>,
+    /// The namespace in which the user works by default. Default: your own.
+    #[arg(short, long)]
+    namespace: Option<String>,
 }
 
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
@@ -87,7 +90,8 @@ async fn issue_kubeconfig(
     name: &str,
     credential: Credential,
 ) -> Result<()> {
-    let Credential { token, ttl, file } = credential;
+    let Credential { token, ttl, file, namespace } = credential;
+    let namespace = in_path("namespace", namespace.as_deref().unwrap_or_else(|| client.default_namespace()))?;
     let path = credentials(name)?;
     let ask = async |request: Value| -> Result<Value> {
         let answer = client::post(client, &path, &request).await?;
@@ -104,8 +108,7 @@ async fn issue_kubeconfig(
     };
     // Use the current CAs from the response; the caller's kubeconfig may have an old one.
     let ((server, _), ca) = (hub(settings)?, text(&answer, "ca")?.as_bytes());
-    let yaml =
-        kubeconfig::render(&server, ca, name, &user, client.default_namespace()).context("writing the kubeconfig")?;
+    let yaml = kubeconfig::render(&server, ca, name, &user, namespace).context("writing the kubeconfig")?;
     let own = fluvial_kube::read_kubeconfig(settings).with_context(|| format!("reading {}", settings.display()))?;
     let yaml = client::KnownHubs::of(&own).listed_in(&yaml)?;
     match file {

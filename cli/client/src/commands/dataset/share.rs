@@ -2,7 +2,7 @@
 //!
 //! Invariant: the dataset owns both, so they are deleted with it.
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use fluvial_kinds::access::{RBAC_GROUP, SHARE_PREFIX, Subject};
 use fluvial_kinds::kinds::{DATA_GROUP, Dataset, FLUVIAL_GROUP, Role, RoleBinding, User};
@@ -63,6 +63,9 @@ async fn read(client: &Client, info: &KindInfo, dataset: &Dataset) -> Result<Val
     match client::get(client, &objects::path(info, &dataset.metadata.namespace, Some(&role_name(dataset))), JSON).await
     {
         Err(failure) if failure.is_not_found() => Ok(Value::Null),
+        Err(failure) if failure.code() == Some(403) => {
+            Err(failure).context(format!("sharing needs the role admin in namespace {}", dataset.metadata.namespace))
+        }
         object => Ok(object?),
     }
 }

@@ -1,11 +1,12 @@
-//! The columns of datasets and Storages. The hub's tables, which kubectl shows, have Fluid's columns and only stored fields.
+//! The columns of datasets, Storages and AccessGrants. The hub's tables, which kubectl shows, have Fluid's columns and only stored fields.
 
 use anyhow::Result;
 use fluvial_kinds::display::age;
 use fluvial_kinds::kinds::dataset::scanned;
-use fluvial_kinds::kinds::{Dataset, DatasetPhase, DatasetStatus, Storage};
+use fluvial_kinds::kinds::{AccessGrant, Dataset, DatasetPhase, DatasetStatus, Home, Storage};
 use fluvial_kinds::meta::{Condition, ConditionStatus};
 use fluvial_kinds::resource::Resource;
+use fluvial_kinds::selector::LabelSelector;
 use fluvial_kinds::uri::redacted;
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -32,6 +33,7 @@ pub(super) fn of(kind: &str) -> Option<Convert> {
     match kind {
         "Dataset" => Some(|found| table(&found, dataset)),
         "Storage" => Some(|found| table(&found, storage)),
+        "AccessGrant" => Some(|found| table(&found, access_grant)),
         _ => None,
     }
 }
@@ -70,18 +72,23 @@ fn dataset(dataset: &Dataset) -> Row {
     let state = match status.phase {
         DatasetPhase::Failed => "Failed",
         _ if redundancy.risk.is_some() => "AtRisk",
+        _ if !status.outside.is_empty() => "NotGranted",
         DatasetPhase::Bound | DatasetPhase::Updating => "Ready",
         DatasetPhase::DataMigrating => "Copying",
         DatasetPhase::NotBound | DatasetPhase::Pending => "Pending",
     };
     let known = |number: u64| if status.root.is_some() || number > 0 { json!(number) } else { json!("-") };
     let wanted = redundancy.wanted.map(|wanted| format!("/{wanted}")).unwrap_or_default();
+    // A rule does not count a copy in a Storage that is no longer granted.
+    let is_ungranted = |home: &&Home| status.has_current(home) && status.outside.iter().any(|it| it.uri == home.uri);
+    let ungranted = if redundancy.wanted.is_some() { status.homes.iter().filter(is_ungranted).count() } else { 0 };
+    let copies = (redundancy.copies as usize).saturating_sub(ungranted);
     let sources: Vec<String> = dataset.sources().iter().map(|source| redacted(&source.mount_point)).collect();
     let cells = vec![
         ("Size", Style::Bytes, known(status.total_bytes)),
         ("Files", Style::Count, known(status.files)),
         ("Version", Style::Count, known(status.version)),
-        ("Copies", Style::Count, json!(format!("{}{wanted}", redundancy.copies))),
+        ("Copies", Style::Count, json!(format!("{copies}{wanted}"))),
         ("State", Style::Text, json!(state)),
         ("Cached", Style::Wide, json!(status.cache_states.get("cachedPercentage"))),
         ("Source", Style::Wide, json!(sources.join(","))),
@@ -89,7 +96,8 @@ fn dataset(dataset: &Dataset) -> Row {
     ];
     let unready = [scanned::CONDITION, "Ready"].into_iter().filter(|_| matches!(state, "Failed" | "Pending"));
     let mut reasons = unready.filter_map(|kind| unmet(&status.conditions, kind)).chain(redundancy.risk);
-    (cells, reasons.next().or_else(|| status.source_problem().map(str::to_owned)))
+    let outside = || status.outside.first().map(|place| place.reason.clone());
+    (cells, reasons.next().or_else(|| status.source_problem().map(str::to_owned)).or_else(outside))
 }
 
 fn storage(storage: &Storage) -> Row {
@@ -100,12 +108,35 @@ fn storage(storage: &Storage) -> Row {
         (_, Some(reason)) => ("NotReady", Some(reason)),
         _ => ("Ready", None),
     };
+    // A team does not see how much the others keep there.
+    let known = |number: u64| if status.observed_generation > 0 { json!(number) } else { json!("-") };
     let cells = vec![
         ("Cluster", Style::Text, json!(storage.spec.cluster)),
         ("Uri", Style::Text, json!(redacted(&storage.spec.uri))),
-        ("Copies", Style::Count, json!(status.homes)),
-        ("Used", Style::Bytes, json!(status.used_bytes)),
+        ("Copies", Style::Count, known(status.homes)),
+        ("Used", Style::Bytes, known(status.used_bytes)),
         ("State", Style::Text, json!(state)),
     ];
     (cells, reason)
+}
+
+fn access_grant(AccessGrant { spec, .. }: &AccessGrant) -> Row {
+    let cell = |names: &[String], selector: &Option<LabelSelector>| {
+        let labels = selector.iter().flat_map(|it| &it.match_labels).map(|(key, value)| format!("{key}={value}"));
+        let expressions = selector.iter().flat_map(|it| &it.match_expressions);
+        let expressions = expressions.map(|it| format!("{}:{:?}({})", it.key, it.operator, it.values.join("|")));
+        let all: Vec<String> = names.iter().cloned().chain(labels).chain(expressions).collect();
+        json!(if all.is_empty() { "-".to_owned() } else { all.join(",") })
+    };
+    let paths = spec.storage_paths.iter().map(|it| format!("{}:{}", it.storage, it.path));
+    let storages: Vec<String> = spec.storages.iter().cloned().chain(paths).collect();
+    let folders: Vec<String> = spec.folders.iter().map(|it| format!("{}:{}", it.cluster, it.path)).collect();
+    let cells = vec![
+        ("Namespaces", Style::Text, cell(&spec.namespaces, &spec.namespace_selector)),
+        ("Clusters", Style::Text, cell(&spec.clusters, &spec.cluster_selector)),
+        ("Storages", Style::Text, cell(&storages, &spec.storage_selector)),
+        ("Repositories", Style::Text, cell(&spec.repositories, &spec.repository_selector)),
+        ("Folders", Style::Text, cell(&folders, &None)),
+    ];
+    (cells, None)
 }

@@ -5,9 +5,9 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use clap::{ArgGroup, Args};
-use fluvial_kinds::grants::OPEN;
+use fluvial_kinds::grants::{OPEN, labels_of};
 use fluvial_kinds::kinds::{
     AccessGrant, AccessGrantSpec, BackupRepository, Cluster, GrantedFolder, GrantedPath, Namespace, Storage,
 };
@@ -40,6 +40,9 @@ pub struct Arguments {
     /// A folder to read, write and mount in, and its cluster; '*:PATH' for that path on each granted cluster. Can be repeated.
     #[arg(long, value_name = "CLUSTER:PATH")]
     folder: Vec<String>,
+    /// Take these places back instead. Work there pauses, and copies stay.
+    #[arg(long)]
+    undo: bool,
 }
 
 /// What is still to be granted.
@@ -75,10 +78,24 @@ impl Choice {
         }
     }
 
+    fn remove_from(&self, names: &mut Vec<String>, selector: &mut Option<LabelSelector>) -> Self {
+        let mut held = Vec::from_iter(selector.take());
+        let rest = Self { names: remove_all(&self.names, names), selectors: remove_all(&self.selectors, &mut held) };
+        *selector = held.pop();
+        rest
+    }
+
     fn move_to(&mut self, names: &mut Vec<String>, selector: &mut Option<LabelSelector>) {
         move_new(&mut self.names, names);
         self.selectors.retain(|wanted| *selector.get_or_insert_with(|| wanted.clone()) != *wanted);
     }
+}
+
+/// Returns those of `unwanted` that `from` did not have.
+fn remove_all<T: PartialEq + Clone>(unwanted: &[T], from: &mut Vec<T>) -> Vec<T> {
+    let rest = unwanted.iter().filter(|item| !from.contains(item)).cloned().collect();
+    from.retain(|item| !unwanted.contains(item));
+    rest
 }
 
 fn move_new<T: PartialEq>(from: &mut Vec<T>, to: &mut Vec<T>) {
@@ -116,6 +133,26 @@ impl Wanted {
         Ok(wanted)
     }
 
+    /// Like [`Self::parse`], without the clusters and Storages that folders and paths are in.
+    fn named_by(arguments: &Arguments) -> Result<Self> {
+        let mut wanted = Self::parse(arguments)?;
+        let is_named = |texts: &[String], name: &String| texts.iter().any(|text| text.split(',').any(|it| it == name));
+        wanted.clusters.names.retain(|name| is_named(&arguments.cluster, name));
+        wanted.storages.names.retain(|name| is_named(&arguments.storage, name));
+        Ok(wanted)
+    }
+
+    /// Removes from a grant what it has of these, and returns the rest.
+    fn remove_from(&self, spec: &mut AccessGrantSpec) -> Self {
+        Self {
+            clusters: self.clusters.remove_from(&mut spec.clusters, &mut spec.cluster_selector),
+            storages: self.storages.remove_from(&mut spec.storages, &mut spec.storage_selector),
+            repositories: self.repositories.remove_from(&mut spec.repositories, &mut spec.repository_selector),
+            folders: remove_all(&self.folders, &mut spec.folders),
+            storage_paths: remove_all(&self.storage_paths, &mut spec.storage_paths),
+        }
+    }
+
     /// Adds to a grant all that fits, and returns the rest.
     fn add_to(mut self, spec: &mut AccessGrantSpec) -> Self {
         self.clusters.move_to(&mut spec.clusters, &mut spec.cluster_selector);
@@ -134,6 +171,12 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     }
     let client = client::connect(kubeconfig).await?;
     let own = AccessGrantSpec { namespaces: vec![namespace.clone()], ..AccessGrantSpec::default() };
+    if arguments.undo {
+        return take_back(&client, &own, &Wanted::named_by(&arguments)?).await;
+    }
+    warn_of_empty::<Cluster>(&client, &wanted.clusters.selectors).await;
+    warn_of_empty::<Storage>(&client, &wanted.storages.selectors).await;
+    warn_of_empty::<BackupRepository>(&client, &wanted.repositories.selectors).await;
     warn_of_missing::<Namespace>(&client, &own.namespaces).await;
     warn_of_missing::<Cluster>(&client, &wanted.clusters.names).await;
     warn_of_missing::<Storage>(&client, &wanted.storages.names).await;
@@ -161,6 +204,35 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     Ok(())
 }
 
+/// Removes places from the namespace's own grants. It changes nothing unless all of them are there as they were typed.
+async fn take_back(client: &Client, own: &AccessGrantSpec, unwanted: &Wanted) -> Result<()> {
+    let grants = objects::list::<AccessGrant>(client, "").await?;
+    let is_own =
+        |grant: &&AccessGrant| grant.spec.namespaces == own.namespaces && grant.spec.namespace_selector.is_none();
+    let (mut changed, mut rest) = (Vec::new(), unwanted.clone());
+    for held in grants.iter().filter(is_own) {
+        let mut grant = held.clone();
+        rest = rest.remove_from(&mut held.spec.clone());
+        unwanted.remove_from(&mut grant.spec);
+        changed.extend((grant.spec != held.spec).then_some((grant, held)));
+    }
+    ensure!(
+        rest == Wanted::default(),
+        "the namespace's own grants do not have all of these places, so none is taken back: see `fluvial get accessgrants`"
+    );
+    for (grant, held) in changed {
+        let outcome = store(client, &grant, Some(held)).await?;
+        output::print(&format!("accessgrant.fluvial.io/{} {outcome}", grant.metadata.name))?;
+    }
+    let is_shared = |grant: &&AccessGrant| {
+        !is_own(grant) && grant.spec.namespaces.iter().any(|name| name == ALL || own.namespaces.contains(name))
+    };
+    for grant in grants.iter().filter(is_shared) {
+        eprintln!("warning: the AccessGrant {} is for this namespace too, and is unchanged", grant.metadata.name);
+    }
+    Ok(())
+}
+
 /// Writes a grant, and says what became of it.
 async fn store(client: &Client, grant: &AccessGrant, held: Option<&AccessGrant>) -> Result<&'static str> {
     let (method, name, outcome) = match held {
@@ -178,6 +250,18 @@ async fn warn_of_missing<R: Resource>(client: &Client, names: &[String]) {
     for name in names {
         if R::INFO.name_rule.problem(name).is_none() && matches!(objects::get::<R>(client, "", name).await, Ok(None)) {
             eprintln!("warning: there is no {} {name} yet", R::INFO.singular);
+        }
+    }
+}
+
+/// Warns of each selector that chooses nothing.
+async fn warn_of_empty<R: Resource>(client: &Client, selectors: &[LabelSelector]) {
+    for selector in selectors {
+        let Ok(all) = objects::list::<R>(client, "").await else { return };
+        if !all.iter().any(|it| it.to_bytes().is_ok_and(|bytes| selector.matches(&labels_of(&bytes)))) {
+            let labels: Vec<String> =
+                selector.match_labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
+            eprintln!("warning: no {} has the labels {} yet", R::INFO.singular, labels.join(","));
         }
     }
 }
