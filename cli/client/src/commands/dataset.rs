@@ -24,8 +24,8 @@ use http::Method;
 use kube::Client;
 use serde_json::json;
 
-pub(crate) use self::common::{name_and_version, path, scanned, totals};
-use self::common::{options_secret, wait_for_scan};
+pub(crate) use self::common::{name_and_version, options_secret, path, scanned, totals};
+use self::common::{request_scan, wait_for_scan};
 pub(crate) use self::mounts::target_uri;
 use super::options::{self, Options, SplitOptions};
 use super::{delete, report};
@@ -72,6 +72,18 @@ pub enum Command {
     Unshare(share::Arguments),
     /// Replace the sources of a dataset, their options, filters or credentials.
     SetSource(change::SetSource),
+    /// Remove a dataset's copy from one Storage, once its source or another copy is known to have the files.
+    RemoveCopy {
+        name: String,
+        /// The Storage that has the copy.
+        #[arg(long, value_name = "STORAGE")]
+        from: String,
+        #[command(flatten)]
+        namespace: Namespace,
+        /// How long to wait; the removal continues afterwards.
+        #[arg(long, default_value = "10m", value_parser = duration)]
+        timeout: Duration,
+    },
     /// Give a dataset another name. Its placements, shares and credentials move with it.
     Rename(change::Rename),
 }
@@ -185,6 +197,11 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             let client = client::connect(kubeconfig).await?;
             report::print(&client, &[path(namespace.of(&client), &name)?], output).await
         }
+        Command::RemoveCopy { name, from, namespace, timeout } => {
+            let client = client::connect(kubeconfig).await?;
+            let namespace = in_path("namespace", namespace.of(&client))?;
+            Box::pin(delete::copies::remove_from(&client, namespace, &name, &from, timeout)).await
+        }
         Command::Rescan(arguments) => rescan(&client::connect(kubeconfig).await?, arguments).await,
     }
 }
@@ -193,13 +210,11 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
 async fn rescan(client: &Client, arguments: Rescan) -> Result<()> {
     let Rescan { name, namespace, no_wait, timeout, .. } = arguments;
     let namespace = namespace.of(client);
-    let request = jiff::Timestamp::now().to_string();
-    let patch = json!({ "metadata": { "annotations": { annotations::REQUESTED: request } } });
-    let before = client::write(client, Method::PATCH, &path(namespace, &name)?, Some((MERGE_PATCH, &patch))).await?;
+    let (request, before) = request_scan(client, namespace, &name).await?;
     if no_wait {
         return output::print(&format!("dataset.data.fluid.io/{name} is listed again"));
     }
-    let before = objects::decode::<Dataset>(&before)?.status.unwrap_or_default();
+    let before = before.status.unwrap_or_default();
     let after = wait_for_scan(client, namespace, &name, timeout, &request).await?;
     let root = after.root.as_deref().unwrap_or_default();
     let changed = match after.version {

@@ -6,14 +6,15 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use fluvial_kinds::kinds::dataset::reference::split_reference;
 use fluvial_kinds::kinds::dataset::{QUEUE_READABLE, SOURCE_IS_MIRROR, annotations, scanned};
-use fluvial_kinds::kinds::{Dataset, DatasetStatus};
+use fluvial_kinds::kinds::{Cluster, Dataset, DatasetStatus};
 use fluvial_kinds::meta::ConditionStatus;
 use fluvial_kinds::resource::Resource as _;
+use http::Method;
 use kube::Client;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::client::{self, JSON};
+use crate::client::{self, JSON, MERGE_PATCH};
 use crate::commands::options::OptionsSecret;
 use crate::kinds::in_path;
 use crate::wait::{Pause, Unusable, WaitReason, interruptible};
@@ -23,9 +24,11 @@ use crate::{objects, output};
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long sources may stay unreadable before the command fails. The agent retries meanwhile.
 const UNREADABLE_FOR: Duration = Duration::from_secs(5);
+/// How long a command waits for the scan that it needs first.
+const SCAN_TIMEOUT: Duration = Duration::from_hours(1);
 
 /// The Secret that holds the secret options of a dataset.
-pub(super) fn options_secret(
+pub(crate) fn options_secret(
     namespace: &str,
     name: &str,
     values: BTreeMap<String, secrecy::SecretString>,
@@ -53,6 +56,54 @@ pub(super) async fn wait_for_scan(
         );
     }
     Ok(status)
+}
+
+/// Asks for a scan. Returns the request, and the dataset as it is before that scan.
+pub(super) async fn request_scan(client: &Client, namespace: &str, name: &str) -> Result<(String, Dataset)> {
+    let request = jiff::Timestamp::now().to_string();
+    let patch = json!({ "metadata": { "annotations": { annotations::REQUESTED: request } } });
+    let before = client::write(client, Method::PATCH, &path(namespace, name)?, Some((MERGE_PATCH, &patch))).await?;
+    Ok((request, objects::decode(&before)?))
+}
+
+/// Makes the current version that of the sources as they are now. If that is not possible, it warns that the last scan counts.
+pub(super) async fn scan_now(client: &Client, namespace: &str, name: &str) -> Result<()> {
+    // If the dataset cannot be read, the caller's own request says why.
+    let Ok(Some(dataset)) = objects::get::<Dataset>(client, namespace, name).await else { return Ok(()) };
+    let status = dataset.status.clone().unwrap_or_default();
+    if status.root.is_none() || status.rollback.is_some() || dataset.sources().is_empty() {
+        return Ok(());
+    }
+    let scan = async {
+        if let Some(problem) = status.source_problem() {
+            bail!("{problem}");
+        }
+        let (request, _) = request_scan(client, namespace, name).await?;
+        tokio::select! {
+            scanned = Box::pin(scanned(client, namespace, name, SCAN_TIMEOUT, &request)) => scanned.map(drop),
+            problem = lost_agent(client, &status) => bail!("{problem}"),
+        }
+    };
+    if let Err(error) = scan.await {
+        let why =
+            if client::is_forbidden(&error) { "you may not request a scan".to_owned() } else { format!("{error:#}") };
+        eprintln!("warning: this is dataset {name} as of its last scan, and its sources may have changed since: {why}");
+    }
+    Ok(())
+}
+
+/// Returns once the cluster that scans a dataset is known not to be Ready.
+async fn lost_agent(client: &Client, status: &DatasetStatus) -> String {
+    let name = status.source_cluster.as_deref().unwrap_or_default();
+    let path = client::with_query(&objects::path(&Cluster::INFO, "", Some(name)), [client::VISIBLE]);
+    loop {
+        // Another cluster may take over meanwhile.
+        tokio::time::sleep(UNREADABLE_FOR).await;
+        let cluster = client::get(client, &path, JSON).await.unwrap_or_default();
+        if let Some(state) = cluster["status"]["state"].as_str().filter(|state| *state != "Ready") {
+            return format!("its cluster {name} is {state}");
+        }
+    }
 }
 
 /// Why a dataset's queue of notifications cannot be read, if it has one and its agent says so soon.

@@ -25,7 +25,7 @@ pub struct Arguments {
     source: String,
     /// A local path, or NAME:PATH in a writable dataset. As with cp, the copy goes inside a directory that exists.
     destination: PathBuf,
-    /// Overwrite existing files.
+    /// Overwrite existing files. A whole dataset then replaces an earlier copy of it in DESTINATION, instead of going inside.
     #[arg(short, long)]
     force: bool,
     /// The version to copy instead of the current one.

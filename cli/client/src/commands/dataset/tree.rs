@@ -9,7 +9,7 @@ use kube::Client;
 use kube::client::Body;
 use serde_json::{Value, json};
 
-use super::common::{name_and_version, path, root};
+use super::common::{name_and_version, path, root, scan_now};
 use crate::args::Namespace;
 use crate::client::{self, Call, Failure, JSON};
 use crate::lines::{self, chunk};
@@ -60,7 +60,7 @@ pub struct Diff {
     /// A version of it by number, tag or root, or another dataset to compare with.
     #[arg(value_name = "REF|DATASET[@REF]")]
     first: Option<String>,
-    /// The newer version. Default: the current one.
+    /// The newer version. Default: the sources as they are now.
     #[arg(value_name = "REF")]
     second: Option<String>,
     /// Show a renamed file as removed and added.
@@ -209,11 +209,17 @@ async fn print_diff(client: &Client, arguments: &Diff) -> Result<bool> {
     let (from, to) = match (older, arguments.first.as_deref(), arguments.second.as_deref()) {
         (None, Some(from), Some(to)) => (own(from), Some(own(to))),
         (_, Some(other), None) if is_dataset(client, namespace, other).await? => {
+            for current in [arguments.name.as_str(), other].into_iter().filter(|text| !text.contains('@')) {
+                Box::pin(scan_now(client, namespace, current)).await?;
+            }
             (root(client, namespace, &arguments.name).await?, Some(root(client, namespace, other).await?))
         }
         (Some(from), to, None) | (None, Some(from), to @ None) => (own(from), to.map(own)),
         _ => bail!("name one or two versions, as in `fluvial dataset diff {name}@1 {name}@2`"),
     };
+    if to.is_none() {
+        Box::pin(scan_now(client, namespace, name)).await?;
+    }
     let mut query = vec![("from", from.as_str())];
     query.extend((!arguments.no_renames).then_some(("renames", "true")));
     query.extend(to.as_deref().map(|to| ("to", to)));

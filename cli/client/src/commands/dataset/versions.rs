@@ -10,7 +10,7 @@ use kube::Client;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::common::{name_and_version, path};
+use super::common::{name_and_version, path, scan_now};
 use crate::args::{Namespace, duration};
 use crate::client::{self, JSON};
 use crate::objects;
@@ -26,7 +26,7 @@ const UNREADABLE_RESPONSE: &str = "reading the hub's response";
 pub enum Command {
     /// List the versions of a dataset, with their tags and where their bytes are.
     Versions(Target),
-    /// Name a version, by default the current one. Copies that have it then keep its bytes.
+    /// Name a version, by default the sources as they are now. Copies that have it then keep its bytes.
     Tag {
         #[command(flatten)]
         target: Target,
@@ -91,7 +91,12 @@ pub(super) async fn run(client: &Client, command: &Command) -> Result<()> {
             let answer = history.get("versions", version).await?;
             history.print(&(version_table(&answer["items"])? + &kept_space(&answer["keptBytes"])), &answer["items"])
         }
-        Command::Tag { tag, force, timeout, .. } => history.tag(tag, version, *force, *timeout).await,
+        Command::Tag { tag, force, timeout, .. } => {
+            if version.is_none() {
+                Box::pin(scan_now(client, target.namespace.of(client), name)).await?;
+            }
+            history.tag(tag, version, *force, *timeout).await
+        }
         Command::Untag { tag, .. } => {
             let tag = version
                 .xor(tag.as_deref())

@@ -101,20 +101,56 @@ impl CopyOptions {
             return Ok(());
         }
         let not_deleted = || format!("{} \"{}\" is not deleted", target.kind, target.name);
-        let mut removal = Removal { client, target, sql: &sql, timeout, removing: BTreeSet::new() };
-        removal.run(&copies).await.with_context(not_deleted)?;
-        let removing = removal.removing;
-        for copy in copies.iter().filter(|copy| removing.contains(&copy.uri)) {
-            eprintln!("removed {} ({})", output::plain(&copy.uri), output::bytes(copy.bytes));
-        }
-        if removing.iter().any(|uri| Uri::parse(uri).is_ok_and(|uri| uri.is_object_store())) {
-            eprintln!(
-                "note: a bucket with versioning or soft delete keeps the old versions of these objects, and bills for \
-                 them, until a lifecycle rule expires them"
-            );
-        }
-        Ok(())
+        let filter = matches!(target.kind, "storage" | "cluster").then_some((target.kind, target.name));
+        remove(client, &copies, &sql, filter, timeout).await.with_context(not_deleted).map(drop)
     }
+}
+
+/// Removes the copies of one dataset from one Storage, after the same checks as before a deletion.
+pub(crate) async fn remove_from(
+    client: &Client,
+    namespace: &str,
+    dataset: &str,
+    storage: &str,
+    timeout: Duration,
+) -> Result<()> {
+    let homes = objects::require::<Dataset>(client, namespace, dataset).await?.status.unwrap_or_default().homes;
+    let storages: BTreeSet<&str> = homes.iter().map(|home| home.storage.as_str()).collect();
+    if !storages.contains(storage) {
+        let others = if storages.is_empty() { "none".to_owned() } else { Vec::from_iter(storages).join(", ") };
+        bail!("dataset \"{dataset}\" has no copy in Storage \"{}\"; those with one: {others}", output::plain(storage));
+    }
+    let sql = format!(
+        "select namespace, dataset, uri, bytes from homes where namespace = '{namespace}' and dataset = '{dataset}' and \
+         storage = '{storage}' order by uri"
+    );
+    if remove(client, &list(client, &sql).await?, &sql, Some(("storage", storage)), timeout).await? == 0 {
+        bail!("the copy in Storage \"{storage}\" is the source of dataset \"{dataset}\" since a cutover, so it stays");
+    }
+    Ok(())
+}
+
+/// Removes the copies that `sql` lists, says so, and returns their number.
+async fn remove(
+    client: &Client,
+    copies: &[Row],
+    sql: &str,
+    filter: Option<(&str, &str)>,
+    timeout: Duration,
+) -> Result<usize> {
+    let mut removal = Removal { client, filter, sql, timeout, removing: BTreeSet::new() };
+    removal.run(copies).await?;
+    let removing = removal.removing;
+    for copy in copies.iter().filter(|copy| removing.contains(&copy.uri)) {
+        eprintln!("removed {} ({})", output::plain(&copy.uri), output::bytes(copy.bytes));
+    }
+    if removing.iter().any(|uri| Uri::parse(uri).is_ok_and(|uri| uri.is_object_store())) {
+        eprintln!(
+            "note: a bucket with versioning or soft delete keeps the old versions of these objects, and bills for \
+                 them, until a lifecycle rule expires them"
+        );
+    }
+    Ok(removing.len())
 }
 
 /// The copies that the caller may see. The hub warns of any others when the object is deleted.
@@ -151,7 +187,8 @@ enum Stage {
 /// The removal of a target's copies.
 struct Removal<'a> {
     client: &'a Client,
-    target: Target<'a>,
+    /// The Storage or the cluster that the removal is limited to, as a query parameter.
+    filter: Option<(&'a str, &'a str)>,
     sql: &'a str,
     timeout: Duration,
     /// The URIs that are to go. A copy that is its dataset's source is not among them.
@@ -174,15 +211,13 @@ impl Removal<'_> {
     }
 
     async fn request(&mut self, (namespace, name): (&str, &str), stage: Stage) -> Result<()> {
-        let Target { kind, name: of, .. } = self.target;
-        let filter = matches!(kind, "storage" | "cluster").then_some((kind, of));
         let option = match stage {
             Stage::DryRun => Some(("dryRun", "All")),
             Stage::Check => Some(("check", "true")),
             Stage::Remove => None,
         };
         let path = format!("{}/copies", objects::path(&Dataset::INFO, namespace, Some(name)));
-        let path = client::with_query(&path, filter.into_iter().chain(option));
+        let path = client::with_query(&path, self.filter.into_iter().chain(option));
         let call = client::Call { method: Method::DELETE, path: &path, content: None, accept: client::JSON };
         let answer: Accepted =
             serde_json::from_slice(&client::bytes(self.client, call).await?).context("reading the hub's answer")?;

@@ -91,11 +91,20 @@ impl<'a> Download<'a> {
         };
         let (source, entry) =
             found.with_context(|| format!("the dataset has no \"{path}\": see `fluvial dataset ls`"))?;
-        if target.is_dir() {
+        // A repeated copy of a whole dataset belongs where the first one went.
+        let is_repeat =
+            path.is_empty() && self.force && !target.join(name).is_dir() && self.has_copy_in(&target).await?;
+        if target.is_dir() && !is_repeat {
             target = inside(&target, path.rsplit('/').next().filter(|last| !last.is_empty()).unwrap_or(name))?;
         }
         let top = Item { source, entry, target: target.clone(), depth: 0, followed: Vec::new() };
         self.tree(top).await.map(|(files, bytes)| (files, bytes, target))
+    }
+
+    /// Whether a directory has any of the dataset's first entries.
+    async fn has_copy_in(&self, directory: &Path) -> Result<bool> {
+        let (entries, _) = self.page("", "").await?;
+        Ok(entries.iter().any(|entry| inside(directory, text(entry, "name")).is_ok_and(|path| path.exists())))
     }
 
     /// The entries of a directory after a name, and where the next page begins.
