@@ -4,8 +4,15 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, ValueEnum};
-use fluvial_kinds::kinds::{DataLoad, DataLoadSpec, DataLoadStatus, DatasetRef, LoadTarget, LoadTier, OperationPhase};
+use fluvial_kinds::kinds::{
+    DataLoad, DataLoadSpec, DataLoadStatus, Dataset, DatasetMount, DatasetRef, LoadTarget, LoadTier, OperationPhase,
+    Placement,
+};
+use fluvial_kinds::registration::CLUSTER_LABEL;
 use fluvial_kinds::resource::Resource as _;
+use http::Method;
+use kube::Client;
+use serde_json::json;
 
 use super::dataset::name_and_version;
 use super::operation;
@@ -51,7 +58,15 @@ pub struct Arguments {
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
     let namespace = in_path("namespace", arguments.start.namespace.of(&client))?.to_owned();
-    let (name, created) = operation::make(&client, &new_operation(&namespace, &arguments)?).await?;
+    let load = new_operation(&namespace, &arguments)?;
+    let (name, created) = operation::make(&client, &load).await?;
+    // Without these rights, the load's status says what it lacks.
+    if arguments.start.wait
+        && let Err(error) = Box::pin(ensure_cache(&client, &load)).await
+        && !client::is_forbidden(&error)
+    {
+        eprintln!("warning: {error:#}");
+    }
     let named = (&DataLoad::INFO, namespace.as_str(), name.as_str());
     if arguments.dry_run {
         let planned = operation::plan(&client, named, arguments.start.timeout).await?;
@@ -59,6 +74,33 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         return show_plan(&status, arguments.start.output);
     }
     operation::report_created(&client, named, &created, &arguments.start).await
+}
+
+/// Gives a dataset that nothing places or mounts a cache, for which the load would otherwise wait.
+async fn ensure_cache(client: &Client, load: &DataLoad) -> Result<()> {
+    let (namespace, spec) = (&load.metadata.namespace, &load.spec);
+    let dataset = objects::require::<Dataset>(client, namespace, &spec.dataset.name).await?;
+    let (meta, status) = (&dataset.metadata, dataset.status.clone().unwrap_or_default());
+    let is_placed =
+        objects::list::<Placement>(client, namespace).await?.iter().any(|it| it.spec.datasets.includes(meta));
+    let is_mounted =
+        objects::list::<DatasetMount>(client, namespace).await?.iter().any(|it| it.spec.dataset == meta.name);
+    let is_cached = is_placed || is_mounted || !status.engines.is_empty() || meta.labels.contains_key(CLUSTER_LABEL);
+    let cluster = if spec.cluster.is_empty() { status.source_cluster } else { Some(spec.cluster.clone()) };
+    let (false, Some(cluster)) = (is_cached, cluster) else { return Ok(()) };
+    let placement = json!({
+        "apiVersion": Placement::INFO.api_version(), "kind": Placement::INFO.kind,
+        "metadata": {
+            "generateName": format!("{:.40}-preload-", meta.name),
+            "ownerReferences": [{ "apiVersion": dataset.api_version, "kind": "Dataset", "name": meta.name, "uid": meta.uid }],
+        },
+        "spec": { "datasets": { "names": [meta.name] }, "clusters": { "names": [cluster] }, "onDemand": true, "version": spec.version },
+    });
+    let path = objects::path(&Placement::INFO, namespace, None);
+    let created = client::write(client, Method::POST, &path, Some((client::JSON, &placement))).await?;
+    let name = output::cell(&created["metadata"]["name"]);
+    eprintln!("nothing cached dataset {} yet: created the Placement {name} in cluster {cluster}", meta.name);
+    Ok(())
 }
 
 fn new_operation(namespace: &str, arguments: &Arguments) -> Result<DataLoad> {

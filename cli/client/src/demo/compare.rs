@@ -18,7 +18,7 @@ pub(super) struct Same {
 
 /// Checks that `one` and `other` contain the same files with the same contents.
 ///
-/// Symlinks and empty directories are ignored, since object stores cannot represent them. So are names that are not UTF-8.
+/// A link in `one` is ignored, and so is the object that stands for it. So are empty directories, and names that are not UTF-8.
 ///
 /// # Errors
 /// At the first difference, with the path.
@@ -28,7 +28,7 @@ pub(super) fn folders(one: &Path, other: &Path) -> Result<Same> {
     if let Some(path) = missing {
         bail!("{} did not arrive", path.display());
     }
-    if let Some(path) = theirs.iter().find(|path| ours.binary_search(path).is_err()) {
+    if let Some(path) = theirs.iter().find(|path| ours.binary_search(path).is_err() && !one.join(path).is_symlink()) {
         bail!("{} is in the target but not in the source", path.display());
     }
     let mut same = Same::default();
@@ -102,7 +102,8 @@ mod tests {
 
         std::fs::write(other.join("more"), "").unwrap();
         assert_eq!(wrong(), "more is in the target but not in the source");
-        std::fs::remove_file(other.join("more")).unwrap();
+        std::os::unix::fs::symlink("empty", one.join("more")).unwrap();
+        assert_eq!(folders(&one, &other).unwrap(), whole, "a store has an object for each link");
         std::fs::write(one.join("less"), "").unwrap();
         assert_eq!(wrong(), "less did not arrive");
         std::fs::remove_file(one.join("less")).unwrap();

@@ -124,6 +124,7 @@ fluvial sync tiles --to iowa --name tiles-to-gpus --wait
 fluvial placement create near-gpus --dataset trips --dataset tiles --cluster-selector gpu=h100 --wait
 fluvial sync sensors --to sweden --name sensors-mirror --follow --interval 30s --wait
 fluvial dataset cat trips:README.md
+fluvial protect trips --to iowa --to sweden --spread-by cloud
 
 step "[4/6] a flow that prepares data, trains a model, copies it and backs it up"
 head -c 24 /dev/urandom | base64 >password
