@@ -45,7 +45,7 @@ const VOTERS_READY: Duration = Duration::from_secs(60);
 /// More hubs would only make each write slower.
 const MAX_HUBS: usize = 7;
 /// The default listen address of the first hub.
-const DEFAULT_LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7461);
+pub(crate) const DEFAULT_LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7461);
 /// The lifetime of join tokens, which this process uses immediately.
 const TOKEN_SECONDS: u64 = 60;
 

@@ -11,7 +11,7 @@ mod commands;
 mod local;
 mod sbom;
 
-use std::io::IsTerminal as _;
+use std::io::{IsTerminal as _, Write as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -79,7 +79,7 @@ impl Command {
 
 /// The whole command line.
 fn command() -> clap::Command {
-    help::arrange(nouns::add_verbs(Arguments::command()))
+    help::arrange(fluvial_client::args::accept_namespaces(nouns::add_verbs(Arguments::command())))
 }
 
 fn parse(matches: &clap::ArgMatches) -> Result<Arguments, clap::Error> {
@@ -153,6 +153,10 @@ fn main() -> ExitCode {
                 Command::Multicluster(arguments) => multicluster::run(kubeconfig, arguments).await,
                 Command::ServeMount(arguments) => children::serve_mount(arguments).await,
                 Command::RunProcess(arguments) => children::supervise(&arguments),
+                Command::Client(command) if command.starts_fleet() && kubeconfig.is_none() => {
+                    up::with_local_fleet(command.is_dry_run(), |kubeconfig| command.run(kubeconfig, self::command))
+                        .await
+                }
                 Command::Client(command) => command.run(kubeconfig, self::command).await,
             };
             let error = outcome.as_ref().err().map(|error| format!("{error:#}"));
@@ -163,7 +167,9 @@ fn main() -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("error: {}", fluvial_client::output::plain_lines(&format!("{error:#}")));
+            // Unlike `eprintln!`, this does not panic if the reader has gone.
+            let _ =
+                writeln!(std::io::stderr(), "error: {}", fluvial_client::output::plain_lines(&format!("{error:#}")));
             ExitCode::FAILURE
         }
     }
@@ -228,6 +234,10 @@ mod tests {
             ("dataset sync", "'fluvial sync'"),
             ("protcet", "'protect'"),
             ("complete", "'completion'"),
+            ("repair", "'fluvial verify'"),
+            ("sync ./a ./b", "'--to ./b'"),
+            ("backup photos --nightly", "--schedule '0 2 * * *'"),
+            ("dataset cp photos . --version 2", "NAME@TAG"),
         ] {
             let words: Vec<std::ffi::OsString> =
                 ["fluvial"].into_iter().chain(line.split(' ')).map(Into::into).collect();

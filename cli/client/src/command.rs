@@ -50,7 +50,7 @@ pub enum Command {
     Placement(placement::Command),
     /// Copy or move one version of a dataset into a Storage.
     Migrate(migrate::Arguments),
-    /// Make a verified copy in a Storage, or bring it up to date.
+    /// Make or update a verified copy of a folder, bucket or dataset.
     Sync(sync::Sync),
     /// Read a dataset's copies again, and find or repair damage.
     Verify(sync::Verify),
@@ -126,6 +126,26 @@ impl Command {
             Some(("delete", verb)) => Self::Delete(FromArgMatches::from_arg_matches(verb)?),
             _ => return Ok(None),
         }))
+    }
+
+    /// Whether the command starts a local fleet if none is configured.
+    #[must_use]
+    pub fn starts_fleet(&self) -> bool {
+        match self {
+            Self::Sync(arguments) => arguments.has_locations(),
+            Self::Protect(arguments) => arguments.has_locations(),
+            _ => false,
+        }
+    }
+
+    /// Whether such a command is a dry run, after which that fleet must be gone.
+    #[must_use]
+    pub const fn is_dry_run(&self) -> bool {
+        match self {
+            Self::Sync(arguments) => arguments.is_dry_run(),
+            Self::Protect(arguments) => arguments.is_dry_run(),
+            _ => false,
+        }
     }
 
     /// Runs the command. `command_line` builds the binary's whole command line, for shell completion.

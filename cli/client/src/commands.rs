@@ -30,6 +30,7 @@ pub(crate) mod op;
 pub(crate) mod operation;
 pub mod options;
 pub(crate) mod placement;
+pub mod places;
 pub(crate) mod process;
 pub(crate) mod progress;
 pub(crate) mod protect;

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::fmt::Write as _;
 
 use clap::builder::styling::Style;
-use clap::error::{ContextKind, ContextValue};
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Command, Error};
 
 /// The headings of `fluvial --help`, with their commands.
@@ -23,16 +23,33 @@ const MAX_EXAMPLES: usize = 5;
 const WIDTH: usize = 80;
 
 /// Words from other tools, and what may be meant.
-const SYNONYMS: [(&str, &[&str]); 9] = [
+const SYNONYMS: [(&str, &[&str]); 16] = [
     ("ls list", &["list", "dataset ls", "dataset list"]),
-    ("cp copy upload download", &["cp", "dataset cp", "sync"]),
+    ("cp copy upload download pull push", &["cp", "dataset cp", "sync"]),
     ("version", &["versions", "--version", "dataset versions"]),
-    ("rm remove", &["delete"]),
+    ("history log", &["versions", "dataset versions", "op logs"]),
+    ("changes compare", &["diff", "dataset diff"]),
+    ("commit snapshot", &["tag", "dataset tag", "backup"]),
+    ("recover undelete checkout revert", &["cp", "rollback", "dataset cp", "dataset rollback", "restore"]),
+    ("check repair fix scrub fsck", &["verify"]),
+    ("copies where locate replicas", &["describe", "dataset describe"]),
+    ("rm remove", &["delete", "remove-copy"]),
     ("mv move", &["rename", "dataset rename", "cutover"]),
-    ("add create new", &["create", "dataset create", "storage create"]),
+    ("add create new init", &["create", "dataset create", "storage create"]),
     ("mirror replicate", &["sync", "protect"]),
+    ("disallow deny revoke", &["allow"]),
     ("sql", &["query"]),
     ("find", &["search"]),
+];
+
+/// Options from other tools, the option that may be meant, and how it is used.
+const OPTION_SYNONYMS: [(&str, &str, &str); 6] = [
+    ("every daily nightly cron at", "schedule", "--schedule '0 2 * * *', for each night at two"),
+    ("fix", "repair", "--repair"),
+    ("replicas count", "copies", "--copies N"),
+    ("watch continuous", "follow", "--follow"),
+    ("progress verbose", "wait", "--wait, which shows the progress"),
+    ("version tag rev", "root", "NAME@TAG or NAME@NUMBER in place of the dataset's name"),
 ];
 
 const HEADING: Style = Style::new().bold().underline();
@@ -74,15 +91,24 @@ pub(crate) fn examples(lines: &[&str]) -> String {
     text
 }
 
-/// Improves the error for an unknown command, for which the parser only compares spellings, also with hidden commands.
+/// Improves the error for an unknown command or argument, for which the parser only compares spellings, also with hidden commands.
 pub fn with_tips(mut error: Error, root: &Command, words: &[OsString]) -> Error {
-    let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand).cloned() else { return error };
+    let unknown =
+        [ContextKind::InvalidSubcommand, ContextKind::InvalidArg].into_iter().find_map(|kind| error.get(kind));
+    let Some(ContextValue::String(word)) = unknown.cloned() else { return error };
     let (mut parent, mut path) = (root, String::new());
     for before in words.iter().skip(1).take_while(|before| **before != *word) {
         if let Some(command) = parent.find_subcommand(before) {
             parent = command;
             path.extend([command.get_name(), " "]);
         }
+    }
+    if error.get(ContextKind::InvalidSubcommand).is_none() {
+        if let Some(tip) = meant_argument(parent, &word).filter(|_| error.kind() == ErrorKind::UnknownArgument) {
+            error.remove(ContextKind::SuggestedArg);
+            error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+        }
+        return error;
     }
     let (meant, similar) = (meant(root, &path, &word), error.remove(ContextKind::SuggestedSubcommand));
     if !meant.is_empty() {
@@ -95,6 +121,16 @@ pub fn with_tips(mut error: Error, root: &Command, words: &[OsString]) -> Error 
         }
     }
     error
+}
+
+/// The tip for an argument that a command does not have.
+fn meant_argument(command: &Command, word: &str) -> Option<String> {
+    let has = |long: &str| command.get_arguments().any(|option| option.get_long() == Some(long));
+    let Some(given) = word.strip_prefix("--") else {
+        return (has("to") && !word.starts_with('-')).then(|| format!("a target comes after --to: try '--to {word}'"));
+    };
+    let is_meant = |(words, long, _): &&(&str, &str, &str)| words.split(' ').any(|it| it == given) && has(long);
+    OPTION_SYNONYMS.iter().find(is_meant).map(|(.., usage)| format!("try {usage}"))
 }
 
 /// The commands that `word` may stand for after `path`: a synonym there, or else a command somewhere else.

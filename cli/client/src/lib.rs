@@ -23,6 +23,7 @@ pub mod documents;
 pub mod help;
 pub mod kinds;
 mod lines;
+mod location;
 pub mod nouns;
 pub mod objects;
 pub mod output;

@@ -21,10 +21,11 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::process::Command;
 use tokio::time::Instant;
 
 use crate::catalog_options::CatalogOptions;
-use crate::local::{Federation, FederationConfig};
+use crate::local::{DEFAULT_LISTEN, Federation, FederationConfig};
 
 const PID_FILE: &str = "up.pid";
 const LOG_FILE: &str = "up.log";
@@ -32,6 +33,9 @@ const LOG_FILE: &str = "up.log";
 const DEFAULT_DATA_DIR: &str = ".local/share/fluvial";
 /// Longer than the deadlines of the background process, so that its own error is the one shown.
 const START_TIMEOUT: Duration = Duration::from_secs(600);
+const STOP_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long an interrupted command may take to say what it leaves, or to remove it.
+const CLEAN_UP_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Args)]
@@ -60,6 +64,9 @@ pub(crate) struct Arguments {
     /// Marks the background process that --detach starts.
     #[arg(long, hide = true)]
     background: bool,
+    /// Marks the fleet of a dry run, which does not become the default.
+    #[arg(long, hide = true)]
+    temporary: bool,
     #[command(flatten)]
     engines: EngineOptions,
     #[command(flatten, next_help_heading = "Metrics (each further member takes the next port)")]
@@ -92,7 +99,9 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     if background {
         nix::unistd::setsid().context("detaching from the terminal")?;
     } else if detach {
-        return announce(&start_in_background(&data_dir).await?, kubeconfig, "fluvial down");
+        let mut command = this_program()?;
+        command.args(std::env::args_os().skip(1));
+        return announce(&start_in_background(&data_dir, command).await?, kubeconfig, "fluvial down");
     }
     let mut stop = std::pin::pin!(shutdown_signal()?);
     let config = FederationConfig {
@@ -113,7 +122,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     // Held until the process exits, so that ports and stores are free when `down` returns.
     std::mem::forget(lock);
     // A script that supervises its own fleet leaves the home directory alone.
-    let make_default = is_default || background || std::io::stdout().is_terminal();
+    let make_default = !arguments.temporary && (is_default || background || std::io::stdout().is_terminal());
     let _link = make_default.then(|| DefaultKubeconfig::link(federation.kubeconfig()));
     let ready = json!({
         "address": federation.url(),
@@ -142,9 +151,7 @@ fn announce(ready: &Value, kubeconfig: Option<PathBuf>, stop: &str) -> Result<()
     if resolved(kubeconfig) != fs::canonicalize(ours).ok() {
         text.push_str(&format!("  export FLUVIAL_KUBECONFIG='{}'\n", ours.replace('\'', "'\\''")));
     }
-    output::print(&format!(
-        "{text}  fluvial dataset create NAME --source FOLDER --wait\n  fluvial status\nTo stop it: {stop}"
-    ))
+    output::print(&format!("{text}  fluvial sync ./FOLDER --to ./COPY\n  fluvial status\nTo stop it: {stop}"))
 }
 
 /// The real path of the kubeconfig that other commands would use.
@@ -206,8 +213,60 @@ fn running(data_dir: &Path) -> Result<Option<Pid>> {
     }
 }
 
-/// Runs the same command line in the background and returns the JSON that it prints when it is ready.
-async fn start_in_background(data_dir: &Path) -> Result<Value> {
+fn this_program() -> Result<Command> {
+    Ok(Command::new(std::env::current_exe().context("finding this program")?))
+}
+
+/// Runs a command on the default fleet, which is started first unless it runs or another one is configured. After a dry run it is
+/// stopped again, and gone if it was new.
+pub(crate) async fn with_local_fleet<F: Future<Output = Result<()>>>(
+    is_dry_run: bool,
+    run: impl FnOnce(Option<PathBuf>) -> F,
+) -> Result<()> {
+    let default = in_home(DEFAULT_DATA_DIR)?;
+    let is_other = |configured: PathBuf| !default.canonicalize().is_ok_and(|it| configured.starts_with(it));
+    if resolved(None).is_some_and(is_other) {
+        return run(None).await;
+    }
+    if running(&default)?.is_some() {
+        return run(Some(default.join("kubeconfig"))).await;
+    }
+    let is_new = !default.join("members").exists();
+    let temporary = (is_dry_run && is_new).then(tempfile::tempdir).transpose().context("making a folder")?;
+    let data_dir = temporary.as_ref().map_or(default.as_path(), tempfile::TempDir::path);
+    let mut command = this_program()?;
+    command.arg("up").arg("--data-dir").arg(data_dir).current_dir("/");
+    fluvial_client::commands::places::variables().for_each(|name| _ = command.env_remove(name));
+    if is_new {
+        command.arg("--members=local");
+        if is_dry_run || std::net::TcpListener::bind(DEFAULT_LISTEN).is_err() {
+            command.arg("--listen=127.0.0.1:0");
+        }
+    }
+    if is_dry_run {
+        command.arg("--temporary");
+    }
+    start_in_background(data_dir, command).await?;
+    if !is_dry_run {
+        eprintln!("started a local fleet in {}; `fluvial down` stops it", data_dir.display());
+    }
+    // Since the start has listened for signals, they no longer end this process by themselves.
+    let mut work = std::pin::pin!(run(Some(data_dir.join("kubeconfig"))));
+    let outcome = tokio::select! {
+        outcome = &mut work => outcome,
+        () = shutdown_signal()? => {
+            let ended = tokio::time::timeout(CLEAN_UP_TIMEOUT, work).await;
+            ended.unwrap_or_else(|_| Err(anyhow::anyhow!("interrupted: `fluvial op list` shows what goes on")))
+        }
+    };
+    if is_dry_run {
+        stop(data_dir, STOP_TIMEOUT).await?;
+    }
+    outcome
+}
+
+/// Runs `fluvial up` in the background and returns the JSON that it prints when it is ready.
+async fn start_in_background(data_dir: &Path, mut command: Command) -> Result<Value> {
     if let Some(pid) = running(data_dir)? {
         bail!(
             "the fleet is already running as process {pid}; to stop it: fluvial down --data-dir {}",
@@ -220,8 +279,7 @@ async fn start_in_background(data_dir: &Path) -> Result<Value> {
     let mut log = log.with_context(|| format!("opening {}", path.display()))?;
     let log_start = log.metadata()?.len();
     let stop = shutdown_signal()?;
-    let mut child = tokio::process::Command::new(std::env::current_exe().context("finding this program")?)
-        .args(std::env::args_os().skip(1))
+    let mut child = command
         .arg("--background")
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
@@ -248,14 +306,21 @@ async fn start_in_background(data_dir: &Path) -> Result<Value> {
 pub(crate) async fn down(kubeconfig: Option<PathBuf>, Down { data_dir, timeout }: Down) -> Result<()> {
     let current = || Some(resolved(kubeconfig)?.parent()?.to_owned()).filter(|folder| folder.join(PID_FILE).exists());
     let data_dir = data_dir.or_else(current).map_or_else(|| in_home(DEFAULT_DATA_DIR), Ok)?;
-    let Some(pid) = running(&data_dir)? else {
-        return output::print(&format!("no fleet is running in {}", data_dir.display()));
-    };
+    if stop(&data_dir, timeout).await? {
+        output::print(&format!("stopped; the fleet's data stays in {}", data_dir.display()))
+    } else {
+        output::print(&format!("no fleet is running in {}", data_dir.display()))
+    }
+}
+
+/// Stops the fleet in a directory, and returns whether it was running.
+async fn stop(data_dir: &Path, timeout: Duration) -> Result<bool> {
+    let Some(pid) = running(data_dir)? else { return Ok(false) };
     kill(pid, Signal::SIGTERM).with_context(|| format!("stopping process {pid}"))?;
     let deadline = Instant::now() + timeout;
-    while running(&data_dir)? == Some(pid) {
+    while running(data_dir)? == Some(pid) {
         ensure!(Instant::now() < deadline, "process {pid} was asked to stop but is still running after {timeout:?}");
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    output::print(&format!("stopped; the fleet's data stays in {}", data_dir.display()))
+    Ok(true)
 }

@@ -88,8 +88,8 @@ fn run(mut script: String, variables: &[(&str, &str)]) {
     assert!(foreign.accept().is_err(), "a command called the cluster of ~/.kube/config");
 }
 
-#[test]
-fn the_readme_syncs_two_buckets() {
+/// Runs a script with the AWS variables of a store, which must copy `raw/photos` to `archive/photos`.
+fn run_with_buckets(script: String) {
     let minio = Minio::start();
     minio.create_bucket("raw");
     minio.create_bucket("archive");
@@ -100,8 +100,18 @@ fn the_readme_syncs_two_buckets() {
         ("AWS_SECRET_ACCESS_KEY", minio.secret_key.as_str()),
         ("AWS_EC2_METADATA_DISABLED", "true"),
     ];
-    run(commands("README.md"), &variables);
+    run(script, &variables);
     assert_eq!(minio.get_object("archive", "photos/cat.jpg"), b"cat");
+}
+
+#[test]
+fn the_readme_syncs_two_buckets() {
+    run_with_buckets(commands("README.md"));
+}
+
+#[test]
+fn folders_and_uris_are_registered_once_and_mistakes_leave_nothing() {
+    run_with_buckets(read("cli/tests/first_hour/locations.sh"));
 }
 
 #[test]

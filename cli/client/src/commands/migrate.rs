@@ -16,11 +16,13 @@ use fluvial_kinds::kinds::{
 use fluvial_kinds::resource::Resource as _;
 use http::Method;
 use kube::Client;
+use serde_json::Value;
 
 use super::progress::{CommonStatus, Progress};
 use super::{operation, report};
 use crate::client;
 use crate::kinds::in_path;
+use crate::location::is_location;
 use crate::objects;
 use crate::output;
 
@@ -129,6 +131,10 @@ pub(super) struct CopyArgs {
 }
 
 impl CopyArgs {
+    pub(super) const fn is_dry_run(&self) -> bool {
+        self.dry_run
+    }
+
     pub(super) fn apply(&self, spec: DataMigrateSpec) -> DataMigrateSpec {
         let Self { verify, parallelism, max_cost, max_delete, restore_archived, ref storage_class, dry_run } = *self;
         let ttl_seconds_after_finished = dry_run.then_some(operation::DRY_RUN_TTL_SECONDS);
@@ -158,10 +164,22 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
 
 /// Checks `NAME` or `NAME@REF`. In a spec, the empty reference of `NAME@` would mean the newest data.
 pub(super) fn dataset_or_version(text: &str) -> Result<String, String> {
+    if is_location(text) {
+        return Err(format!(
+            "this is a location, not a dataset: `fluvial sync` takes one, and `fluvial dataset create NAME --source {}` \
+             gives it a name",
+            fluvial_kinds::uri::redacted(text)
+        ));
+    }
     match split_reference(text).1.and_then(reference_problem) {
         Some(problem) => Err(format!("the version after @ {problem}")),
         None => Ok(text.to_owned()),
     }
+}
+
+/// The value of `--path` as a spec has it.
+pub(super) fn storage_path(path: &str) -> &str {
+    if matches!(path, "" | "." | "./") { "/" } else { path.trim_start_matches("./") }
 }
 
 /// The spec of a DataMigrate of `NAME` or `NAME@REF` with the default settings.
@@ -171,11 +189,14 @@ pub(crate) fn spec<'a>(
     path: Option<&str>,
     mode: MigrateMode,
 ) -> DataMigrateSpec {
-    let path =
-        path.map_or("", |path| if matches!(path, "" | "." | "./") { "/" } else { path.trim_start_matches("./") });
+    let path = path.map_or("", storage_path);
+    let storages = storages.into_iter().map(|name| StorageRef { name: name.to_owned(), path: path.to_owned() });
+    spec_with_paths(dataset, storages.collect(), mode)
+}
+
+/// [`spec`], with a path of its own in each Storage.
+pub(super) fn spec_with_paths(dataset: &str, mut storages: Vec<StorageRef>, mode: MigrateMode) -> DataMigrateSpec {
     let (dataset, version) = split_reference(dataset);
-    let mut storages: Vec<_> =
-        storages.into_iter().map(|name| StorageRef { name: name.to_owned(), path: path.to_owned() }).collect();
     DataMigrateSpec {
         version: version.unwrap_or_default().to_owned(),
         from: DataEnd {
@@ -200,33 +221,58 @@ pub(super) async fn start(
     start: &operation::StartArgs,
 ) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
-    let namespace = in_path("namespace", start.namespace.of(&client))?;
+    let created = create(&client, spec, schedule, start).await?;
+    report(&client, &created, start).await
+}
+
+/// A DataMigrate that the hub has accepted.
+pub(super) struct Created {
+    request: Box<DataMigrate>,
+    name: String,
+    stored: Value,
+    /// Its path in the API.
+    pub path: String,
+}
+
+pub(super) async fn create(
+    client: &Client,
+    spec: DataMigrateSpec,
+    schedule: &operation::ScheduleArgs,
+    start: &operation::StartArgs,
+) -> Result<Created> {
+    let namespace = in_path("namespace", start.namespace.of(client))?;
     let (policy, schedule, trigger) = schedule.fields();
     let spec = DataMigrateSpec { priority: start.priority, policy, schedule, trigger, ..spec };
     let mut request = Box::new(DataMigrate::new(namespace, start.name.as_deref().unwrap_or_default(), spec));
     if request.metadata.name.is_empty() {
-        request.metadata.generate_name = format!("{}-", request.dataset().unwrap_or_default().1);
+        request.metadata.generate_name = format!("{}-", in_path("dataset", request.dataset().unwrap_or_default().1)?);
     }
-    let (name, created) = operation::make(&client, &*request).await?;
-    let path = operation::path(&DataMigrate::INFO, namespace, &name)?;
+    let (name, stored) = operation::make(client, &*request).await?;
+    Ok(Created { path: operation::path(&DataMigrate::INFO, namespace, &name)?, request, name, stored })
+}
+
+/// Shows the plan of a dry run, or waits for the operation if that is asked for.
+pub(super) async fn report(client: &Client, created: &Created, start: &operation::StartArgs) -> Result<()> {
+    let Created { request, name, stored, path } = created;
+    let namespace = request.metadata.namespace.as_str();
     if request.spec.dry_run {
         let shown = async {
             let within = start.timeout.unwrap_or(DRY_RUN_TIMEOUT);
-            let planned = follow(&client, namespace, &name, within, &mut Progress::silent()).await?;
-            plan::show(&client, &path, &request, &planned, start.output).await
+            let planned = follow(client, namespace, name, within, &mut Progress::silent()).await?;
+            plan::show(client, path, request, &planned, start.output).await
         };
         let shown = Box::pin(shown).await;
-        let _ = client::write(&client, Method::DELETE, &path, None).await;
+        let _ = client::write(client, Method::DELETE, path, None).await;
         return shown;
     }
     let timeout = start.timeout.or(request.spec.restore_archived.map(|_| RESTORE_TIMEOUT));
     let start = &operation::StartArgs { timeout, ..start.clone() };
-    let outcome = operation::report_created(&client, (&DataMigrate::INFO, namespace, &name), &created, start).await;
+    let outcome = operation::report_created(client, (&DataMigrate::INFO, namespace, name), stored, start).await;
     if request.spec.mode == MigrateMode::Verify && start.wait && start.output == output::Form::Table {
-        return outcome.and(report::print_lines(&client, &path, |reason| reason != "Foreign").await);
+        return outcome.and(report::print_lines(client, path, |reason| reason != "Foreign").await);
     }
     if request.spec.relocate_tables && start.wait && start.output == output::Form::Table {
-        let ended = objects::decode::<DataMigrate>(&client::get(&client, &path, client::JSON).await?)?;
+        let ended = objects::decode::<DataMigrate>(&client::get(client, path, client::JSON).await?)?;
         output::write(plan::tables(&ended.status.unwrap_or_default()).as_bytes())?;
     }
     outcome

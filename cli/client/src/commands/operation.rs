@@ -292,6 +292,7 @@ pub(crate) async fn follow(
                     && !now.message.is_empty()
                     && let Some(dataset) = dataset_of(&object)
                     && let Some(problem) = scan_problem(client, namespace, dataset).await
+                    && !now.message.contains(&problem)
                 {
                     now.message = format!("{}: {problem}", now.message);
                 }

@@ -39,13 +39,17 @@ pub(crate) struct Options {
 }
 
 /// Options split into plain and secret ones.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct SplitOptions {
     pub plain: BTreeMap<String, String>,
     pub secret: BTreeMap<String, SecretString>,
 }
 
 impl Options {
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.options.is_empty() && self.secret_options.is_empty()
+    }
+
     /// Splits the command line's options into plain and secret ones. A malformed option exits with a usage error that,
     /// unlike the parser's own, does not echo it.
     ///
@@ -201,6 +205,14 @@ impl OptionsSecret {
             ))
         };
         data.into_iter().flatten().map(decode).collect()
+    }
+
+    /// Whether it has values, and they differ from the stored ones.
+    pub(crate) async fn is_news(&self, client: &Client) -> Result<bool> {
+        fn exposed(values: &BTreeMap<String, SecretString>) -> Vec<(&String, &str)> {
+            values.iter().map(|(key, value)| (key, value.expose_secret())).collect()
+        }
+        Ok(!self.values.is_empty() && exposed(&self.values) != exposed(&self.stored(client).await?))
     }
 
     /// The name of the Secret.

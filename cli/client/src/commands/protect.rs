@@ -3,11 +3,14 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use fluvial_kinds::display::amount;
 use fluvial_kinds::kinds::copyrule::{DatasetPlan, RulePlan};
-use fluvial_kinds::kinds::{CopyRule, CopyRuleSpec, Dataset, DatasetChoice, Storage, StorageChoice};
+use fluvial_kinds::kinds::{
+    CopyRule, CopyRuleSpec, DataMigrate, DataMigrateSpec, Dataset, DatasetChoice, MigrateMode, Storage, StorageChoice,
+    StorageRef,
+};
 use fluvial_kinds::meta::ConditionStatus;
 use fluvial_kinds::readiness::{READY, STALLED};
 use fluvial_kinds::resource::Resource as _;
@@ -16,10 +19,15 @@ use http::Method;
 use kube::Client;
 use serde_json::Value;
 
-use super::operation::DAY;
+use super::migrate;
+use super::operation::{self, DAY};
+use super::options::Options;
+use super::places::{self, Registrar, Resolved};
+use super::progress::Progress;
 use crate::args::{Namespace, duration};
 use crate::client::{self, JSON};
 use crate::kinds::in_path;
+use crate::location::is_location;
 use crate::wait::{WaitReason, interruptible};
 use crate::{objects, output};
 
@@ -31,21 +39,24 @@ const NAMED_LOSSES: usize = 10;
 
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// The datasets to protect.
-    #[arg(value_name = "DATASET", required_unless_present = "dataset_selector")]
+    /// The datasets, folders or URIs to protect.
+    #[arg(value_name = "SOURCE", required_unless_present = "dataset_selector")]
     datasets: Vec<String>,
     /// Also the datasets with these labels, such as tier=gold, now and later.
     #[arg(short = 'l', long, visible_alias = "selector", value_name = "LABELS", value_parser = LabelSelector::parse)]
     dataset_selector: Option<LabelSelector>,
-    /// How many copies to keep beside the source, each in another Storage.
-    #[arg(long, value_name = "N")]
-    copies: u32,
+    /// How many copies to keep beside the source, each in another Storage. Default: one for each --to.
+    #[arg(long, value_name = "N", required_unless_present = "to")]
+    copies: Option<u32>,
     /// Keep no two copies in the same cloud, region, zone or cluster, or with the same value of this label.
     #[arg(long, value_name = "KEY")]
     spread_by: Option<String>,
-    /// A Storage to choose from; repeat it for more. Default: all.
-    #[arg(long, visible_alias = "storage", value_name = "STORAGE")]
+    /// A Storage, folder or URI to choose from; repeat it for more. Default: all Storages. With a folder or a URI at either
+    /// end, the command waits, and starts a local fleet if none is configured.
+    #[arg(long, visible_alias = "storage", value_name = "TARGET")]
     to: Vec<String>,
+    #[command(flatten)]
+    options: Options,
     /// Choose from the Storages with these labels.
     #[arg(long, value_name = "LABELS", value_parser = LabelSelector::parse)]
     storage_selector: Option<LabelSelector>,
@@ -97,49 +108,132 @@ fn default_name(datasets: &DatasetChoice) -> String {
     }
 }
 
-pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
+impl Arguments {
+    /// Whether a folder or a URI is among them.
+    pub(crate) fn has_locations(&self) -> bool {
+        self.datasets.iter().chain(&self.to).any(|text| is_location(text))
+    }
+
+    pub(crate) const fn is_dry_run(&self) -> bool {
+        self.dry_run
+    }
+
+    fn copies(&self) -> u32 {
+        self.copies.unwrap_or_else(|| u32::try_from(self.to.len()).unwrap_or(u32::MAX))
+    }
+}
+
+pub(crate) async fn run(kubeconfig: Option<PathBuf>, mut arguments: Arguments) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
-    let namespace = in_path("namespace", arguments.namespace.of(&client))?;
-    let spec = CopyRuleSpec {
-        datasets: DatasetChoice { names: arguments.datasets, selector: arguments.dataset_selector },
-        copies: arguments.copies,
-        storages: StorageChoice { names: arguments.to, selector: arguments.storage_selector },
-        spread_by: arguments.spread_by.unwrap_or_default(),
-        replace_after: arguments.replace_after,
-        verify_every: arguments.verify_every,
-        interval: arguments.interval,
-        keep: arguments.keep,
-        server_side: arguments.server_side,
-    };
-    for dataset in spec.datasets.names.iter().filter(|name| !name.contains('@')) {
+    let namespace = &in_path("namespace", arguments.namespace.of(&client))?.to_owned();
+    places::refuse_bare_folders(&client, namespace, &arguments.datasets, &arguments.to).await?;
+    if arguments.has_locations() {
+        return Box::pin(protect_locations(&client, namespace, &mut arguments)).await;
+    }
+    ensure!(
+        arguments.options.is_empty(),
+        "options are for URIs: see `fluvial dataset set-source` and `fluvial storage set`"
+    );
+    for dataset in arguments.datasets.iter().filter(|name| !name.contains('@')) {
         objects::check_exists::<Dataset>(&client, namespace, dataset).await?;
     }
-    for storage in &spec.storages.names {
-        objects::check_exists::<Storage>(&client, "", storage).await?;
+    Box::pin(apply(&client, namespace, &arguments)).await
+}
+
+/// Registers the locations, and makes the rule. A rule keeps the copies that it finds, so syncs first put them where they
+/// were asked for.
+async fn protect_locations(client: &Client, namespace: &str, arguments: &mut Arguments) -> Result<()> {
+    let mut registrar = Registrar::new(client, namespace, arguments.options.sorted()?, arguments.dry_run).await?;
+    let is_single = arguments.datasets.len() == 1 && arguments.dataset_selector.is_none();
+    let prepared = async {
+        let Resolved { datasets, mut storages } =
+            registrar.resolve(&arguments.datasets, &arguments.to, is_single).await?;
+        (arguments.datasets, arguments.to) = (datasets, storages.iter().map(|it| it.name.clone()).collect());
+        storages.retain(|storage| is_single && !storage.path.is_empty() && !arguments.dry_run);
+        storages.truncate(arguments.copies() as usize);
+        if storages.is_empty() {
+            return registrar.wait_for_scans().await;
+        }
+        registrar.while_readable(first_sync(client, namespace, arguments, storages)).await
+    };
+    if let Err(error) = Box::pin(prepared).await {
+        Box::pin(registrar.remove_unused()).await;
+        return Err(error);
     }
-    let name = arguments.name.unwrap_or_else(|| default_name(&spec.datasets));
+    arguments.wait = !arguments.dry_run;
+    let outcome = Box::pin(apply(client, namespace, arguments)).await;
+    if arguments.dry_run {
+        Box::pin(registrar.remove_unused()).await;
+    }
+    outcome
+}
+
+/// Syncs the only dataset to those of the Storages that have no copy of it yet.
+async fn first_sync(client: &Client, namespace: &str, arguments: &Arguments, storages: Vec<StorageRef>) -> Result<()> {
+    let name = arguments.datasets.concat();
+    let homes = objects::require::<Dataset>(client, namespace, &name).await?.status.unwrap_or_default().homes;
+    let mut missing = Vec::new();
+    for storage in storages {
+        match homes.iter().find(|home| home.mirror && home.storage == storage.name) {
+            None => missing.push(storage),
+            Some(home) if storage.path == "/" || home.uri.ends_with(&format!("/{}", storage.path)) => {}
+            Some(home) => eprintln!("warning: a rule has one copy in Storage {}, and keeps {}", storage.name, home.uri),
+        }
+    }
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let spec = migrate::spec_with_paths(&name, missing, MigrateMode::Sync);
+    let (spec, within) =
+        (DataMigrateSpec { server_side: arguments.server_side, ..spec }, arguments.timeout.unwrap_or(DAY));
+    let mut request = DataMigrate::new(namespace, "", spec);
+    request.metadata.generate_name = format!("{name}-");
+    let (name, _) = operation::make(client, &request).await?;
+    migrate::complete(&name, &migrate::follow(client, namespace, &name, within, &mut Progress::stderr()).await?)
+}
+
+/// Stores the rule or shows its plan. All arguments are names by now.
+async fn apply(client: &Client, namespace: &str, arguments: &Arguments) -> Result<()> {
+    let spec = CopyRuleSpec {
+        datasets: DatasetChoice { names: arguments.datasets.clone(), selector: arguments.dataset_selector.clone() },
+        copies: arguments.copies(),
+        storages: StorageChoice { names: arguments.to.clone(), selector: arguments.storage_selector.clone() },
+        spread_by: arguments.spread_by.clone().unwrap_or_default(),
+        replace_after: arguments.replace_after.clone(),
+        verify_every: arguments.verify_every.clone(),
+        interval: arguments.interval.clone(),
+        keep: arguments.keep.clone(),
+        server_side: arguments.server_side,
+    };
+    for storage in &spec.storages.names {
+        objects::check_exists::<Storage>(client, "", storage).await?;
+    }
+    let name = arguments.name.clone().unwrap_or_else(|| default_name(&spec.datasets));
     let mut rule = CopyRule::new(namespace, &name, spec);
     let path =
         objects::path(&CopyRule::INFO, namespace, Some(in_path("rule", name.split('@').next().unwrap_or_default())?));
     if arguments.dry_run {
-        let plan = plan(&client, &path, &rule).await?;
+        let plan = plan(client, &path, &rule).await?;
         return match arguments.output {
             output::Form::Table => show_plan(&objects::decode_answer(&plan)?),
             form => output::value(&plan, form),
         };
     }
-    let (stored, outcome) = store(&client, &path, &mut rule).await?;
+    let (stored, outcome) = store(client, &path, &mut rule).await?;
     let is_table = arguments.output == output::Form::Table;
     if is_table {
         output::print(&format!("copyrule.fluvial.io/{name} {outcome}"))?;
     }
     if !arguments.wait {
+        // A user who may not see the plan learns of problems from the rule's status.
+        let planned = plan(client, &path, &rule).await.and_then(|plan| objects::decode_answer(&plan));
+        planned.iter().flat_map(problems).for_each(|line| eprintln!("warning: {line}"));
         return if is_table { Ok(()) } else { output::value(&stored, arguments.output) };
     }
-    let waiting = wait(&client, namespace, &name, arguments.timeout.unwrap_or(DAY));
+    let waiting = wait(client, namespace, &name, arguments.timeout.unwrap_or(DAY));
     let met = interruptible(&format!("copyrule {name}"), waiting).await?;
     if is_table {
-        output::print(&summary(&client, &met).await)
+        output::print(&summary(client, &met).await)
     } else {
         output::value(&met.to_value()?, arguments.output)
     }
@@ -147,6 +241,13 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
 
 async fn plan(client: &Client, path: &str, rule: &CopyRule) -> Result<Value> {
     Ok(client::write(client, Method::POST, &format!("{path}/plan"), Some((JSON, &rule.to_value()?))).await?)
+}
+
+/// Says why a rule cannot be met, for the first few datasets.
+fn problems(plan: &RulePlan) -> Vec<String> {
+    let line =
+        |item: &DatasetPlan| Some(format!("{}: the rule cannot be met: {}", item.dataset, item.problem.as_ref()?));
+    plan.items.iter().filter_map(line).take(EXPLAINED).map(|line| output::plain(&line)).collect()
 }
 
 /// Says which copies and restore points a rule gives up.
@@ -255,13 +356,12 @@ fn show_plan(plan: &RulePlan) -> Result<()> {
         });
     let headings = ["DATASET", "STORAGE", "CLOUD", "COPY", "TO COPY", "KEPT", "COST", "A MONTH"].map(str::to_owned);
     let mut lines = vec![output::table(&headings, rows.collect(), &[4, 5, 6, 7]).trim_end().to_owned(), String::new()];
-    let unmet = plan
-        .items
-        .iter()
-        .filter_map(|item| Some(format!("{}: the rule cannot be met: {}", item.dataset, item.problem.as_ref()?)));
-    lines.extend(unmet.take(EXPLAINED).map(|line| output::plain(&line)));
+    lines.extend(problems(plan));
     if let [only] = &plan.items[..] {
-        lines.extend(only.reasons.iter().map(|(storage, why)| output::plain(&format!("not chosen: {storage}: {why}"))));
+        for (storage, why) in &only.reasons {
+            let storage = if storage == "*" { "the other Storages" } else { storage };
+            lines.push(output::plain(&format!("not chosen: {storage}: {why}")));
+        }
     }
     lines.extend(losses(plan));
     let points: u64 = plan.items.iter().map(|item| item.restore_points).sum();

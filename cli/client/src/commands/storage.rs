@@ -14,6 +14,7 @@ use fluvial_kinds::kinds::{Storage, StorageSpec};
 use fluvial_kinds::resource::Resource as _;
 use kube::Client;
 
+pub(super) use self::set::secret_of;
 use super::dataset::target_uri;
 use super::fleet_keys;
 use super::options::{self, Options, SplitOptions};
@@ -128,7 +129,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
 ///
 /// # Errors
 /// If the check could not be made, for example because the agent is not connected.
-async fn check(client: &Client, name: &str) -> Result<Option<String>> {
+pub(super) async fn check(client: &Client, name: &str) -> Result<Option<String>> {
     let check::Answer { writable, message, .. } = check::ask(client, name, &[]).await?;
     let message = output::plain(&message);
     match writable {
@@ -142,10 +143,15 @@ async fn check(client: &Client, name: &str) -> Result<Option<String>> {
 /// # Errors
 /// If the hub rejects the request, in which case neither is created.
 pub(crate) async fn create(client: &Client, name: &str, spec: StorageSpec, options: SplitOptions) -> Result<Storage> {
+    create_object(client, Storage::new("", name, spec), options).await
+}
+
+/// [`create`], for a Storage with metadata.
+pub(super) async fn create_object(client: &Client, mut storage: Storage, options: SplitOptions) -> Result<Storage> {
     let namespace = if options.secret.is_empty() { "" } else { fleet_keys::namespace(client).await? };
-    let secret = set::secret_of(namespace, name, options.secret);
-    let spec = StorageSpec { options: options.plain, encrypt_options: secret.references(true), ..spec };
-    let storage = Storage::new("", name, spec).to_value().context("writing the storage as JSON")?;
+    let secret = secret_of(namespace, &storage.metadata.name, options.secret);
+    (storage.spec.options, storage.spec.encrypt_options) = (options.plain, secret.references(true));
+    let storage = storage.to_value().context("writing the storage as JSON")?;
     let path = objects::path(&Storage::INFO, "", None);
     let created = options::create_with(client, &path, &storage, &secret).await?;
     objects::decode::<Storage>(&created)

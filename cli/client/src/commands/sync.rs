@@ -1,30 +1,68 @@
 //! `fluvial sync`, `verify` and `cutover`: the DataMigrates that work on a copy in place.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, bail, ensure};
 use clap::builder::Resettable;
-use clap::{Args, Id};
+use clap::{Arg, Args, Id};
 use fluvial_kinds::kinds::datamigrate::Follow;
 use fluvial_kinds::kinds::dataset::reference::split_reference;
 use fluvial_kinds::kinds::{DataMigrateSpec, MigrateMode};
+use http::Method;
+use kube::Client;
 
 use super::going_back;
 use super::lost_sources::{self, Place};
 use super::migrate::{self, CopyArgs};
 use super::operation::{ScheduleArgs, StartArgs};
+use super::options::Options;
+use super::places::{self, Registrar, Resolved};
 use crate::args::duration;
+use crate::client;
+use crate::kinds::in_path;
+use crate::location::is_location;
+use crate::wait::Unusable;
+
+/// The headings of `sync --help`, with their options. The first has those of everyday use.
+const HEADINGS: [(&str, &str); 5] = [
+    ("Options", "to dry_run follow wait path namespace"),
+    ("Keys and servers of a URI", "options secret_options"),
+    ("Removing and replacing files", "max_delete allow_empty keep_foreign delete_foreign delete_before take_over"),
+    (
+        "Speed, cost and verification",
+        "server_side parallelism max_cost storage_class restore_archived verify allow_stale",
+    ),
+    ("The operation", "interval schedule time_zone name priority timeout output"),
+];
+
+/// Puts an option of `sync` below its heading.
+fn arrange(option: Arg) -> Arg {
+    let mut all = HEADINGS.iter().flat_map(|(heading, ids)| ids.split(' ').map(move |id| (*heading, id))).enumerate();
+    match all.find(|(_, (_, id))| option.get_id() == id) {
+        Some((position, ("Options", _))) => option.display_order(position),
+        Some((position, (heading, _))) => option.display_order(position).help_heading(heading),
+        None => option,
+    }
+}
+
+fn source(text: &str) -> Result<String, String> {
+    if is_location(text) { Ok(text.to_owned()) } else { migrate::dataset_or_version(text) }
+}
 
 #[derive(Debug, Args)]
+#[command(mut_args(arrange))]
 pub struct Sync {
-    /// The dataset, or NAME@REF for one of its versions.
-    #[arg(value_parser = migrate::dataset_or_version)]
+    /// A folder such as ./photos, a URI such as `s3://raw/photos`, a dataset, or NAME@REF for one of its versions.
+    #[arg(value_name = "SOURCE", value_parser = source)]
     dataset: String,
-    /// The target Storage. May be repeated: the bytes then cross each priced Link once.
-    #[arg(long, value_name = "STORAGE", required = true)]
+    /// A folder, a URI or a Storage. With a folder or a URI at either end, the command waits, and starts a local fleet if none
+    /// is configured. May be repeated: the bytes then cross each priced Link once.
+    #[arg(long, value_name = "TARGET", required = true)]
     to: Vec<String>,
-    /// The directory in the Storage; / is the Storage itself. Default: that of the last sync, or the dataset's name.
+    #[command(flatten)]
+    options: Options,
+    /// The directory in a named Storage; / is the Storage itself. Default: that of the last sync, or the dataset's name.
     #[arg(long, value_name = "DIR")]
     path: Option<String>,
     /// Keep going until cancelled: after each notification or change in a folder, and at an interval. --wait waits for the first pass.
@@ -156,17 +194,85 @@ fn seconds(duration: Duration) -> u32 {
     u32::try_from(duration.as_millis().div_ceil(1000)).unwrap_or(u32::MAX)
 }
 
+impl Sync {
+    /// Whether a folder or a URI is among its arguments.
+    pub(crate) fn has_locations(&self) -> bool {
+        self.to.iter().chain([&self.dataset]).any(|text| is_location(text))
+    }
+
+    pub(crate) const fn is_dry_run(&self) -> bool {
+        self.copy.is_dry_run()
+    }
+
+    /// Adds the options to a spec that has the dataset and the targets.
+    fn apply(&self, spec: DataMigrateSpec) -> DataMigrateSpec {
+        let follow = self.follow.then(|| Follow { interval_seconds: self.interval.map(seconds) });
+        let Self { take_over, allow_stale, .. } = *self;
+        DataMigrateSpec { follow, take_over, allow_stale, ..self.mirror.apply(self.copy.apply(spec)) }
+    }
+}
+
 pub(crate) async fn sync(kubeconfig: Option<PathBuf>, arguments: Sync) -> Result<()> {
-    let Sync { dataset, to, path, follow, interval, take_over, allow_stale, mirror, copy, schedule, start } = arguments;
-    let spec = copy.apply(migrate::spec(&dataset, to.iter().map(String::as_str), path.as_deref(), MigrateMode::Sync));
-    let follow = follow.then(|| Follow { interval_seconds: interval.map(seconds) });
-    migrate::start(
-        kubeconfig,
-        DataMigrateSpec { follow, take_over, allow_stale, ..mirror.apply(spec) },
-        &schedule,
-        &start,
-    )
-    .await
+    let Sync { dataset, to, path, options, schedule, start, .. } = &arguments;
+    let client = match client::connect(kubeconfig).await {
+        Err(error) if !arguments.has_locations() && Path::new(dataset).is_dir() => {
+            bail!("{error:#}; to copy the folder {dataset}, write ./{dataset}, which also starts a fleet")
+        }
+        client => client?,
+    };
+    let namespace = in_path("namespace", start.namespace.of(&client))?;
+    places::refuse_bare_folders(&client, namespace, std::slice::from_ref(dataset), to).await?;
+    if !arguments.has_locations() {
+        ensure!(options.is_empty(), "options are for URIs: see `fluvial dataset set-source` and `fluvial storage set`");
+        let spec = migrate::spec(dataset, to.iter().map(String::as_str), path.as_deref(), MigrateMode::Sync);
+        let created = migrate::create(&client, arguments.apply(spec), schedule, start).await?;
+        return migrate::report(&client, &created, start).await;
+    }
+    ensure!(
+        path.is_none() || !to.iter().any(|target| is_location(target)),
+        "--path is for a Storage that is given by name: add the directory to the folder or URI after --to"
+    );
+    let mut registrar = Registrar::new(&client, namespace, options.sorted()?, arguments.is_dry_run()).await?;
+    let created = async {
+        let Resolved { datasets, mut storages } = registrar.resolve(std::slice::from_ref(dataset), to, true).await?;
+        if let Some(path) = path {
+            storages.iter_mut().for_each(|storage| migrate::storage_path(path).clone_into(&mut storage.path));
+        }
+        let spec = migrate::spec_with_paths(&datasets.concat(), storages, MigrateMode::Sync);
+        migrate::create(&client, arguments.apply(spec), schedule, start).await
+    };
+    let created = Box::pin(created).await;
+    let start = StartArgs { wait: !schedule.is_set(), ..start.clone() };
+    Box::pin(finish_registered(&client, registrar, created, &start, arguments.is_dry_run())).await
+}
+
+/// Reports a sync between locations, and removes what was registered for it if that is of no further use.
+async fn finish_registered(
+    client: &Client,
+    registrar: Registrar<'_>,
+    created: Result<migrate::Created>,
+    start: &StartArgs,
+    is_dry_run: bool,
+) -> Result<()> {
+    let (outcome, is_over) = match created {
+        Err(error) => (Err(error), true),
+        Ok(created) => match registrar.while_readable(migrate::report(client, &created, start)).await {
+            Ok(()) => (Ok(()), is_dry_run),
+            Err(error) if error.is::<Unusable>() => {
+                let deleted = client::write(client, Method::DELETE, &created.path, None).await;
+                (Err(error), deleted.is_ok())
+            }
+            // After Ctrl-C or a timeout, the sync goes on.
+            Err(error) => {
+                let found = client::get(client, &created.path, client::JSON).await;
+                (Err(error), is_dry_run || found.is_ok_and(|it| it["status"]["phase"] == "Failed"))
+            }
+        },
+    };
+    if is_over {
+        Box::pin(registrar.remove_unused()).await;
+    }
+    outcome
 }
 
 pub(crate) async fn verify(kubeconfig: Option<PathBuf>, arguments: Verify) -> Result<()> {
@@ -194,15 +300,14 @@ pub(crate) async fn cutover(kubeconfig: Option<PathBuf>, arguments: Cutover) -> 
         start,
     } = arguments;
     let Some(dataset) = dataset else {
-        let (client, dry_run) =
-            (crate::client::connect(kubeconfig).await?, copy.apply(DataMigrateSpec::default()).dry_run);
+        let (client, dry_run) = (client::connect(kubeconfig).await?, copy.apply(DataMigrateSpec::default()).dry_run);
         return lost_sources::run(&client, &place, to.as_deref(), dry_run, &start).await;
     };
     let mut spec = copy.apply(migrate::spec(&dataset, to.as_deref(), path.as_deref(), MigrateMode::Cutover));
     if let (name, Some(reference)) = split_reference(&dataset)
         && source_lost
     {
-        let client = crate::client::connect(kubeconfig.clone()).await?;
+        let client = client::connect(kubeconfig.clone()).await?;
         let number = going_back::show_loss(&client, start.namespace.of(&client), name, reference).await?;
         spec.version = number.map_or(spec.version, |number| number.to_string());
     }

@@ -134,6 +134,7 @@ fn location_uri(location: &str) -> Result<String> {
     if location.is_empty() {
         bail!("a location is required: s3://bucket/prefix, file:///dir or a folder");
     }
+    crate::location::refuse_mistyped(location)?;
     // An absolute path may be meant for another machine: it is taken as it is written.
     if location.starts_with('/') {
         return Ok(format!("file://{location}"));

@@ -28,7 +28,7 @@ pub struct Set {
 }
 
 /// The Secret for a Storage's secret options.
-pub(super) fn secret_of(namespace: &str, name: &str, values: BTreeMap<String, SecretString>) -> OptionsSecret {
+pub(crate) fn secret_of(namespace: &str, name: &str, values: BTreeMap<String, SecretString>) -> OptionsSecret {
     OptionsSecret::new(namespace, format!("{name}-storage-options"), format!("storage.{name}"), values)
 }
 
