@@ -149,6 +149,13 @@ def test_queries(client, dataset):
     night = datetime(2026, 1, 2, 1, 0, 0, 500_000, timezone(timedelta(hours=1)))
     values = (night, timedelta(seconds=-0.5), night.date(), 1, 2)
     assert client.query("select ? + ? = ? and 2 = any(array[?, ?])", *values).scalar()
+    typed = client.query("select n > 1 as big, n * ? as wait, array[n, 7] as pair from unnest(?) n", values[1], [1, 2])
+    wanted = [{"big": n > 1, "wait": n * values[1], "pair": [n, 7]} for n in (1, 2)]
+    assert typed.arrow().to_pylist() == typed.polars().to_dicts() == typed.pandas().to_dict("records") == wanted
+    frame = typed.pandas()
+    assert (~frame.big).sum() == len(frame[frame.big]) == 1
+    number = client.query("select 2").pandas().iloc[0, 0]
+    assert client.query("select ? in ?, 3 in (?), 1 in ?", number, [1, 2], (1, 2), []).rows == [(True, False, False)]
     empty = client.query("select name from datasets where 0")
     assert empty.pandas().shape == empty.polars().shape == empty.arrow().shape == (0, 1)
 

@@ -40,3 +40,24 @@ def test_a_wait_says_what_holds_an_operation_up(client, dataset, storage):
     run.manifest["status"] = {"phase": "Executing", "problem": {"reason": "Unreachable", "message": "no answer"}}
     assert run.progress.problem == run.progress.message == "Unreachable: no answer"
     assert run.wait().problem is None
+
+
+def test_directories_stand_for_datasets_and_storages(client, source, tmp_path):
+    for mistyped in ("s3:/archive", "s3//archive"):
+        with pytest.raises(ValueError, match="did you mean s3://archive"):
+            client.create_storage("archive", mistyped, cluster="a")
+
+    assert client.sync(source, tmp_path / "one/copy")["phase"] == "Complete"
+    assert (tmp_path / "one/copy/readme").read_text() == "hello"
+    (dataset,) = client.list_datasets()
+    dataset.tag("first")
+    (source / "readme").write_text("corrected")
+    assert [change["path"] for change in dataset.diff("first")] == ["readme"]
+    with pytest.raises(fluvial.FluvialError, match="force=True"):
+        dataset.tag("first")
+
+    rule = client.protect("two", datasets=source, copies=2, storages=[tmp_path / "one/copy", f"{tmp_path}/two/copy"])
+    assert rule.protected == 1 and (tmp_path / "two/copy/readme").read_text() == "corrected"
+    rule.delete()
+    (second,) = [copy["storage"] for copy in dataset.refresh().copies if copy["uri"].endswith("two/copy")]
+    assert len(dataset.remove_copy(second).copies) == 1 and not (tmp_path / "two/copy/readme").exists()

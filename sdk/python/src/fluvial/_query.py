@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import html
+import json
 import math
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from datetime import date, datetime, timedelta, timezone
 from typing import TYPE_CHECKING, Any, TypeAlias
@@ -17,9 +18,11 @@ if TYPE_CHECKING:
     import polars
     import pyarrow
 
-Parameter: TypeAlias = str | int | float | datetime | date | timedelta | None
+Value: TypeAlias = str | int | float | datetime | date | timedelta | None
+Parameter: TypeAlias = Value | Sequence[Value]
 
 _PREVIEW_ROWS = 20
+_INTERVAL = re.compile(r"(?:(\S+) years? ?)?(?:(\S+) mons? ?)?(?:(\S+) days? ?)?(?:([+-]?)(\d+):(\d+):([\d.]+))?")
 # Question marks in strings, quoted names and comments are not placeholders. Brackets quote, except after ARRAY.
 _TOKEN = re.compile(r"""'[^']*'|"[^"]*"|`[^`]*`|(?i:\barray\s*\[)|\[[^]]*]|--[^\n]*|/\*.*?(?:\*/|\Z)|\?""", re.DOTALL)
 
@@ -28,11 +31,24 @@ def bind(sql: str, parameters: Sequence[Parameter]) -> str:
     """Replaces each `?` with a literal."""
     if (wanted := _TOKEN.findall(sql).count("?")) != len(parameters):
         raise ValueError(f"the statement takes {wanted} parameters, but got {len(parameters)}")
-    literals = map(_literal, parameters)
-    return _TOKEN.sub(lambda token: f"({next(literals)})" if token[0] == "?" else token[0], sql)
+    values = iter(parameters)
+    return _TOKEN.sub(lambda it: _parameter(next(values), sql[: it.start()]) if it[0] == "?" else it[0], sql)
 
 
-def _literal(value: Parameter) -> str:
+def _parameter(value: Any, before: str) -> str:
+    """A list is an array, or after `IN` a list of values."""
+    # The scalars and arrays of NumPy, and the series of pandas.
+    value = value.tolist() if hasattr(value, "tolist") else value
+    if not isinstance(value, list | tuple | set):
+        return f"({_literal(value)})"
+    items = ", ".join(_literal(one.item() if hasattr(one, "item") else one) for one in value)
+    if not (after_in := re.search(r"(?i)\bin\s*(\(?)\s*\Z", before)):
+        return f"(ARRAY[{items}])" if items else "(ARRAY[]::text[])"
+    items = items or "SELECT NULL WHERE 1 = 0"
+    return items if after_in[1] else f"({items})"
+
+
+def _literal(value: object) -> str:
     if value is None:
         return "NULL"
     if isinstance(value, int):
@@ -47,14 +63,31 @@ def _literal(value: Parameter) -> str:
         return f"date '{value}'"
     if isinstance(value, timedelta):
         return f"interval '{value.days} days {value.seconds}.{value.microseconds:06} seconds'"
-    raise TypeError(f"a parameter is a string without NUL, a finite number, a time, a timedelta or None, not {value!r}")
+    raise TypeError(
+        f"a parameter is a string without NUL, a finite number, a time, a timedelta, None or a list, not {value!r}"
+    )
 
 
-def _times(values: list[Any]) -> list[datetime | None] | None:
-    """`None` if one is not a time that Python has, such as `infinity`."""
-    with suppress(ValueError):
-        return [None if one is None else parse_time(one if ":" in str(one) else f"{one}T00:00:00") for one in values]
-    return None
+def _time(value: Any) -> datetime:
+    return parse_time(value if ":" in str(value) else f"{value}T00:00:00")
+
+
+def _duration(text: Any) -> timedelta:
+    """A year has 365.25 days and a month 30, as in `extract(epoch …)`."""
+    if not (found := _INTERVAL.fullmatch(str(text))):
+        raise ValueError(text)
+    years, months, days, hours, minutes, seconds = (float(found[part] or 0) for part in (1, 2, 3, 5, 6, 7))
+    time = timedelta(hours=hours, minutes=minutes, seconds=seconds)
+    return timedelta(days=365.25 * years + 30 * months + days) + (-time if found[4] == "-" else time)
+
+
+# The type in Python of each logical type of the hub, and how a value is converted.
+_LOGICAL: dict[str, tuple[type, Callable[[Any], Any]]] = {
+    **dict.fromkeys(("timestamptz", "timestamp", "date"), (datetime, _time)),
+    "boolean": (bool, bool),
+    "interval": (timedelta, _duration),
+    "array": (list, json.loads),
+}
 
 
 class QueryResult:
@@ -62,17 +95,20 @@ class QueryResult:
 
     Attributes:
         columns: The column names.
-        rows: The rows as tuples. Times are text here, and timestamps in UTC in `arrow`, `pandas` and `polars`.
+        rows: The rows as tuples. Times, intervals and arrays are text here. In `arrow`, `pandas` and `polars` they
+            are timestamps in UTC, durations and lists.
 
     """
 
     def __init__(self, table: Json) -> None:
         self.columns: list[str] = [column["name"] for column in table["columns"]]
-        self.rows: list[tuple[Any, ...]] = [tuple(row) for row in table["rows"]]
         self._declared: list[str] = [column["type"] for column in table["columns"]]
-        self._is_time = [
-            column.get("logicalType") in ("timestamptz", "timestamp", "date") for column in table["columns"]
-        ]
+        self._logical: list[str] = [column.get("logicalType", "") for column in table["columns"]]
+        self.rows: list[tuple[Any, ...]] = [tuple(map(self._cell, row, self._logical)) for row in table["rows"]]
+
+    @staticmethod
+    def _cell(value: Any, logical: str) -> Any:
+        return bool(value) if logical == "boolean" and isinstance(value, int) else value
 
     def __len__(self) -> int:
         return len(self.rows)
@@ -90,30 +126,40 @@ class QueryResult:
         """Each column with one type. SQLite allows a type for each value."""
         for index, (name, declared) in enumerate(zip(self.columns, self._declared, strict=True)):
             values = [row[index] for row in self.rows]
-            if self._is_time[index] and (times := _times(values)) is not None:
-                yield name, datetime, times
+            if converted := self._converted(self._logical[index], values):
+                yield name, *converted
                 continue
             seen = {type(value) for value in values if value is not None}
             seen = seen or {{"integer": int, "real": float}.get(declared, str)}
             kind = int if seen == {int} else float if seen <= {int, float} else str
             yield name, kind, [None if value is None else kind(value) for value in values]
 
+    @staticmethod
+    def _converted(logical: str, values: list[Any]) -> tuple[type, list[Any]] | None:
+        """`None` for a plain column, and for one with a value that Python lacks, such as the time `infinity`."""
+        with suppress(KeyError, ValueError, OverflowError):
+            kind, convert = _LOGICAL[logical]
+            return kind, [None if value is None else convert(value) for value in values]
+        return None
+
     def arrow(self) -> pyarrow.Table:
         """The result as an Arrow table."""
         pa = require("pyarrow", "arrow")
         types = {int: pa.int64(), float: pa.float64(), str: pa.string(), datetime: pa.timestamp("us", "UTC")}
+        types |= {bool: pa.bool_(), timedelta: pa.duration("us"), list: None}
         return pa.table([pa.array(values, types[kind]) for _, kind, values in self._typed()], names=self.columns)
 
     def pandas(self) -> pandas.DataFrame:
         """The result as a pandas frame. Integer columns stay exact even with nulls."""
         pd = require("pandas", "pandas")
         types = {int: "Int64", float: "float64", str: "string", datetime: "datetime64[us, UTC]"}
+        types |= {bool: "boolean", timedelta: "timedelta64[us]", list: "object"}
         return pd.concat([pd.Series(data, dtype=types[kind], name=name) for name, kind, data in self._typed()], axis=1)
 
     def polars(self) -> polars.DataFrame:
         """The result as a Polars frame."""
         pl = require("polars", "polars")
-        types: dict[type, Any] = {datetime: pl.Datetime("us", "UTC")}
+        types: dict[type, Any] = {datetime: pl.Datetime("us", "UTC"), timedelta: pl.Duration("us"), list: None}
         return pl.DataFrame(
             [pl.Series(name, values, dtype=types.get(kind, kind)) for name, kind, values in self._typed()]
         )

@@ -1,10 +1,11 @@
 """The settings of a copy rule, and its plan."""
 
 import time
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
-from typing import Literal, TypedDict
+from typing import Any, Literal, TypedDict
 
-from ._specs import Choice, choice
+from ._specs import Choice, Places, as_arguments, choice, is_location
 from ._util import Json, compact
 
 # How long a wait goes on while a rule or a drain needs a user. A storage that was just created needs a moment too.
@@ -16,7 +17,7 @@ class RuleOptions(TypedDict, total=False):
 
     Attributes:
         spread_by: `cloud`, `region`, `zone`, `cluster` or a label: no two copies have the same value.
-        storages: Those to choose from: names, or a dict of labels to match. Default: all.
+        storages: Those to choose from: names, directories and URIs, or a dict of labels to match. Default: all.
         replace_after: How long a copy may be unreachable before another replaces it. Default: `1h`.
         verify_every: How often each copy is read, compared and repaired. Default: `7d`.
         interval: The pause between two listings of a source. Default: from 10 s to 10 min, by how often it changes.
@@ -26,7 +27,7 @@ class RuleOptions(TypedDict, total=False):
     """
 
     spread_by: str | None
-    storages: Choice | None
+    storages: Choice | Places | None
     replace_after: str | None
     verify_every: str | None
     interval: str | None
@@ -34,10 +35,17 @@ class RuleOptions(TypedDict, total=False):
     server_side: bool
 
 
-def rule_spec(datasets: Choice, copies: int, options: RuleOptions) -> Json:
+def has_locations(datasets: Choice | Places, options: RuleOptions) -> bool:
+    """Whether a directory or a URI is among the datasets and storages of a rule."""
+    # An iterator can be read only once, so it is taken for names.
+    given = [one for one in (datasets, options.get("storages")) if one and not isinstance(one, Mapping | Iterator)]
+    return any(is_location(text) for one in given for text in as_arguments(one))
+
+
+def rule_spec(datasets: Any, copies: int, options: RuleOptions) -> Json:
     if unknown := options.keys() - RuleOptions.__optional_keys__:
         raise TypeError(f"protect() has no option {min(unknown)!r}: it takes {sorted(RuleOptions.__optional_keys__)}")
-    storages = options.get("storages")
+    storages: Any = options.get("storages")
     chosen = None if storages is None else choice(storages)
     if chosen == {"names": []}:
         raise ValueError("storages is empty: name at least one, or leave it out to choose from all")

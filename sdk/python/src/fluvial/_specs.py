@@ -15,6 +15,10 @@ _SECRET = re.compile(r"key|secret|token|password|credential|delegation|connectio
 # The keys of Storages and repositories are kept there, where no team has a role.
 SYSTEM_NAMESPACE = "fluvial-system"
 _URI = re.compile(r"[a-zA-Z][a-zA-Z0-9+.-]*://")
+# With a slash or a colon missing, these would become local folders.
+_MISTYPED = re.compile(
+    r"(s3a?|minio|gs|gcs|azblob|az|abfss?|oss|cos|obs|sftp|https?|webhdfs|hf|pvc)(?::/?|//)(.*)", re.IGNORECASE
+)
 
 
 class Named(Protocol):
@@ -24,7 +28,9 @@ class Named(Protocol):
 
 # Names, or objects from the client.
 Names: TypeAlias = str | Named | Iterable[str | Named]
-# Those, or labels to match.
+# Those, or directories and URIs.
+Places: TypeAlias = StrPath | Named | Iterable[StrPath | Named]
+# Names or objects, or labels to match.
 Choice: TypeAlias = Names | Mapping[str, str]
 
 
@@ -48,7 +54,7 @@ def choice(given: Choice) -> Json:
     return {"names": names_of(given)}
 
 
-def dataset_reference(value: str | Named) -> str:
+def dataset_reference(value: Any) -> str:
     """`NAME`, or `NAME@REF` for what `Dataset.at` returns."""
     pinned = getattr(value, "pinned", None)
     return f"{name_of(value)}@{pinned.number}" if pinned else name_of(value)
@@ -63,7 +69,28 @@ def location_uri(location: StrPath) -> str:
     text = os.fspath(location)
     if not text:
         raise ValueError("the location is empty: give a directory or a URI such as s3://bucket/prefix")
-    return text if is_uri(text) else f"file://{os.path.abspath(os.path.expanduser(text))}"
+    if is_uri(text):
+        return text
+    if (mistyped := _MISTYPED.fullmatch(text)) and not os.path.exists(text):
+        # A login or a query may be a secret.
+        rest = "…" if re.search(r"[@?]", mistyped[2]) else mistyped[2]
+        raise ValueError(f"this location is not a URI: did you mean {mistyped[1].lower()}://{rest}?")
+    return f"file://{os.path.abspath(os.path.expanduser(text))}"
+
+
+def is_location(value: object) -> bool:
+    """Whether an argument is a directory or a URI, and not a name. The command line decides in the same way."""
+    name = value.partition("@")[0] if isinstance(value, str) else ""
+    return isinstance(value, os.PathLike) or name in (".", "..") or any(mark in name for mark in "/:")
+
+
+def as_arguments(given: Places) -> list[str]:
+    """Names and locations as the program takes them."""
+    many = given if isinstance(given, Iterable) and not isinstance(given, str) else [given]
+    return [
+        location_uri(one) if isinstance(one, str | os.PathLike) and is_location(one) else dataset_reference(one)
+        for one in many
+    ]
 
 
 class Backend:

@@ -1,8 +1,24 @@
 """The SDK's exceptions. Arguments that cannot be right raise the usual `TypeError` or `ValueError` instead."""
 
 import json
+import re
 from collections.abc import Mapping
 from errno import EIO
+
+# The hub advises in the words of the command line. A command in backquotes that is not named here stays as it is.
+_ADVICE = re.compile(
+    r"`fluvial dataset (versions|rescan|report|untag|remove-copy|set-source|ls)\b[^`]*`|`[^`]*`|(?<= )--("
+    r"force|take-over|repair|allow-(?:empty|stale|left-out)|keep-foreign|delete-(?:before|foreign)|server-side|"
+    r"relocate-tables|source-lost|read-source|restore-archived|remove-copies|dry-run)\b(?![=-])|"
+    r"(?<= )--(max-delete|max-cost|path|deadline)\b(?![=-])(?: (\d+|N)\b)?"
+)
+
+
+def _in_python_words(found: re.Match[str]) -> str:
+    command, switch, option, value = (part and part.replace("-", "_") for part in found.groups())
+    if command:
+        return f"the dataset's {command}()"
+    return f"{switch}=True" if switch else f"{option}={value or ''}" if option else found[0]
 
 
 class FluvialError(Exception):
@@ -14,7 +30,7 @@ class FluvialError(Exception):
     """
 
     def __init__(self, message: str, reason: str = "") -> None:
-        super().__init__(message)
+        super().__init__(_ADVICE.sub(_in_python_words, message))
         self.reason = reason
 
 
@@ -130,6 +146,6 @@ def from_response(code: int, body: bytes | str) -> ApiError:
     except (ValueError, KeyError, TypeError, AttributeError):
         message, reason, fields = f"the server answered with HTTP status {code}", "", {}
     error = _BY_REASON.get(reason) or _BY_CODE.get(code, ApiError)
-    if error is SourceChanged and "rescan" in message and "rescan()" not in message:
+    if error is SourceChanged and "rescan" in message and not re.search(r"rescan\(\)|`fluvial dataset rescan", message):
         message += ", or call the dataset's rescan()"
     return error(message, reason, code, fields)

@@ -19,7 +19,7 @@ from .._fs.changes import flush, wait_for_scan
 from .._fs.filesystem import FluvialFileSystem
 from .._fs.session import expire_views
 from .._program import option_flags
-from .._rules import RuleOptions, RulePlan, rule_spec
+from .._rules import RuleOptions, RulePlan, has_locations, rule_spec
 from .._specs import (
     Backend,
     BackendOptions,
@@ -34,12 +34,12 @@ from .._specs import (
 )
 from .._util import Json, StrPath, as_list, async_call, compact
 from .._versions import Job, Lineage, Ref, Version, reference
-from ..errors import FluvialWarning, Forbidden, NotFound
+from ..errors import FluvialWarning, Forbidden, NotFound, NotReady, Timeout
 from .flow import AsyncFlow, AsyncSteps
 from .infrastructure import AsyncMount, AsyncPlacement
 from .objects import AsyncObjects
 from .resource import AsyncResource
-from .rules import AsyncCopyRule, apply_rule
+from .rules import AsyncCopyRule, apply_rule, protect_locations
 from .shares import change_shares, subjects
 
 if TYPE_CHECKING:
@@ -236,7 +236,9 @@ class AsyncDataset(AsyncResource, AsyncSteps):
 
     async def diff(self, since: Ref | AsyncDataset, *, renames: bool = True) -> list[Json]:
         """What differs from an earlier version or another dataset, each with `path` and `change`, such as `added`."""
-        await self._flush_own_writes()
+        for dataset in (since, self):
+            if isinstance(dataset, AsyncDataset):
+                await dataset._scan_now()
         older = (await since.wait()).version if isinstance(since, AsyncDataset) else reference(since)
         return await self._hub.rows(f"{self._path}/diff", to=self._ref(), renames=renames or None, **{"from": older})
 
@@ -255,10 +257,12 @@ class AsyncDataset(AsyncResource, AsyncSteps):
         return [Version._parse(item) for item in (await self._call("GET", "versions"))["items"]]
 
     async def tag(self, name: str, version: Ref | None = None, *, force: bool = False) -> Version:
-        """Names a version, by default its own, and keeps its files. It warns if no storage can keep them.
+        """Names a version, by default the sources as they are now, and keeps its files.
 
-        With `force`, a tag of that name is moved.
+        It warns if no storage can keep them. With `force`, a tag of that name is moved.
         """
+        if version is None:
+            await self._scan_now()
         answer = await self._call("PUT", "tags", tag=name, version=self._ref(version), force=force)
         if warning := answer.get("warning"):
             warnings.warn(warning, FluvialWarning, stacklevel=2)
@@ -302,6 +306,12 @@ class AsyncDataset(AsyncResource, AsyncSteps):
         """Deletes the dataset, if it still exists. Its sources stay, and without `remove_copies` its copies too."""
         self._require_whole("delete")
         await super().delete(wait=wait, timeout=timeout, remove_copies=remove_copies)
+
+    async def remove_copy(self, storage: str | Named, *, timeout: float = 600) -> Self:
+        """Removes its copy from one storage, once the source or another copy has the files. Runs the program."""
+        self._require_whole("remove_copy")
+        await self._command("dataset remove-copy", timeout=timeout, **{"from": name_of(storage)})
+        return await self._changed()
 
     async def place(
         self, *clusters: str | Named, paths: str | Iterable[str] = (), pinned: bool = False
@@ -349,6 +359,8 @@ class AsyncDataset(AsyncResource, AsyncSteps):
         """
         self._require_whole("protect")
         await self._flush_own_writes()
+        if has_locations(self.name, options):
+            return await protect_locations(self._hub, self.namespace, self.name, self.name, copies, options, dry_run)
         spec = rule_spec(self.name, copies, options)
         return await apply_rule(self._hub, self.namespace, self.name, spec, dry_run=dry_run, may_reselect=False)
 
@@ -458,6 +470,19 @@ class AsyncDataset(AsyncResource, AsyncSteps):
 
     async def _flush_own_writes(self) -> None:
         await async_call(flush, self._hub.config.server, self._path)
+
+    async def _scan_now(self) -> None:
+        """Makes the current version that of the sources as they are now, or warns that the last scan counts."""
+        await self._flush_own_writes()
+        if self.pinned or (await self.refresh()).status.get("rollback") or not self.version:
+            return
+        try:
+            if absence := self.status.get("sourceAbsence"):
+                raise self._not_ready(absence["message"])
+            await self.rescan()
+        except (Forbidden, NotReady, Timeout) as error:
+            message = f"this is {self.name!r} as of its last scan, and its sources may have changed since: {error}"
+            warnings.warn(message, FluvialWarning, stacklevel=3)
 
     async def _call(self, method: str, part: str, **query: Any) -> Json:
         await self._flush_own_writes()

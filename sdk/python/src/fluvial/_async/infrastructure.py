@@ -153,7 +153,11 @@ class AsyncRepository(AsyncResource):
 
     async def snapshots(self, *, timeout: float = 600) -> list[Json]:
         """The newest 200 snapshots, newest first, each with `id`, `time`, `dataset`, `files` and `bytes`."""
-        await self._maintain("list", timeout)
+        try:
+            await self._maintain("list", timeout)
+        except Forbidden:
+            # A team sees its own snapshots, as of the listing that follows each backup.
+            return list(await self._hub.command("repository snapshots", self.name, output="json"))
         return list(self.status.get("snapshots", []))
 
     async def check(self, *, read_data: bool = False, timeout: float = 86400) -> list[str]:

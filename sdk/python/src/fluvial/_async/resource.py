@@ -191,11 +191,11 @@ class AsyncResource:
 
     @classmethod
     async def _get(cls, hub: AsyncTransport, kind: Kind, namespace: str, name: str) -> Self:
-        return cls(hub, kind, await hub.request("GET", kind.path(namespace, name)))
+        return cls(hub, kind, await hub.request("GET", kind.path(namespace, name), visible=True))
 
     @classmethod
     async def _list(cls, hub: AsyncTransport, kind: Kind, namespace: str, labels: Selector | None = None) -> list[Self]:
-        items, _ = await hub.collect(kind.collection(namespace), labelSelector=selector_text(labels))
+        items, _ = await hub.collect(kind.collection(namespace), labelSelector=selector_text(labels), visible=True)
         return [cls(hub, kind, item) for item in items]
 
     @classmethod

@@ -97,15 +97,28 @@ class Administration:
         return self._hub.request("POST", kinds.TOKENS, body | compact(ttlSeconds=ttl))
 
     def create_user(
-        self, name: str, file: StrPath, *, groups: str | Iterable[str] = (), token: bool = False, ttl: int | None = None
+        self,
+        name: str,
+        file: StrPath,
+        *,
+        groups: str | Iterable[str] = (),
+        token: bool = False,
+        ttl: int | None = None,
+        namespace: str | None = None,
     ) -> Path:
         """Creates a user without rights, and writes a kubeconfig as `issue_kubeconfig` does. Runs the program."""
-        self._hub.command("user create", name, file=_file(file), group=as_list(groups), token=token, ttl=ttl)
+        flags: Json = {"group": as_list(groups), "token": token, "ttl": ttl, "namespace": namespace}
+        self._hub.command("user create", name, file=_file(file), **flags)
         return Path(file).expanduser()
 
-    def issue_kubeconfig(self, user: str, file: StrPath, *, token: bool = False, ttl: int | None = None) -> Path:
-        """Writes a private kubeconfig with a new certificate or `token`, by default for 90 days. Runs the program."""
-        self._hub.command("user kubeconfig", user, file=_file(file), token=token, ttl=ttl)
+    def issue_kubeconfig(
+        self, user: str, file: StrPath, *, token: bool = False, ttl: int | None = None, namespace: str | None = None
+    ) -> Path:
+        """Writes a private kubeconfig with a new certificate or `token`, by default for 90 days. Runs the program.
+
+        `namespace` is where the user works by default.
+        """
+        self._hub.command("user kubeconfig", user, file=_file(file), token=token, ttl=ttl, namespace=namespace)
         return Path(file).expanduser()
 
     def revoke_user(self, name: str) -> None:
@@ -124,16 +137,18 @@ class Administration:
         storages: Choice = (),
         repositories: Choice = (),
         folders: str | Iterable[str] = (),
+        undo: bool = False,
     ) -> None:
         """Grants a namespace more places, by name, by a dict of labels, or all with `*`. Runs the program.
 
         A folder is `CLUSTER:PATH`. A storage as `NAME:PATH` includes that path, beyond the namespace's own prefix.
+        With `undo`, the places are taken back.
         """
         places = {"cluster": clusters, "storage": storages, "repository": repositories}
         flags: Json = {
             key: selector_text(one) if isinstance(one, Mapping) else names_of(one) for key, one in places.items()
         }
-        self._hub.command("namespace allow", name_of(namespace), folder=as_list(folders), **flags)
+        self._hub.command("namespace allow", name_of(namespace), folder=as_list(folders), undo=undo, **flags)
 
     def create_grant(
         self,

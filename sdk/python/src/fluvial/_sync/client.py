@@ -16,8 +16,9 @@ import yaml
 from .. import _kinds as kinds
 from .._config import Options
 from .._passwords import repository_password
+from .._program import option_flags
 from .._query import Parameter, QueryResult, bind
-from .._rules import RuleOptions, RulePlan, rule_spec
+from .._rules import RuleOptions, RulePlan, has_locations, rule_spec
 from .._specs import (
     SYSTEM_NAMESPACE,
     Backend,
@@ -25,7 +26,9 @@ from .._specs import (
     Choice,
     Named,
     Names,
+    Places,
     Selector,
+    as_arguments,
     choice,
     dataset_reference,
     is_uri,
@@ -43,7 +46,7 @@ from .dataset import DESCRIPTION, Dataset
 from .flow import Flow
 from .infrastructure import Cluster, Mount, Placement, Repository, Storage
 from .resource import Resource
-from .rules import CopyRule, apply_rule
+from .rules import CopyRule, apply_rule, protect_locations
 from .run import Run
 from .transport import Transport
 from .watch import EventType, changes
@@ -413,7 +416,7 @@ class Client(Administration):
         self,
         name: str,
         *,
-        datasets: Choice,
+        datasets: Choice | Places,
         copies: int,
         namespace: str | None = None,
         dry_run: Literal[False] = False,
@@ -425,7 +428,7 @@ class Client(Administration):
         self,
         name: str,
         *,
-        datasets: Choice,
+        datasets: Choice | Places,
         copies: int,
         namespace: str | None = None,
         dry_run: Literal[True],
@@ -436,7 +439,7 @@ class Client(Administration):
         self,
         name: str,
         *,
-        datasets: Choice,
+        datasets: Choice | Places,
         copies: int,
         namespace: str | None = None,
         dry_run: bool = False,
@@ -446,15 +449,47 @@ class Client(Administration):
 
         Args:
             name: Unique in the namespace.
-            datasets: Names, or a dict of labels to match, which also takes in later datasets.
+            datasets: Names, directories and URIs, or a dict of labels to match, which also takes in later datasets.
+                With a directory or a URI here or in `storages`, it runs the program and waits for the copies.
             copies: How many to keep of each, beside its source.
             namespace: Default: the client's.
             dry_run: Change nothing, and return the storages that it would choose and their cost.
             options: See `RuleOptions`.
 
         """
+        namespace = namespace or self.namespace
+        if has_locations(datasets, options):
+            return protect_locations(self._hub, namespace, name, datasets, copies, options, dry_run)
         spec = rule_spec(datasets, copies, options)
-        return apply_rule(self._hub, namespace or self.namespace, name, spec, dry_run=dry_run, may_reselect=True)
+        return apply_rule(self._hub, namespace, name, spec, dry_run=dry_run, may_reselect=True)
+
+    def sync(
+        self,
+        source: StrPath | Named,
+        to: Places,
+        *,
+        options: BackendOptions | None = None,
+        namespace: str | None = None,
+        timeout: float = 86400,
+        **settings: Any,
+    ) -> Json:
+        """Makes or updates a verified copy, and waits for it. Runs the program.
+
+        A directory or a URI is registered as a dataset or a storage, unless it is known already. The files land exactly
+        there. The result is the sync's status, or with `dry_run` its plan.
+
+        Args:
+            source: A directory such as `./photos`, a URI, a dataset or its name.
+            to: A directory, a URI, a storage or its name, or a list of them.
+            options: As for `create_dataset`, for each URI. Default: what the AWS tools would use, on a local fleet.
+            namespace: Default: the client's.
+            timeout: Seconds to wait.
+            settings: As for `Dataset.sync`, such as `follow` and `dry_run`.
+
+        """
+        flags: Json = {"to": as_arguments(to), "namespace": namespace or self.namespace, "timeout": timeout}
+        flags |= {**settings, **option_flags(options), "wait": True, "output": "json"}
+        return dict(self._hub.command("sync", *as_arguments(source), **flags))
 
     def flow(self, dataset: str, namespace: str | None = None) -> Flow:
         """Begins a flow on a dataset that need not exist yet, such as one to restore."""

@@ -20,7 +20,7 @@ from .._fs.changes import flush, wait_for_scan
 from .._fs.filesystem import FluvialFileSystem
 from .._fs.session import expire_views
 from .._program import option_flags
-from .._rules import RuleOptions, RulePlan, rule_spec
+from .._rules import RuleOptions, RulePlan, has_locations, rule_spec
 from .._specs import (
     Backend,
     BackendOptions,
@@ -35,12 +35,12 @@ from .._specs import (
 )
 from .._util import Json, StrPath, as_list, call, compact
 from .._versions import Job, Lineage, Ref, Version, reference
-from ..errors import FluvialWarning, Forbidden, NotFound
+from ..errors import FluvialWarning, Forbidden, NotFound, NotReady, Timeout
 from .flow import Flow, Steps
 from .infrastructure import Mount, Placement
 from .objects import Objects
 from .resource import Resource
-from .rules import CopyRule, apply_rule
+from .rules import CopyRule, apply_rule, protect_locations
 from .shares import change_shares, subjects
 
 if TYPE_CHECKING:
@@ -237,7 +237,9 @@ class Dataset(Resource, Steps):
 
     def diff(self, since: Ref | Dataset, *, renames: bool = True) -> list[Json]:
         """What differs from an earlier version or another dataset, each with `path` and `change`, such as `added`."""
-        self._flush_own_writes()
+        for dataset in (since, self):
+            if isinstance(dataset, Dataset):
+                dataset._scan_now()
         older = (since.wait()).version if isinstance(since, Dataset) else reference(since)
         return self._hub.rows(f"{self._path}/diff", to=self._ref(), renames=renames or None, **{"from": older})
 
@@ -256,10 +258,12 @@ class Dataset(Resource, Steps):
         return [Version._parse(item) for item in (self._call("GET", "versions"))["items"]]
 
     def tag(self, name: str, version: Ref | None = None, *, force: bool = False) -> Version:
-        """Names a version, by default its own, and keeps its files. It warns if no storage can keep them.
+        """Names a version, by default the sources as they are now, and keeps its files.
 
-        With `force`, a tag of that name is moved.
+        It warns if no storage can keep them. With `force`, a tag of that name is moved.
         """
+        if version is None:
+            self._scan_now()
         answer = self._call("PUT", "tags", tag=name, version=self._ref(version), force=force)
         if warning := answer.get("warning"):
             warnings.warn(warning, FluvialWarning, stacklevel=2)
@@ -304,6 +308,12 @@ class Dataset(Resource, Steps):
         self._require_whole("delete")
         super().delete(wait=wait, timeout=timeout, remove_copies=remove_copies)
 
+    def remove_copy(self, storage: str | Named, *, timeout: float = 600) -> Self:
+        """Removes its copy from one storage, once the source or another copy has the files. Runs the program."""
+        self._require_whole("remove_copy")
+        self._command("dataset remove-copy", timeout=timeout, **{"from": name_of(storage)})
+        return self._changed()
+
     def place(self, *clusters: str | Named, paths: str | Iterable[str] = (), pinned: bool = False) -> Placement:
         """Keeps the dataset, or some `paths` of it, cached in these clusters. A later call replaces the choice.
 
@@ -344,6 +354,8 @@ class Dataset(Resource, Steps):
         """
         self._require_whole("protect")
         self._flush_own_writes()
+        if has_locations(self.name, options):
+            return protect_locations(self._hub, self.namespace, self.name, self.name, copies, options, dry_run)
         spec = rule_spec(self.name, copies, options)
         return apply_rule(self._hub, self.namespace, self.name, spec, dry_run=dry_run, may_reselect=False)
 
@@ -453,6 +465,19 @@ class Dataset(Resource, Steps):
 
     def _flush_own_writes(self) -> None:
         call(flush, self._hub.config.server, self._path)
+
+    def _scan_now(self) -> None:
+        """Makes the current version that of the sources as they are now, or warns that the last scan counts."""
+        self._flush_own_writes()
+        if self.pinned or (self.refresh()).status.get("rollback") or not self.version:
+            return
+        try:
+            if absence := self.status.get("sourceAbsence"):
+                raise self._not_ready(absence["message"])
+            self.rescan()
+        except (Forbidden, NotReady, Timeout) as error:
+            message = f"this is {self.name!r} as of its last scan, and its sources may have changed since: {error}"
+            warnings.warn(message, FluvialWarning, stacklevel=3)
 
     def _call(self, method: str, part: str, **query: Any) -> Json:
         self._flush_own_writes()

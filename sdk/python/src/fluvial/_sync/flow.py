@@ -15,7 +15,7 @@ from .. import _kinds as kinds
 from .._fs.changes import flush
 from .._host import is_job_mount
 from .._process import Work, script
-from .._specs import Named, dataset_reference, is_uri, name_of, selects
+from .._specs import Named, dataset_reference, is_location, is_uri, name_of, selects
 from .._steps import Step, StepOptions, append, assemble
 from .._util import Json, StrPath, as_list, call, compact
 from .._versions import split_reference
@@ -123,6 +123,8 @@ class Steps(ABC):
         """
         if interval is not None and not follow:
             raise ValueError("interval needs follow=True")
+        if is_location(to):
+            raise ValueError("a step syncs to a storage: for a directory or a URI, call client.sync(dataset, to)")
         spec = compact(mode="sync", verify=verify, parallelism=parallelism, maxCost=max_cost, maxDelete=max_delete)
         spec |= {"to": _in_storage(to, path), "dryRun": dry_run}
         spec |= _enabled(

@@ -154,7 +154,11 @@ class Repository(Resource):
 
     def snapshots(self, *, timeout: float = 600) -> list[Json]:
         """The newest 200 snapshots, newest first, each with `id`, `time`, `dataset`, `files` and `bytes`."""
-        self._maintain("list", timeout)
+        try:
+            self._maintain("list", timeout)
+        except Forbidden:
+            # A team sees its own snapshots, as of the listing that follows each backup.
+            return list(self._hub.command("repository snapshots", self.name, output="json"))
         return list(self.status.get("snapshots", []))
 
     def check(self, *, read_data: bool = False, timeout: float = 86400) -> list[str]:

@@ -192,11 +192,11 @@ class Resource:
 
     @classmethod
     def _get(cls, hub: Transport, kind: Kind, namespace: str, name: str) -> Self:
-        return cls(hub, kind, hub.request("GET", kind.path(namespace, name)))
+        return cls(hub, kind, hub.request("GET", kind.path(namespace, name), visible=True))
 
     @classmethod
     def _list(cls, hub: Transport, kind: Kind, namespace: str, labels: Selector | None = None) -> list[Self]:
-        items, _ = hub.collect(kind.collection(namespace), labelSelector=selector_text(labels))
+        items, _ = hub.collect(kind.collection(namespace), labelSelector=selector_text(labels), visible=True)
         return [cls(hub, kind, item) for item in items]
 
     @classmethod

@@ -3,10 +3,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any
 
 from .. import _kinds as kinds
-from .._rules import RulePlan, Stall
+from .._rules import RuleOptions, RulePlan, Stall
+from .._specs import as_arguments, selector_text
 from .._util import Json, replacing
 from ..errors import AlreadyExists, NotReady
 from .resource import Resource
@@ -62,3 +64,17 @@ def apply_rule(
             message = f"CopyRule {name!r} selects other datasets: use Client.protect() with another name"
             raise AlreadyExists(message, error.reason, error.code) from None
         return rule.patch({"spec": replacing(rule.spec, spec)})
+
+
+def protect_locations(
+    hub: Transport, namespace: str, name: str, datasets: Any, copies: int, options: RuleOptions, dry_run: bool
+) -> CopyRule | RulePlan:
+    """Has the program register the directories and URIs of a rule, and waits for its copies."""
+    flags: Json = {**options, "copies": copies, "name": name, "namespace": namespace, "dry_run": dry_run}
+    storages = flags.pop("storages", None) or ()
+    flags |= {"storage_selector": selector_text(storages)} if isinstance(storages, Mapping) else {}
+    flags |= {"dataset_selector": selector_text(datasets)} if isinstance(datasets, Mapping) else {}
+    sources, targets = ([] if isinstance(one, Mapping) else as_arguments(one) for one in (datasets, storages))
+    flags["keep"] = None if flags.get("keep") is None else str(flags["keep"])
+    answer = hub.command("protect", *sources, to=targets, output="json", **flags)
+    return RulePlan._parse(answer) if dry_run else CopyRule(hub, kinds.COPY_RULE, answer)
