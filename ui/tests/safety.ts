@@ -21,6 +21,7 @@ pageTest('names, descriptions, logs and previews stay text', '', async (page) =>
       '<svg xmlns="http://www.w3.org/2000/svg" width="9" height="9" onload="alert(1)"><script>alert(1)</script></svg>',
     'picture.png': Buffer.from(PNG, 'base64'),
     'table.csv': `name,note\r\n"a, ""b""",${MARKUP},beyond the header`,
+    'prices.csv': 'name;price\nKäse;1,50\nBrot;2,10\n',
     'broken.parquet': 'not a Parquet file',
     [`${directory}/inner.txt`]: 'inside',
   };
@@ -44,6 +45,8 @@ pageTest('names, descriptions, logs and previews stay text', '', async (page) =>
   }
   await link(page, 'table.csv').click();
   await shows(table(page, 'Rows of the file'), `a, "b"${MARKUP}beyond the header`);
+  await link(page, 'prices.csv').click();
+  await shows(table(page, 'Rows of the file'), 'Käse1,50');
   await link(page, 'broken.parquet').click();
   await shows(page.getByRole('alert'), /parquet/i);
   await link(page, directory).click();

@@ -64,7 +64,7 @@ pageTest('the keyboard alone finds a dataset and runs a query', '', async (page)
   await shows(page.getByRole('alert'), /cannot modify datasets/);
 });
 
-pageTest('each example has an answer, and one that depends on the SQL rules has a warning', 'sql', async (page) => {
+pageTest('each example has an answer, and statements get the rules of PostgreSQL', 'sql', async (page) => {
   const examples = page.getByLabel('Examples');
   for (const label of (await examples.locator('option').allInnerTexts()).slice(1)) {
     await examples.selectOption({ label });
@@ -72,8 +72,8 @@ pageTest('each example has an answer, and one that depends on the SQL rules has 
     assert.deepEqual(await page.locator('.console .notice').allInnerTexts(), [], label);
     await panel(page, 'Result').waitFor();
   }
-  await visit(page, `sql?sql=${encodeURIComponent(`select 'A' like 'a'`)}`);
-  await shows(page.getByRole('status'), '/* postgresql */');
+  await visit(page, `sql?sql=${encodeURIComponent(`select 'A' like 'a' as same`)}`);
+  await shows(panel(page, 'Result'), 'samefalse');
 });
 
 pageTest('a step of a flow leads to its log', '', async (page) => {

@@ -3,7 +3,7 @@ import { useState } from 'preact/hooks';
 import { amount, bytes, command, inNamespace, withControls } from '../format.ts';
 import { hasCode, json, write } from '../hub/api.ts';
 import { pathOf, typeOf } from '../hub/discovery.ts';
-import type { CopyRule, DatasetName, RulePlan } from '../hub/kinds.ts';
+import type { CopyRule, DatasetName, LabelSelector, RulePlan } from '../hub/kinds.ts';
 import { ONCE, useLive } from '../hub/live.ts';
 import { Facts, Notice, Problem } from '../parts/basics.tsx';
 import { ActionDialog, type Closable, Field, useSettled } from '../parts/controls.tsx';
@@ -12,6 +12,14 @@ import { datasetHref, go } from '../route.ts';
 import { NewStorage } from './storage.tsx';
 
 const price = (value?: number | null) => (value == null ? 'unknown' : amount(value));
+
+function selectorText({ matchLabels = {}, matchExpressions = [] }: LabelSelector): string {
+  const terms = matchExpressions.map(({ key, operator, values = [] }) => {
+    if (operator === 'Exists' || operator === 'DoesNotExist') return operator === 'Exists' ? key : `!${key}`;
+    return `${key} ${operator.toLowerCase()} (${values.join(',')})`;
+  });
+  return [...Object.entries(matchLabels).map((pair) => pair.join('=')), ...terms].join(',');
+}
 
 function Plan({ plan }: { plan: RulePlan }) {
   const { problem, copies = [], reasons = {}, removes = [] } = plan.items[0] ?? {};
@@ -112,6 +120,11 @@ function Form({ namespace, name, old, close }: DatasetName & Closable & { old: C
     ...(replaceAfter ? ['--replace-after', replaceAfter] : []),
     ...(keep ? ['--keep', keep] : []),
     ...names.flatMap((storage) => ['--to', storage]),
+    // The command replaces the whole rule, so it repeats what the form leaves as it is.
+    ...(old?.spec.storages?.selector ? ['--storage-selector', selectorText(old.spec.storages.selector)] : []),
+    ...(old?.spec.verifyEvery ? ['--verify-every', old.spec.verifyEvery] : []),
+    ...(old?.spec.interval ? ['--interval', old.spec.interval] : []),
+    ...(old?.spec.serverSide ? ['--server-side'] : []),
   ];
   const run = async () => {
     const spec = { ...rule.spec, replaceAfter: replaceAfter || null, keep: keep || null };

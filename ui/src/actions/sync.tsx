@@ -2,8 +2,8 @@
 import { useState } from 'preact/hooks';
 import { amount, bytes, command, duration, flags, inNamespace, numberIn, place, plural } from '../format.ts';
 import { json, lines, pause, request } from '../hub/api.ts';
-import { type DatasetName, hasEnded, type Operation } from '../hub/kinds.ts';
-import { ONCE, useLive } from '../hub/live.ts';
+import { type DatasetName, FLEET, hasEnded, type Operation } from '../hub/kinds.ts';
+import { ONCE, useLive, useObject } from '../hub/live.ts';
 import { useRight } from '../hub/rights.ts';
 import { contains, ofDataset, text, useSql, where } from '../hub/sql.ts';
 import { Facts, Notice, Problem } from '../parts/basics.tsx';
@@ -67,8 +67,13 @@ function Targets({ target, choose }: { target: string; choose: (name: string) =>
   const { data, error } = useSql<Storage>(
     `select name, cloud, region, cluster from storages${where(words && contains(['name', 'cloud', 'region'], words))} order by cloud, name limit ${MAX_STORAGES}`,
   );
-  // The hub shows Storages only to those who may list them. Others can still name one.
-  const named = [...new Set([target, mayList === false ? words : ''])].filter(
+  // SQL has the Storages only for those who may list them all. A team gets its own from the API, and can still name one.
+  const granted = useObject<{ items: { metadata: { name: string } }[] }>(
+    mayList === false ? `${FLEET}/storages?visible=true` : null,
+    ONCE,
+  );
+  const own = (granted.data?.items ?? []).map((it) => it.metadata.name).filter((name) => name.includes(words));
+  const named = [...new Set([...own, target, mayList === false ? words : ''])].filter(
     (name) => name && !data?.some((it) => it.name === name),
   );
   const choices = [...(data ?? []), ...named.map((name) => ({ name, cloud: null }))];
@@ -86,7 +91,7 @@ function Targets({ target, choose }: { target: string; choose: (name: string) =>
       {(search !== undefined || mayList === false || data?.length === MAX_STORAGES) && (
         <Field
           label="Storage"
-          hint={mayList ? undefined : 'You may not list Storages, so type the name of one.'}
+          hint={mayList ? undefined : 'Those that you may use are below. You can also type the name of one.'}
           value={search ?? ''}
           change={setSearch}
         />

@@ -68,15 +68,23 @@ export interface Dataset {
   };
 }
 
+export interface LabelSelector {
+  matchLabels?: Record<string, string>;
+  matchExpressions?: { key: string; operator: string; values?: string[] }[];
+}
+
 export interface CopyRule {
   metadata: Metadata;
   spec: {
     datasets: { names?: string[]; selector?: unknown };
     copies: number;
-    storages?: { names?: string[]; selector?: unknown };
+    storages?: { names?: string[]; selector?: LabelSelector };
     spreadBy?: string;
     replaceAfter?: string;
     keep?: string;
+    verifyEvery?: string;
+    interval?: string;
+    serverSide?: boolean;
   };
 }
 

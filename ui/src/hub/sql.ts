@@ -1,5 +1,5 @@
 // Catalog queries. Lists are filtered, sorted, summed and paged by the hub, so the page holds one screenful of rows.
-import { request, warningsOf } from './api.ts';
+import { request } from './api.ts';
 import { FLEET } from './kinds.ts';
 import { NORMAL, useLive } from './live.ts';
 
@@ -60,11 +60,10 @@ export const withSqliteRules = (sql: string) => `/* sqlite */ ${sql}`;
 export const ask = async <T>(sql: string, signal: AbortSignal, format = 'json') =>
   (await (await send(`${FLEET}/query`, withSqliteRules(sql), signal, format)).json()) as T;
 
-/** For a statement that the user wrote: the hub warns if PostgreSQL would answer differently. */
-export async function askAndCompare(sql: string, signal: AbortSignal) {
-  const response = await send(`${FLEET}/query?compare=true`, sql, signal, 'table');
-  const table = (await response.json()) as { columns: { name: string; logicalType?: string }[]; rows: Cell[][] };
-  return { ...table, warnings: warningsOf(response) };
+/** For a statement that the user wrote: it gets PostgreSQL's rules, unless it chooses SQLite's. */
+export async function askAsPostgres(sql: string, signal: AbortSignal) {
+  const response = await send(`${FLEET}/query?rules=postgresql`, sql, signal, 'table');
+  return (await response.json()) as { columns: { name: string; logicalType?: string }[]; rows: Cell[][] };
 }
 
 export const useSql = <Row>(sql: string | null, every = NORMAL) =>

@@ -4,8 +4,8 @@ import { download } from '../download.ts';
 import { bytes, command, csvField, plural } from '../format.ts';
 import { FLEET } from '../hub/kinds.ts';
 import { ONCE, useLive, useObject } from '../hub/live.ts';
-import { askAndCompare, type Cell } from '../hub/sql.ts';
-import { Command, Header, Loaded, Notice, Panel } from '../parts/basics.tsx';
+import { askAsPostgres, type Cell } from '../hub/sql.ts';
+import { Command, Header, Loaded, Panel } from '../parts/basics.tsx';
 import { Chart, type Point } from '../parts/chart.tsx';
 import { type Option, Select } from '../parts/controls.tsx';
 import { Grid } from '../parts/table.tsx';
@@ -33,7 +33,6 @@ interface Result {
   columns: string[];
   rows: Cell[][];
   milliseconds: number;
-  warnings: string[];
 }
 
 interface Schema {
@@ -92,14 +91,13 @@ function Answer({ sql }: { sql: string }) {
     sql,
     async (signal): Promise<Result> => {
       const started = performance.now();
-      const { columns, rows, warnings } = await askAndCompare(sql, signal);
+      const { columns, rows } = await askAsPostgres(sql, signal);
       const shown = (cell: Cell, at: number) =>
         typeof cell === 'number' && columns[at]?.logicalType === 'boolean' ? String(cell !== 0) : cell;
       return {
         columns: columns.map(({ name }) => name),
         rows: rows.map((row) => row.map(shown)),
         milliseconds: Math.round(performance.now() - started),
-        warnings,
       };
     },
     ONCE,
@@ -112,9 +110,6 @@ function Answer({ sql }: { sql: string }) {
     <Loaded live={live}>
       {(result) => (
         <>
-          {result.warnings.map((warning) => (
-            <Notice tone="warn">{warning}</Notice>
-          ))}
           <ResultChart {...result} />
           <Panel
             title="Result"

@@ -4,7 +4,7 @@ import { FLEET_GROUP } from '../hub/kinds.ts';
 import { SLOW } from '../hub/live.ts';
 import { useRight } from '../hub/rights.ts';
 import { useSql } from '../hub/sql.ts';
-import { Facts, Header, Name, Panel, Problem, Time } from '../parts/basics.tsx';
+import { Badge, Facts, Header, Name, Panel, Problem, Time } from '../parts/basics.tsx';
 import { SqlTable } from '../parts/table.tsx';
 import { datasetHref } from '../route.ts';
 import { RuleTable } from './rules.tsx';
@@ -45,6 +45,8 @@ interface AtRisk {
   total_bytes: number | null;
 }
 
+type UnusableCopy = Record<'namespace' | 'name' | 'storage' | 'state', string>;
+
 export function FleetCopies() {
   return (
     <>
@@ -71,6 +73,25 @@ export function FleetCopies() {
             },
             { title: 'Places left', class: 'number', cell: (row) => count(row.places) },
             { title: 'Size', class: 'number wide', cell: (row) => bytes(row.total_bytes) },
+          ]}
+        />
+      </Panel>
+      <Panel title="Copies that cannot be used">
+        <SqlTable<UnusableCopy>
+          label="Copies that cannot be used"
+          select="select namespace, dataset as name, storage, state from homes where state in ('Damaged', 'Missing', 'Unreachable')"
+          order="state"
+          ties="namespace, name, storage"
+          size={20}
+          empty="No copy is known to be damaged, missing or unreachable."
+          columns={[
+            {
+              title: 'Dataset',
+              class: 'fill subject',
+              cell: (row) => <Name {...row} href={datasetHref(row.namespace, row.name, 'copies')} />,
+            },
+            { title: 'Storage', cell: (row) => row.storage },
+            { title: 'State', cell: (row) => <Badge state={row.state} /> },
           ]}
         />
       </Panel>

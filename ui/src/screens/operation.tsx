@@ -29,7 +29,10 @@ function Details({ operation }: { operation: Operation }) {
   return (
     <>
       {outcome.message && (
-        <Notice tone={toneOf(state)} title={state === 'Complete' ? undefined : inWords(outcome.reason)}>
+        <Notice
+          tone={toneOf(state)}
+          title={state === 'Complete' ? undefined : inWords(state === 'Paused' ? state : outcome.reason)}
+        >
           {withControls(outcome.message)}
         </Notice>
       )}

@@ -54,7 +54,11 @@ export function Storages() {
           select={STORAGES + where(words && contains(['name', 'uri', 'cluster', 'cloud', 'region'], words))}
           order="-state"
           ties="draining desc, used_bytes desc, name"
-          empty={mayList === false ? 'You may not list Storages.' : none}
+          empty={
+            mayList === false
+              ? 'You may not list all Storages. The dialog Sync and `fluvial storage list` show yours.'
+              : none
+          }
           columns={[
             {
               title: 'Name',

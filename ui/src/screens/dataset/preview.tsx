@@ -61,6 +61,17 @@ function parseRows(text: string, separator: string): string[][] {
   return rows;
 }
 
+/** The separator that gives all of the first rows the same number of cells, and the most. A decimal comma does not. */
+function separatorOf(text: string): string {
+  const width = (separator: string) => {
+    const [header = [], ...rows] = parseRows(`${text}\n`, separator).slice(0, 20);
+    // The last row may be cut off.
+    const whole = rows.slice(0, Math.max(1, rows.length - 1)).filter((row) => row.join('') !== '');
+    return whole.every((row) => row.length === header.length) ? header.length : 1;
+  };
+  return [';', '\t'].find((other) => width(other) > 1 && width(other) >= width(',')) ?? ',';
+}
+
 /** A data: URL has an origin of its own, even if the user opens the picture in a new tab. */
 const dataUrl = (blob: Blob) =>
   new Promise<string>((resolve, reject) => {
@@ -98,7 +109,7 @@ async function read(base: string, query: string, path: string, signal: AbortSign
   const text = new TextDecoder().decode(start);
   if (extension === 'csv' || extension === 'tsv') {
     const isWhole = size <= MAX_TEXT && !text.endsWith('\n');
-    const [header, ...rows] = parseRows(isWhole ? `${text}\n` : text, extension === 'csv' ? ',' : '\t');
+    const [header, ...rows] = parseRows(isWhole ? `${text}\n` : text, extension === 'csv' ? separatorOf(text) : '\t');
     const isCut = size > MAX_TEXT || rows.length === MAX_ROWS;
     if (header && rows.length > 0) {
       // Rows may be longer or shorter than the header.
