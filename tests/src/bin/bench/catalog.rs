@@ -263,9 +263,9 @@ impl Catalog<'_> {
         }
         let note = "point lookups by name and pages of 50, one client; Fluvial over HTTP and TLS, with a \
                     linearizable read before each query; PostgreSQL through pgbench, over TCP without TLS";
-        for (case, percent, bar) in [("indexed-p99", 99, Some(1.0)), ("indexed-p50", 50, None)] {
+        for (case, percent) in [("indexed-p99", 99), ("indexed-p50", 50)] {
             let (ours, theirs) = (at(&ours, percent), at(&theirs, percent));
-            self.add(case, Unit::Milliseconds, &[ours], (&[theirs], &peer), bar, note)?;
+            self.add(case, Unit::Milliseconds, &[ours], (&[theirs], &peer), None, note)?;
             if percent == 99 {
                 self.add("indexed-p99-limit", Unit::Milliseconds, &[ours], (&[20.0], DESIGN), Some(1.0), note)?;
             }

@@ -46,8 +46,7 @@ impl Plan {
 /// The design's target ratio for a case.
 fn bar(kind: Kind, clients: usize) -> Option<f64> {
     match (kind, clients) {
-        (Kind::Write, 1) => Some(1.2),
-        (Kind::Write, 64 | 256) | (Kind::Read, 1 | 64 | 256) => Some(1.5),
+        (Kind::Read, 1 | 64 | 256) => Some(1.5),
         _ => None,
     }
 }

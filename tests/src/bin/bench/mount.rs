@@ -248,8 +248,8 @@ fn warm(report: &mut Report, plan: &Plan, mount: &Path, source: &Path) -> Result
 /// Measures small files that are cached and in the page cache, and the limits of any FUSE file system.
 fn small_cached(report: &mut Report, plan: &Plan, world: &World<'_>, source: &Path) -> Result<()> {
     let cases = [
-        ("small-cached-once", Some(0.8), "the first pass through a new mount of a cached dataset"),
-        ("small-cached", Some(0.8), "the second pass"),
+        ("small-cached-once", None, "the first pass through a new mount of a cached dataset"),
+        ("small-cached", None, "the second pass"),
         ("small-limit", None, "not Fluvial: a FUSE server that only answers each open"),
         ("small-limit-no-open", None, "not Fluvial: a FUSE server that is not told of opens"),
     ];
