@@ -57,7 +57,7 @@ fn load_fetches_selected_paths_into_cache_and_page_cache() {
     assert!(unknown.contains("spec.dataset.name") && unknown.contains("there are: set"), "{unknown}");
     let mount = Mounted::new(api, "set", up.folder().join("mount"));
     let plan = api.fluvial(&["load", "set", "--dry-run"]).unwrap();
-    assert!(plan.contains("25.00 MiB") && plan.contains("0 of 3"), "{plan}");
+    assert!(plan.contains("25.00MiB") && plan.contains("0 of 3"), "{plan}");
 
     let done =
         api.fluvial(&["load", "set", "--path", "/model/", "--wait", "--timeout", "60s", "--name", "one"]).unwrap();

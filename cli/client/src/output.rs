@@ -182,14 +182,9 @@ pub(crate) fn hide_secrets(object: &mut Value) {
     }
 }
 
-/// Formats a human-readable size: `1.50 GiB`.
+/// A size as one word, as in the hub's messages, so that the columns of a table can be split at blanks: `1.50GiB`.
 pub fn bytes(count: u64) -> String {
-    indicatif::HumanBytes(count).to_string()
-}
-
-/// Bytes for a table cell, as one word so that the columns can still be split at blanks: `1.50GiB`.
-pub fn size(count: u64) -> String {
-    bytes(count).replace(' ', "")
+    indicatif::HumanBytes(count).to_string().replace(' ', "")
 }
 
 /// A percentage, rounded down; `-` if `whole` is zero.

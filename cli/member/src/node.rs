@@ -177,8 +177,8 @@ async fn list(kubeconfig: Option<PathBuf>, cluster: Option<String>, form: output
             let mut item = json!(node);
             (item["cluster"], item["clusterState"]) = (json!(name), json!(state));
             items.push(item);
-            let cached = output::size(node.media.iter().map(|medium| medium.cached_bytes).sum());
-            let capacity = output::size(node.media.iter().map(|medium| medium.capacity_bytes).sum());
+            let cached = output::bytes(node.media.iter().map(|medium| medium.cached_bytes).sum());
+            let capacity = output::bytes(node.media.iter().map(|medium| medium.capacity_bytes).sum());
             let zone = if node.zone.is_empty() { "-" } else { &node.zone };
             rows.push([node.node.as_str(), name, state, zone, &cached, &capacity].map(output::plain).to_vec());
         }
@@ -259,7 +259,7 @@ async fn run_download(pod: PodConfig, folder: &Path, paths: &[String]) -> Result
         downloaded = download => downloaded?,
         () = shutdown_signal()? => bail!("the download was stopped before it was complete"),
     };
-    let (size, by_digest) = (output::size(bytes), files - without_digest);
+    let (size, by_digest) = (output::bytes(bytes), files - without_digest);
     output::print(&format!(
         "downloaded {files} files ({size}) of version {root}: {by_digest} verified by digest, {without_digest} by size and time"
     ))

@@ -51,6 +51,6 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         return output::value(&summary, form);
     }
     let total = |field: &str| tables.values().filter_map(|table| table[field].as_u64()).sum();
-    let (rows, size) = (output::count(total("rows"), "row", "rows"), output::size(total("bytes")));
+    let (rows, size) = (output::count(total("rows"), "row", "rows"), output::bytes(total("bytes")));
     output::print(&format!("exported {} tables ({rows}, {size}) to {}", tables.len(), output::cell(&summary["uri"])))
 }

@@ -242,7 +242,7 @@ pub(crate) fn text(table: &Value, kind: &Kind, which: ObjectFilter<'_>, wide: bo
         line.extend(columns.iter().map(|(index, ..)| {
             let cell = cells.and_then(|cells| cells.get(*index)).unwrap_or(&Value::Null);
             let text = match cell.as_u64().zip(byte_unit(&table["columnDefinitions"][*index])) {
-                Some((bytes, unit)) if !wide => format!("{}{unit}", output::size(bytes)),
+                Some((bytes, unit)) if !wide => format!("{}{unit}", output::bytes(bytes)),
                 _ => output::cell(cell),
             };
             if full && *index == 0 { kind.object(&text) } else { text }

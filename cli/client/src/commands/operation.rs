@@ -357,7 +357,7 @@ fn summary(name: &str, status: &CommonStatus) -> String {
     let took = if status.duration.is_empty() { String::new() } else { format!(" in {}", status.duration) };
     let moved = match done.files_done {
         0 => String::new(),
-        files => format!(", {}, {}", output::count(files, "file", "files"), output::size(done.bytes_done)),
+        files => format!(", {}, {}", output::count(files, "file", "files"), output::bytes(done.bytes_done)),
     };
     if !status.phase.is_final() {
         return format!("{name}: {}{moved}: {}", status.reason, status.message);

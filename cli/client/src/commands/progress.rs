@@ -169,8 +169,8 @@ mod tests {
         };
         assert_eq!(
             line(&status),
-            "1.00 MiB of 4.00 MiB, 1 of 4 files, Copying, 2.00 KiB/s, 1536 s left, on 4 nodes, bottleneck: line"
+            "1.00MiB of 4.00MiB, 1 of 4 files, Copying, 2.00KiB/s, 1536 s left, on 4 nodes, bottleneck: line"
         );
-        assert_eq!(line(&CommonStatus::default()), "0 B of 0 B, 0 of 0 files, Pending");
+        assert_eq!(line(&CommonStatus::default()), "0B of 0B, 0 of 0 files, Pending");
     }
 }

@@ -132,7 +132,7 @@ fn print_table(rows: &[Value], columns: &[&str], right_aligned: &[usize]) -> Res
         return Ok(());
     }
     let cell = |row: &Value, column: &str| match row[column].as_u64() {
-        Some(bytes) if column == "size" => output::size(bytes),
+        Some(bytes) if column == "size" => output::bytes(bytes),
         _ => output::cell(&row[column]),
     };
     let headings: Vec<String> = columns.iter().map(|column| column.to_uppercase()).collect();

@@ -249,7 +249,7 @@ async fn broken_repositories(client: &Client) -> Result<Vec<Value>> {
 fn section(title: &str, rows: &[Value]) -> String {
     let Some(first) = rows.first().and_then(Value::as_object) else { return String::new() };
     let cell = |column: &str, value: &Value| match column.split_once('_') {
-        Some((_, "bytes")) => output::size(value.as_u64().unwrap_or(0)),
+        Some((_, "bytes")) => output::bytes(value.as_u64().unwrap_or(0)),
         Some((_, "seconds")) => format!("{:#}", SignedDuration::from_secs(value.as_i64().unwrap_or(0))),
         Some((_, "percent")) => value.as_f64().map_or_else(|| "-".to_owned(), |share| format!("{}%", share.floor())),
         _ => output::cell(value),

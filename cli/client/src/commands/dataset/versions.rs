@@ -211,7 +211,7 @@ fn version_table(answer: &Value) -> Result<String> {
             format!("{:.0}", version.time),
             format!("{:.12}", version.root),
             version.files.to_string(),
-            output::size(version.bytes),
+            output::bytes(version.bytes),
             output::plain(answer[at]["cause"].as_str().unwrap_or(version.cause.as_str())),
             or_dash(version.tags.join(",")),
             place,
