@@ -150,7 +150,16 @@ def write_delta(work: Path, number: int) -> None:
 
 
 def read_delta(work: Path, version: int | None = None) -> list[int]:
-    return ids(deltalake.DeltaTable(f"{mirror(work)}/delta", version, store_options()).to_pyarrow_table())
+    """Reads again if a vacuum has overtaken it, which can happen at the source too, since the retention is zero."""
+    table = deltalake.DeltaTable(f"{mirror(work)}/delta", version, store_options())
+    try:
+        return ids(table.to_pyarrow_table())
+    except FileNotFoundError as error:
+        newest = deltalake.DeltaTable(f"{mirror(work)}/delta", None, store_options())
+        is_needed = any(uri.rpartition("/")[2] in str(error) for uri in newest.file_uris())
+        if version is not None or is_needed or newest.version() == table.version():
+            raise
+        return read_delta(work)
 
 
 def write_lance(work: Path, number: int) -> None:
