@@ -142,15 +142,16 @@ def write_delta(work: Path, number: int) -> None:
     )
     if number and number % COMPACT_EVERY == 0:
         table = deltalake.DeltaTable(path, storage_options=store_options())
+        # This removes what the previous compaction has replaced: the manual asks for a retention longer than the lag.
+        table.vacuum(retention_hours=0, enforce_retention_duration=False, dry_run=False)
         table.optimize.compact()
         # Without it, the mirror would have to pass through the commits whose files are vacuumed next.
         table.create_checkpoint()
-        table.vacuum(retention_hours=0, enforce_retention_duration=False, dry_run=False)
         table.cleanup_metadata()
 
 
 def read_delta(work: Path, version: int | None = None) -> list[int]:
-    """Reads again if a vacuum has overtaken it, which can happen at the source too, since the retention is zero."""
+    """Reads again if a vacuum has overtaken it, which can happen at the source too."""
     table = deltalake.DeltaTable(f"{mirror(work)}/delta", version, store_options())
     try:
         return ids(table.to_pyarrow_table())
