@@ -93,7 +93,7 @@ impl SubjectAltName {
             Self::Ip(address) => Ok(SanType::IpAddress(*address)),
             Self::Dns(name) => {
                 let wrong = || Error::ExtraName { name: name.chars().take(120).collect() };
-                // A lower-case DNS name by the same rules that TLS will compare it with.
+                // Accept only lower-case DNS names that are valid by the rules that TLS will apply.
                 rustls_pki_types::DnsName::try_from(name.as_str()).map_err(|_| wrong())?;
                 if name.bytes().any(|b| b.is_ascii_uppercase()) {
                     return Err(wrong());
@@ -107,7 +107,7 @@ impl SubjectAltName {
 /// An issued certificate and what the hub records about it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leaf {
-    /// The certificate alone; a server presents its authority after it (see [`crate::bundle`]).
+    /// The leaf certificate without its chain. A server presents the CA's certificate after it (see [`crate::bundle`]).
     pub cert_pem: String,
     /// Serial number, lower-case hex.
     pub serial: String,
@@ -303,7 +303,8 @@ impl Authority {
         }
         let hex = hex::encode(serial.to_bytes());
         params.serial_number = Some(serial);
-        // The library's subject holds one organization only; `subject` writes the real one.
+        // The library can write only one organization into a subject, so the `subject` module replaces this draft's
+        // subject.
         let draft = params.signed_by(public_key, &self.issuer).map_err(Error::Sign)?;
         let der = subject::with_subject(draft.der(), identity, self.issuer.key()).ok_or(Error::Subject)?;
         Ok(Leaf { cert_pem: certificate_pem(&der), serial: hex, not_before, not_after })
@@ -324,7 +325,7 @@ impl fmt::Debug for Authority {
 fn describe(params: &mut CertificateParams, key: &KeyPair, trust_domain: &TrustDomain) -> Result<(), Error> {
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params.distinguished_name = DistinguishedName::new();
-    // The key is part of the name, so that old and new authority differ by name too while one replaces the other.
+    // The name includes the key's pin, so that the old and the new CA have different names during a rotation.
     let name = format!("Fluvial authority {}", &key.pin().to_hex()[..16]);
     params.distinguished_name.push(DnType::CommonName, name);
     params.subject_alt_names = vec![uri_san(&trust_domain.uri())?];

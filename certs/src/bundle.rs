@@ -63,7 +63,7 @@ impl Bundle {
         Ok(Self { chain, key: key.to_der(), roots })
     }
 
-    /// Leaf first, then the authorities that lead to it.
+    /// The certificate chain: the leaf, followed by its CAs.
     pub fn chain(&self) -> &[CertificateDer<'static>] {
         &self.chain
     }
@@ -125,7 +125,7 @@ pub fn parse_roots(pem: &str) -> Result<Vec<CertificateDer<'static>>, Error> {
     if roots.is_empty() || !roots.iter().all(authority) { Err(Error::Roots) } else { Ok(roots) }
 }
 
-/// Whether the key of one certificate signed the other.
+/// Whether `certificate` was signed with the key of `authority`.
 fn signed(authority: &[u8], certificate: &[u8]) -> bool {
     let (Ok((_, authority)), Ok((_, certificate))) =
         (X509Certificate::from_der(authority), X509Certificate::from_der(certificate))

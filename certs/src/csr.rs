@@ -8,7 +8,8 @@ use rustls_pki_types::pem::PemObject;
 use sha2::{Digest, Sha256};
 use x509_parser::prelude::{FromDer, X509CertificationRequest};
 
-/// Largest accepted request in bytes of PEM. Ours have about 500; the rest is room for other tools' extras.
+/// The size limit of a request in PEM. Fluvial's own requests have about 500 bytes; the rest leaves room for extensions
+/// that other tools add.
 pub const CSR_MAX_BYTES: usize = 16 * 1024;
 
 /// Why a request was refused.

@@ -82,7 +82,7 @@ fn write(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
         Some(parent) if !parent.as_os_str().is_empty() => parent,
         _ => Path::new("."),
     };
-    // Created with mode 0600, removed again on any error.
+    // The temporary file is created with mode 0600, and is removed on any error.
     let mut temporary = tempfile::Builder::new().prefix(".writing-").tempfile_in(directory)?;
     temporary.write_all(bytes)?;
     temporary.as_file().set_permissions(Permissions::from_mode(mode))?;

@@ -148,7 +148,7 @@ pub enum Identity {
     Node {
         /// The Cluster object's name.
         cluster: String,
-        /// The machine's name in it.
+        /// The machine's name within the cluster.
         name: String,
     },
     /// A sidecar, which may only read one dataset in its cluster.
@@ -178,7 +178,7 @@ impl Identity {
     /// Checks that every part can be written into a certificate and read back unchanged.
     ///
     /// # Errors
-    /// The error that names the first part at fault.
+    /// An error that names the first invalid part.
     pub fn check(&self) -> Result<(), Error> {
         match self {
             Self::Hub { .. } => Ok(()),
@@ -216,8 +216,8 @@ impl Identity {
         format!("{}/{}", trust_domain.uri(), self.path())
     }
 
-    /// The common name of the subject. X.509 limits it to 64 characters, so a cluster's name stands alone when a
-    /// prefix would exceed that; the URI, not this name, determines the identity.
+    /// The common name of the subject. X.509 limits it to 64 characters, so the prefix is left out if the name would be
+    /// too long with it. The identity is determined by the URI, not by this name.
     pub fn common_name(&self) -> String {
         let prefixed = |prefix: &str, name: &str| match prefix.len() + name.len() {
             ..=COMMON_NAME_MAX => format!("{prefix}{name}"),
@@ -233,7 +233,7 @@ impl Identity {
         }
     }
 
-    /// The cluster that it is, or belongs to.
+    /// The name of the cluster that this identity is or belongs to.
     pub fn cluster(&self) -> Option<&str> {
         match self {
             Self::Cluster { name: cluster }
@@ -244,13 +244,13 @@ impl Identity {
         }
     }
 
-    /// Whether a hub renews this identity's certificate after it has expired. Hubs issue their own, pods join again,
-    /// and a user's certificate is meant to expire.
+    /// Whether a hub renews this identity's certificate even after it has expired. The other identities need no grace
+    /// period: hubs issue their own certificates, pods join again, and a user's certificate is meant to expire.
     pub fn has_grace_period(&self) -> bool {
         matches!(self, Self::Cluster { .. } | Self::Node { .. })
     }
 
-    /// The groups of a user; empty for the others.
+    /// A user's groups. Empty for all other identities.
     pub fn groups(&self) -> &[String] {
         match self {
             Self::User { groups, .. } => groups,
@@ -261,7 +261,7 @@ impl Identity {
     /// Parses a SPIFFE URI; a parsed user has no groups.
     ///
     /// # Errors
-    /// Anything but exactly one of the six forms in exactly this trust domain.
+    /// If the URI is not exactly one of the six forms, or names another trust domain.
     pub fn parse(uri: &str, trust_domain: &TrustDomain) -> Result<Self, Error> {
         let form = || Error::Form { uri: shorten(uri) };
         let rest = uri.strip_prefix("spiffe://").ok_or_else(form)?;
@@ -339,11 +339,13 @@ pub struct Verified {
     pub identity: Identity,
     /// The serial number, lower-case hex.
     pub serial: String,
-    /// When the authority issued it, to the nanosecond; `not_before` is a little earlier, for clocks that are behind.
+    /// When the CA issued the certificate, to the nanosecond. `not_before` is a little earlier, to allow for slow
+    /// clocks.
     pub issued_at: Timestamp,
     /// Start of validity.
     pub not_before: Timestamp,
-    /// End of validity: a long stream must be closed then, because TLS checks it only at the handshake.
+    /// The end of validity. A long-lived stream must be closed at this time, because TLS checks expiry only at the
+    /// handshake.
     pub not_after: Timestamp,
     /// SHA-256 of the certificate, lower-case hex.
     pub fingerprint: String,
@@ -351,8 +353,8 @@ pub struct Verified {
     pub authority: Option<SpkiPin>,
 }
 
-/// The serial number for a certificate issued at `now`; `None` where its first byte would not be a positive, non-zero
-/// one (before 1972 and after 2262), because DER would then store another number of bytes.
+/// The serial number for a certificate issued at `now`. Returns `None` before 1972 and after 2262: the first byte would
+/// then be zero or negative, and DER would store a different number of bytes.
 pub(crate) fn serial_for(now: Timestamp, random: [u8; 8]) -> Option<[u8; SERIAL_BYTES]> {
     let nanos = u64::try_from(now.as_nanosecond()).ok()?.to_be_bytes();
     if !(0x01..0x80).contains(&nanos[0]) {

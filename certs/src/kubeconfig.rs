@@ -14,7 +14,7 @@ use crate::keys::KeyPair;
 /// How long before a certificate expires its user is warned.
 const NOTICE: SignedDuration = SignedDuration::from_hours(30 * 24);
 
-/// What a kubeconfig's certificate says of itself. Nothing is verified.
+/// The details in a kubeconfig's client certificate. They are read without verifying the certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UserCertificate {
     pub user: String,
@@ -40,7 +40,8 @@ impl UserCertificate {
         Self::from_pem(&STANDARD.decode(data.trim()).ok()?)
     }
 
-    /// Whether it has expired, or will within a month. One that lasts under three months gets a third of its lifetime.
+    /// Whether the certificate has expired or expires within a month. For a certificate that lasts under three months,
+    /// the notice period is a third of its lifetime instead.
     #[must_use]
     pub fn ends_soon(&self, now: Timestamp) -> bool {
         self.not_after.duration_since(now) < NOTICE.min(self.not_after.duration_since(self.not_before) / 3)
@@ -86,8 +87,8 @@ pub fn certificate(kubeconfig: &str) -> Option<UserCertificate> {
     UserCertificate::from_data(only["user"]["client-certificate-data"].as_str()?)
 }
 
-/// `old` with the credentials and authorities of `new`. Its server, namespace and other settings stay. `None` unless each
-/// has one cluster and one user.
+/// Returns the kubeconfig `old` with the credentials and CAs of `new`, keeping its server, namespace and other
+/// settings. Returns `None` unless each kubeconfig has exactly one cluster and one user.
 #[must_use]
 pub fn renewed(old: &str, new: &str) -> Option<String> {
     let (mut old, new): (Value, Value) = (serde_yaml_ng::from_str(old).ok()?, serde_yaml_ng::from_str(new).ok()?);

@@ -16,4 +16,4 @@ pub mod reverse;
 pub mod unauthenticated;
 
 pub use self::accept::{RunningServer, serve};
-pub use self::handler::{Answer, Guard, Limits, Peer, RequestHandler};
+pub use self::handler::{Answer, Authenticator, Limits, Peer, RequestHandler};

@@ -19,13 +19,13 @@ use crate::tls::{self, Error};
 /// Everything that belongs to one generation of credentials.
 #[derive(Clone, Debug)]
 pub struct Current {
-    /// 1 for the first bundle, one more at each replacement.
+    /// The generation: 1 for the first bundle, and one higher after each replacement.
     pub generation: u64,
-    /// The bundle.
+    /// The certificate chain, key and trusted roots.
     pub bundle: Arc<Bundle>,
-    /// For accepting connections.
+    /// The TLS configuration for accepting connections.
     pub server: Arc<ServerConfig>,
-    /// For making connections as this process's identity.
+    /// The TLS configuration for connecting with this process's identity.
     pub client: Arc<ClientConfig>,
 }
 

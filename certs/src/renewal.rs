@@ -14,23 +14,23 @@ pub const GRACE_PERIOD: Duration = Duration::from_secs(30 * 86_400);
 /// When to renew.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Due {
-    /// At once.
+    /// The certificate must be renewed now.
     Now,
-    /// After this time.
+    /// The certificate must be renewed after this delay.
     In(Duration),
 }
 
-/// When a leaf issued at `issued_at` and valid until `not_after` is due, seen at `now`.
+/// Computes when a leaf that was issued at `issued_at` and expires at `not_after` must be renewed, relative to `now`.
 ///
-/// Not from its `not_before`, which is backdated for clocks that are behind: a short-lived leaf would be due at
-/// once, every time.
+/// The lifetime counts from `issued_at`, not from `not_before`. The latter is backdated for slow clocks, so a
+/// short-lived leaf would always be due immediately.
 ///
-/// `jitter` is a random number from 0 to 1, drawn once per certificate; 0.5 is exactly half life. Values outside (and
-/// not-a-number) count as the nearest bound (or 0.5). A leaf whose life is empty or reversed is due now.
+/// `jitter` is a random number from 0 to 1, drawn once per certificate; 0.5 gives exactly half the lifetime. Other
+/// values are clamped to that range, and NaN counts as 0.5. A leaf whose lifetime is zero or negative is due now.
 pub fn due(issued_at: Timestamp, not_after: Timestamp, now: Timestamp, jitter: f64) -> Due {
     let Ok(life) = Duration::try_from(not_after.duration_since(issued_at)) else { return Due::Now };
     let jitter = if jitter.is_nan() { 0.5 } else { jitter.clamp(0.0, 1.0) };
-    // 0.45 … 0.55 of the life: never negative, never beyond it.
+    // Renew after 45% to 55% of the lifetime.
     let after_start = life.mul_f64(0.5 * (1.0 + SPREAD * (2.0 * jitter - 1.0)));
     let passed = now.duration_since(issued_at);
     match Duration::try_from(passed) {

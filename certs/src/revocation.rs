@@ -31,12 +31,12 @@ pub enum Revoked {
     Identity { identity: String, issued_at: Timestamp, until: Timestamp },
 }
 
-/// What is denied.
+/// The entries of the deny list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Denied {
     /// Serial numbers, lower-case hex.
     pub serials: BTreeSet<String>,
-    /// For an [`Identity::path`]: every certificate issued at or before this time.
+    /// For each [`Identity::path`], the time up to which the certificates issued to that identity are denied.
     pub identities: BTreeMap<String, Timestamp>,
     /// Denies hubs with a lower id regardless of issue time, since hubs can issue their own certificates.
     pub hubs_below: u64,
@@ -54,7 +54,7 @@ impl Denied {
     /// Checks one certificate.
     ///
     /// # Errors
-    /// Why it is denied.
+    /// The reason why the certificate is revoked.
     pub fn check(&self, leaf: &Verified) -> Result<(), Revoked> {
         if self.serials.contains(&leaf.serial) {
             return Err(Revoked::Serial { serial: leaf.serial.clone(), identity: leaf.identity.path() });
@@ -67,7 +67,8 @@ impl Denied {
         {
             return Err(Revoked::Replaced { id });
         }
-        // A hub issues its own certificates, so the date of one proves nothing; and hub ids are never reused.
+        // A hub issues its own certificates, so their issue time proves nothing. Hub ids are never reused, so all
+        // certificates of a denied hub are rejected.
         let is_hub = matches!(leaf.identity, Identity::Hub { .. });
         // Denying a cluster also denies its nodes and pods.
         let whole = leaf.identity.cluster().map(|cluster| Identity::Cluster { name: cluster.to_owned() }.path());
@@ -124,7 +125,7 @@ impl DenyList {
     /// Checks one certificate.
     ///
     /// # Errors
-    /// Why it is denied.
+    /// The reason why the certificate is revoked.
     pub fn check(&self, leaf: &Verified) -> Result<(), Revoked> {
         self.0.load().check(leaf)
     }

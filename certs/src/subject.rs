@@ -1,8 +1,8 @@
-//! A leaf's subject with several organizations.
+//! Writes a leaf's subject with several organizations.
 //!
 //! The certificate library keeps one value per attribute type, but a user has one `O` per group. So the library builds
-//! the certificate, and this module replaces the subject in the signed part and has it signed again.
-//! Only the subject's bytes change; every other field is carried over as it stands.
+//! the certificate, and this module replaces the subject in the signed part and signs the result again. Only the
+//! subject's bytes change; all other fields are copied unchanged.
 
 use rcgen::SigningKey;
 use yasna::models::ObjectIdentifier;
@@ -16,7 +16,7 @@ const COMMON_NAME: &[u64] = &[2, 5, 4, 3];
 const ORGANIZATION: &[u64] = &[2, 5, 4, 10];
 /// Fields before the subject in a version 3 TBSCertificate: version, serial, algorithm, issuer, validity.
 const FIELDS_BEFORE_SUBJECT: usize = 5;
-/// Fields after it: public key and extensions.
+/// The fields after the subject: public key and extensions.
 const FIELDS_AFTER_SUBJECT: usize = 2;
 
 /// Returns the certificate with the identity's common name and groups as its subject, signed by `signer`.

@@ -1,4 +1,4 @@
-//! What the tests of this crate share: a trust domain with its authority, and leaves made by it.
+//! Test fixtures of this crate: a trust domain with its CA, and leaves issued by that CA.
 
 use std::time::Duration;
 
@@ -48,7 +48,7 @@ pub(crate) struct Site {
 impl Site {
     pub(crate) fn new() -> Self {
         let now = Timestamp::now();
-        // A year back, so that leaves of the past can be issued.
+        // The CA is valid from a year ago, so that tests can issue leaves dated in the past.
         let year_ago = now.checked_sub(365 * DAY).unwrap();
         Self { authority: Authority::generate(trust_domain(), year_ago).unwrap(), now }
     }

@@ -51,7 +51,7 @@ pub enum Error {
     Versions(#[source] rustls::Error),
 }
 
-/// Why a chain was refused at first contact; the source inside the TLS error.
+/// The chain presented at first contact has no CA with the expected pin. This is the source of the TLS error.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 #[error("no certificate authority in the presented chain has the pinned key {pin}; was the token issued by this hub?")]
 pub struct PinMismatch {
@@ -59,8 +59,8 @@ pub struct PinMismatch {
     pub pin: SpkiPin,
 }
 
-/// For a server: presents the bundle's chain, asks for a client certificate of its roots, and lets clients without one
-/// in. Speaks HTTP/2 and HTTP/1.1.
+/// The configuration for a server that speaks HTTP/2 and HTTP/1.1. It presents the bundle's chain and asks for a client
+/// certificate issued by the bundle's roots, but also admits clients without a certificate.
 ///
 /// # Errors
 /// Credentials or roots that rustls cannot use.
@@ -235,8 +235,9 @@ macro_rules! signatures_of_provider {
     };
 }
 
-/// Verifies an expired certificate of an agent or a node as of its last valid second. Issuer, purpose and possession of
-/// the key are checked as for any other. The grace period is checked per request, where a refusal can give its reason.
+/// Verifies an expired certificate of an agent or a node as if it were the last second of its validity. Issuer, purpose
+/// and possession of the key are checked as usual. The grace period is checked later for each request, where a refusal
+/// can state its reason.
 #[derive(Debug)]
 struct AllowExpired {
     strict: Arc<dyn ClientCertVerifier>,
@@ -274,7 +275,7 @@ impl ClientCertVerifier for AllowExpired {
     signatures_of_provider!();
 }
 
-/// Trusts the authority in the presented chain whose key has the pin.
+/// A verifier that trusts only the CA in the presented chain whose key matches the pin.
 #[derive(Debug)]
 struct PinnedAuthority {
     pin: SpkiPin,
@@ -282,7 +283,8 @@ struct PinnedAuthority {
 }
 
 impl PinnedAuthority {
-    /// The pinned authority, if it is presented and valid at `now`. The chain's other certificates prove nothing.
+    /// Finds the pinned CA in `chain`, and checks that it is valid at `now`. The chain's other certificates are not
+    /// trusted.
     fn authority(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Result<CertificateDer<'static>, rustls::Error> {
         let refused = || CertificateError::Other(OtherError(Arc::new(PinMismatch { pin: self.pin })));
         let authority = self.pin.find_in(chain).ok_or_else(refused)?;

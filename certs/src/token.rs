@@ -70,7 +70,7 @@ impl JoinToken {
     pub fn mint(random: &[u8; MINT_BYTES], pin: SpkiPin) -> Self {
         let (id, secret) = random.split_at(ID_BYTES);
         Self {
-            // The letter makes the id a valid object name (DNS-1035).
+            // The leading letter makes the id a valid object name (DNS-1035).
             id: format!("t{}", hex::encode(id)),
             secret: SecretBox::init_with_mut(|kept: &mut [u8; SECRET_BYTES]| kept.copy_from_slice(secret)),
             pin,
@@ -158,9 +158,9 @@ impl fmt::Display for Purpose {
 /// The first use of a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Use {
-    /// [`crate::Csr::key_hash`] of the key that used it.
+    /// The [`crate::Csr::key_hash`] of the key that used the token.
     pub key_hash: String,
-    /// When.
+    /// When the token was first used.
     pub at: Timestamp,
 }
 
@@ -180,9 +180,10 @@ pub struct TokenRecord {
 /// The action to take for a valid token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// First use: record it, then issue.
+    /// This is the token's first use: record the use, then issue a certificate.
     Consume,
-    /// The same key again within [`REISSUE_WINDOW`]: the reply was lost; issue again and record nothing.
+    /// The same key has used the token again within [`REISSUE_WINDOW`], presumably because the reply was lost. Issue
+    /// another certificate and record nothing.
     Reissue,
 }
 

@@ -39,7 +39,7 @@ impl UserSecret {
     pub fn mint(random: &[u8; USER_SECRET_BYTES]) -> Self {
         let (id, secret) = random.split_at(ID_BYTES);
         Self {
-            // The letter makes the id a valid object name.
+            // The leading letter makes the id a valid object name.
             id: format!("u{}", hex::encode(id)),
             secret: SecretBox::init_with_mut(|kept: &mut [u8; SECRET_BYTES]| kept.copy_from_slice(secret)),
         }

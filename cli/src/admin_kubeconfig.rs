@@ -1,7 +1,7 @@
 //! Writes the administrator's kubeconfig from a hub's data directory, and renews it while that hub runs.
 //!
-//! Invariants: a hub renews only files that were written from its directory and belong to the directory's owner; it never
-//! renews one that the fleet refuses, which would undo a revocation.
+//! Invariants: a hub renews only files that were written from its data directory and belong to that directory's owner;
+//! it never renews a kubeconfig that the fleet refuses, because that would undo a revocation.
 
 use std::convert::Infallible;
 use std::os::unix::fs::MetadataExt as _;
@@ -17,11 +17,12 @@ use jiff::{SignedDuration, Timestamp};
 
 /// The file in a hub's data directory that lists the kubeconfigs to renew, one path a line.
 const LIST: &str = "kubeconfigs";
-/// How much of the year must be left: more than the month in which commands warn.
+/// A certificate, which lasts a year, is renewed when less than this is left. That is well before the last month, in
+/// which commands warn.
 const MIN_LEFT: SignedDuration = SignedDuration::from_hours(180 * 24);
 /// The interval between two checks.
 const INTERVAL: Duration = Duration::from_secs(6 * 3600);
-/// The delay of the first check, in which the hub starts to listen.
+/// The delay before the first check, which gives the hub time to start listening.
 const FIRST_DELAY: Duration = Duration::from_secs(2);
 
 /// Writes a kubeconfig for the hub at `url` to `file`, and lists it for renewal.
@@ -35,7 +36,7 @@ pub(crate) fn write(data_dir: &Path, url: &str, file: &Path) -> Result<()> {
 
 fn listed(data_dir: &Path) -> Vec<PathBuf> {
     let list = std::fs::read_to_string(data_dir.join(LIST)).unwrap_or_default();
-    // A file that cannot be looked at stays listed.
+    // Drop files that no longer exist. A file stays listed if its existence cannot be checked.
     list.lines().map(PathBuf::from).filter(|file| file.try_exists().unwrap_or(true)).collect()
 }
 
@@ -58,11 +59,12 @@ fn check_owner(data_dir: &Path, file: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The text of `file`, if it is the administrator's kubeconfig and half of its time is over.
+/// The text of `file`, if it is the administrator's kubeconfig and is due for renewal.
 fn due(file: &Path) -> Result<Option<String>> {
     let text = std::fs::read_to_string(file)?;
     let certificate = kubeconfig::certificate(&text).filter(|certificate| certificate.user == "admin");
-    Ok(certificate.filter(|it| it.not_after.duration_since(Timestamp::now()) < MIN_LEFT).map(|_| text))
+    let is_due = certificate.is_some_and(|it| it.not_after.duration_since(Timestamp::now()) < MIN_LEFT);
+    Ok(is_due.then_some(text))
 }
 
 fn replace(data_dir: &Path, file: &Path, old: &str) -> Result<()> {
@@ -89,7 +91,7 @@ async fn renew(data_dir: &Path, file: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Renews the listed kubeconfigs, and `also`, for as long as the hub runs.
+/// Keeps renewing the listed kubeconfigs, and the file `also`, for as long as the hub runs.
 pub(crate) async fn keep_renewed(data_dir: &Path, also: Option<PathBuf>) -> Infallible {
     tokio::time::sleep(FIRST_DELAY).await;
     loop {

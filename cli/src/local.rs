@@ -20,12 +20,14 @@ use fluvial_certs::TrustDomain;
 use fluvial_hub::data_dir::DataDirectory;
 use fluvial_hub::run::Failure;
 use fluvial_hub::run::{self, Hub, HubConfig, InitOptions, JoinOptions, RunningHub};
+use fluvial_member_agent::machine::engines;
 use fluvial_member_agent::metrics::endpoint::Config as MetricsConfig;
-use fluvial_member_agent::{Agent, AgentConfig, JoinConfig, RunningAgent, UplinkState, engines, own_files};
+use fluvial_member_agent::state::own_files;
+use fluvial_member_agent::{Agent, AgentConfig, JoinConfig, RunningAgent, TransferContext, UplinkState};
 use fluvial_model::kinds::{Cluster, ClusterState};
-use fluvial_model::lending::LOCAL_ANNOTATION;
 use fluvial_model::names::NameRule;
 use fluvial_model::resource::Resource as _;
+use fluvial_model::tenancy::lending::LOCAL_ANNOTATION;
 use kube::Client;
 use secrecy::SecretString;
 use serde_json::{Value, json};
@@ -42,7 +44,7 @@ const HUBS_READY: Duration = Duration::from_secs(60);
 const MEMBER_READY: Duration = Duration::from_secs(30);
 /// How long hubs that have joined may take to become voters.
 const VOTERS_READY: Duration = Duration::from_secs(60);
-/// More hubs would only make each write slower.
+/// The maximum number of hubs. More would only make each write slower.
 const MAX_HUBS: usize = 7;
 /// The default listen address of the first hub.
 pub(crate) const DEFAULT_LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7461);
@@ -73,6 +75,8 @@ pub(crate) struct Federation {
     engines: engines::Config,
     client: Client,
     metrics: BTreeMap<String, MetricsConfig>,
+    /// The transfer state, which all members share because they may write to the same targets.
+    transfer: TransferContext,
 }
 
 impl Federation {
@@ -160,6 +164,7 @@ impl Federation {
                 engines: engines::Config::default(),
                 client,
                 metrics: BTreeMap::new(),
+                transfer: TransferContext::default(),
             }),
             Err(error) => {
                 stop(hubs).await;
@@ -239,10 +244,14 @@ impl Federation {
             node_name: Some(name.to_owned()),
             // Members in one process need to be reachable only by each other.
             listen: Some(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))),
-            reads: Some(fluvial_member_agent::reads::Config { listen: (Ipv4Addr::LOCALHOST, 0).into(), url: None }),
+            reads: Some(fluvial_member_agent::files::reads::Config {
+                listen: (Ipv4Addr::LOCALHOST, 0).into(),
+                url: None,
+            }),
             mounts_end: true,
             engines: self.engines.clone(),
             metrics: self.metrics.get(name).cloned(),
+            transfer: self.transfer.clone(),
             ..AgentConfig::default()
         };
         let agent = Agent::start(config).await.with_context(|| format!("starting member \"{name}\""))?;
@@ -283,7 +292,8 @@ impl Federation {
         objects::until(&self.client, "", name, MEMBER_READY, "registration of the member with the hub", ready).await
     }
 
-    /// Records that the member has the administrator's own cloud identity, so that they need no grants.
+    /// Marks the member as running with the administrator's own cloud identity, so that the administrator needs no
+    /// IdentityGrant.
     async fn mark_local(&self, name: &str) -> Result<()> {
         let patch = json!({ "metadata": { "annotations": { LOCAL_ANNOTATION: "true" } } });
         let path = objects::path(&Cluster::INFO, "", Some(name));
@@ -296,7 +306,7 @@ impl Federation {
         Ok(())
     }
 
-    /// The API, as administrator.
+    /// An API client with the administrator's rights.
     pub(crate) fn client(&self) -> &Client {
         &self.client
     }
@@ -354,7 +364,8 @@ fn member_names(data_dir: &Path) -> Vec<String> {
     names
 }
 
-/// Consecutive ports in the order of the names, so that a restart without `--members` keeps them.
+/// Gives each member a metrics port. The ports are consecutive in alphabetical order, so that they stay the same after
+/// a restart without `--members`.
 fn metrics_ports(first: &MetricsConfig, names: &[String]) -> Result<BTreeMap<String, MetricsConfig>> {
     let mut configs: BTreeMap<_, _> = names.iter().map(|name| (name.clone(), first.clone())).collect();
     let ports = first.listen.port()..=u16::MAX;
@@ -403,7 +414,7 @@ async fn ready(hubs: &[RunningHub]) -> Result<()> {
     Ok(())
 }
 
-/// Waits until every hub has a vote: only then does the fleet survive the loss of one.
+/// Waits until every hub has a vote, because only then does the fleet survive the loss of a hub.
 async fn voters(hubs: &[RunningHub]) -> Result<()> {
     const POLL_INTERVAL: Duration = Duration::from_millis(20);
     let Some(first) = hubs.first() else { return Ok(()) };

@@ -1,9 +1,9 @@
 //! The `fluvial` binary: parses arguments and prints errors as one line. Exit code 1 is a failure, 2 a usage error.
 //!
-//! It has the commands that link the hub, and `schedule`. Those for agents are in `fluvial-cli-member`, and all
-//! others in `fluvial-client`; a change to the hub recompiles neither.
+//! This crate has the commands that link the hub, and `schedule`. The commands for agents are in `fluvial-cli-member`,
+//! and all others in `fluvial-client`, so a change to the hub recompiles neither crate.
 //!
-//! Deliberately absent: decisions and I/O of their own; every command calls the hub's crate or its API.
+//! Deliberately absent: decisions and I/O in the commands themselves; every command calls the hub's crate or its API.
 
 mod admin_kubeconfig;
 mod catalog_options;
@@ -77,7 +77,7 @@ impl Command {
     }
 }
 
-/// The whole command line.
+/// Builds the definition of the whole command line, with the generic verbs and the help layout.
 fn command() -> clap::Command {
     help::arrange(fluvial_client::args::accept_namespaces(nouns::add_verbs(Arguments::command())))
 }
@@ -112,8 +112,8 @@ fn main() -> ExitCode {
         .unwrap_or_else(|error| help::with_tips(error, &command(), &words).exit());
     let arguments = parse(&matches).unwrap_or_else(|error| error.exit());
     fluvial_mount::limit_malloc_arenas();
-    // The client library logs errors that it also returns, and a failure should print one line. Late heartbeats are not
-    // actionable.
+    // The default filter silences the client library, which logs errors that it also returns, because a failure should
+    // print only one line. It also hides openraft's warnings of late heartbeats, on which nobody can act.
     let default = if matches!(arguments.command, Command::Demo(_)) {
         QUIET_DEMO
     } else {

@@ -5,7 +5,7 @@
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-/// Name, version and licence of each package, a line for each; made by the build.
+/// The name, version and licence of each linked package, one package on each line. The build script generates the file.
 const PACKAGES: &str = include_str!(concat!(env!("OUT_DIR"), "/packages"));
 const DOCUMENT: &str = "SPDXRef-DOCUMENT";
 const NO_ASSERTION: &str = "NOASSERTION";

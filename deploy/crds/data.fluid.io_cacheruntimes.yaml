@@ -49,7 +49,7 @@ spec:
                         type: string
                       imagePullPolicy:
                         type: string
-                    description: An image.
+                    description: A container image.
                   options:
                     type: object
                     additionalProperties:
@@ -232,7 +232,7 @@ spec:
                         type: string
                       imagePullPolicy:
                         type: string
-                    description: An image.
+                    description: A container image.
                   options:
                     type: object
                     additionalProperties:
@@ -426,7 +426,7 @@ spec:
                                   x-kubernetes-int-or-string: true
                                   pattern: ^[+-]?([0-9]+\.?[0-9]*|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9.]+)?$
                                 medium:
-                                  description: '`Memory`, or the machine''s disk.'
+                                  description: '`Memory`, or empty for the machine''s disk.'
                                   type: string
                               required:
                               - quota
@@ -473,7 +473,7 @@ spec:
                         type: string
                       imagePullPolicy:
                         type: string
-                    description: An image.
+                    description: A container image.
                   options:
                     type: object
                     additionalProperties:
@@ -662,7 +662,7 @@ spec:
                                   x-kubernetes-int-or-string: true
                                   pattern: ^[+-]?([0-9]+\.?[0-9]*|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9.]+)?$
                                 medium:
-                                  description: '`Memory`, or the machine''s disk.'
+                                  description: '`Memory`, or empty for the machine''s disk.'
                                   type: string
                               required:
                               - quota

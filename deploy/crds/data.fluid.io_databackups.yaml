@@ -40,30 +40,39 @@ spec:
               version:
                 type: string
                 description: |-
-                  The number, tag or root of the version to back up. By default it is what the sources have, or the version that the
-                  dataset is rolled back to.
+                  The number, tag or root of the version to back up. By default, the backup takes the sources' current contents,
+                  or the version that the dataset is rolled back to.
               repository:
                 type: string
-                description: The BackupRepository.
+                description: The name of the BackupRepository to write to.
               check:
                 type: boolean
                 description: Check the repository's structure after the backup.
               dryRun:
                 type: boolean
-                description: 'Only plan: reports the executor and the amount of data. The operation ends Complete.'
+                description: |-
+                  Only plan: the status says what would be done, and the operation ends Complete. A flow runs each step as a dry
+                  run.
               pause:
                 type: boolean
-                description: Pauses the operation. Progress is kept, and it resumes when this is unset.
+                description: |-
+                  Pauses the operation until this is unset, and keeps its progress. A flow starts no more steps. The pods of a
+                  process cannot be suspended: they are stopped, and start over.
               cancel:
                 type: boolean
-                description: Cancels the operation; no snapshot is written.
+                description: |-
+                  Stops the operation, and a flow's running steps. An unfinished new copy or restore is removed, and a backup
+                  writes no snapshot. A mirror stays, and so does data that was already loaded.
               priority:
                 type: integer
                 format: int32
-                description: Queued operations with a higher priority start first. Defaults to 0.
+                description: |-
+                  Queued operations with a higher priority start first. Defaults to 0, or for a flow's step to the flow's
+                  priority.
               ttlSecondsAfterFinished:
                 type: integer
                 format: int64
+                description: The operation is deleted this many seconds after it has finished.
               policy:
                 type: string
                 enum:
@@ -139,11 +148,11 @@ spec:
                           description: 'For `CloudEvent`: the SourceHook that receives it, in the same namespace.'
                           type: string
                         type:
-                          description: 'With `CloudEvent`: its type; any if not given.'
+                          description: 'For `CloudEvent`: the event''s type. Any type matches if unset.'
                           type: string
                       required:
                       - event
-                    description: 'With `policy: OnEvent`: it runs whenever any of these happens.'
+                    description: 'With `policy: OnEvent`: the operation runs whenever any of these events happens.'
                   concurrencyPolicy:
                     description: What to do when a run is due while the previous one is active. Defaults to `Forbid`.
                     type: string
@@ -252,7 +261,7 @@ spec:
                       requires:
                         type: array
                         items:
-                          description: A label of nodes.
+                          description: A node label.
                           type: object
                           properties:
                             name:
@@ -264,7 +273,9 @@ spec:
                 - kind
                 - name
                 description: The operation that must be complete before this one begins.
-            description: Fluid's fields, plus `repository`, `check`, `dryRun`, `pause`, `cancel`, `priority`, `policy`, `schedule`, `trigger`.
+            description: |-
+              Fluid's fields, plus `repository`, `check`, `dryRun`, `pause`, `cancel`, `priority`, `policy`, `schedule`,
+              `trigger`.
           status:
             type: object
             properties:
@@ -286,15 +297,15 @@ spec:
                   since:
                     type: string
                     format: date-time
-                    description: When it last got further.
-                description: What holds it up, until it gets further.
+                    description: The time since which the operation has been blocked.
+                description: The problem that blocks the operation. It is cleared when the operation makes progress again.
                 x-kubernetes-preserve-unknown-fields: true
               observedGeneration:
                 type: integer
                 format: int64
               executor:
                 type: string
-                description: The cluster whose agent does it.
+                description: The cluster whose agent runs the operation.
               progress:
                 type: object
                 properties:
@@ -323,7 +334,7 @@ spec:
                     type: integer
                     format: int64
                     maximum: 4294967295
-                    description: How many machines carry out a running copy, if there are several.
+                    description: How many machines take part in a running copy, if there is more than one.
                 description: The progress of an operation, in files, bytes and seconds.
                 x-kubernetes-preserve-unknown-fields: true
               startedTime:
@@ -334,7 +345,7 @@ spec:
                 format: date-time
               duration:
                 type: string
-                description: '`Unfinished`, or how long it took, as Fluid''s clients read it.'
+                description: How long the operation took, or `Unfinished`, in the format that Fluid's clients read.
               conditions:
                 type: array
                 items:
@@ -364,11 +375,11 @@ spec:
                   failed:
                     type: integer
                     format: int64
-                    description: Files that could not be read or written, or are damaged.
+                    description: The number of files that could not be read or written, or are damaged.
                   leftOut:
                     type: integer
                     format: int64
-                    description: Entries that a dataset cannot hold, or that vanished.
+                    description: The number of entries that a dataset cannot hold, or that vanished from the source.
                   reasons:
                     type: object
                     additionalProperties:
@@ -379,11 +390,11 @@ spec:
                     type: array
                     items:
                       type: string
-                    description: The first few files that failed; if none did, the first that were left out.
+                    description: The first few files that failed or, if none failed, the first few that were left out.
                   rowsRoot:
                     type: string
-                    description: The blocks that hold all rows.
-                description: The files that it left out or could not copy; `fluvial op report` lists them.
+                    description: The root hash of the blocks that hold the full report.
+                description: The files that the operation left out or could not copy; `fluvial op report` lists them.
                 x-kubernetes-preserve-unknown-fields: true
               scan:
                 type: object
@@ -397,8 +408,10 @@ spec:
                     format: date-time
                   remark:
                     type: string
-                    description: 'For the result of an operation that reads a copy: which version that is, and of when.'
-                description: The scan of the dataset's sources that it has asked for.
+                    description: |-
+                      For an operation that reads a copy: a remark for its result that names the copy's version and that version's
+                      time.
+                description: The scan of the dataset's sources that the operation has requested.
                 x-kubernetes-preserve-unknown-fields: true
               lastScheduleTime:
                 type: string
@@ -519,23 +532,25 @@ spec:
                     type: array
                     items:
                       type: string
-                    description: The state observed at that time, for each event rule.
+                    description: For each event rule, the state that was last observed.
                 description: The scheduling state of a recurring operation. The other fields then describe its latest run.
                 x-kubernetes-preserve-unknown-fields: true
               datasetUids:
                 type: object
-                description: The uids of the datasets that it was made for, by name. It does not work on a later dataset of the same name.
+                description: |-
+                  The uids of the datasets that the operation was created for, by name. It never works on a later dataset of the
+                  same name.
                 additionalProperties:
                   type: string
               version:
                 type: integer
                 format: int64
-                description: The number of the version that `spec.version` or a rollback has chosen.
+                description: The number of the version that is backed up, if `spec.version` or a rollback selects one.
               reasons:
                 type: array
                 items:
                   type: string
-                description: Why this agent, and why not others.
+                description: Why this agent was chosen, and why the others were not.
               snapshot:
                 type: object
                 properties:
@@ -546,7 +561,7 @@ spec:
                     format: date-time
                   dataset:
                     type: string
-                    description: '`NAMESPACE/NAME` of the dataset; empty if it was written by other programs.'
+                    description: The snapshot's dataset as `NAMESPACE/NAME`; empty if another program wrote the snapshot.
                   root:
                     type: string
                     description: The manifest root of the dataset's version.
@@ -559,7 +574,7 @@ spec:
                   addedBytes:
                     type: integer
                     format: int64
-                    description: Bytes that it added to the repository.
+                    description: The bytes that the snapshot added to the repository.
                   host:
                     type: string
                   paths:
@@ -575,7 +590,7 @@ spec:
               forgotten:
                 type: integer
                 format: int64
-                description: Snapshots that retention removed afterwards.
+                description: The number of snapshots that the retention removed after the backup.
               checkProblems:
                 type: array
                 items:

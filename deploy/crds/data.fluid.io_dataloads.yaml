@@ -59,7 +59,7 @@ spec:
                   type: object
                   properties:
                     path:
-                      description: 'From the root of the dataset: `/` is all of it.'
+                      description: A path from the root of the dataset; `/` means the whole dataset.
                       type: string
                     replicas:
                       description: 'Stored but unused: a cluster''s cache holds one copy.'
@@ -70,7 +70,7 @@ spec:
                 description: What to load; everything if empty.
               cluster:
                 type: string
-                description: The cluster to load in; every one that holds the dataset if none is named.
+                description: The cluster to load the data in. By default, every cluster that holds the dataset.
               tier:
                 description: The tier that data is loaded into.
                 type: string
@@ -79,27 +79,36 @@ spec:
                 - page-cache
               dryRun:
                 type: boolean
-                description: Say what would be loaded where, and load nothing.
+                description: |-
+                  Only plan: the status says what would be done, and the operation ends Complete. A flow runs each step as a dry
+                  run.
               pause:
                 type: boolean
-                description: Pauses the operation. Progress is kept, and it resumes when this is unset.
+                description: |-
+                  Pauses the operation until this is unset, and keeps its progress. A flow starts no more steps. The pods of a
+                  process cannot be suspended: they are stopped, and start over.
               cancel:
                 type: boolean
-                description: Set to stop the operation; what is loaded by then stays.
+                description: |-
+                  Stops the operation, and a flow's running steps. An unfinished new copy or restore is removed, and a backup
+                  writes no snapshot. A mirror stays, and so does data that was already loaded.
               priority:
                 type: integer
                 format: int32
-                description: Queued operations with a higher priority start first. Defaults to 0.
+                description: |-
+                  Queued operations with a higher priority start first. Defaults to 0, or for a flow's step to the flow's
+                  priority.
               ttlSecondsAfterFinished:
                 type: integer
                 format: int64
+                description: The operation is deleted this many seconds after it has finished.
               policy:
                 type: string
                 enum:
                 - Once
                 - Cron
                 - OnEvent
-                description: When an operation runs.
+                description: 'When to run: `Once`, on a schedule (`Cron`), or on events (`OnEvent`).'
                 default: Once
               schedule:
                 type: string
@@ -169,11 +178,11 @@ spec:
                           description: 'For `CloudEvent`: the SourceHook that receives it, in the same namespace.'
                           type: string
                         type:
-                          description: 'With `CloudEvent`: its type; any if not given.'
+                          description: 'For `CloudEvent`: the event''s type. Any type matches if unset.'
                           type: string
                       required:
                       - event
-                    description: 'With `policy: OnEvent`: it runs whenever any of these happens.'
+                    description: 'With `policy: OnEvent`: the operation runs whenever any of these events happens.'
                   concurrencyPolicy:
                     description: What to do when a run is due while the previous one is active. Defaults to `Forbid`.
                     type: string
@@ -261,7 +270,7 @@ spec:
                       requires:
                         type: array
                         items:
-                          description: A label of nodes.
+                          description: A node label.
                           type: object
                           properties:
                             name:
@@ -743,15 +752,15 @@ spec:
                   since:
                     type: string
                     format: date-time
-                    description: When it last got further.
-                description: What holds it up, until it gets further.
+                    description: The time since which the operation has been blocked.
+                description: The problem that blocks the operation. It is cleared when the operation makes progress again.
                 x-kubernetes-preserve-unknown-fields: true
               observedGeneration:
                 type: integer
                 format: int64
               executor:
                 type: string
-                description: The cluster whose agent does it.
+                description: The cluster whose agent runs the operation.
               progress:
                 type: object
                 properties:
@@ -780,7 +789,7 @@ spec:
                     type: integer
                     format: int64
                     maximum: 4294967295
-                    description: How many machines carry out a running copy, if there are several.
+                    description: How many machines take part in a running copy, if there is more than one.
                 description: The progress of an operation, in files, bytes and seconds.
                 x-kubernetes-preserve-unknown-fields: true
               startedTime:
@@ -791,7 +800,7 @@ spec:
                 format: date-time
               duration:
                 type: string
-                description: '`Unfinished`, or how long it took, as Fluid''s clients read it.'
+                description: How long the operation took, or `Unfinished`, in the format that Fluid's clients read.
               conditions:
                 type: array
                 items:
@@ -821,11 +830,11 @@ spec:
                   failed:
                     type: integer
                     format: int64
-                    description: Files that could not be read or written, or are damaged.
+                    description: The number of files that could not be read or written, or are damaged.
                   leftOut:
                     type: integer
                     format: int64
-                    description: Entries that a dataset cannot hold, or that vanished.
+                    description: The number of entries that a dataset cannot hold, or that vanished from the source.
                   reasons:
                     type: object
                     additionalProperties:
@@ -836,11 +845,11 @@ spec:
                     type: array
                     items:
                       type: string
-                    description: The first few files that failed; if none did, the first that were left out.
+                    description: The first few files that failed or, if none failed, the first few that were left out.
                   rowsRoot:
                     type: string
-                    description: The blocks that hold all rows.
-                description: The files that it left out or could not copy; `fluvial op report` lists them.
+                    description: The root hash of the blocks that hold the full report.
+                description: The files that the operation left out or could not copy; `fluvial op report` lists them.
                 x-kubernetes-preserve-unknown-fields: true
               scan:
                 type: object
@@ -854,8 +863,10 @@ spec:
                     format: date-time
                   remark:
                     type: string
-                    description: 'For the result of an operation that reads a copy: which version that is, and of when.'
-                description: The scan of the dataset's sources that it has asked for.
+                    description: |-
+                      For an operation that reads a copy: a remark for its result that names the copy's version and that version's
+                      time.
+                description: The scan of the dataset's sources that the operation has requested.
                 x-kubernetes-preserve-unknown-fields: true
               lastScheduleTime:
                 type: string
@@ -976,12 +987,14 @@ spec:
                     type: array
                     items:
                       type: string
-                    description: The state observed at that time, for each event rule.
+                    description: For each event rule, the state that was last observed.
                 description: The scheduling state of a recurring operation. The other fields then describe its latest run.
                 x-kubernetes-preserve-unknown-fields: true
               datasetUids:
                 type: object
-                description: The uids of the datasets that it was made for, by name. It does not work on a later dataset of the same name.
+                description: |-
+                  The uids of the datasets that the operation was created for, by name. It never works on a later dataset of the
+                  same name.
                 additionalProperties:
                   type: string
               clusters:
@@ -1025,7 +1038,7 @@ spec:
                           description: What limits the rate of a running copy.
                           type: string
                         nodes:
-                          description: How many machines carry out a running copy, if there are several.
+                          description: How many machines take part in a running copy, if there is more than one.
                           type: integer
                           format: int64
                           maximum: 4294967295
@@ -1038,11 +1051,11 @@ spec:
               version:
                 type: integer
                 format: int64
-                description: The number of the version that `spec.version` named at first.
+                description: The number of the version that `spec.version` named when the load first resolved it.
               awaitedChanges:
                 type: integer
                 format: int64
-                description: The dataset's `sourceChanges` that the load waits to be scanned before it begins.
+                description: A value of the dataset's `sourceChanges`. The load begins once a scan has covered the changes up to that value.
               infos:
                 type: object
                 additionalProperties:

@@ -57,8 +57,9 @@ spec:
                       path:
                         type: string
                         description: |-
-                          The directory of a mirror in the Storage; `/` is the Storage itself. By default that of the dataset's mirror there,
-                          or else the dataset's name, with `NAMESPACE.` before it outside the namespace `default`.
+                          The directory of a mirror in the Storage; `/` is the Storage itself. The default is the directory of the
+                          dataset's existing mirror there. For a new mirror it is `NAMESPACE.NAME`, or just `NAME` in the namespace
+                          `default`.
                     description: A Storage by name.
                   storages:
                     type: array
@@ -70,8 +71,9 @@ spec:
                           type: string
                         path:
                           description: |-
-                            The directory of a mirror in the Storage; `/` is the Storage itself. By default that of the dataset's mirror there,
-                            or else the dataset's name, with `NAMESPACE.` before it outside the namespace `default`.
+                            The directory of a mirror in the Storage; `/` is the Storage itself. The default is the directory of the
+                            dataset's existing mirror there. For a new mirror it is `NAMESPACE.NAME`, or just `NAME` in the namespace
+                            `default`.
                           type: string
                     description: Several targets, in place of `storage`.
                   externalStorage:
@@ -105,7 +107,7 @@ spec:
                                     key:
                                       type: string
                                     namespace:
-                                      description: Only where the referring object has no namespace of its own; `default` if empty.
+                                      description: The Secret's namespace; `default` if empty. It applies only if the referring object has no namespace of its own.
                                       type: string
                                     cluster:
                                       description: The cluster whose API server stores the Secret; only its agent reads it. If empty, the hub stores it.
@@ -117,13 +119,15 @@ spec:
                         description: Options from Secrets of the operation's namespace.
                       cloud:
                         type: string
-                        description: The cloud that it is in, for Links and their prices. By default that of a Storage around it, or of its address.
+                        description: |-
+                          The cloud that the location is in, for Links and their prices. By default it is taken from a Storage that
+                          contains the location, or from the address.
                       region:
                         type: string
-                        description: Its region in that cloud.
+                        description: The location's region in that cloud.
                     description: |-
-                      An external location that is not a Storage. As a target it must not exist yet, and does not become a home of the
-                      dataset.
+                      An external location that is not a Storage. As a target it must not exist yet, and it is not recorded as a copy of
+                      the dataset.
                     required:
                     - uri
                 description: 'The source or target: a dataset, a Storage or an external location.'
@@ -150,8 +154,9 @@ spec:
                       path:
                         type: string
                         description: |-
-                          The directory of a mirror in the Storage; `/` is the Storage itself. By default that of the dataset's mirror there,
-                          or else the dataset's name, with `NAMESPACE.` before it outside the namespace `default`.
+                          The directory of a mirror in the Storage; `/` is the Storage itself. The default is the directory of the
+                          dataset's existing mirror there. For a new mirror it is `NAMESPACE.NAME`, or just `NAME` in the namespace
+                          `default`.
                     description: A Storage by name.
                   storages:
                     type: array
@@ -163,8 +168,9 @@ spec:
                           type: string
                         path:
                           description: |-
-                            The directory of a mirror in the Storage; `/` is the Storage itself. By default that of the dataset's mirror there,
-                            or else the dataset's name, with `NAMESPACE.` before it outside the namespace `default`.
+                            The directory of a mirror in the Storage; `/` is the Storage itself. The default is the directory of the
+                            dataset's existing mirror there. For a new mirror it is `NAMESPACE.NAME`, or just `NAME` in the namespace
+                            `default`.
                           type: string
                     description: Several targets, in place of `storage`.
                   externalStorage:
@@ -198,7 +204,7 @@ spec:
                                     key:
                                       type: string
                                     namespace:
-                                      description: Only where the referring object has no namespace of its own; `default` if empty.
+                                      description: The Secret's namespace; `default` if empty. It applies only if the referring object has no namespace of its own.
                                       type: string
                                     cluster:
                                       description: The cluster whose API server stores the Secret; only its agent reads it. If empty, the hub stores it.
@@ -210,13 +216,15 @@ spec:
                         description: Options from Secrets of the operation's namespace.
                       cloud:
                         type: string
-                        description: The cloud that it is in, for Links and their prices. By default that of a Storage around it, or of its address.
+                        description: |-
+                          The cloud that the location is in, for Links and their prices. By default it is taken from a Storage that
+                          contains the location, or from the address.
                       region:
                         type: string
-                        description: Its region in that cloud.
+                        description: The location's region in that cloud.
                     description: |-
-                      An external location that is not a Storage. As a target it must not exist yet, and does not become a home of the
-                      dataset.
+                      An external location that is not a Storage. As a target it must not exist yet, and it is not recorded as a copy of
+                      the dataset.
                     required:
                     - uri
                 description: 'The source or target: a dataset, a Storage or an external location.'
@@ -232,8 +240,8 @@ spec:
               version:
                 type: string
                 description: |-
-                  The number, tag, root or time of the version to copy. By default it is what the sources have, or the version that the
-                  dataset is rolled back to.
+                  The number, tag, root or time of the version to copy. By default, the operation copies the sources' current
+                  contents, or the version that the dataset is rolled back to.
               verify:
                 description: How the bytes at the target are compared with those that were read at the source.
                 type: string
@@ -249,13 +257,15 @@ spec:
                 format: int64
                 minimum: 0
                 description: |-
-                  How many files may have left the source; by default half. With more, a sync stops, and a migration keeps the
-                  previous copy.
+                  How many files may have been removed at the source; by default half. If more were removed, a sync stops, and a
+                  migration keeps the previous copy.
               maxReplace:
                 type: integer
                 format: int64
                 minimum: 0
-                description: 'With mode `sync`: how many of the mirror''s files the version of the last scan may replace or remove; by default any number.'
+                description: |-
+                  With mode `sync`: how many of the mirror's files may be replaced or removed to reach the version of the last
+                  scan. By default there is no limit.
               allowEmpty:
                 type: boolean
                 description: 'With mode `sync` or `cutover`: a source without files may empty the mirror.'
@@ -267,13 +277,19 @@ spec:
                 description: 'With mode `sync` or `cutover`: stop rather than replace or take over a file that Fluvial did not write.'
               deleteBefore:
                 type: boolean
-                description: 'With mode `sync` or `cutover`: remove the files that have left the source before copying, to make room.'
+                description: |-
+                  With mode `sync` or `cutover`: to make room, first remove the files that were removed at the source, and then
+                  copy.
               deleteForeign:
                 type: boolean
-                description: 'With mode `sync` or `cutover`: remove the files that Fluvial did not write from the copy''s tables and marked directories.'
+                description: |-
+                  With mode `sync` or `cutover`: remove the files that Fluvial did not write from the copy's tables and marked
+                  directories.
               serverSide:
                 type: boolean
-                description: 'With mode `sync` or `cutover`: have the store copy the objects that its own checksums can prove. They get no digests.'
+                description: |-
+                  With mode `sync` or `cutover`: let the store copy the objects that its own checksums can verify. Such objects
+                  get no digests.
               follow:
                 type: object
                 properties:
@@ -282,10 +298,11 @@ spec:
                     format: int64
                     minimum: 0
                     description: |-
-                      The pause between full passes. By default five times as long as the last one took, at least 10 s, and doubling
-                      up to 10 min while they find nothing. A rescan ends it early. Notifications and watched folders cause passes in between.
+                      The pause between full passes. By default it is five times the duration of the last pass and at least 10 s, and
+                      it doubles up to 10 min while passes find no changes. A rescan ends the pause early. Notifications and watched
+                      folders cause additional passes in between.
                     maximum: 4294967295
-                description: With mode `sync`.
+                description: 'With mode `sync`: keep running, and copy changes as they happen.'
               repair:
                 type: boolean
                 description: 'With mode `verify`: write damaged files again, from another copy or the source.'
@@ -295,8 +312,9 @@ spec:
               sourceLost:
                 type: boolean
                 description: |-
-                  With mode `cutover`: the source is gone, so a copy is verified and becomes the source as it is. Without `to.storage`, that is
-                  the copy with the latest version. With `version`, the copy goes back to that one first, even if the source still answers.
+                  With mode `cutover`: the source is gone, so verify a copy and make it the source without syncing. Without
+                  `to.storage`, the copy with the latest version is used. With `version`, the copy first goes back to that
+                  version, even if the source still answers.
               deadlineSeconds:
                 type: integer
                 format: int64
@@ -306,78 +324,68 @@ spec:
               allowLeftOut:
                 type: boolean
                 description: |-
-                  With mode `cutover`: switch although the source has entries that the dataset cannot hold, or tables that cannot be relocated.
-                  With `sourceLost`: switch without the files that are lost in the copy.
+                  With mode `cutover`: switch although the source has entries that the dataset cannot hold, or tables that cannot
+                  be relocated. With `sourceLost`: switch without the files that are lost in the copy.
               relocateTables:
                 type: boolean
-                description: 'With mode `cutover`: write metadata that makes Iceberg tables read and write their new place.'
+                description: 'With mode `cutover`: write new metadata for Iceberg tables, so that they use their new location.'
               restoreArchived:
                 type: string
                 enum:
                 - bulk
                 - standard
                 - expedited
-                description: Have the source restore its archived objects at this speed, wait for them, and copy them.
+                description: Ask the source's store to restore archived objects at this speed, wait for them, and copy them.
               storageClass:
                 type: string
-                description: The storage class of the objects that it writes, in place of the target's option `storage_class`.
+                description: The storage class of the written objects. It overrides the target's option `storage_class`.
               oldSource:
                 type: boolean
-                description: 'With mode `verify`: compare the sources that a cutover has left with what it copied, in place of checking copies.'
+                description: |-
+                  With mode `verify`: instead of checking copies, compare the sources from before a cutover with the files that
+                  were cut over.
               readSource:
                 type: boolean
                 description: |-
-                  With mode `cutover`, or `oldSource`: read every file of the source, even if its size, time and ETag are unchanged.
-                  A cutover then reads the mirror too, and compares the objects' metadata and tags.
+                  With mode `cutover`, or `oldSource`: read every file of the source, even if its size, time and ETag are
+                  unchanged. A cutover then reads the mirror too, and compares the objects' metadata and tags.
               takeOver:
                 type: boolean
                 description: |-
-                  With modes `sync` and `verify`: make the copy this dataset's, though it is claimed by another fleet, was a deleted
-                  dataset's source, or has changed since the hub's snapshot.
+                  With mode `sync` or `verify`: make this dataset the copy's owner, even if another fleet claims the copy, it was
+                  a deleted dataset's source, or it has changed since the hub's snapshot.
               dryRun:
                 type: boolean
-                description: 'Plan only: the route and the bytes go to `status.plan`, and the operation ends Complete.'
+                description: |-
+                  Only plan: the status says what would be done, and the operation ends Complete. A flow runs each step as a dry
+                  run.
               pause:
                 type: boolean
-                description: Pauses the operation. Progress is kept, and it resumes when this is unset.
+                description: |-
+                  Pauses the operation until this is unset, and keeps its progress. A flow starts no more steps. The pods of a
+                  process cannot be suspended: they are stopped, and start over.
               cancel:
                 type: boolean
-                description: Set to stop the operation; an unfinished new copy is removed, a mirror stays.
-              parallelism:
-                type: integer
-                format: int64
-                minimum: 0
-                description: Parallel streams; automatic if not given. The API server of a cluster fills in Fluid's 1, which counts pods there.
-                default: 1
-                maximum: 4294967295
+                description: |-
+                  Stops the operation, and a flow's running steps. An unfinished new copy or restore is removed, and a backup
+                  writes no snapshot. A mirror stays, and so does data that was already loaded.
               priority:
                 type: integer
                 format: int32
-                description: Queued operations with a higher priority start first. Defaults to 0.
+                description: |-
+                  Queued operations with a higher priority start first. Defaults to 0, or for a flow's step to the flow's
+                  priority.
               ttlSecondsAfterFinished:
                 type: integer
                 format: int64
-              block:
-                type: boolean
-              image:
-                type: string
-              imageTag:
-                type: string
-              imagePullPolicy:
-                type: string
-              runtimeType:
-                type: string
-              options:
-                type: object
-                additionalProperties:
-                  type: string
+                description: The operation is deleted this many seconds after it has finished.
               policy:
                 type: string
                 enum:
                 - Once
                 - Cron
                 - OnEvent
-                description: When an operation runs.
+                description: 'When to run: `Once`, on a schedule (`Cron`), or on events (`OnEvent`).'
                 default: Once
               schedule:
                 type: string
@@ -447,11 +455,11 @@ spec:
                           description: 'For `CloudEvent`: the SourceHook that receives it, in the same namespace.'
                           type: string
                         type:
-                          description: 'With `CloudEvent`: its type; any if not given.'
+                          description: 'For `CloudEvent`: the event''s type. Any type matches if unset.'
                           type: string
                       required:
                       - event
-                    description: 'With `policy: OnEvent`: it runs whenever any of these happens.'
+                    description: 'With `policy: OnEvent`: the operation runs whenever any of these events happens.'
                   concurrencyPolicy:
                     description: What to do when a run is due while the previous one is active. Defaults to `Forbid`.
                     type: string
@@ -477,6 +485,29 @@ spec:
                     description: The number of finished runs to keep. Defaults to 10.
                     maximum: 4294967295
                 description: Settings for the `Cron` and `OnEvent` policies.
+              parallelism:
+                type: integer
+                format: int64
+                minimum: 0
+                description: |-
+                  The number of parallel streams; automatic by default. A cluster's API server fills in Fluid's default of 1,
+                  which means one pod there.
+                default: 1
+                maximum: 4294967295
+              block:
+                type: boolean
+              image:
+                type: string
+              imageTag:
+                type: string
+              imagePullPolicy:
+                type: string
+              runtimeType:
+                type: string
+              options:
+                type: object
+                additionalProperties:
+                  type: string
               runAfter:
                 type: object
                 properties:
@@ -539,7 +570,7 @@ spec:
                       requires:
                         type: array
                         items:
-                          description: A label of nodes.
+                          description: A node label.
                           type: object
                           properties:
                             name:
@@ -1000,10 +1031,10 @@ spec:
                       x-kubernetes-int-or-string: true
                       pattern: ^[+-]?([0-9]+\.?[0-9]*|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9.]+)?$
             description: |-
-              Fluid's fields, plus `to.storage`, `to.storages`, `to.externalStorage.options`, `mode`, `verify`, `maxCost`, `dryRun`, `pause`,
-              `cancel`, `priority`, `trigger`, `maxDelete`, `follow`, `repair`, `undo`, `deadlineSeconds`,
-              `allowEmpty`, `allowStale`, `keepForeign`, `deleteBefore`, `allowLeftOut`, `oldSource`, `readSource`, `sourceLost`, `maxReplace`,
-              `deleteForeign`, `relocateTables`, `restoreArchived`, `storageClass`, `serverSide`.
+              Fluid's fields, plus `to.storage`, `to.storages`, `to.externalStorage.options`, `mode`, `verify`, `maxCost`,
+              `dryRun`, `pause`, `cancel`, `priority`, `trigger`, `maxDelete`, `follow`, `repair`, `undo`, `deadlineSeconds`,
+              `allowEmpty`, `allowStale`, `keepForeign`, `deleteBefore`, `allowLeftOut`, `oldSource`, `readSource`, `sourceLost`,
+              `maxReplace`, `deleteForeign`, `relocateTables`, `restoreArchived`, `storageClass`, `serverSide`.
             required:
             - from
             - to
@@ -1028,15 +1059,15 @@ spec:
                   since:
                     type: string
                     format: date-time
-                    description: When it last got further.
-                description: What holds it up, until it gets further.
+                    description: The time since which the operation has been blocked.
+                description: The problem that blocks the operation. It is cleared when the operation makes progress again.
                 x-kubernetes-preserve-unknown-fields: true
               observedGeneration:
                 type: integer
                 format: int64
               executor:
                 type: string
-                description: The cluster whose agent does it.
+                description: The cluster whose agent runs the operation.
               progress:
                 type: object
                 properties:
@@ -1065,7 +1096,7 @@ spec:
                     type: integer
                     format: int64
                     maximum: 4294967295
-                    description: How many machines carry out a running copy, if there are several.
+                    description: How many machines take part in a running copy, if there is more than one.
                 description: The progress of an operation, in files, bytes and seconds.
                 x-kubernetes-preserve-unknown-fields: true
               startedTime:
@@ -1076,7 +1107,7 @@ spec:
                 format: date-time
               duration:
                 type: string
-                description: '`Unfinished`, or how long it took, as Fluid''s clients read it.'
+                description: How long the operation took, or `Unfinished`, in the format that Fluid's clients read.
               conditions:
                 type: array
                 items:
@@ -1106,11 +1137,11 @@ spec:
                   failed:
                     type: integer
                     format: int64
-                    description: Files that could not be read or written, or are damaged.
+                    description: The number of files that could not be read or written, or are damaged.
                   leftOut:
                     type: integer
                     format: int64
-                    description: Entries that a dataset cannot hold, or that vanished.
+                    description: The number of entries that a dataset cannot hold, or that vanished from the source.
                   reasons:
                     type: object
                     additionalProperties:
@@ -1121,11 +1152,11 @@ spec:
                     type: array
                     items:
                       type: string
-                    description: The first few files that failed; if none did, the first that were left out.
+                    description: The first few files that failed or, if none failed, the first few that were left out.
                   rowsRoot:
                     type: string
-                    description: The blocks that hold all rows.
-                description: The files that it left out or could not copy; `fluvial op report` lists them.
+                    description: The root hash of the blocks that hold the full report.
+                description: The files that the operation left out or could not copy; `fluvial op report` lists them.
                 x-kubernetes-preserve-unknown-fields: true
               scan:
                 type: object
@@ -1139,8 +1170,10 @@ spec:
                     format: date-time
                   remark:
                     type: string
-                    description: 'For the result of an operation that reads a copy: which version that is, and of when.'
-                description: The scan of the dataset's sources that it has asked for.
+                    description: |-
+                      For an operation that reads a copy: a remark for its result that names the copy's version and that version's
+                      time.
+                description: The scan of the dataset's sources that the operation has requested.
                 x-kubernetes-preserve-unknown-fields: true
               lastScheduleTime:
                 type: string
@@ -1261,33 +1294,36 @@ spec:
                     type: array
                     items:
                       type: string
-                    description: The state observed at that time, for each event rule.
+                    description: For each event rule, the state that was last observed.
                 description: The scheduling state of a recurring operation. The other fields then describe its latest run.
                 x-kubernetes-preserve-unknown-fields: true
               datasetUids:
                 type: object
-                description: The uids of the datasets that it was made for, by name. It does not work on a later dataset of the same name.
+                description: |-
+                  The uids of the datasets that the operation was created for, by name. It never works on a later dataset of the
+                  same name.
                 additionalProperties:
                   type: string
               version:
                 type: integer
                 format: int64
-                description: The number of the version that `spec.version` or a rollback has chosen.
+                description: The number of the version that is copied, if `spec.version` or a rollback selects one.
               plan:
                 type: object
                 properties:
                   route:
                     type: string
                     description: |-
-                      `pull` (the target's agent reads the source), `server-side` (source and target are one
-                      store with the same keys, which copies by itself), `push` (the source's agent writes the target), `local`, or `relay`
-                      (the target's agent reads through the source's). With several targets it is `fan-out`, and this is the sum of their plans.
+                      `pull` (the target's agent reads the source), `server-side` (source and target are in one store with the same
+                      keys, and the store copies by itself), `push` (the source's agent writes the target), `local`, or `relay` (the
+                      target's agent reads through the source's agent). With several targets, the route is `fan-out` and this plan is
+                      the sum of their plans.
                   executor:
                     type: string
                     description: The cluster whose agent moves the bytes.
                   through:
                     type: string
-                    description: 'With `relay`: the cluster through whose agent they are read.'
+                    description: 'With `relay`: the cluster through whose agent the bytes are read.'
                   fromUri:
                     type: string
                   fromCluster:
@@ -1314,7 +1350,7 @@ spec:
                     type: array
                     items:
                       type: string
-                    description: What has to be declared for the cost to be known.
+                    description: 'If the cost is unknown: the information that is missing, such as a price.'
                   legs:
                     type: array
                     items:
@@ -1322,10 +1358,10 @@ spec:
                       type: object
                       properties:
                         kind:
-                          description: Which part of the way a leg is.
+                          description: Which part of the route a leg is.
                           type: string
                         from:
-                          description: A place. Whatever is not known of it is empty.
+                          description: The cluster, cloud and region of a store or an agent. Unknown fields are empty.
                           type: object
                           properties:
                             cluster:
@@ -1335,11 +1371,13 @@ spec:
                             region:
                               type: string
                             assumed:
-                              description: Nothing says where the store is. The cluster that lists it stands in for caps and windows, but not for prices.
+                              description: |-
+                                The store's location is unknown, so it is assumed to be in the cluster that lists it. That assumption applies to
+                                bandwidth limits and time windows, but not to prices.
                               type: boolean
                           x-kubernetes-preserve-unknown-fields: true
                         to:
-                          description: A place. Whatever is not known of it is empty.
+                          description: The cluster, cloud and region of a store or an agent. Unknown fields are empty.
                           type: object
                           properties:
                             cluster:
@@ -1349,7 +1387,9 @@ spec:
                             region:
                               type: string
                             assumed:
-                              description: Nothing says where the store is. The cluster that lists it stands in for caps and windows, but not for prices.
+                              description: |-
+                                The store's location is unknown, so it is assumed to be in the cluster that lists it. That assumption applies to
+                                bandwidth limits and time windows, but not to prices.
                               type: boolean
                           x-kubernetes-preserve-unknown-fields: true
                         bytes:
@@ -1359,7 +1399,7 @@ spec:
                           description: The Link whose price applies.
                           type: string
                         pricePerGB:
-                          description: Absent if it is unknown, as is the cost.
+                          description: The price per GB. It is absent if unknown, and then so is `cost`.
                           type: number
                           format: double
                         cost:
@@ -1378,11 +1418,11 @@ spec:
                           type: integer
                           format: int64
                         writes:
-                          description: Copies and listings included.
+                          description: The number of write requests, including copies and listings.
                           type: integer
                           format: int64
                         cost:
-                          description: Absent if no Storage has prices for them.
+                          description: The cost of the requests. Absent if no Storage has prices for them.
                           type: number
                           format: double
                       x-kubernetes-preserve-unknown-fields: true
@@ -1392,7 +1432,7 @@ spec:
                       listings:
                         type: integer
                         format: int64
-                        description: How often each end is listed.
+                        description: How often each source and each target is listed.
                       requests:
                         type: array
                         items:
@@ -1405,19 +1445,19 @@ spec:
                               type: integer
                               format: int64
                             writes:
-                              description: Copies and listings included.
+                              description: The number of write requests, including copies and listings.
                               type: integer
                               format: int64
                             cost:
-                              description: Absent if no Storage has prices for them.
+                              description: The cost of the requests. Absent if no Storage has prices for them.
                               type: number
                               format: double
                           x-kubernetes-preserve-unknown-fields: true
                       queueRequests:
                         type: integer
                         format: int64
-                        description: To the SQS queues of the sources.
-                    description: What a follower asks of the stores in 30 days without a change.
+                        description: The number of requests to the sources' SQS queues.
+                    description: The requests that a follower sends to the stores in 30 days without any change.
                     x-kubernetes-preserve-unknown-fields: true
                   archived:
                     type: object
@@ -1431,22 +1471,24 @@ spec:
                       cost:
                         type: number
                         format: double
-                        description: Of restoring them; absent if it is unknown. With `restoreArchived` it is part of the plan's cost.
+                        description: The cost of restoring the objects; absent if unknown. With `restoreArchived`, it is included in the plan's cost.
                     description: The objects that the source must restore before they can be copied.
                     x-kubernetes-preserve-unknown-fields: true
                   staysBehind:
                     type: array
                     items:
                       type: string
-                    description: 'In a dry run from a whole bucket: what it has that is not copied.'
+                    description: 'In a dry run from a whole bucket: what the bucket has that is not copied, such as old object versions.'
                   serverSide:
                     type: string
-                    description: 'For a sync: how many bytes the store copies by itself and how many go through the agent, or that `serverSide` would apply.'
+                    description: |-
+                      For a sync: a note on how many bytes the store copies by itself and how many go through the agent, or on what
+                      `serverSide` would save.
                   reasons:
                     type: array
                     items:
                       type: string
-                    description: Why this route, and why not the others.
+                    description: Why this route was chosen, and why the others were not.
                 description: The chosen route and the reasons for it.
                 x-kubernetes-preserve-unknown-fields: true
               root:
@@ -1464,14 +1506,16 @@ spec:
                   renamed:
                     type: integer
                     format: int64
-                    description: Moved inside the target, without a transfer.
+                    description: The files that were moved inside the target, without a transfer.
                   removed:
                     type: integer
                     format: int64
                   compared:
                     type: integer
                     format: int64
-                    description: 'In a plan: at the target with the right size, and yet to be compared. In a result: found equal, and not written.'
+                    description: |-
+                      In a plan: the files that the target has with the right size, and that must still be compared. In a result: the
+                      files that were found equal, and so were not written.
                   unchanged:
                     type: integer
                     format: int64
@@ -1482,35 +1526,39 @@ spec:
                   serverSide:
                     type: integer
                     format: int64
-                    description: How many of those bytes the store copies by itself, with `serverSide`.
+                    description: The part of `bytes` that the store copies by itself, with `serverSide`.
                   comparedBytes:
                     type: integer
                     format: int64
-                    description: 'In a plan: the bytes that comparing reads from the source at most.'
+                    description: 'In a plan: the most bytes that comparing files reads from the source.'
                   previousFiles:
                     type: integer
                     format: int64
-                    description: The files of the dataset that the target had before.
+                    description: The number of the dataset's files that the target had before the pass.
                   heldBack:
                     type: integer
                     format: int64
-                    description: Files that have left the source and stay at the target, because others could not be copied.
+                    description: The files that were removed at the source but stay at the target, because other files could not be copied.
                   replacedForeign:
                     type: integer
                     format: int64
-                    description: Of the changed files, those that replace one that Fluvial did not write.
+                    description: The changed files that replace a file which Fluvial did not write.
                   takenOver:
                     type: integer
                     format: int64
-                    description: Of the compared files, those that Fluvial did not write. In a plan they may yet turn out to differ.
+                    description: The compared files that Fluvial did not write. In a plan, they may still turn out to differ from the source.
                   vacuumed:
                     type: integer
                     format: int64
-                    description: Of the removed files, those that the commits of their tables no longer need. Counted only if there are too many removals.
+                    description: |-
+                      The removed files that belonged to a table whose commits no longer need them. They are counted only if there are
+                      too many removals.
                   doubtful:
                     type: integer
                     format: int64
-                    description: Files that have left a table at the source and stay at the target, because they are too many and may still be needed.
+                    description: |-
+                      The files that were removed from a table at the source but stay at the target, because there are too many of
+                      them and they may still be needed.
                   foreignInTables:
                     type: integer
                     format: int64
@@ -1518,12 +1566,12 @@ spec:
                   removedForeign:
                     type: integer
                     format: int64
-                    description: Such files that are removed.
+                    description: The files inside tables and marked directories that Fluvial did not write, and that the pass removes.
                   stoppedTables:
                     type: integer
                     format: int64
                     description: The tables to which nothing is written, because they have a commit that Fluvial did not write.
-                description: What the last pass did, or what a dry run found to do.
+                description: The changes that the last pass made, or that a dry run would make.
                 x-kubernetes-preserve-unknown-fields: true
               follow:
                 type: object
@@ -1531,15 +1579,17 @@ spec:
                   syncedTime:
                     type: string
                     format: date-time
-                    description: 'When the last complete pass began: the mirror has every change from before.'
+                    description: When the last complete pass began. The mirror has every change that was made before that time.
                   lagSeconds:
                     type: integer
                     format: int64
-                    description: The seconds since then, or since the operation was created, to within 10 s or a tenth. Watches and polls bound it.
+                    description: |-
+                      How far the mirror may be behind: the seconds since `syncedTime`, or else since the operation was created,
+                      accurate to 10 s or 10%. While watches or polls report no change, the lag does not grow.
                   passes:
                     type: integer
                     format: int64
-                    description: The passes that have ended, and how many of the last ones have failed.
+                    description: The number of passes that have ended. `failures` counts how many of the latest passes have failed in a row.
                   failures:
                     type: integer
                     format: int64
@@ -1550,24 +1600,26 @@ spec:
                   seenChanges:
                     type: integer
                     format: int64
-                    description: The dataset's `listedChanges` when that pass became due, and when the last complete one began.
+                    description: |-
+                      The dataset's `listedChanges` when the last pass became due. `copiedChanges` is its value when the last complete
+                      pass began.
                   copiedChanges:
                     type: integer
                     format: int64
                   fullPassTime:
                     type: string
                     format: date-time
-                    description: Until then, a pass lists only what notifications have named.
+                    description: When the next full pass is due. Until then, passes list only the paths that notifications have named.
                   removals:
                     type: array
                     items:
-                      description: The files that a follower has recently removed from one mirror, less those that it has added since.
+                      description: The number of files that a follower has recently removed from one mirror, minus the files that it has added since.
                       type: object
                       properties:
                         storage:
                           type: string
                         hours:
-                          description: By the hour, oldest first.
+                          description: The removals per hour, oldest first.
                           type: array
                           items:
                             description: The removals of the hour that began at `time`.
@@ -1581,34 +1633,34 @@ spec:
                                 format: int64
                             x-kubernetes-preserve-unknown-fields: true
                         stopped:
-                          description: The limit has stopped the follower, so they count however old they become.
+                          description: The limit on deletions has stopped the follower, so these removals keep counting however old they become.
                           type: boolean
                       x-kubernetes-preserve-unknown-fields: true
-                    description: For each target that has recently lost files.
+                    description: The recent removals, for each target that has any.
                   watch:
                     type: string
-                    description: Whether the folders among the sources are watched, or why not.
+                    description: Whether the source folders are watched for changes, and if not, why.
                   watchCursor:
                     type: string
-                    description: How far the reports of that watch have been read.
+                    description: How far the reports of the folder watch have been read.
                   changedPrefixes:
                     type: array
                     items:
                       type: string
-                    description: What it has reported for the next pass.
+                    description: The path prefixes that the folder watch has reported as changed, for the next pass.
                   passPrefixes:
                     type: array
                     items:
                       type: string
-                    description: What it has reported for the pass that is due or running.
+                    description: The path prefixes that the folder watch has reported as changed, for the pass that is due or running.
                   restedTime:
                     type: string
                     format: date-time
-                    description: Until then, its reports cause no full pass.
+                    description: Until this time, reports of the folder watch do not start a full pass.
                   quietTime:
                     type: string
                     format: date-time
-                    description: Full passes have found nothing since then.
+                    description: The time since which full passes have found no changes.
                   wasNotified:
                     type: boolean
                     description: Reported changes were copied since the last full pass.
@@ -1618,7 +1670,9 @@ spec:
                       afterPass:
                         type: integer
                         format: int64
-                        description: The pass after which they began, how long it took, and how long nothing had changed by then.
+                        description: |-
+                          The number of the pass after which the polls began. `passSeconds` is the duration of that pass, and
+                          `quietSeconds` is how long nothing had changed by then.
                       passSeconds:
                         type: integer
                         format: int64
@@ -1627,35 +1681,41 @@ spec:
                         format: int64
                       fingerprint:
                         type: string
-                        description: Their hash when the last pass became due.
+                        description: The hash of the polls' listings when the last pass became due.
                       replacePasses:
                         type: boolean
-                        description: A full pass has found the ends equal, and the hash is still the same.
-                    description: The listings that agents make by themselves for a quiet follower. They report only when their hash changes.
+                        description: |-
+                          Whether the polls replace passes, because a full pass found source and mirror equal and the hash has not changed
+                          since.
+                    description: |-
+                      The periodic listings that agents make on their own while a follower's source does not change. An agent reports only
+                      when the hash of its listing changes.
                     x-kubernetes-preserve-unknown-fields: true
                   lagBoundSeconds:
                     type: integer
                     format: int64
-                    description: The lag for as long as a watch or polls report no change.
+                    description: The lag that applies for as long as a watch or polls report no change.
                   lagTime:
                     type: string
                     format: date-time
-                    description: What the lag counts from since they have ceased to, if that is after `syncedTime`.
+                    description: |-
+                      After watches or polls have stopped bounding the lag: the time from which the lag is counted, if it is later
+                      than `syncedTime`.
                 description: How far behind its source a followed mirror is.
                 x-kubernetes-preserve-unknown-fields: true
               targets:
                 type: array
                 items:
-                  description: One of several targets.
+                  description: The status of one target of a migration with several targets.
                   type: object
                   properties:
                     storage:
                       type: string
                     operation:
-                      description: The DataMigrate that copies to it, once that has been created.
+                      description: The name of the DataMigrate that copies to this target, once it has been created.
                       type: string
                     after:
-                      description: The target whose copy it waits for and reads, because that costs less.
+                      description: Another target whose copy this target waits for and then reads, because that costs less.
                       type: string
                     phase:
                       description: The phase of an operation.
@@ -1665,7 +1725,7 @@ spec:
                     message:
                       type: string
                     maxCost:
-                      description: Its share of `spec.maxCost`.
+                      description: This target's share of `spec.maxCost`.
                       type: number
                       format: double
                     plan:
@@ -1674,15 +1734,16 @@ spec:
                       properties:
                         route:
                           description: |-
-                            `pull` (the target's agent reads the source), `server-side` (source and target are one
-                            store with the same keys, which copies by itself), `push` (the source's agent writes the target), `local`, or `relay`
-                            (the target's agent reads through the source's). With several targets it is `fan-out`, and this is the sum of their plans.
+                            `pull` (the target's agent reads the source), `server-side` (source and target are in one store with the same
+                            keys, and the store copies by itself), `push` (the source's agent writes the target), `local`, or `relay` (the
+                            target's agent reads through the source's agent). With several targets, the route is `fan-out` and this plan is
+                            the sum of their plans.
                           type: string
                         executor:
                           description: The cluster whose agent moves the bytes.
                           type: string
                         through:
-                          description: 'With `relay`: the cluster through whose agent they are read.'
+                          description: 'With `relay`: the cluster through whose agent the bytes are read.'
                           type: string
                         fromUri:
                           type: string
@@ -1707,7 +1768,7 @@ spec:
                           type: number
                           format: double
                         unpriced:
-                          description: What has to be declared for the cost to be known.
+                          description: 'If the cost is unknown: the information that is missing, such as a price.'
                           type: array
                           items:
                             type: string
@@ -1718,10 +1779,10 @@ spec:
                             type: object
                             properties:
                               kind:
-                                description: Which part of the way a leg is.
+                                description: Which part of the route a leg is.
                                 type: string
                               from:
-                                description: A place. Whatever is not known of it is empty.
+                                description: The cluster, cloud and region of a store or an agent. Unknown fields are empty.
                                 type: object
                                 properties:
                                   cluster:
@@ -1731,11 +1792,13 @@ spec:
                                   region:
                                     type: string
                                   assumed:
-                                    description: Nothing says where the store is. The cluster that lists it stands in for caps and windows, but not for prices.
+                                    description: |-
+                                      The store's location is unknown, so it is assumed to be in the cluster that lists it. That assumption applies to
+                                      bandwidth limits and time windows, but not to prices.
                                     type: boolean
                                 x-kubernetes-preserve-unknown-fields: true
                               to:
-                                description: A place. Whatever is not known of it is empty.
+                                description: The cluster, cloud and region of a store or an agent. Unknown fields are empty.
                                 type: object
                                 properties:
                                   cluster:
@@ -1745,7 +1808,9 @@ spec:
                                   region:
                                     type: string
                                   assumed:
-                                    description: Nothing says where the store is. The cluster that lists it stands in for caps and windows, but not for prices.
+                                    description: |-
+                                      The store's location is unknown, so it is assumed to be in the cluster that lists it. That assumption applies to
+                                      bandwidth limits and time windows, but not to prices.
                                     type: boolean
                                 x-kubernetes-preserve-unknown-fields: true
                               bytes:
@@ -1755,7 +1820,7 @@ spec:
                                 description: The Link whose price applies.
                                 type: string
                               pricePerGB:
-                                description: Absent if it is unknown, as is the cost.
+                                description: The price per GB. It is absent if unknown, and then so is `cost`.
                                 type: number
                                 format: double
                               cost:
@@ -1774,20 +1839,20 @@ spec:
                                 type: integer
                                 format: int64
                               writes:
-                                description: Copies and listings included.
+                                description: The number of write requests, including copies and listings.
                                 type: integer
                                 format: int64
                               cost:
-                                description: Absent if no Storage has prices for them.
+                                description: The cost of the requests. Absent if no Storage has prices for them.
                                 type: number
                                 format: double
                             x-kubernetes-preserve-unknown-fields: true
                         idleMonth:
-                          description: What a follower asks of the stores in 30 days without a change.
+                          description: The requests that a follower sends to the stores in 30 days without any change.
                           type: object
                           properties:
                             listings:
-                              description: How often each end is listed.
+                              description: How often each source and each target is listed.
                               type: integer
                               format: int64
                             requests:
@@ -1802,16 +1867,16 @@ spec:
                                     type: integer
                                     format: int64
                                   writes:
-                                    description: Copies and listings included.
+                                    description: The number of write requests, including copies and listings.
                                     type: integer
                                     format: int64
                                   cost:
-                                    description: Absent if no Storage has prices for them.
+                                    description: The cost of the requests. Absent if no Storage has prices for them.
                                     type: number
                                     format: double
                                 x-kubernetes-preserve-unknown-fields: true
                             queueRequests:
-                              description: To the SQS queues of the sources.
+                              description: The number of requests to the sources' SQS queues.
                               type: integer
                               format: int64
                           x-kubernetes-preserve-unknown-fields: true
@@ -1826,26 +1891,30 @@ spec:
                               type: integer
                               format: int64
                             cost:
-                              description: Of restoring them; absent if it is unknown. With `restoreArchived` it is part of the plan's cost.
+                              description: The cost of restoring the objects; absent if unknown. With `restoreArchived`, it is included in the plan's cost.
                               type: number
                               format: double
                           x-kubernetes-preserve-unknown-fields: true
                         staysBehind:
-                          description: 'In a dry run from a whole bucket: what it has that is not copied.'
+                          description: 'In a dry run from a whole bucket: what the bucket has that is not copied, such as old object versions.'
                           type: array
                           items:
                             type: string
                         serverSide:
-                          description: 'For a sync: how many bytes the store copies by itself and how many go through the agent, or that `serverSide` would apply.'
+                          description: |-
+                            For a sync: a note on how many bytes the store copies by itself and how many go through the agent, or on what
+                            `serverSide` would save.
                           type: string
                         reasons:
-                          description: Why this route, and why not the others.
+                          description: Why this route was chosen, and why the others were not.
                           type: array
                           items:
                             type: string
                       x-kubernetes-preserve-unknown-fields: true
                     changes:
-                      description: 'How a copy differs from its source, in files and links: what a pass would do, or has done.'
+                      description: |-
+                        How a copy differs from its source, counted in files and links. In a plan, this is what a pass would do. In a
+                        result, it is what the pass did.
                       type: object
                       properties:
                         added:
@@ -1855,14 +1924,16 @@ spec:
                           type: integer
                           format: int64
                         renamed:
-                          description: Moved inside the target, without a transfer.
+                          description: The files that were moved inside the target, without a transfer.
                           type: integer
                           format: int64
                         removed:
                           type: integer
                           format: int64
                         compared:
-                          description: 'In a plan: at the target with the right size, and yet to be compared. In a result: found equal, and not written.'
+                          description: |-
+                            In a plan: the files that the target has with the right size, and that must still be compared. In a result: the
+                            files that were found equal, and so were not written.
                           type: integer
                           format: int64
                         unchanged:
@@ -1873,35 +1944,39 @@ spec:
                           type: integer
                           format: int64
                         serverSide:
-                          description: How many of those bytes the store copies by itself, with `serverSide`.
+                          description: The part of `bytes` that the store copies by itself, with `serverSide`.
                           type: integer
                           format: int64
                         comparedBytes:
-                          description: 'In a plan: the bytes that comparing reads from the source at most.'
+                          description: 'In a plan: the most bytes that comparing files reads from the source.'
                           type: integer
                           format: int64
                         previousFiles:
-                          description: The files of the dataset that the target had before.
+                          description: The number of the dataset's files that the target had before the pass.
                           type: integer
                           format: int64
                         heldBack:
-                          description: Files that have left the source and stay at the target, because others could not be copied.
+                          description: The files that were removed at the source but stay at the target, because other files could not be copied.
                           type: integer
                           format: int64
                         replacedForeign:
-                          description: Of the changed files, those that replace one that Fluvial did not write.
+                          description: The changed files that replace a file which Fluvial did not write.
                           type: integer
                           format: int64
                         takenOver:
-                          description: Of the compared files, those that Fluvial did not write. In a plan they may yet turn out to differ.
+                          description: The compared files that Fluvial did not write. In a plan, they may still turn out to differ from the source.
                           type: integer
                           format: int64
                         vacuumed:
-                          description: Of the removed files, those that the commits of their tables no longer need. Counted only if there are too many removals.
+                          description: |-
+                            The removed files that belonged to a table whose commits no longer need them. They are counted only if there are
+                            too many removals.
                           type: integer
                           format: int64
                         doubtful:
-                          description: Files that have left a table at the source and stay at the target, because they are too many and may still be needed.
+                          description: |-
+                            The files that were removed from a table at the source but stay at the target, because there are too many of
+                            them and they may still be needed.
                           type: integer
                           format: int64
                         foreignInTables:
@@ -1909,7 +1984,7 @@ spec:
                           type: integer
                           format: int64
                         removedForeign:
-                          description: Such files that are removed.
+                          description: The files inside tables and marked directories that Fluvial did not write, and that the pass removes.
                           type: integer
                           format: int64
                         stoppedTables:
@@ -1943,16 +2018,16 @@ spec:
                           description: What limits the rate of a running copy.
                           type: string
                         nodes:
-                          description: How many machines carry out a running copy, if there are several.
+                          description: How many machines take part in a running copy, if there is more than one.
                           type: integer
                           format: int64
                           maximum: 4294967295
                       x-kubernetes-preserve-unknown-fields: true
                     root:
-                      description: The manifest root of its copy.
+                      description: The manifest root of this target's copy.
                       type: string
                   x-kubernetes-preserve-unknown-fields: true
-                description: 'With `to.storages`: each of them.'
+                description: 'With `to.storages`: the status of each target.'
               copies:
                 type: array
                 items:
@@ -1966,27 +2041,27 @@ spec:
                     result:
                       type: string
                     repaired:
-                      description: The files that were written again.
+                      description: The number of files that were repaired.
                       type: integer
                       format: int64
                     repairedFrom:
-                      description: The sources that a repair was tried from.
+                      description: The sources from which a repair was attempted.
                       type: array
                       items:
                         type: string
                     message:
-                      description: Why it could not be checked, or repaired.
+                      description: Why the copy could not be checked or repaired.
                       type: string
                     report:
-                      description: The counts of a report, and where its rows are.
+                      description: 'The summary of a file report: its counts, a few examples, and where the full list is stored.'
                       type: object
                       properties:
                         failed:
-                          description: Files that could not be read or written, or are damaged.
+                          description: The number of files that could not be read or written, or are damaged.
                           type: integer
                           format: int64
                         leftOut:
-                          description: Entries that a dataset cannot hold, or that vanished.
+                          description: The number of entries that a dataset cannot hold, or that vanished from the source.
                           type: integer
                           format: int64
                         reasons:
@@ -1996,12 +2071,12 @@ spec:
                             type: integer
                             format: int64
                         examples:
-                          description: The first few files that failed; if none did, the first that were left out.
+                          description: The first few files that failed or, if none failed, the first few that were left out.
                           type: array
                           items:
                             type: string
                         rowsRoot:
-                          description: The blocks that hold all rows.
+                          description: The root hash of the blocks that hold the full report.
                           type: string
                       x-kubernetes-preserve-unknown-fields: true
                   x-kubernetes-preserve-unknown-fields: true
@@ -2010,7 +2085,7 @@ spec:
                 type: array
                 items:
                   type: string
-                description: 'After a cutover: the paths in the mirror that it has left out of the dataset.'
+                description: 'After a cutover: the paths in the mirror that are left out of the dataset.'
               tables:
                 type: array
                 items:
@@ -2018,24 +2093,30 @@ spec:
                   type: object
                   properties:
                     path:
-                      description: Its directory in the dataset; `.` is the top.
+                      description: The table's directory in the dataset; `.` is the top directory.
                       type: string
                     metadata:
-                      description: The URI of the metadata file to register, once that is written.
+                      description: The URI of the new metadata file, once it is written. Register it in the table's catalog.
                       type: string
                     from:
-                      description: The name of the metadata file that it is made from, which should be the one in the table's catalog.
+                      description: |-
+                        The name of the metadata file from which the new file is made. It should be the file that the table's catalog
+                        currently names.
                       type: string
                     problem:
-                      description: Why it cannot be relocated.
+                      description: Why the table cannot be relocated.
                       type: string
                   x-kubernetes-preserve-unknown-fields: true
-                description: A cutover's first 100 tables, those with a problem first; with `relocateTables` its report has all.
+                description: |-
+                  The first 100 tables that a cutover found, starting with those that have a problem. With `relocateTables`, the
+                  operation's report lists all tables.
               warnings:
                 type: array
                 items:
                   type: string
-                description: What programs that read the copy would notice after a cutover. These appear before the switch, and in a dry run.
+                description: |-
+                  Problems that programs reading the copy would have after a cutover. They are shown before the switch, and in a
+                  dry run.
               passes:
                 type: object
                 properties:
@@ -2043,7 +2124,7 @@ spec:
                     type: integer
                     format: int64
                     maximum: 4294967295
-                    description: The passes that have ended, estimates and checks included.
+                    description: The number of passes that have ended, including estimates and checks.
                   estimated:
                     type: boolean
                     description: Whether `status.changes` is an estimate for the next pass.
@@ -2053,7 +2134,7 @@ spec:
                       read:
                         type: array
                         items:
-                          description: Contents of files, and the requests that carry them.
+                          description: 'An amount of file data: its bytes, and the requests that transfer them.'
                           type: object
                           properties:
                             bytes:
@@ -2063,7 +2144,7 @@ spec:
                               type: integer
                               format: int64
                           x-kubernetes-preserve-unknown-fields: true
-                        description: From each source to the agent.
+                        description: The data that the agent reads from each source.
                       written:
                         type: object
                         properties:
@@ -2073,7 +2154,7 @@ spec:
                           requests:
                             type: integer
                             format: int64
-                        description: From the agent to the target.
+                        description: The data that the agent writes to the target.
                         x-kubernetes-preserve-unknown-fields: true
                       compared:
                         type: object
@@ -2084,7 +2165,7 @@ spec:
                           requests:
                             type: integer
                             format: int64
-                        description: From the target to the agent, to compare files that are there already.
+                        description: The data that the agent reads from the target, to compare files that are already there.
                         x-kubernetes-preserve-unknown-fields: true
                       copied:
                         type: object
@@ -2095,7 +2176,7 @@ spec:
                           requests:
                             type: integer
                             format: int64
-                        description: From the source to the target, by their store.
+                        description: The data that the store copies from the source to the target by itself.
                         x-kubernetes-preserve-unknown-fields: true
                       reused:
                         type: object
@@ -2106,12 +2187,12 @@ spec:
                           requests:
                             type: integer
                             format: int64
-                        description: 'Inside the target''s Storage: renamed, or taken from the previous copy.'
+                        description: The data that stays inside the target's Storage, because files are renamed or taken from the previous copy.
                         x-kubernetes-preserve-unknown-fields: true
                       archived:
                         type: array
                         items:
-                          description: Contents of files, and the requests that carry them.
+                          description: 'An amount of file data: its bytes, and the requests that transfer them.'
                           type: object
                           properties:
                             bytes:
@@ -2121,14 +2202,16 @@ spec:
                               type: integer
                               format: int64
                           x-kubernetes-preserve-unknown-fields: true
-                        description: 'At each source: the archived objects that the target lacks, with one request for each. Empty if there are none.'
+                        description: |-
+                          For each source: the archived objects that the target lacks, with one request per object. Empty if there are
+                          none.
                       retrieved:
                         type: array
                         items:
                           type: integer
                           format: int64
-                        description: 'At each source: how many of the bytes that are read may have a retrieval fee. Empty if there are none.'
-                    description: What that pass would move.
+                        description: 'For each source: how many of the bytes read may have a retrieval fee. Empty if there are none.'
+                    description: The data that the next pass would move, according to that estimate.
                     x-kubernetes-preserve-unknown-fields: true
                   roundTime:
                     type: string
@@ -2136,31 +2219,33 @@ spec:
                     description: When the current round over several targets began.
                   sourceProblem:
                     type: string
-                    description: Why the sources could not be listed, so that the next pass reads a copy.
+                    description: Why the sources could not be listed. While this is set, the next pass reads a copy if that is allowed.
                   unreadable:
                     type: array
                     items:
                       type: string
-                    description: The places that a pass has given up reading. The next reads another, if there is one.
+                    description: The places that earlier passes failed to read. The next pass reads another place, if there is one.
                   nextTime:
                     type: string
                     format: date-time
                   tookOver:
                     type: boolean
-                    description: '`takeOver` has been used, so it does not hold for later passes.'
+                    description: A pass has used `takeOver`, so the option does not apply to later passes.
                   deadline:
                     type: string
                     format: date-time
                     description: When a cutover gives up.
                   result:
                     type: string
-                    description: The result of a cutover that has switched, and waits for the scan of its new source.
+                    description: |-
+                      The result message of a cutover that has switched the source. It is kept here until the new source has been
+                      scanned.
                   remark:
                     type: string
-                    description: What the result of an undo says of the place and the version that it has left.
+                    description: 'For the result message of an undo: what happens to the mirror and the version that the dataset has left.'
                   relocated:
                     type: boolean
-                    description: It has relocated its tables since.
+                    description: The cutover has relocated its tables after the switch.
                 description: What the controller remembers between the passes of an operation.
                 x-kubernetes-preserve-unknown-fields: true
               infos:

@@ -39,7 +39,9 @@ spec:
                     type: string
                   version:
                     type: string
-                    description: The number, tag or root of a version to mount read-only. Defaults to the one that is current at the start.
+                    description: |-
+                      The number, tag or root of a version to mount read-only. Defaults to the version that is current when the
+                      process starts.
                   mountPath:
                     type: string
                   subPath:
@@ -4478,101 +4480,36 @@ spec:
                 maximum: 4294967295
               dryRun:
                 type: boolean
-                description: 'Plan only: say which cluster would run it; the operation ends Complete.'
+                description: |-
+                  Only plan: the status says what would be done, and the operation ends Complete. A flow runs each step as a dry
+                  run.
               pause:
                 type: boolean
-                description: 'Pauses the process until this is unset. Pods cannot be suspended: they are stopped, and start over.'
+                description: |-
+                  Pauses the operation until this is unset, and keeps its progress. A flow starts no more steps. The pods of a
+                  process cannot be suspended: they are stopped, and start over.
               cancel:
                 type: boolean
-                description: Set to stop it.
-              runAfter:
-                type: object
-                properties:
-                  apiVersion:
-                    type: string
-                  kind:
-                    type: string
-                    enum:
-                    - DataLoad
-                    - DataBackup
-                    - DataMigrate
-                    - DataProcess
-                    description: The operation kinds that Fluid defines.
-                  name:
-                    type: string
-                  namespace:
-                    type: string
-                    description: Defaults to the operation's own namespace.
-                  affinityStrategy:
-                    type: object
-                    properties:
-                      dependOn:
-                        type: object
-                        properties:
-                          apiVersion:
-                            type: string
-                          kind:
-                            type: string
-                            enum:
-                            - DataLoad
-                            - DataBackup
-                            - DataMigrate
-                            - DataProcess
-                            description: The operation kinds that Fluid defines.
-                          name:
-                            type: string
-                          namespace:
-                            type: string
-                        required:
-                        - kind
-                        - name
-                        description: The operation to inherit from, if not the direct predecessor.
-                      policy:
-                        type: string
-                        description: '`Require`, `Prefer`, or nothing.'
-                      prefers:
-                        type: array
-                        items:
-                          description: A node label and its weight.
-                          type: object
-                          properties:
-                            name:
-                              type: string
-                            weight:
-                              type: integer
-                              format: int32
-                          required:
-                          - name
-                          - weight
-                      requires:
-                        type: array
-                        items:
-                          description: A label of nodes.
-                          type: object
-                          properties:
-                            name:
-                              type: string
-                          required:
-                          - name
-                    description: Affinity to the nodes that the predecessor ran on.
-                required:
-                - kind
-                - name
-                description: The operation that must be complete before.
+                description: |-
+                  Stops the operation, and a flow's running steps. An unfinished new copy or restore is removed, and a backup
+                  writes no snapshot. A mirror stays, and so does data that was already loaded.
               priority:
                 type: integer
                 format: int32
-                description: Queued operations with a higher priority start first. Defaults to 0.
+                description: |-
+                  Queued operations with a higher priority start first. Defaults to 0, or for a flow's step to the flow's
+                  priority.
               ttlSecondsAfterFinished:
                 type: integer
                 format: int64
+                description: The operation is deleted this many seconds after it has finished.
               policy:
                 type: string
                 enum:
                 - Once
                 - Cron
                 - OnEvent
-                description: When an operation runs.
+                description: 'When to run: `Once`, on a schedule (`Cron`), or on events (`OnEvent`).'
                 default: Once
               schedule:
                 type: string
@@ -4642,11 +4579,11 @@ spec:
                           description: 'For `CloudEvent`: the SourceHook that receives it, in the same namespace.'
                           type: string
                         type:
-                          description: 'With `CloudEvent`: its type; any if not given.'
+                          description: 'For `CloudEvent`: the event''s type. Any type matches if unset.'
                           type: string
                       required:
                       - event
-                    description: 'With `policy: OnEvent`: it runs whenever any of these happens.'
+                    description: 'With `policy: OnEvent`: the operation runs whenever any of these events happens.'
                   concurrencyPolicy:
                     description: What to do when a run is due while the previous one is active. Defaults to `Forbid`.
                     type: string
@@ -4672,6 +4609,80 @@ spec:
                     description: The number of finished runs to keep. Defaults to 10.
                     maximum: 4294967295
                 description: Settings for the `Cron` and `OnEvent` policies.
+              runAfter:
+                type: object
+                properties:
+                  apiVersion:
+                    type: string
+                  kind:
+                    type: string
+                    enum:
+                    - DataLoad
+                    - DataBackup
+                    - DataMigrate
+                    - DataProcess
+                    description: The operation kinds that Fluid defines.
+                  name:
+                    type: string
+                  namespace:
+                    type: string
+                    description: Defaults to the operation's own namespace.
+                  affinityStrategy:
+                    type: object
+                    properties:
+                      dependOn:
+                        type: object
+                        properties:
+                          apiVersion:
+                            type: string
+                          kind:
+                            type: string
+                            enum:
+                            - DataLoad
+                            - DataBackup
+                            - DataMigrate
+                            - DataProcess
+                            description: The operation kinds that Fluid defines.
+                          name:
+                            type: string
+                          namespace:
+                            type: string
+                        required:
+                        - kind
+                        - name
+                        description: The operation to inherit from, if not the direct predecessor.
+                      policy:
+                        type: string
+                        description: '`Require`, `Prefer`, or nothing.'
+                      prefers:
+                        type: array
+                        items:
+                          description: A node label and its weight.
+                          type: object
+                          properties:
+                            name:
+                              type: string
+                            weight:
+                              type: integer
+                              format: int32
+                          required:
+                          - name
+                          - weight
+                      requires:
+                        type: array
+                        items:
+                          description: A node label.
+                          type: object
+                          properties:
+                            name:
+                              type: string
+                          required:
+                          - name
+                    description: Affinity to the nodes that the predecessor ran on.
+                required:
+                - kind
+                - name
+                description: The operation that must be complete before this one starts.
             required:
             - dataset
             - processor
@@ -4699,15 +4710,15 @@ spec:
                   since:
                     type: string
                     format: date-time
-                    description: When it last got further.
-                description: What holds it up, until it gets further.
+                    description: The time since which the operation has been blocked.
+                description: The problem that blocks the operation. It is cleared when the operation makes progress again.
                 x-kubernetes-preserve-unknown-fields: true
               observedGeneration:
                 type: integer
                 format: int64
               executor:
                 type: string
-                description: The cluster whose agent does it.
+                description: The cluster whose agent runs the operation.
               progress:
                 type: object
                 properties:
@@ -4736,7 +4747,7 @@ spec:
                     type: integer
                     format: int64
                     maximum: 4294967295
-                    description: How many machines carry out a running copy, if there are several.
+                    description: How many machines take part in a running copy, if there is more than one.
                 description: The progress of an operation, in files, bytes and seconds.
                 x-kubernetes-preserve-unknown-fields: true
               startedTime:
@@ -4747,7 +4758,7 @@ spec:
                 format: date-time
               duration:
                 type: string
-                description: '`Unfinished`, or how long it took, as Fluid''s clients read it.'
+                description: How long the operation took, or `Unfinished`, in the format that Fluid's clients read.
               conditions:
                 type: array
                 items:
@@ -4777,11 +4788,11 @@ spec:
                   failed:
                     type: integer
                     format: int64
-                    description: Files that could not be read or written, or are damaged.
+                    description: The number of files that could not be read or written, or are damaged.
                   leftOut:
                     type: integer
                     format: int64
-                    description: Entries that a dataset cannot hold, or that vanished.
+                    description: The number of entries that a dataset cannot hold, or that vanished from the source.
                   reasons:
                     type: object
                     additionalProperties:
@@ -4792,11 +4803,11 @@ spec:
                     type: array
                     items:
                       type: string
-                    description: The first few files that failed; if none did, the first that were left out.
+                    description: The first few files that failed or, if none failed, the first few that were left out.
                   rowsRoot:
                     type: string
-                    description: The blocks that hold all rows.
-                description: The files that it left out or could not copy; `fluvial op report` lists them.
+                    description: The root hash of the blocks that hold the full report.
+                description: The files that the operation left out or could not copy; `fluvial op report` lists them.
                 x-kubernetes-preserve-unknown-fields: true
               scan:
                 type: object
@@ -4810,8 +4821,10 @@ spec:
                     format: date-time
                   remark:
                     type: string
-                    description: 'For the result of an operation that reads a copy: which version that is, and of when.'
-                description: The scan of the dataset's sources that it has asked for.
+                    description: |-
+                      For an operation that reads a copy: a remark for its result that names the copy's version and that version's
+                      time.
+                description: The scan of the dataset's sources that the operation has requested.
                 x-kubernetes-preserve-unknown-fields: true
               lastScheduleTime:
                 type: string
@@ -4932,12 +4945,14 @@ spec:
                     type: array
                     items:
                       type: string
-                    description: The state observed at that time, for each event rule.
+                    description: For each event rule, the state that was last observed.
                 description: The scheduling state of a recurring operation. The other fields then describe its latest run.
                 x-kubernetes-preserve-unknown-fields: true
               datasetUids:
                 type: object
-                description: The uids of the datasets that it was made for, by name. It does not work on a later dataset of the same name.
+                description: |-
+                  The uids of the datasets that the operation was created for, by name. It never works on a later dataset of the
+                  same name.
                 additionalProperties:
                   type: string
               result:
@@ -4952,7 +4967,7 @@ spec:
                     dataset:
                       type: string
                     uid:
-                      description: 'The dataset''s uid: a later one of the same name has other versions.'
+                      description: The dataset's uid, which distinguishes it from a later dataset of the same name.
                       type: string
                     version:
                       type: integer
@@ -4960,7 +4975,7 @@ spec:
                     root:
                       type: string
                   x-kubernetes-preserve-unknown-fields: true
-                description: The versions that it reads.
+                description: The versions that the process reads.
               outputs:
                 type: array
                 items:
@@ -4970,7 +4985,7 @@ spec:
                     dataset:
                       type: string
                     uid:
-                      description: 'The dataset''s uid: a later one of the same name has other versions.'
+                      description: The dataset's uid, which distinguishes it from a later dataset of the same name.
                       type: string
                     version:
                       type: integer
@@ -4978,7 +4993,7 @@ spec:
                     root:
                       type: string
                   x-kubernetes-preserve-unknown-fields: true
-                description: The versions that hold what it wrote.
+                description: The versions that contain the files which the process wrote.
               volumes:
                 type: array
                 items:
@@ -4989,13 +5004,13 @@ spec:
                       description: '`NAME` or `NAME@REF`.'
                       type: string
                     start:
-                      description: Its version when the process started.
+                      description: The dataset's version when the process started.
                       type: object
                       properties:
                         dataset:
                           type: string
                         uid:
-                          description: 'The dataset''s uid: a later one of the same name has other versions.'
+                          description: The dataset's uid, which distinguishes it from a later dataset of the same name.
                           type: string
                         version:
                           type: integer
@@ -5004,21 +5019,21 @@ spec:
                           type: string
                       x-kubernetes-preserve-unknown-fields: true
                     mode:
-                      description: What a process sees of changes to a dataset.
+                      description: Whether a process sees changes that are made to a dataset while it runs.
                       type: string
                     writeToken:
-                      description: What its mounts reported before the process started. A write changes that.
+                      description: A token that the dataset's mounts reported before the process started. Any write changes the token.
                       type: string
                     awaitedScan:
-                      description: The dataset's `listedChanges` from which on its version has all that the process wrote.
+                      description: Once the dataset's `listedChanges` reaches this value, its version contains everything that the process wrote.
                       type: integer
                       format: int64
                   x-kubernetes-preserve-unknown-fields: true
-                description: How it sees each of its datasets, `spec.dataset` first.
+                description: How each dataset is mounted for the process, starting with `spec.dataset`.
               exitedTime:
                 type: string
                 format: date-time
-                description: When the hub learnt that it had exited.
+                description: When the hub learnt that the process had exited.
               infos:
                 type: object
                 additionalProperties:

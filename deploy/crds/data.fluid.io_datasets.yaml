@@ -45,7 +45,7 @@ spec:
                       type: string
                       minLength: 5
                     name:
-                      description: The name of its directory in the dataset, unless `path` is set.
+                      description: The name of the source's directory in the dataset, unless `path` is set.
                       type: string
                     path:
                       description: Where the source appears in the dataset; empty means `/<name>`, and `/` is the dataset's root.
@@ -77,7 +77,7 @@ spec:
                                   key:
                                     type: string
                                   namespace:
-                                    description: Only where the referring object has no namespace of its own; `default` if empty.
+                                    description: The Secret's namespace; `default` if empty. It applies only if the referring object has no namespace of its own.
                                     type: string
                                   cluster:
                                     description: The cluster whose API server stores the Secret; only its agent reads it. If empty, the hub stores it.
@@ -102,13 +102,15 @@ spec:
                       items:
                         type: string
                     followLinks:
-                      description: In a folder or claim, a symbolic link stands for the file or directory that it points to.
+                      description: In a folder or claim, treat a symbolic link as the file or directory that it points to.
                       type: boolean
                     cloud:
-                      description: The cloud that it is in, for Links and their prices. By default that of a Storage around it, or of its address.
+                      description: |-
+                        The cloud that the source is in, for Links and their prices. By default it is taken from a Storage that contains
+                        the source, or from the address.
                       type: string
                     region:
-                      description: Its region in that cloud.
+                      description: The source's region in that cloud.
                       type: string
                   required:
                   - mountPoint
@@ -137,7 +139,7 @@ spec:
                             key:
                               type: string
                             namespace:
-                              description: Only where the referring object has no namespace of its own; `default` if empty.
+                              description: The Secret's namespace; `default` if empty. It applies only if the referring object has no namespace of its own.
                               type: string
                             cluster:
                               description: The cluster whose API server stores the Secret; only its agent reads it. If empty, the hub stores it.
@@ -274,10 +276,10 @@ spec:
                       format: int64
                       minimum: 0
                     adopted:
-                      description: Fluid serves it, and not the cluster's agent.
+                      description: Fluid serves the dataset, instead of the cluster's agent.
                       type: boolean
                     engine:
-                      description: The external engine that serves it, such as `juicefs`.
+                      description: The external engine that serves the dataset, such as `juicefs`.
                       type: string
                     settings:
                       description: The runtime's fields that this engine honours.
@@ -304,41 +306,45 @@ spec:
               nextVersion:
                 type: integer
                 format: int64
-                description: The lowest number of a new version. A restored hub skips those that it may have given out since its snapshot.
+                description: |-
+                  The lowest number that a new version may get. A restored hub skips the numbers that may have been used since its
+                  snapshot.
               versions:
                 type: array
                 items:
-                  description: One content that a dataset has had.
+                  description: One version of a dataset's contents.
                   type: object
                   properties:
                     number:
-                      description: Counts from 1, and is never given to another content.
+                      description: The version's number, counted from 1. A number is never reused for different contents.
                       type: integer
                       format: int64
                     time:
-                      description: When it was first seen.
+                      description: When the version was first seen.
                       type: string
                       format: date-time
                     replacedTime:
-                      description: When it last stopped being the current version.
+                      description: When the version last stopped being current.
                       type: string
                       format: date-time
                     root:
-                      description: The manifest that is read. The first copy replaces it by one with digests.
+                      description: |-
+                        The root of the version's manifest. The first copy of the version replaces it by the root of a manifest with
+                        digests.
                       type: string
                     aliases:
-                      description: The roots of its other manifests, which know more or fewer digests.
+                      description: The roots of the version's other manifests, which differ only in the digests that they include.
                       type: array
                       items:
                         type: string
                     listing:
-                      description: A short hash of its paths, sizes, times and modes.
+                      description: A short hash of the paths, sizes, times and modes of the version's files.
                       type: string
                     digested:
                       description: Whether `root` has every file's digest.
                       type: boolean
                     lacksManifest:
-                      description: It was adopted from a Storage that does not keep it, so its files are not known.
+                      description: The version was adopted from a Storage that does not keep it, so its list of files is unknown.
                       type: boolean
                     files:
                       type: integer
@@ -350,10 +356,10 @@ spec:
                       type: integer
                       format: int64
                     cause:
-                      description: What first saw a version.
+                      description: The kind of event that first revealed a version.
                       type: string
                     rewrites:
-                      description: 'Part of its files'' ETags: see `status.rewrites`.'
+                      description: The value of `status.rewrites` for this version. It is part of the files' ETags.
                       type: integer
                       format: int64
                       maximum: 4294967295
@@ -362,31 +368,31 @@ spec:
                       items:
                         type: string
                     inUse:
-                      description: A mount, Placement or job has pinned it.
+                      description: A mount, Placement or job has pinned the version.
                       type: boolean
                     restorePoint:
-                      description: Set while the copies of a CopyRule keep its bytes.
+                      description: Set while the copies of a CopyRule keep the version's files.
                       type: object
                       properties:
                         protectedTime:
-                          description: When the first copy had it.
+                          description: When the first copy had the version.
                           type: string
                           format: date-time
                         supersededTime:
-                          description: When the copies moved on to another version.
+                          description: When the copies were updated to another version.
                           type: string
                           format: date-time
                         keepSeconds:
-                          description: The rule's `keep`, which counts from then.
+                          description: The rule's `keep` in seconds, counted from `supersededTime`.
                           type: integer
                           format: int64
                           maximum: 4294967295
                       x-kubernetes-preserve-unknown-fields: true
                     madeBy:
-                      description: The jobs that wrote it.
+                      description: The jobs that wrote the version.
                       type: array
                       items:
-                        description: A DataProcess that wrote a version. The record outlives it.
+                        description: A DataProcess that wrote a version. This record stays after the DataProcess is deleted.
                         type: object
                         properties:
                           name:
@@ -396,7 +402,7 @@ spec:
                           creator:
                             type: string
                           time:
-                            description: When it ended.
+                            description: When the process ended.
                             type: string
                             format: date-time
                           inputs:
@@ -408,7 +414,7 @@ spec:
                                 dataset:
                                   type: string
                                 uid:
-                                  description: 'The dataset''s uid: a later one of the same name has other versions.'
+                                  description: The dataset's uid, which distinguishes it from a later dataset of the same name.
                                   type: string
                                 version:
                                   type: integer
@@ -418,7 +424,7 @@ spec:
                               x-kubernetes-preserve-unknown-fields: true
                         x-kubernetes-preserve-unknown-fields: true
                   x-kubernetes-preserve-unknown-fields: true
-                description: The history, in the order of the numbers.
+                description: The dataset's versions, ordered by number.
               rollback:
                 type: object
                 properties:
@@ -428,11 +434,11 @@ spec:
                   time:
                     type: string
                     format: date-time
-                description: Keeps a version current, whatever the sources have.
+                description: A rollback, which keeps a version current regardless of what the sources contain.
                 x-kubernetes-preserve-unknown-fields: true
               placedVersions:
                 type: object
-                description: The number that each Placement's `version` named at first, by `UID@REF`.
+                description: The version number that each Placement's `version` first resolved to, keyed by `UID@REF`.
                 additionalProperties:
                   type: integer
                   format: int64
@@ -440,7 +446,7 @@ spec:
                 type: integer
                 format: int64
                 maximum: 4294967295
-                description: How often files were found rewritten with the same size and time, which ETags would otherwise not show.
+                description: How often files were found rewritten with the same size and time. It makes their ETags change nonetheless.
               earlierUids:
                 type: array
                 items:
@@ -448,7 +454,7 @@ spec:
                 description: The uids that the dataset had before it was renamed.
               digested:
                 type: boolean
-                description: Whether every file's digest is part of `root`, or only sizes and times as listed.
+                description: Whether `root` covers every file's digest. Otherwise it covers only the listed sizes and times.
               totalBytes:
                 type: integer
                 format: int64
@@ -464,7 +470,7 @@ spec:
               sourceFolders:
                 type: array
                 items:
-                  description: Where a dataset's folder was found. It stays with that machine and file system.
+                  description: Where a dataset's source folder was found. The dataset stays bound to that machine and file system.
                   type: object
                   properties:
                     uri:
@@ -472,7 +478,9 @@ spec:
                     cluster:
                       type: string
                     machine:
-                      description: The rest is empty until an agent has said it. This is the machine's boot and view of mounts.
+                      description: |-
+                        Identifies the machine by its boot ID and mount namespace. This field and the following ones are empty until an
+                        agent reports them.
                       type: string
                     mountPoint:
                       type: string
@@ -480,26 +488,26 @@ spec:
                       description: The type of the file system, such as `ext4`.
                       type: string
                     place:
-                      description: Its path in that file system.
+                      description: The folder's path within that file system.
                       type: object
                       properties:
                         kind:
                           description: The kinds of stores that Fluvial writes to.
                           type: string
                         server:
-                          description: The server, or for a folder its machine or file system. Empty if it is not known.
+                          description: The server or, for a folder, its machine or file system. Empty if unknown.
                           type: string
                         bucket:
                           type: string
                         path:
-                          description: Empty for the top, otherwise with a leading and without a trailing slash.
+                          description: The path, with a leading and without a trailing slash. Empty for the top of the store.
                           type: string
                       x-kubernetes-preserve-unknown-fields: true
                     isNetwork:
-                      description: The file system is on a server, so other machines may have the same folder.
+                      description: The folder is on a network file system, so other machines may see the same folder.
                       type: boolean
                   x-kubernetes-preserve-unknown-fields: true
-                description: Where the folders among them are.
+                description: The machines and file systems on which the source folders were found.
               outside:
                 type: array
                 items:
@@ -516,26 +524,26 @@ spec:
                     uri:
                       type: string
                     bytes:
-                      description: The space that a copy takes.
+                      description: 'For a copy: the space that it takes.'
                       type: integer
                       format: int64
                     reason:
                       description: Which grant is missing.
                       type: string
                   x-kubernetes-preserve-unknown-fields: true
-                description: The places with its files that the namespace is not granted.
+                description: The places that hold the dataset's files although its namespace is not granted them.
               scannedTime:
                 type: string
                 format: date-time
               scannedRoot:
                 type: string
-                description: The manifest root from the last scan of the sources. `root` is kept as long as this does not change.
+                description: The manifest root from the last scan of the sources. `root` stays the same while this is unchanged.
               unscannedBackup:
                 type: object
                 properties:
                   listing:
                     type: string
-                    description: The `listing` of the version that they will be.
+                    description: The `listing` of the version that these files will become when a scan finds them.
                   alias:
                     type: string
                     description: The snapshot's root, which becomes an alias of that version.
@@ -559,31 +567,31 @@ spec:
               reportedChanges:
                 type: array
                 items:
-                  description: The notifications that count as one value of `sourceChanges`.
+                  description: The change notifications that were counted together as one step of `sourceChanges`.
                   type: object
                   properties:
                     number:
                       type: integer
                       format: int64
                     prefixes:
-                      description: Each changed path of the dataset begins with one of these.
+                      description: Every changed path in the dataset begins with one of these prefixes.
                       type: array
                       items:
                         type: string
                     updates:
-                      description: How often they were added to. The more often, the shorter new ones are.
+                      description: How often `prefixes` was extended. The more often that happens, the shorter the new prefixes are.
                       type: integer
                       format: int64
                       maximum: 4294967295
                   x-kubernetes-preserve-unknown-fields: true
-                description: Where the latest of those changes are. One that is missing here may be anywhere.
+                description: The paths of the latest counted changes. A change without an entry here may be anywhere in the sources.
               queueCursor:
                 type: string
                 description: How far the notifications from the sources' queues have been counted.
               fullScanTime:
                 type: string
                 format: date-time
-                description: When the sources were last listed in full, if scans since have listed only the reported changes.
+                description: When the sources were last listed in full. Set only if later scans have listed just the reported changes.
               scansRequested:
                 type: integer
                 format: int64
@@ -591,18 +599,18 @@ spec:
               scansAnswered:
                 type: integer
                 format: int64
-                description: The value of `scansRequested` when the last scan began that has succeeded or failed.
+                description: The value of `scansRequested` when a scan last succeeded or failed.
               report:
                 type: object
                 properties:
                   failed:
                     type: integer
                     format: int64
-                    description: Files that could not be read or written, or are damaged.
+                    description: The number of files that could not be read or written, or are damaged.
                   leftOut:
                     type: integer
                     format: int64
-                    description: Entries that a dataset cannot hold, or that vanished.
+                    description: The number of entries that a dataset cannot hold, or that vanished from the source.
                   reasons:
                     type: object
                     additionalProperties:
@@ -613,10 +621,10 @@ spec:
                     type: array
                     items:
                       type: string
-                    description: The first few files that failed; if none did, the first that were left out.
+                    description: The first few files that failed or, if none failed, the first few that were left out.
                   rowsRoot:
                     type: string
-                    description: The blocks that hold all rows.
+                    description: The root hash of the blocks that hold the full report.
                 description: What the last scan left out or found unreadable; `fluvial dataset report` lists it.
                 x-kubernetes-preserve-unknown-fields: true
               cutover:
@@ -632,7 +640,7 @@ spec:
                         description: The source's location, such as `s3://BUCKET/PREFIX`, `pvc://CLAIM` or `local:///DIRECTORY`.
                       name:
                         type: string
-                        description: The name of its directory in the dataset, unless `path` is set.
+                        description: The name of the source's directory in the dataset, unless `path` is set.
                       path:
                         type: string
                         description: Where the source appears in the dataset; empty means `/<name>`, and `/` is the dataset's root.
@@ -662,7 +670,7 @@ spec:
                                     key:
                                       type: string
                                     namespace:
-                                      description: Only where the referring object has no namespace of its own; `default` if empty.
+                                      description: The Secret's namespace; `default` if empty. It applies only if the referring object has no namespace of its own.
                                       type: string
                                     cluster:
                                       description: The cluster whose API server stores the Secret; only its agent reads it. If empty, the hub stores it.
@@ -688,23 +696,27 @@ spec:
                         description: Files and directories to leave out, as in `.gitignore`. Takes precedence over `include`.
                       followLinks:
                         type: boolean
-                        description: In a folder or claim, a symbolic link stands for the file or directory that it points to.
+                        description: In a folder or claim, treat a symbolic link as the file or directory that it points to.
                       cloud:
                         type: string
-                        description: The cloud that it is in, for Links and their prices. By default that of a Storage around it, or of its address.
+                        description: |-
+                          The cloud that the source is in, for Links and their prices. By default it is taken from a Storage that contains
+                          the source, or from the address.
                       region:
                         type: string
-                        description: Its region in that cloud.
-                    description: The mirror, with the options and Secrets of its Storage. Each pattern in `exclude` is one path that is not the dataset's.
+                        description: The source's region in that cloud.
+                    description: |-
+                      The mirror, with the options and Secrets of its Storage. Each pattern in `exclude` is one path that does not
+                      belong to the dataset.
                     x-kubernetes-preserve-unknown-fields: true
                   replaces:
                     type: array
                     items:
                       type: string
-                    description: The sources of the spec at the time, each as `URI=PATH`.
+                    description: The sources in the spec at the time of the cutover, each as `URI=PATH`.
                   previousCluster:
                     type: string
-                    description: The cluster that read them.
+                    description: The cluster that read those sources.
                   time:
                     type: string
                     format: date-time
@@ -713,7 +725,7 @@ spec:
                     properties:
                       root:
                         type: string
-                        description: The manifest of the files that were cut over, and their number.
+                        description: The manifest root of the files that were cut over. `files` is their number.
                       files:
                         type: integer
                         format: int64
@@ -736,7 +748,7 @@ spec:
                                 type: string
                           x-kubernetes-preserve-unknown-fields: true
                         description: The patterns that each source had.
-                    description: The sources of the spec as they were when the dataset left them.
+                    description: The state of the spec's sources at the time of the cutover.
                     x-kubernetes-preserve-unknown-fields: true
                 description: The mirror that is read in place of `spec.mounts`.
                 x-kubernetes-preserve-unknown-fields: true
@@ -748,7 +760,7 @@ spec:
                     description: The uid of the DataMigrate.
                   id:
                     type: string
-                    description: Never used again, so that an old confirmation counts for nothing.
+                    description: The id of this request. It is never reused, so confirmations of earlier requests are ignored.
                   hasWriters:
                     type: boolean
                   waitingFor:
@@ -759,8 +771,8 @@ spec:
                   confirmedTime:
                     type: string
                     format: date-time
-                    description: Since when all have.
-                description: A cutover's request that Fluvial's writers stand still, and their answer.
+                    description: The time since which all writers have confirmed.
+                description: A cutover's request that Fluvial's writers pause, and their confirmations.
                 x-kubernetes-preserve-unknown-fields: true
               removal:
                 type: object
@@ -773,7 +785,7 @@ spec:
                   scan:
                     type: integer
                     format: int64
-                    description: The value of `scansAnswered` that it waits for.
+                    description: The request waits until the dataset's `scansAnswered` reaches this value.
                   requestedTime:
                     type: string
                     format: date-time
@@ -787,7 +799,7 @@ spec:
                     description: 'With a refusal: the Storages whose copies must be verified before the request is repeated.'
                   isAll:
                     type: boolean
-                    description: The dataset gives up its files, so nothing has to stay.
+                    description: The request removes all of the dataset's files on purpose, so no other copy has to remain.
                   verified:
                     type: array
                     items:
@@ -795,7 +807,7 @@ spec:
                     description: The copies that stay and were verified for this request.
                   checkOnly:
                     type: boolean
-                    description: Nothing is removed until the request is repeated.
+                    description: Only check the request. Nothing is removed until the request is repeated.
                   approvedTime:
                     type: string
                     format: date-time
@@ -804,10 +816,10 @@ spec:
                 x-kubernetes-preserve-unknown-fields: true
               writesNoticed:
                 type: string
-                description: The write state reported by writable mounts when it was last counted in `sourceChanges`.
+                description: The write state that writable mounts had reported when `sourceChanges` last counted a write.
               firstSync:
                 type: string
-                description: The uid of the sync whose pass is to make the first version, so that the first scan need not ask about each object.
+                description: The uid of the sync that will create the first version, so that the first scan need not query each object.
               topMode:
                 type: integer
                 format: int64
@@ -816,23 +828,23 @@ spec:
               homes:
                 type: array
                 items:
-                  description: A copy of record in a Storage.
+                  description: A copy of the dataset in a Storage.
                   type: object
                   properties:
                     storage:
                       type: string
                     storageUid:
-                      description: The uid of the Storage that it was made in.
+                      description: The uid of the Storage that the copy was made in.
                       type: string
                     cluster:
                       type: string
                     uri:
                       type: string
                     server:
-                      description: The server of its bucket, as its Storage names it.
+                      description: The server of the copy's bucket, as its Storage names it.
                       type: string
                     root:
-                      description: The manifest root that was verified there; empty until one is.
+                      description: The manifest root that was verified in the copy; empty until the first verification.
                       type: string
                     bytes:
                       type: integer
@@ -841,23 +853,23 @@ spec:
                       type: integer
                       format: int64
                     state:
-                      description: Whether a home may be read.
+                      description: Whether a copy may be read.
                       type: string
                     verifiedTime:
                       type: string
                       format: date-time
                     seenTime:
-                      description: When an agent last found that it is there, if that was after `verifiedTime`.
+                      description: When an agent last confirmed that the copy exists, if that was after `verifiedTime`.
                       type: string
                       format: date-time
                     absence:
-                      description: Why it cannot be read at present. It does not count then, whatever its state.
+                      description: Why the copy cannot be read at present. While this is set, the copy does not count, whatever its state.
                       type: object
                       properties:
                         reason:
                           description: |-
-                            `Unreachable`, or `Missing` for a copy whose Storage answers and has none of its files. A Storage has the reason of its
-                            failure, such as `AccessDenied` or `NoAgent`.
+                            For a copy or a source: `Unreachable`, or `Missing` if a copy's Storage answers but has none of the copy's
+                            files. For a Storage: the cause of the failure, such as `AccessDenied` or `NoAgent`.
                           type: string
                         message:
                           type: string
@@ -866,42 +878,46 @@ spec:
                           format: date-time
                       x-kubernetes-preserve-unknown-fields: true
                     rule:
-                      description: The CopyRule that made it, and may remove it.
+                      description: The CopyRule that made the copy. That rule may also remove it.
                       type: string
                     operation:
-                      description: The uid of the operation that made it.
+                      description: The uid of the operation that made the copy.
                       type: string
                     mirror:
-                      description: Whether it is updated in place, and may share its directory with other files.
+                      description: Whether the copy is a mirror, which is updated in place and may share its directory with other files.
                       type: boolean
                     kept:
-                      description: The roots of the versions that it keeps, which are read from it together with the files that were set aside.
+                      description: |-
+                        The roots of the versions that the copy keeps. Such a version is read from the copy's own files together with
+                        the files that were set aside.
                       type: array
                       items:
                         type: string
                     keptBytes:
-                      description: The size of those files.
+                      description: The size of the files that were set aside for the kept versions.
                       type: integer
                       format: int64
                     keeping:
-                      description: The work on the versions that a home keeps.
+                      description: The state of the earlier versions that a copy keeps, and of the work on them.
                       type: object
                       properties:
                         area:
-                          description: 'For an adopted copy: the name of the directory that has the files which are set aside.'
+                          description: 'For an adopted copy: the name of the directory that holds its set-aside files.'
                           type: string
                         writtenFor:
-                          description: The roots for which files may have been set aside.
+                          description: The roots of the versions for which files may have been set aside.
                           type: array
                           items:
                             type: string
                         damaged:
-                          description: The kept roots that lack files, each with the path of one.
+                          description: The roots of the kept versions that have lost files, each with the path of one lost file.
                           type: object
                           additionalProperties:
                             type: string
                         lacking:
-                          description: The tagged versions of which it was found to lack files, each with the roots that it had then.
+                          description: |-
+                            The tagged versions whose files the copy was found not to have, each with the roots that the copy had at that
+                            time.
                           type: object
                           additionalProperties:
                             type: array
@@ -914,31 +930,33 @@ spec:
                           description: The DataMigrate whose pass is updating the mirror.
                           type: string
                         replacedBy:
-                          description: The home, as `STORAGE=URI`, that is to take over its kept versions. It is removed afterwards.
+                          description: The copy, as `STORAGE=URI`, that will take over this copy's kept versions. This copy is removed afterwards.
                           type: string
                         maintenance:
-                          description: An agent is removing or adding files that are set aside. Passes wait for it.
+                          description: A task in which an agent removes or adds a copy's set-aside files. Passes over the copy wait for it.
                           type: object
                           properties:
                             id:
-                              description: Never used again, so that an old report counts for nothing.
+                              description: The id of this task. It is never reused, so reports on earlier tasks are ignored.
                               type: string
                             cluster:
                               type: string
                             roots:
-                              description: The versions whose files stay.
+                              description: The roots of the versions whose files stay.
                               type: array
                               items:
                                 type: string
                             from:
-                              description: The home, as `STORAGE=URI`, from which the versions in `imports` are taken over.
+                              description: The copy, as `STORAGE=URI`, from which the versions in `imports` are taken over.
                               type: string
                             imports:
                               type: array
                               items:
                                 type: string
                             candidates:
-                              description: 'In place of all that: the versions to compare with the home''s manifest, to see whether it has their files.'
+                              description: |-
+                                If set, the task changes no files. It only compares these versions with the copy's manifest, to see whether the
+                                copy has their files.
                               type: array
                               items:
                                 type: string
@@ -948,91 +966,101 @@ spec:
                           type: object
                           properties:
                             attempt:
-                              description: A hash of its circumstances. It is not repeated while they last.
+                              description: A hash of the circumstances of the failure. The maintenance is not retried until they change.
                               type: string
                             message:
                               type: string
                           x-kubernetes-preserve-unknown-fields: true
                         excludedAsSource:
                           description: |-
-                            Set for a mirror that has been the source: the paths that were not the dataset's then. The files that Fluvial did not
-                            write at other paths are the dataset's again after the next cutover.
+                            Set for a mirror that was once the dataset's source: the paths that did not belong to the dataset then. At the
+                            next cutover, files at other paths become part of the dataset again, even if Fluvial did not write them.
                           type: array
                           items:
                             type: string
                         protectedTime:
-                          description: When it first had all that a CopyRule asks for. Its first verification is counted from then.
+                          description: |-
+                            When the copy first had everything that a CopyRule requires. The time until its first verification counts from
+                            then.
                           type: string
                           format: date-time
                         surplusTime:
-                          description: Since when a rule or a drain wants to remove it. Only a later verification of its replacement allows that.
+                          description: |-
+                            Since when a rule or a drain has wanted to remove the copy. It is removed only after its replacement has been
+                            verified later than this time.
                           type: string
                           format: date-time
                         verifiedTime:
-                          description: When its files and those of its kept versions were last read.
+                          description: When the copy's files and those of its kept versions were last read and verified.
                           type: string
                           format: date-time
                       x-kubernetes-preserve-unknown-fields: true
                     claim:
-                      description: What the hub knows of the record in the Storage that says whose a copy is.
+                      description: What the hub knows about a copy's claim, which is the record in the Storage that says who owns the copy.
                       type: object
                       properties:
                         counter:
-                          description: Rises with each pass, and each change of the copy's role or tags. The record's is never higher.
+                          description: |-
+                            Increases with each pass, and with each change of the copy's role or tags. The counter in the stored claim is
+                            never higher.
                           type: integer
                           format: int64
                         recorded:
-                          description: A hash of the role and tags in the record; empty for a copy without tags.
+                          description: A hash of the role and tags in the stored claim; empty for a copy without tags.
                           type: string
                         writing:
-                          description: The hash that an agent is recording, and the id of that request.
+                          description: The update of the claim that an agent is currently writing.
                           type: object
                           properties:
                             hash:
                               type: string
                             id:
-                              description: Never used again, so that an old report counts for nothing.
+                              description: The id of this request. It is never reused, so reports on earlier requests are ignored.
                               type: string
                           x-kubernetes-preserve-unknown-fields: true
                         unconfirmed:
-                          description: The hub was restored, and has not compared the record yet. Nothing is written to the copy until then.
+                          description: The hub was restored, and has not checked the stored claim yet. Nothing is written to the copy until it has.
                           type: boolean
                         conflict:
-                          description: Why the copy is no longer this dataset's. Nothing is written to it until it is taken over.
+                          description: Why the dataset no longer owns the copy. Nothing is written to the copy until it is taken over.
                           type: string
                         caughtUp:
-                          description: The conflict is that the copy was ahead of a restored hub, which has taken its newer description since.
+                          description: |-
+                            The conflict arose because the copy was ahead of a restored hub, and the hub has since read the copy's newer
+                            description.
                           type: boolean
                         hasReturned:
-                          description: Its Storage has been away, and may have come back with older contents. The record is yet to be compared.
+                          description: |-
+                            The copy's Storage had an outage, and may have come back with older contents. The stored claim must still be
+                            checked.
                           type: boolean
                         takenOver:
-                          description: A user has taken it over, which the record does not say yet.
+                          description: A user has taken over the copy, and the stored claim has not been updated yet.
                           type: boolean
                         changedAt:
                           description: The counter of the last pass that is known to have had files to write or to compare.
                           type: integer
                           format: int64
                         description:
-                          description: The state of a copy's description.
+                          description: The state of a copy's description, which is the record in its Storage from which a fleet can adopt the copy.
                           type: object
                           properties:
                             written:
-                              description: The last entry that was written, if the next can follow it.
+                              description: The last entry that was written, if the next entry can continue its series.
                               type: object
                               properties:
                                 hash:
-                                  description: A hash of what it says.
+                                  description: A hash of the entry's contents.
                                   type: string
                                 basis:
-                                  description: A hash of what all entries of its series have in common.
+                                  description: A hash of the contents that all entries of the series have in common.
                                   type: string
                                 number:
                                   type: integer
                                   format: int64
                                   maximum: 4294967295
                                 roots:
-                                  description: The manifests that it describes, the copy's own first.
+                                  description: The roots of the manifests that the entry describes, starting with the copy's own.
                                   type: array
                                   items:
                                     type: string
@@ -1045,21 +1073,23 @@ spec:
                               type: object
                               properties:
                                 entry:
-                                  description: One entry of a series. Entry 0 has all manifest blocks, and each later one those that are new.
+                                  description: |-
+                                    One entry of a description. Entries form a series: entry 0 has all manifest blocks, and each later entry has only
+                                    the new blocks.
                                   type: object
                                   properties:
                                     hash:
-                                      description: A hash of what it says.
+                                      description: A hash of the entry's contents.
                                       type: string
                                     basis:
-                                      description: A hash of what all entries of its series have in common.
+                                      description: A hash of the contents that all entries of the series have in common.
                                       type: string
                                     number:
                                       type: integer
                                       format: int64
                                       maximum: 4294967295
                                     roots:
-                                      description: The manifests that it describes, the copy's own first.
+                                      description: The roots of the manifests that the entry describes, starting with the copy's own.
                                       type: array
                                       items:
                                         type: string
@@ -1083,20 +1113,20 @@ spec:
                                 message:
                                   type: string
                                 count:
-                                  description: Failures since the last success.
+                                  description: The number of failures since the last success.
                                   type: integer
                                   format: int64
                                   maximum: 4294967295
                                 attempt:
-                                  description: A hash of its circumstances. When they change, the write is tried again at once.
+                                  description: A hash of the circumstances of the failed write. When they change, the write is retried at once.
                                   type: string
                                 retryTime:
-                                  description: Unset once that time has passed.
+                                  description: When the write is retried. Unset once that time has passed.
                                   type: string
                                   format: date-time
                               x-kubernetes-preserve-unknown-fields: true
                             series:
-                              description: The highest series that was begun.
+                              description: The number of the latest series of entries that was begun.
                               type: integer
                               format: int64
                             adoptedFrom:
@@ -1106,14 +1136,29 @@ spec:
                           x-kubernetes-preserve-unknown-fields: true
                       x-kubernetes-preserve-unknown-fields: true
                   x-kubernetes-preserve-unknown-fields: true
+              untracked:
+                type: array
+                items:
+                  description: A copy that Fluvial no longer tracks, and whose files it has not removed.
+                  type: object
+                  properties:
+                    uri:
+                      type: string
+                    reason:
+                      description: '`StorageDeleted`, or `InUse` if the place belongs to another dataset or fleet.'
+                      type: string
+                    message:
+                      type: string
+                  x-kubernetes-preserve-unknown-fields: true
+                description: The latest copies that were dropped from the catalog without removing their files, newest first.
               sourceAbsence:
                 type: object
                 properties:
                   reason:
                     type: string
                     description: |-
-                      `Unreachable`, or `Missing` for a copy whose Storage answers and has none of its files. A Storage has the reason of its
-                      failure, such as `AccessDenied` or `NoAgent`.
+                      For a copy or a source: `Unreachable`, or `Missing` if a copy's Storage answers but has none of the copy's
+                      files. For a Storage: the cause of the failure, such as `AccessDenied` or `NoAgent`.
                   message:
                     type: string
                   since:
@@ -1127,11 +1172,11 @@ spec:
                   rules:
                     type: array
                     items:
-                      description: One rule's part.
+                      description: The state of one CopyRule for this dataset.
                       type: object
                       properties:
                         rule:
-                          description: The name of the CopyRule; empty for a drain of a dataset without one.
+                          description: The name of the CopyRule; empty for a drain of a dataset that has no rule.
                           type: string
                         observed:
                           description: The rule's uid and generation, as `UID/GENERATION`.
@@ -1141,29 +1186,29 @@ spec:
                           format: int64
                           maximum: 4294967295
                         storages:
-                          description: The Storages that have its copies, or are to get them.
+                          description: The Storages that the rule has chosen for its copies.
                           type: array
                           items:
                             type: string
                         problem:
-                          description: Why it is not met.
+                          description: Why the rule is not met.
                           type: string
                         stalled:
-                          description: That will not change without a user.
+                          description: The rule cannot be met until a user acts.
                           type: boolean
                       x-kubernetes-preserve-unknown-fields: true
                   version:
                     type: integer
                     format: int64
-                    description: The version that all copies are brought to. A later one is taken on once one of them has it.
+                    description: The version to which all copies are updated. A later version is accepted once one of the copies has it.
                   previous:
                     type: integer
                     format: int64
-                    description: The version before it, unless a user has accepted this one with a sync or a cutover.
+                    description: The version before `version`, unless a user has accepted `version` with a sync or a cutover.
                   files:
                     type: integer
                     format: int64
-                    description: The number of its files.
+                    description: The number of files in `version`.
                   peak:
                     type: object
                     properties:
@@ -1173,15 +1218,17 @@ spec:
                       time:
                         type: string
                         format: date-time
-                    description: The most files that the copies have had lately, and since when they have fewer.
+                    description: The highest number of files that the copies have had recently, and the time since which they have had fewer.
                     x-kubernetes-preserve-unknown-fields: true
                   alarm:
                     type: string
-                    description: 'Set while the copies do not follow a change that looks like damage: what it is, and how to accept it or to go back.'
+                    description: |-
+                      Set while the copies do not follow a change at the source because it looks like damage. It describes the change,
+                      and how to accept it or go back.
                   awaitedScan:
                     type: integer
                     format: int64
-                    description: The value of `scansAnswered` from which a new rule can be met.
+                    description: A new rule can be met only after the dataset's `scansAnswered` has reached this value.
                   tasks:
                     type: array
                     items:
@@ -1191,20 +1238,20 @@ spec:
                         storage:
                           type: string
                         operation:
-                          description: The name of its latest DataMigrate.
+                          description: The name of the latest DataMigrate for this copy.
                           type: string
                         running:
                           type: boolean
                         readsSource:
-                          description: It syncs from the sources, or has failed to. No other copy does so meanwhile.
+                          description: This copy is syncing from the sources, or has failed to. Meanwhile no other copy syncs from the sources.
                           type: boolean
                         runs:
-                          description: The operations since the copy was last complete, without retries.
+                          description: The number of operations since the copy was last complete, not counting retries.
                           type: integer
                           format: int64
                           maximum: 4294967295
                         failures:
-                          description: How many operations in a row have failed, and the reason and message of the last.
+                          description: How many operations in a row have failed. `reason` and `message` describe the last failure.
                           type: integer
                           format: int64
                           maximum: 4294967295
@@ -1213,7 +1260,7 @@ spec:
                         message:
                           type: string
                         failedVersion:
-                          description: The dataset's version then. Another ends the back-off.
+                          description: The dataset's version at the last failure. A new version ends the back-off.
                           type: integer
                           format: int64
                         retryTime:
@@ -1223,10 +1270,10 @@ spec:
                     description: The latest operation for each Storage.
                   drainProblem:
                     type: string
-                    description: Why a copy in a Storage that is being drained has not left yet.
+                    description: Why a copy has not yet been moved out of a Storage that is being drained.
                   drainStalled:
                     type: boolean
-                    description: That will not change without a user.
+                    description: The drain cannot continue until a user acts.
                   scanTime:
                     type: string
                     format: date-time
@@ -1235,11 +1282,11 @@ spec:
                     type: string
                     format: date-time
                     description: When a delay ends or a verification is due.
-                description: The copies that the hub keeps by itself.
+                description: The state of the copies that the hub maintains automatically, for CopyRules and drains.
                 x-kubernetes-preserve-unknown-fields: true
               sourceSites:
                 type: object
-                description: Where the sources that are on servers are known to be, by their path in the dataset.
+                description: The known cloud and region of each source on a server, keyed by its path in the dataset.
                 additionalProperties:
                   type: object
                   properties:
@@ -1251,8 +1298,10 @@ spec:
                       type: string
                     assumed:
                       type: boolean
-                      description: Nothing says where the store is. The cluster that lists it stands in for caps and windows, but not for prices.
-                  description: A place. Whatever is not known of it is empty.
+                      description: |-
+                        The store's location is unknown, so it is assumed to be in the cluster that lists it. That assumption applies to
+                        bandwidth limits and time windows, but not to prices.
+                  description: The cluster, cloud and region of a store or an agent. Unknown fields are empty.
                   x-kubernetes-preserve-unknown-fields: true
               engines:
                 type: array
@@ -1263,18 +1312,18 @@ spec:
                     cluster:
                       type: string
                     name:
-                      description: Such as `alluxio`, or `thin/PROFILE`.
+                      description: The engine's name, such as `alluxio` or `thin/PROFILE`.
                       type: string
                     version:
-                      description: As the running engine reports it.
+                      description: The engine's release, as the running engine reports it.
                       type: string
                     ready:
                       type: boolean
                     message:
-                      description: Why it is not ready.
+                      description: Why the engine is not ready.
                       type: string
                     source:
-                      description: Scans, migrations and backups read the dataset through it.
+                      description: Whether scans, migrations and backups read the dataset through the engine.
                       type: boolean
                     desiredWorkers:
                       type: integer
@@ -1293,7 +1342,7 @@ spec:
                       format: int64
                       maximum: 4294967295
                     restarts:
-                      description: How often its components on the connected nodes have exited. A replaced pod counts from zero.
+                      description: How often the engine's components on connected nodes have exited. A replaced pod counts from zero.
                       type: integer
                       format: int64
                       maximum: 4294967295
@@ -1301,7 +1350,7 @@ spec:
                       description: The time of the latest exit, the component and its node, and its last log line.
                       type: string
                     objects:
-                      description: The number of named objects, if it holds objects instead of files.
+                      description: The number of named objects, if the engine holds objects instead of files.
                       type: integer
                       format: int64
                     settings:
@@ -1310,12 +1359,12 @@ spec:
                       additionalProperties:
                         type: string
                     ignoredFields:
-                      description: The runtime's fields that have none.
+                      description: The runtime's fields that have no effect.
                       type: array
                       items:
                         type: string
                   x-kubernetes-preserve-unknown-fields: true
-                description: The external engines. In all other clusters the native cache serves.
+                description: The external engines that serve the dataset. In all other clusters, the native cache serves it.
               operationRef:
                 type: object
                 description: Running operations by kind, names joined by commas.
@@ -1364,7 +1413,7 @@ spec:
                       description: The source's location, such as `s3://BUCKET/PREFIX`, `pvc://CLAIM` or `local:///DIRECTORY`.
                       type: string
                     name:
-                      description: The name of its directory in the dataset, unless `path` is set.
+                      description: The name of the source's directory in the dataset, unless `path` is set.
                       type: string
                     path:
                       description: Where the source appears in the dataset; empty means `/<name>`, and `/` is the dataset's root.
@@ -1396,7 +1445,7 @@ spec:
                                   key:
                                     type: string
                                   namespace:
-                                    description: Only where the referring object has no namespace of its own; `default` if empty.
+                                    description: The Secret's namespace; `default` if empty. It applies only if the referring object has no namespace of its own.
                                     type: string
                                   cluster:
                                     description: The cluster whose API server stores the Secret; only its agent reads it. If empty, the hub stores it.
@@ -1420,13 +1469,15 @@ spec:
                       items:
                         type: string
                     followLinks:
-                      description: In a folder or claim, a symbolic link stands for the file or directory that it points to.
+                      description: In a folder or claim, treat a symbolic link as the file or directory that it points to.
                       type: boolean
                     cloud:
-                      description: The cloud that it is in, for Links and their prices. By default that of a Storage around it, or of its address.
+                      description: |-
+                        The cloud that the source is in, for Links and their prices. By default it is taken from a Storage that contains
+                        the source, or from the address.
                       type: string
                     region:
-                      description: Its region in that cloud.
+                      description: The source's region in that cloud.
                       type: string
                   x-kubernetes-preserve-unknown-fields: true
               runtimes:
@@ -1455,10 +1506,10 @@ spec:
                       type: integer
                       format: int64
                     adopted:
-                      description: Fluid serves it, and not the cluster's agent.
+                      description: Fluid serves the dataset, instead of the cluster's agent.
                       type: boolean
                     engine:
-                      description: The external engine that serves it, such as `juicefs`.
+                      description: The external engine that serves the dataset, such as `juicefs`.
                       type: string
                     settings:
                       description: The runtime's fields that this engine honours.
@@ -1489,7 +1540,7 @@ spec:
             x-kubernetes-preserve-unknown-fields: true
             default:
               observedGeneration: -1
-        description: 'A dataset: a tree of files with sources, homes and caches.'
+        description: 'A dataset: a tree of files with sources, copies and caches.'
     additionalPrinterColumns:
     - name: Ufs Total Size
       type: string

@@ -836,7 +836,7 @@ spec:
                   levels:
                     type: array
                     items:
-                      description: One tier.
+                      description: One tier of a cache.
                       type: object
                       properties:
                         mediumtype:
@@ -2591,7 +2591,7 @@ spec:
                       description: The source's location, such as `s3://BUCKET/PREFIX`, `pvc://CLAIM` or `local:///DIRECTORY`.
                       type: string
                     name:
-                      description: The name of its directory in the dataset, unless `path` is set.
+                      description: The name of the source's directory in the dataset, unless `path` is set.
                       type: string
                     path:
                       description: Where the source appears in the dataset; empty means `/<name>`, and `/` is the dataset's root.
@@ -2623,7 +2623,7 @@ spec:
                                   key:
                                     type: string
                                   namespace:
-                                    description: Only where the referring object has no namespace of its own; `default` if empty.
+                                    description: The Secret's namespace; `default` if empty. It applies only if the referring object has no namespace of its own.
                                     type: string
                                   cluster:
                                     description: The cluster whose API server stores the Secret; only its agent reads it. If empty, the hub stores it.
@@ -2647,13 +2647,15 @@ spec:
                       items:
                         type: string
                     followLinks:
-                      description: In a folder or claim, a symbolic link stands for the file or directory that it points to.
+                      description: In a folder or claim, treat a symbolic link as the file or directory that it points to.
                       type: boolean
                     cloud:
-                      description: The cloud that it is in, for Links and their prices. By default that of a Storage around it, or of its address.
+                      description: |-
+                        The cloud that the source is in, for Links and their prices. By default it is taken from a Storage that contains
+                        the source, or from the address.
                       type: string
                     region:
-                      description: Its region in that cloud.
+                      description: The source's region in that cloud.
                       type: string
                   x-kubernetes-preserve-unknown-fields: true
               cacheAffinity:

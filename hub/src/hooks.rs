@@ -1,9 +1,9 @@
 //! ① Webhook for object store change notifications: `POST …/namespaces/NS/sourcehooks/NAME/notifications`.
 //!
-//! Callers authenticate with the SourceHook's bearer token instead of a certificate. A notification is counted in the
-//! status of each affected dataset with its paths ([`rescan::record_paths`]); the planner then has these
-//! scanned. Stores call once per object, so one task batches the queued notifications and lists each namespace once per
-//! batch.
+//! Callers authenticate with the SourceHook's bearer token instead of a certificate. The changed paths of a
+//! notification are recorded in the status of each affected dataset ([`rescan::record_paths`]), and the planner then
+//! schedules a scan of those paths. Object stores call once per changed object, so one task batches the queued
+//! notifications and lists each namespace once per batch.
 //!
 //! Invariants: a notification is acknowledged only once stored, and retrying it repeats no work; callers without a
 //! token cannot learn which hooks exist; tokens never appear in logs or responses.
@@ -23,10 +23,10 @@ use axum::extract::{Path, State};
 use axum::response::Response;
 use axum::routing::post;
 use fluvial_model::causes::chain;
-use fluvial_model::dataset_controller::rescan;
+use fluvial_model::datasets::dataset_controller::rescan;
+use fluvial_model::datasets::notification::{changed_objects, changed_paths, subscription_url};
 use fluvial_model::kinds::Dataset;
 use fluvial_model::names::printable;
-use fluvial_model::notification::{changed_objects, changed_paths, subscription_url};
 use fluvial_model::resource::Resource as _;
 use fluvial_model::store::{Txn, TxnOutcome};
 use fluvial_raft::{Consistency, ListRequest, StoreError};
@@ -80,7 +80,8 @@ async fn notified(
     let message = serde_json::from_slice(&body)
         .map_err(|error| ApiError::BadRequest(format!("the notification is not valid JSON: {error}")))?;
     if let Some(url) = subscription_url(&message) {
-        // The hub never calls a URL that a request names. This message is recorded however recent the last one is.
+        // The hub never calls a URL that a request names, so it shows the URL to the user. Clearing `called_time` makes
+        // sure that this message is recorded even if the previous call was recent.
         hook.object.status.get_or_insert_default().called_time = None;
         hooks.record_call(hook, &format!("to confirm the SNS subscription, open {url}")).await;
         return Ok(json_response(StatusCode::OK, &serde_json::json!({ "datasets": [] })));
@@ -123,8 +124,8 @@ async fn store_notifications(objects: Objects, mut waiting: mpsc::Receiver<Notic
     }
 }
 
-/// Counts a change for each affected dataset in the namespace. Returns those datasets with the indices of their
-/// notices.
+/// Records a source change on each affected dataset in the namespace. Returns the names of those datasets, each with
+/// the indices of the notices that affect it.
 async fn count(
     objects: &Objects,
     namespace: &str,
@@ -156,7 +157,7 @@ async fn count(
     }
 }
 
-/// Counts a change for one dataset.
+/// Records the changed paths in the status of one dataset.
 async fn record_change(objects: &Objects, mut dataset: Stored<Dataset>, paths: &[String]) -> Result<(), ObjectError> {
     let (namespace, name) = (dataset.object.metadata.namespace.clone(), dataset.object.metadata.name.clone());
     for _ in 0..MAX_ATTEMPTS {

@@ -4,12 +4,13 @@
 //! serves SQL, ③ [`planner`] decides, ④ [`sessions`] sends assignments and ⑦ receives reports, ⑧ [`planner`] folds
 //! reports into status. [`audit`] logs requests.
 //!
-//! This crate has the wiring ([`run`]), the server and the routes that need several parts. It re-exports the parts,
-//! which are crates of their own so that they compile in parallel.
+//! This crate has the wiring ([`run`]), the server, the routes that need several parts, and the [`controllers`] that
+//! send requests to agents. It re-exports the parts, which are crates of their own so that they compile in parallel.
 //!
 //! Deliberately absent: dataset contents (agents move those) and state that only one hub could have: every replica
 //! serves every call.
 
+mod controllers;
 pub mod hooks;
 pub mod metrics;
 pub mod run;

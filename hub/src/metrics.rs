@@ -7,10 +7,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use axum::response::Response;
-use fluvial_model::metrics::families::{REQUEST_DURATION, REQUESTS};
-use fluvial_model::metrics::{Histogram, Scrape};
+use fluvial_model::fleet::metrics::families::{REQUEST_DURATION, REQUESTS};
+use fluvial_model::fleet::metrics::{Histogram, Scrape};
 
-/// The counts of one hub; clones share them.
+/// The request counts and durations of one hub. Clones share the same counters.
 #[derive(Debug, Clone, Default)]
 pub struct RequestMetrics(Arc<Mutex<Counts>>);
 
@@ -23,7 +23,7 @@ struct Counts {
 impl RequestMetrics {
     pub(crate) fn record(&self, is_grpc: bool, response: &Response, took: Duration) {
         let (protocol, code) = if is_grpc {
-            // A call that succeeds has its status in the trailers.
+            // A successful gRPC call has its status in the trailers, so a missing header means success.
             let status = response.headers().get("grpc-status").and_then(|code| code.to_str().ok()?.parse().ok());
             ("grpc", status.unwrap_or(0))
         } else {

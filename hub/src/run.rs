@@ -55,6 +55,7 @@ use crate::blocks::Blocks;
 use crate::blocks::maintenance::run_maintenance;
 use crate::catalog::{FileIndex, Limits, QueryEngine, run_indexer};
 use crate::clock::{SharedClock, SystemClock};
+use crate::controllers;
 use crate::data_dir::{DataDirectory, EtcdOptions, HubRecord};
 use crate::enrol::{Issuer, Joins, NodeCalls};
 use crate::error::RunError;
@@ -73,7 +74,7 @@ use crate::reads::ReadCalls;
 use crate::recovery;
 use crate::revocations::RevocationWatcher;
 use crate::rights::AuthorizationCache;
-use crate::server::{self, Guard, RunningServer, Services};
+use crate::server::{self, Authenticator, RunningServer, Services};
 use crate::sessions::hubs::{HubCalls, forward_heartbeats};
 use crate::sessions::{Rates, Registry, SecretChanges, SessionContext, Sessions};
 use crate::snapshot::save::Saver;
@@ -97,7 +98,7 @@ pub struct HubConfig {
     pub clock: Option<SharedClock>,
     /// Whether this hub runs the planner when it leads. Disabled only in tests of other components.
     pub plans: bool,
-    /// Whether it keeps the file index up to date. Disabled in the simulation, which has only one thread.
+    /// Whether this hub keeps the file index up to date. Disabled in the simulation, which has only one thread.
     pub indexes_files: bool,
     /// Receives the OpenLineage events of jobs.
     pub lineage_server: Option<LineageServer>,
@@ -162,8 +163,8 @@ pub struct RunningHub {
 }
 
 impl Hub {
-    /// Starts the hub in a data directory. It serves once this returns; a newly joined hub answers once the leader has
-    /// added it: see [`RunningHub::ready`].
+    /// Starts the hub in a data directory. The hub is serving when this returns, but a newly joined hub answers only
+    /// once the leader has added it: see [`RunningHub::ready`].
     ///
     /// # Errors
     /// An invalid data directory, or a disk or network error.
@@ -192,8 +193,7 @@ impl Hub {
                 Some(address) => Some(listen(address).await?),
                 None => None,
             };
-            let trust_domain = keys.trust_domain().clone();
-            let dialler = Dialler { credentials: credentials.clone(), trust_domain: trust_domain.clone() };
+            let dialler = Dialler { credentials, trust_domain: keys.trust_domain().clone() };
             let options = store::StoreOptions {
                 etcd: config.etcd,
                 password: config.etcd_password,
@@ -202,150 +202,245 @@ impl Hub {
             };
             let store = HubStore::open(&dir, &record, options, &dialler).await?;
 
-            let shared: Arc<dyn Store> = Arc::new(store.clone());
-            let objects = Objects { store: shared.clone(), vault: keys.vault() };
-            let membership: Arc<dyn Membership> = Arc::new(store.clone());
-            let peers =
-                Arc::new(Peers::new(record.node_id, dialler.clone(), membership, config.names.public_addresses));
-            let blocks = Blocks::open(&dir.blocks()).map_err(RunError::Blocks)?;
-            blocks.ask_peers(peers.clone());
-            let files = FileIndex::new(dir.file_index(), Arc::new(store.clone()), blocks.getter());
-            let maintained_blocks = blocks.clone();
-            let issuer = Issuer { keys: keys.clone(), objects: objects.clone(), clock: clock.clone(), lifetime };
-            let denied = Arc::new(DenyList::default());
-            let (revocations, denied_changed) = RevocationWatcher::new(shared.clone(), denied.clone());
-            let (recovering_tx, recovering) = recovery::channel();
-            let context = SessionContext {
-                objects: objects.clone(),
-                liveness: Arc::new(Liveness::default()),
-                registry: Arc::new(Registry::default()),
-                secrets: SecretChanges::default(),
-                rates: Rates::default(),
-                blocks: blocks.clone(),
-                peers: peers.clone(),
-                issuer: issuer.clone(),
-                denied: denied.clone(),
-                denied_changed: denied_changed.clone(),
-                recovering,
+            let foundation = Foundation { record, keys, certificate, dialler, store, clock };
+            let components = Components::new(foundation, &dir, config.names.public_addresses, lifetime)?;
+            let serving = components.serve(listener, config.data_dir, config.certificate_grace_period)?;
+            let options = TaskOptions {
+                postgres_listener,
+                plans: config.plans,
+                indexes_files: config.indexes_files,
+                lineage_server: config.lineage_server,
             };
-            let saver =
-                Saver::new(objects.clone(), blocks.clone(), keys.clone(), record.cluster_id.clone(), clock.clone());
-            let saver = Arc::new(saver);
-            let sessions = Sessions::new(context.clone());
-            let audit = AuditBuffer::new(shared.clone());
-            let rights = AuthorizationCache::default();
-            let joins = Joins::new(issuer.clone(), peers.clone(), record.cluster_id.clone(), audit.clone());
-            let own = OwnState {
-                store: shared.clone(),
-                data_dir: config.data_dir.clone(),
-                credentials: credentials.clone(),
-                trust_domain: trust_domain.clone(),
-            };
-            let services = GrpcServices::default()
-                .join_service(Box::new(joins))
-                .read_service(Box::new(ReadCalls::new(&context, rights.clone())))
-                .node_service(Box::new(NodeCalls::new(issuer.clone())))
-                .with_limits(MAX_MESSAGE, fluvial_proto::MAX_AGENT_MESSAGE)
-                .agent_service(Box::new(sessions.clone()))
-                .with_limits(MAX_MESSAGE, MAX_MESSAGE)
-                .hub_service(Box::new(HubCalls::new(context.clone(), own.clone())));
-            let services = match &store {
-                HubStore::Raft(store) => add_peer_service(services, store),
-                #[cfg(feature = "etcd")]
-                HubStore::Etcd(_) => services,
-            };
-            let grpc = services.into_routes().into_axum_router();
-            let namespaces = Namespaces::default();
-            let api = api_state(&objects, &clock, &store, &files, &namespaces);
-            let postgres = server::postgres::server(api.clone(), rights.clone(), audit.clone());
-            let requests = RequestMetrics::default();
-            let metrics = MetricSources {
-                started: clock.now(),
-                own,
-                requests: requests.clone(),
-                catalog: QueryEngine::open(Arc::new(store.clone()), Limits { connections: 1, ..Limits::default() }),
-            };
-            let views = ViewsState::new(
-                issuer,
-                blocks,
-                &context,
-                peers.public_addresses().first().unwrap_or(&record.advertise).clone(),
-                saver.clone(),
-                Arc::new(metrics),
-                (api.catalog.clone(), audit.clone()),
-            );
-            let storage_checks = views::keep_storages_checked(views.clone());
-            let storage_monitor = views::monitor_storages(views.clone());
-            let api = crate::api::router(api);
-            let (rest, hook_task) = hooks::router(objects.clone(), clock.clone(), views::router(views, api));
-            let services =
-                Services { grpc, rest: crate::web::router(objects.clone(), rest), requests, peers: peers.clone() };
-            let guard = Guard { credentials: credentials.clone(), trust_domain, denied, denied_changed };
-            let grace = config.certificate_grace_period;
-            let server = server::serve(listener, guard, services, rights.clone(), audit.clone(), clock.clone(), grace)
-                .map_err(|source| RunError::Listen { address: record.listen.to_string(), source })?;
+            Ok(components.spawn_tasks(serving, options))
+        }
+        .boxed()
+    }
+}
 
-            let cancel = CancellationToken::new();
-            let mut tasks = Tasks { set: JoinSet::new(), cancel: cancel.clone() };
-            if let Some(listener) = postgres_listener {
-                tasks.spawn(fluvial_hub_sql::postgres::serve(listener, credentials.clone(), postgres));
-            }
-            tasks.spawn(revocations.run());
-            tasks.spawn(rights.clone().run(shared.clone()));
-            tasks.spawn(namespaces.run(shared.clone()));
-            tasks.spawn(hook_task.boxed());
-            tasks.spawn(audit.clone().run());
-            tasks.spawn(context.secrets.clone().run(shared));
-            tasks.spawn(context.rates.clone().run(objects.clone(), clock.clone()));
-            tasks.spawn(recovery::follow(objects.clone(), clock.clone(), recovering_tx));
-            tasks.spawn(forward_heartbeats(context.liveness.clone(), peers.clone()));
-            tasks.spawn(members::keep(record.node_id, store.clone(), objects.clone(), dialler, clock.clone()).boxed());
-            tasks.spawn(certificate.clone().run_renewal());
-            let follower = Follower { own: record.node_id, keys, objects: objects.clone(), peers, certificate };
-            tasks.spawn(follower.run());
-            tasks.spawn(lead(objects.clone(), clock.clone()));
-            tasks.spawn(run_maintenance(maintained_blocks, objects.clone()));
-            if config.indexes_files {
-                tasks.spawn(run_indexer(files));
-            }
-            if record.first {
-                tasks.spawn(setup::bootstrap_store(objects.clone(), record.clone(), clock.clone()).boxed());
-            } else {
-                tasks.spawn(setup::write_default_roles(objects.clone(), clock.clone()).boxed());
-            }
-            if config.plans {
-                tasks.spawn(elections::report(store.clone(), objects.clone(), clock.clone()).boxed());
-            }
+/// What the components of a hub are built on: the contents of its data directory, its store and its clock.
+struct Foundation {
+    record: HubRecord,
+    keys: Arc<Keys>,
+    certificate: Arc<OwnCertificate>,
+    dialler: Dialler,
+    store: HubStore,
+    clock: SharedClock,
+}
+
+/// The components that both the server and the background tasks use.
+struct Components {
+    foundation: Foundation,
+    context: SessionContext,
+    files: Arc<FileIndex>,
+    saver: Arc<Saver>,
+    sessions: Sessions,
+    audit: AuditBuffer,
+    rights: AuthorizationCache,
+    namespaces: Namespaces,
+    revocations: RevocationWatcher,
+    /// Updates [`SessionContext::recovering`].
+    recovering_tx: watch::Sender<bool>,
+}
+
+/// The running server, and the parts of its routes that need a background task.
+struct Serving {
+    server: RunningServer,
+    postgres: fluvial_hub_sql::postgres::Server,
+    views: ViewsState,
+    hook_task: BoxFuture<'static, ()>,
+}
+
+/// The settings that decide which background tasks run. See [`HubConfig`].
+struct TaskOptions {
+    postgres_listener: Option<TcpListener>,
+    plans: bool,
+    indexes_files: bool,
+    lineage_server: Option<LineageServer>,
+}
+
+impl Components {
+    fn new(
+        foundation: Foundation,
+        dir: &DataDirectory,
+        public_addresses: Vec<String>,
+        lifetime: Duration,
+    ) -> Result<Self, RunError> {
+        let Foundation { record, keys, dialler, store, clock, .. } = &foundation;
+        let shared: Arc<dyn Store> = Arc::new(store.clone());
+        let objects = Objects { store: shared.clone(), vault: keys.vault() };
+        let membership: Arc<dyn Membership> = Arc::new(store.clone());
+        let peers = Arc::new(Peers::new(record.node_id, dialler.clone(), membership, public_addresses));
+        let blocks = Blocks::open(&dir.blocks()).map_err(RunError::Blocks)?;
+        blocks.ask_peers(peers.clone());
+        let files = FileIndex::new(dir.file_index(), Arc::new(store.clone()), blocks.getter());
+        let issuer = Issuer { keys: keys.clone(), objects: objects.clone(), clock: clock.clone(), lifetime };
+        let denied = Arc::new(DenyList::default());
+        let (revocations, denied_changed) = RevocationWatcher::new(shared.clone(), denied.clone());
+        let (recovering_tx, recovering) = recovery::channel();
+        let context = SessionContext {
+            objects: objects.clone(),
+            liveness: Arc::new(Liveness::default()),
+            registry: Arc::new(Registry::default()),
+            secrets: SecretChanges::default(),
+            rates: Rates::default(),
+            blocks: blocks.clone(),
+            peers,
+            issuer,
+            denied,
+            denied_changed,
+            recovering,
+        };
+        let saver = Arc::new(Saver::new(objects, blocks, keys.clone(), record.cluster_id.clone(), clock.clone()));
+        let sessions = Sessions::new(context.clone());
+        Ok(Self {
+            foundation,
+            context,
+            files,
+            saver,
+            sessions,
+            audit: AuditBuffer::new(shared),
+            rights: AuthorizationCache::default(),
+            namespaces: Namespaces::default(),
+            revocations,
+            recovering_tx,
+        })
+    }
+
+    /// The gRPC services for agents, nodes and other hubs.
+    fn grpc_router(&self, own: OwnState) -> axum::Router {
+        let Self { foundation: Foundation { record, store, .. }, context, sessions, audit, rights, .. } = self;
+        let joins = Joins::new(context.issuer.clone(), context.peers.clone(), record.cluster_id.clone(), audit.clone());
+        let services = GrpcServices::default()
+            .join_service(Box::new(joins))
+            .read_service(Box::new(ReadCalls::new(context, rights.clone())))
+            .node_service(Box::new(NodeCalls::new(context.issuer.clone())))
+            .with_limits(MAX_MESSAGE, fluvial_proto::MAX_AGENT_MESSAGE)
+            .agent_service(Box::new(sessions.clone()))
+            .with_limits(MAX_MESSAGE, MAX_MESSAGE)
+            .hub_service(Box::new(HubCalls::new(context.clone(), own)));
+        let services = match store {
+            HubStore::Raft(store) => add_peer_service(services, store),
+            #[cfg(feature = "etcd")]
+            HubStore::Etcd(_) => services,
+        };
+        services.into_routes().into_axum_router()
+    }
+
+    /// Builds the gRPC and REST routes, and starts the server on `listener`.
+    fn serve(&self, listener: Listener, data_dir: PathBuf, grace_period: Duration) -> Result<Serving, RunError> {
+        let Self { foundation, context, files, saver, audit, rights, namespaces, .. } = self;
+        let Foundation { record, dialler: Dialler { credentials, trust_domain }, store, clock, .. } = foundation;
+        let SessionContext { objects, peers, .. } = context;
+        let own = OwnState {
+            store: objects.store.clone(),
+            data_dir,
+            credentials: credentials.clone(),
+            trust_domain: trust_domain.clone(),
+        };
+        let grpc = self.grpc_router(own.clone());
+        let api = api_state(objects, clock, store, files, namespaces);
+        let postgres = server::postgres::server(api.clone(), rights.clone(), audit.clone());
+        let requests = RequestMetrics::default();
+        let metrics = MetricSources {
+            started: clock.now(),
+            own,
+            requests: requests.clone(),
+            catalog: QueryEngine::open(Arc::new(store.clone()), Limits { connections: 1, ..Limits::default() }),
+        };
+        let views = ViewsState::new(
+            context.issuer.clone(),
+            context.blocks.clone(),
+            context,
+            peers.public_addresses().first().unwrap_or(&record.advertise).clone(),
+            saver.clone(),
+            Arc::new(metrics),
+            (api.catalog.clone(), audit.clone()),
+        );
+        let api = crate::api::router(api);
+        let (rest, hook_task) = hooks::router(objects.clone(), clock.clone(), views::router(views.clone(), api));
+        let services =
+            Services { grpc, rest: crate::web::router(objects.clone(), rest), requests, peers: peers.clone() };
+        let authenticator = Authenticator {
+            credentials: credentials.clone(),
+            trust_domain: trust_domain.clone(),
+            denied: context.denied.clone(),
+            denied_changed: context.denied_changed.clone(),
+        };
+        let server = server::serve(
+            listener,
+            authenticator,
+            services,
+            rights.clone(),
+            audit.clone(),
+            clock.clone(),
+            grace_period,
+        )
+        .map_err(|source| RunError::Listen { address: record.listen.to_string(), source })?;
+        Ok(Serving { server, postgres, views, hook_task: hook_task.boxed() })
+    }
+
+    /// Starts the background tasks, which completes the start of the hub.
+    fn spawn_tasks(self, serving: Serving, options: TaskOptions) -> RunningHub {
+        let Self { foundation, context, files, saver, sessions, audit, rights, namespaces, revocations, .. } = self;
+        let Foundation { record, keys, certificate, dialler, store, clock } = foundation;
+        let SessionContext { objects, liveness, secrets, rates, blocks, peers, denied_changed, .. } = context;
+        let Serving { server, postgres, views, hook_task } = serving;
+        let cancel = CancellationToken::new();
+        let mut tasks = Tasks { set: JoinSet::new(), cancel: cancel.clone() };
+        if let Some(listener) = options.postgres_listener {
+            tasks.spawn(fluvial_hub_sql::postgres::serve(listener, dialler.credentials.clone(), postgres));
+        }
+        tasks.spawn(revocations.run());
+        tasks.spawn(rights.clone().run(objects.store.clone()));
+        tasks.spawn(namespaces.run(objects.store.clone()));
+        tasks.spawn(hook_task);
+        tasks.spawn(audit.clone().run());
+        tasks.spawn(secrets.run(objects.store.clone()));
+        tasks.spawn(rates.run(objects.clone(), clock.clone()));
+        tasks.spawn(recovery::follow(objects.clone(), clock.clone(), self.recovering_tx));
+        tasks.spawn(forward_heartbeats(liveness.clone(), peers.clone()));
+        tasks.spawn(members::keep(record.node_id, store.clone(), objects.clone(), dialler, clock.clone()).boxed());
+        tasks.spawn(certificate.clone().run_renewal());
+        let follower = Follower { own: record.node_id, keys, objects: objects.clone(), peers, certificate };
+        tasks.spawn(follower.run());
+        tasks.spawn(lead(objects.clone(), clock.clone()));
+        tasks.spawn(run_maintenance(blocks, objects.clone()));
+        if options.indexes_files {
+            tasks.spawn(run_indexer(files));
+        }
+        if record.first {
+            tasks.spawn(setup::bootstrap_store(objects.clone(), record.clone(), clock.clone()).boxed());
+        } else {
+            tasks.spawn(setup::write_default_roles(objects.clone(), clock.clone()).boxed());
+        }
+        if options.plans {
+            tasks.spawn(elections::report(store.clone(), objects.clone(), clock.clone()).boxed());
+            tasks.spawn(controllers::run_write_checks(views.clone()));
+            tasks.spawn(controllers::run_health_checks(views));
             let planning = PlannerContext {
                 objects: objects.clone(),
                 clock,
-                liveness: context.liveness.clone(),
-                lineage_server: config.lineage_server.clone(),
+                liveness: liveness.clone(),
+                lineage_server: options.lineage_server,
                 needs_resync: Arc::default(),
             };
-            if config.plans {
-                tasks.spawn(storage_checks);
-                tasks.spawn(storage_monitor);
-                tasks.set.spawn(planner::run(planning, cancel.clone()));
-            }
-            tracing::info!(id = record.node_id, address = %server.address(), "hub started");
-            let (liveness, denied_changed) = (context.liveness, context.denied_changed);
-            Ok(RunningHub {
-                record,
-                store,
-                objects,
-                liveness,
-                rights,
-                denied_changed,
-                server,
-                sessions,
-                saver,
-                audit,
-                cancel,
-                tasks: tasks.set,
-            })
+            tasks.set.spawn(planner::run(planning, cancel.clone()));
         }
-        .boxed()
+        tracing::info!(id = record.node_id, address = %server.address(), "hub started");
+        RunningHub {
+            record,
+            store,
+            objects,
+            liveness,
+            rights,
+            denied_changed,
+            server,
+            sessions,
+            saver,
+            audit,
+            cancel,
+            tasks: tasks.set,
+        }
     }
 }
 

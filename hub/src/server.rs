@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use fluvial_runtime::Listener;
 
-pub use fluvial_certs::listen::{Guard, Peer, RunningServer};
+pub use fluvial_certs::listen::{Authenticator, Peer, RunningServer};
 
 pub use self::services::Services;
 use crate::audit::AuditBuffer;
@@ -36,7 +36,7 @@ const MAX_CONNECTIONS: usize = 12_000;
 /// If the listener has no address.
 pub fn serve(
     listener: impl Into<Listener>,
-    guard: Guard,
+    authenticator: Authenticator,
     services: Services,
     rights: AuthorizationCache,
     audit: AuditBuffer,
@@ -44,7 +44,7 @@ pub fn serve(
     grace_period: Duration,
 ) -> io::Result<RunningServer> {
     let handler = handler::RequestHandler {
-        guard: guard.clone(),
+        authenticator: authenticator.clone(),
         services: Arc::new(services),
         rights,
         audit,
@@ -52,5 +52,5 @@ pub fn serve(
         clock,
         grace_period,
     };
-    fluvial_certs::listen::serve(listener, guard, Arc::new(handler), MAX_CONNECTIONS)
+    fluvial_certs::listen::serve(listener, authenticator, Arc::new(handler), MAX_CONNECTIONS)
 }

@@ -9,11 +9,11 @@
 //! | `POST /apis/fluvial.io/v1alpha1/users/NAME/credentials` | a certificate or a token ([`credentials`]) |
 //! | `DELETE /apis/fluvial.io/v1alpha1/users/NAME/credentials` | revokes the user's credentials |
 //! | `POST /apis/fluvial.io/v1alpha1/hubs/snapshot` | a snapshot of the hub ([`snapshot`]) |
-//! | `POST /apis/fluvial.io/v1alpha1/hubs/snapshot/saved` | records that a client has saved it ([`snapshot`]) |
+//! | `POST /apis/fluvial.io/v1alpha1/hubs/snapshot/saved` | records that a client has saved a snapshot ([`snapshot`]) |
 //! | `GET`, `DELETE /apis/fluvial.io/v1alpha1/hubs/recovery` | the recovery after a restore, and its end ([`snapshot`]) |
 //! | `GET /apis/fluvial.io/v1alpha1/hubs/keys` | the keys that all hubs share, and the progress of their rotations ([`keys`]) |
 //! | `POST /apis/fluvial.io/v1alpha1/hubs/keys/KEY` | a rotation begins, ends or is undone ([`keys`]) |
-//! | `GET …/namespaces/NS/datasets/NAME/versions?version=` | its history ([`versions`]) |
+//! | `GET …/namespaces/NS/datasets/NAME/versions?version=` | the dataset's history ([`versions`]) |
 //! | `PUT`, `DELETE …/namespaces/NS/datasets/NAME/tags?tag=&version=&force=` | a tag is set or removed ([`versions`]) |
 //! | `PUT`, `DELETE …/namespaces/NS/datasets/NAME/rollback?version=` | a rollback begins or ends ([`versions`]) |
 //! | `GET …/namespaces/NS/datasets/NAME/lineage?version=` | the jobs before and after a version ([`lineage`]) |
@@ -21,27 +21,26 @@
 //! | `GET …/namespaces/NS/datasets/NAME/diff?from=&to=` | what differs between versions ([`tree`]) |
 //! | `GET …/namespaces/NS/datasets/NAME/file?path=&root=&cluster=` | a file's bytes ([`mod@file`]) |
 //! | `POST …/namespaces/NS/datasets/NAME/access?machine=&cluster=&ttlSeconds=` | agents to read from, with keys ([`direct`]) |
-//! | `DELETE …/namespaces/NS/datasets/NAME/copies?storage=&cluster=` | its copies in Storages are removed ([`copies`]) |
-//! | `POST …/namespaces/NS/datasets/NAME/copies?to=` | its copies pass to another dataset ([`copies`]) |
+//! | `DELETE …/namespaces/NS/datasets/NAME/copies?storage=&cluster=` | removes the dataset's copies ([`copies`]) |
+//! | `POST …/namespaces/NS/datasets/NAME/copies?to=` | gives the copies to another dataset ([`copies`]) |
 //! | `GET …/namespaces/NS/datasets/NAME/clusters?machine=&anyState=` | the clusters whose agents run on a machine ([`machine`]) |
 //! | `…/namespaces/NS/datasets/NAME/source/{file,tree,rename,upload,scan}` | writing without a mount ([`source`]) |
-//! | `GET /apis/fluvial.io/v1alpha1/accessgrants/NAME/impact` | what would stop without it ([`grant_impact`]) |
-//! | `GET /apis/fluvial.io/v1alpha1/clusters/NAME/health` | the machines of its agent and nodes ([`health`]) |
-//! | `POST /apis/fluvial.io/v1alpha1/storages/NAME/adopt?dryRun=&continue=` | its copies enter the catalog ([`adopt`]) |
+//! | `GET /apis/fluvial.io/v1alpha1/accessgrants/NAME/impact` | what would stop without the grant ([`grant_impact`]) |
+//! | `GET /apis/fluvial.io/v1alpha1/clusters/NAME/health` | the state of the cluster's machines ([`health`]) |
+//! | `POST /apis/fluvial.io/v1alpha1/storages/NAME/adopt?dryRun=&continue=` | adopts the Storage's copies ([`adopt`]) |
 //! | `POST …/namespaces/NS/copyrules/NAME/plan` | what the rule in the body would do ([`rule_plan`]) |
-//! | `POST /apis/fluvial.io/v1alpha1/storages/NAME/check` | whether its cluster can write to it ([`storage`]) |
-//! | `POST /apis/fluvial.io/v1alpha1/storages/NAME/export` | the catalog is written there as Parquet ([`export`]) |
+//! | `POST /apis/fluvial.io/v1alpha1/storages/NAME/check` | whether an agent can write to the Storage ([`storage`]) |
+//! | `POST /apis/fluvial.io/v1alpha1/storages/NAME/export` | exports the catalog as Parquet ([`export`]) |
 //! | `GET …/namespaces/NS/dataprocesses/NAME/log?follow=` | what a process has written ([`log`]) |
-//! | `GET …/namespaces/NS/{datasets,datamigrates,databackups,datarestores}/NAME/report` | the files that it names ([`report`]) |
+//! | `GET …/namespaces/NS/{datasets,datamigrates,databackups,datarestores}/NAME/report` | a file report ([`report`]) |
 //!
 //! Invariants: each call needs the permission listed in [`rights`]; a file's bytes belong to the requested version, or
 //! the response is aborted.
 //!
 //! Deliberately absent: objects (served by the API), and storing file contents: the hub only proxies them.
 
-mod adopt;
-mod agents;
-mod catch_up;
+pub(crate) mod adopt;
+pub(crate) mod agents;
 mod copies;
 mod credentials;
 mod direct;
@@ -63,10 +62,7 @@ mod rule_plan;
 mod snapshot;
 mod source;
 mod state;
-mod storage;
-mod storage_cache;
-mod storage_health;
-mod storage_monitor;
+pub(crate) mod storage;
 mod tokens;
 mod tree;
 mod upload;
@@ -78,8 +74,6 @@ use fluvial_model::kinds::{DataBackup, DataRestore};
 
 use self::handler::boxed;
 pub use self::state::{MetricSources, ViewsState};
-pub use self::storage_health::keep_storages_checked;
-pub use self::storage_monitor::monitor_storages;
 
 /// The router for these endpoints, with `rest` as its fallback.
 pub fn router(state: ViewsState, rest: Router) -> Router {

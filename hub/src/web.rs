@@ -18,12 +18,13 @@ use serde_json::{Value, json};
 use crate::objects::Objects;
 use crate::status::{ApiError, json_response};
 
-/// The annotation that offers an IdentityProvider on the page, as a public OAuth client with this id.
+/// The annotation that makes the web page offer an IdentityProvider. Its value is the page's id as a public OAuth
+/// client.
 const CLIENT_ID: &str = "fluvial.io/web-client-id";
-/// The scopes to ask for.
+/// The annotation with the OAuth scopes that the page asks for.
 const SCOPES: &str = "fluvial.io/web-scopes";
 const DEFAULT_SCOPES: &str = "openid profile email";
-/// The origin of the provider's token endpoint, if it is not the issuer's.
+/// The annotation with the origin of the provider's token endpoint, if that differs from the issuer's origin.
 const TOKEN_ORIGIN: &str = "fluvial.io/web-token-origin";
 
 /// The content security policy. The origins of identity providers are appended.
@@ -75,7 +76,7 @@ async fn serve(State(objects): State<Objects>, request: Request) -> Response {
         return ApiError::MethodNotAllowed { message }.into_response();
     }
     let name = match path.strip_prefix("/ui/") {
-        // Relative, since a reverse proxy may serve the hub below a path.
+        // The redirect is relative, because a reverse proxy may serve the hub below a path.
         None => return Redirect::temporary("ui/").into_response(),
         Some("config") => return json_response(StatusCode::OK, &config(&providers(&objects).await)),
         Some("") => INDEX,
@@ -94,14 +95,15 @@ async fn serve(State(objects): State<Objects>, request: Request) -> Response {
         ("cache-control", "no-cache"),
         ("etag", ETAG.as_str()),
     ];
-    // The policy of the index changes with the providers.
+    // The index is always sent in full, because its content security policy changes with the identity providers.
     if name != INDEX && request.headers.get(header::IF_NONE_MATCH).is_some_and(|tag| tag == ETAG.as_str()) {
         return (StatusCode::NOT_MODIFIED, headers).into_response();
     }
     (headers, *contents).into_response()
 }
 
-/// The providers that the page offers. Without a store there are none, and the page can still say what is wrong.
+/// The identity providers that the page offers. If the store is unavailable the list is empty, so that the page still
+/// loads and can say what is wrong.
 async fn providers(objects: &Objects) -> Vec<IdentityProvider> {
     let all = objects.list::<IdentityProvider>(Consistency::Stale).await.unwrap_or_default();
     let all = all.into_iter().map(|stored| stored.object);
@@ -130,7 +132,8 @@ fn policy(providers: &[IdentityProvider]) -> String {
     policy
 }
 
-/// The origin of an HTTPS URL, unless it has characters with a meaning in a policy.
+/// The origin of an HTTPS URL. Returns `None` if the origin has characters that are special in a content security
+/// policy.
 fn origin(url: &str) -> Option<String> {
     let url: Uri = url.parse().ok()?;
     let authority = url.authority()?.as_str();

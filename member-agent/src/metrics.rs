@@ -9,15 +9,15 @@ use std::sync::Arc;
 
 use fluvial_certs::Reloadable;
 use fluvial_engine::{Engine as _, NodeCache};
-use fluvial_model::metrics::{Scrape, families};
-use fluvial_model::report::{LoadPhase, Problem, ProcessPhase, Report};
+use fluvial_model::fleet::metrics::{Scrape, families};
+use fluvial_model::protocol::report::{LoadPhase, Problem, ProcessPhase, Report};
 use jiff::Timestamp;
 use tokio::sync::watch;
 
-use crate::engines::Engines;
-use crate::identity;
-use crate::ledger::Ledger;
-use crate::reads::Files;
+use crate::files::reads::Files;
+use crate::machine::engines::Engines;
+use crate::state::identity;
+use crate::state::ledger::Ledger;
 use crate::uplink::UplinkState;
 
 /// What a scrape reads.
@@ -52,9 +52,9 @@ impl Sources {
     fn reads(&self, scrape: &mut Scrape) {
         scrape.sample(&families::CACHE_OPENS, &["hit"], self.engine.hits());
         scrape.sample(&families::CACHE_OPENS, &["miss"], self.engine.misses());
-        let (source, peer) = self.engine.fetched_bytes();
-        scrape.sample(&families::CACHE_FETCHED, &["source"], source);
-        scrape.sample(&families::CACHE_FETCHED, &["peer"], peer);
+        let fetched = self.engine.fetched_bytes();
+        scrape.sample(&families::CACHE_FETCHED, &["source"], fetched.source);
+        scrape.sample(&families::CACHE_FETCHED, &["peer"], fetched.peer);
         for (from, bytes) in self.files.served_bytes() {
             scrape.sample(&families::SERVED, &[from], bytes);
         }
@@ -88,7 +88,7 @@ impl Sources {
     }
 
     async fn cache(&self, scrape: &mut Scrape) {
-        // The agent's own periodic report logs the error.
+        // An error is ignored here, because the agent's periodic report about itself logs it.
         let nodes = self.engine.usage().await.unwrap_or_default();
         let (mut used, mut capacity) = (BTreeMap::<&str, u128>::new(), BTreeMap::<&str, u128>::new());
         for tier in nodes.iter().flat_map(|node| &node.media) {
@@ -101,10 +101,11 @@ impl Sources {
     }
 }
 
-/// Whether work that is still to be done has a fault.
+/// Whether a report shows a fault in work that is not finished yet.
 fn has_problem(report: &Report) -> bool {
     let problem = match report {
-        // These stay assigned when they have ended: a job for its output, a load until its other clusters are done.
+        // Finished jobs and loads do not count. They stay assigned: a job to keep its output, and a load until its
+        // other clusters are done.
         Report::Process(report) if !matches!(report.phase, ProcessPhase::Waiting | ProcessPhase::Running) => &None,
         Report::Load(report) if report.phase != LoadPhase::Loading => &None,
         Report::Scan(report) => &report.problem,
@@ -131,7 +132,7 @@ fn has_problem(report: &Report) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use fluvial_model::report::ProcessReport;
+    use fluvial_model::protocol::report::ProcessReport;
 
     use super::*;
 

@@ -21,14 +21,14 @@ use std::time::Duration;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
-use crate::ledger::Ledger;
+use crate::state::ledger::Ledger;
 use apply::Runner;
 use gather::Due;
 
 /// Full resync interval, which retries writes that failed in an earlier pass.
 const TICK: Duration = Duration::from_secs(30);
 
-/// Runs until `cancel`, then stops every task, resumably.
+/// Runs until `cancel`, and then stops every task in a state from which it can resume.
 pub async fn run(ledger: Ledger, mut runner: Runner, cancel: CancellationToken) {
     let mut changes = ledger.changes();
     let mut tick = tokio::time::interval(TICK);

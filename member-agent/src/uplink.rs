@@ -25,7 +25,7 @@ use tonic::Code;
 
 pub use self::context::{Uplink, UplinkState};
 use self::outcome::{Ended, RenewalError, SessionError};
-use crate::connect;
+use crate::network::connect;
 
 /// Retry interval while another agent holds this cluster's session.
 const CONFLICT_PAUSE: Duration = Duration::from_secs(30);
@@ -73,7 +73,7 @@ impl Uplink {
         self.state.send_replace(UplinkState::Stopped);
     }
 
-    /// One session, preceded by a renewal if the certificate has expired.
+    /// Runs one session. If the certificate has expired, it is renewed first.
     async fn attempt(&mut self, hub: &str) -> Result<Ended, SessionError> {
         if renew::has_expired(self) {
             match self.cancel.run_until_cancelled(Box::pin(self.renew_expired(hub))).await {
@@ -100,8 +100,11 @@ impl Uplink {
 
     /// Runs a node's session with the cluster agent.
     async fn hold_as_node(&mut self) -> Result<Ended, SessionError> {
-        // Renew here if due, since no session is running to do it.
-        if matches!(renew::schedule(self, 0.5), Ok((Duration::ZERO, _))) && renew::renew(self, None).await.is_ok() {
+        // Renew the certificate now if that is due. A session would do it too, but the cluster agent may be
+        // unreachable.
+        if renew::schedule(self, 0.5).is_ok_and(|schedule| schedule.due_in.is_zero())
+            && renew::renew(self, None).await.is_ok()
+        {
             return Ok(Ended::Renewed);
         }
         let cancel = self.cancel.clone();

@@ -8,10 +8,11 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use fluvial_member_agent::{Agent, AgentConfig, JoinConfig, RunningAgent, StartError, UplinkState, join};
-use fluvial_model::desired::{CacheWork, DatasetKey, Endpoint, MigrateWork, RemoveWork, ScanWork, Work};
+use fluvial_member_agent::network::join::{self, join};
+use fluvial_member_agent::{Agent, AgentConfig, JoinConfig, RunningAgent, StartError, UplinkState};
 use fluvial_model::kinds::MigrateVerify;
-use fluvial_model::report::{CachePhase, MigratePhase, Report, Version};
+use fluvial_model::protocol::desired::{CacheWork, DatasetKey, Endpoint, MigrateWork, RemoveWork, ScanWork, Work};
+use fluvial_model::protocol::report::{CachePhase, MigratePhase, Report, Version};
 use fluvial_model::uri::Uri;
 use fluvial_proto::v1::ask::Question;
 use fluvial_proto::v1::{Ask, Rate, Rates, ReadFile};
@@ -92,11 +93,11 @@ impl Bed {
             cancel: false,
             pass: None,
             folders: Default::default(),
-            guard: None,
+            preconditions: None,
         }
     }
 
-    /// Scans, and returns what was found.
+    /// Assigns a scan, and returns the version that the scan found.
     async fn scanned(&self, generation: i64) -> Version {
         let id = self.hub.assign(self.scan(generation));
         let wanted = |report: &Report| matches!(report, Report::Scan(scan) if scan.generation == generation && scan.found.is_some());
@@ -243,7 +244,7 @@ async fn read_query_returns_data_or_a_problem() {
     replies.sort_by_key(|reply| reply.id);
     assert_eq!(replies[0].data, "3456");
     for (reply, reason) in replies[1..].iter().zip(["NotFound", "Invalid"]) {
-        let problem: fluvial_model::report::Problem = serde_json::from_slice(&reply.problem).unwrap();
+        let problem: fluvial_model::protocol::report::Problem = serde_json::from_slice(&reply.problem).unwrap();
         assert_eq!((problem.reason.as_str(), problem.retrying), (reason, false), "{problem:?}");
     }
     agent.shutdown().await;
@@ -312,7 +313,7 @@ async fn a_cancelled_migration_leaves_nothing_and_a_home_can_be_removed() {
         target: bed.endpoint("target"),
         mirror_root: None,
         area: None,
-        guard: None,
+        preconditions: None,
     }));
     bed.hub.report(&id, "a removed home", |report| matches!(report, Report::Remove(remove) if remove.removed)).await;
     assert!(!bed.path("target").exists());
@@ -622,7 +623,7 @@ async fn an_assignment_with_an_unknown_feature_is_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn work_that_needs_a_feature_survives_a_restart_but_no_downgrade() {
-    use fluvial_member_agent::ledger::{Assignment, Ledger, Position, Secrets};
+    use fluvial_member_agent::state::ledger::{Assignment, Ledger, Position, Secrets};
     let bed = Bed::new().await;
     let plain = bed.scan(1);
     let (id, mut filtered) = (plain.id(), plain.clone());

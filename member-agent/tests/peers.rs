@@ -11,15 +11,15 @@ use fluvial_certs::tls::ALPN_H2;
 use fluvial_certs::{Authority, Bundle, Identity, KeyPair, Reloadable, TrustDomain};
 use fluvial_engine::contract::Bed;
 use fluvial_engine::{Contents, Engine, EngineError, InFlight, NodeCache, NodeCacheConfig, Peers, Tier, Watermarks};
-use fluvial_member_agent::denied::Denials;
-use fluvial_member_agent::dial::Dialler;
-use fluvial_member_agent::listener::{self, AgentHandler, Port, Rules};
-use fluvial_member_agent::peer_cache::{RangeServer, Sharing};
-use fluvial_member_agent::relay::ReverseConnections;
-use fluvial_member_agent::workers::Workers;
+use fluvial_member_agent::network::denied::Denials;
+use fluvial_member_agent::network::dial::Dialler;
+use fluvial_member_agent::peers::listener::{self, AgentHandler, Port, Rules};
+use fluvial_member_agent::peers::peer_cache::{RangeServer, Sharing};
+use fluvial_member_agent::peers::relay::ReverseConnections;
+use fluvial_member_agent::state::workers::Workers;
+use fluvial_model::caching::peer_cache::Node;
 use fluvial_model::kinds::NodeUsage;
 use fluvial_model::manifest::RelativePath;
-use fluvial_model::peer_cache::Node;
 use fluvial_proto::v1;
 use fluvial_proto::v1::share_service_server::{ShareService, ShareServiceServer};
 use jiff::Timestamp;
@@ -98,9 +98,10 @@ impl Machine {
         let services = Routes::new(ShareServiceServer::new(service)).prepare().into_axum_router();
         let rules =
             Rules { cluster: "a".to_owned(), is_cluster_agent: false, accepts_joins: false, is_pvc_exporter: false };
-        let guard = listener::guard(self.credentials.clone(), domain(), &self.denied);
-        let server =
-            port.serve(AgentHandler { rules, guard, services, awaited: ReverseConnections::default() }).unwrap();
+        let authenticator = listener::authenticator(self.credentials.clone(), domain(), &self.denied);
+        let server = port
+            .serve(AgentHandler { rules, authenticator, services, awaited: ReverseConnections::default() })
+            .unwrap();
         (server, Node { name: self.name.clone(), address, capacity_bytes: 1, ..Node::default() })
     }
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_certs::Authority;
-use fluvial_member_agent::relay::{RelayBackend, Relays, StaticExports};
-use fluvial_model::file_report::{Reason, ReportedFile};
+use fluvial_member_agent::peers::relay::{RelayBackend, Relays, StaticExports};
+use fluvial_model::file_report::{FileReason, ReportedFile};
 use fluvial_model::manifest::{Digest, Entry, File, RelativePath};
 use fluvial_proto::v1::relay_service_server::RelayServiceServer;
 use fluvial_transfer::TransferError;
@@ -30,7 +30,7 @@ fn path(text: &str) -> RelativePath {
 }
 
 fn archived() -> Vec<ReportedFile> {
-    (0..250).map(|number| ReportedFile::new(format!("cold\n{number}"), Reason::Archived, ADVICE)).collect()
+    (0..250).map(|number| ReportedFile::new(format!("cold\n{number}"), FileReason::Archived, ADVICE)).collect()
 }
 
 fn labelled() -> Attributes {
@@ -135,7 +135,7 @@ async fn relay_forwards_skipped_files_attributes_digests_and_errors() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn refusal_of_the_relay_is_not_that_of_a_file() {
-    let nothing = fluvial_member_agent::relay::Claims { folder: "claims".into(), given: [].into() };
+    let nothing = fluvial_member_agent::peers::relay::Claims { folder: "claims".into(), given: [].into() };
     let routes = Routes::new(RelayServiceServer::new(Relays::new(1, StaticExports::Claims(nothing))));
     relayed(Some(routes), async |relay| {
         let refused = relay.stat(&path("3")).await;

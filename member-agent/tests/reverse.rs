@@ -10,12 +10,12 @@ use axum::middleware::{Next, from_fn};
 use fluvial_certs::listen::{Peer, RunningServer};
 use fluvial_certs::tls::ALPN_H2;
 use fluvial_certs::{Authority, Bundle, Identity, KeyPair, Reloadable, TrustDomain};
-use fluvial_member_agent::denied::Denials;
-use fluvial_member_agent::dial::Dialler;
-use fluvial_member_agent::listener::keep_dialling;
-use fluvial_member_agent::listener::{self, AgentHandler, Port, Rules};
-use fluvial_member_agent::relay::reverse::CONNECTIONS;
-use fluvial_member_agent::relay::{Connections, RelayBackend, Relays, ReverseConnections};
+use fluvial_member_agent::network::denied::Denials;
+use fluvial_member_agent::network::dial::Dialler;
+use fluvial_member_agent::peers::listener::keep_dialling;
+use fluvial_member_agent::peers::listener::{self, AgentHandler, Port, Rules};
+use fluvial_member_agent::peers::relay::reverse::CONNECTIONS;
+use fluvial_member_agent::peers::relay::{Connections, RelayBackend, Relays, ReverseConnections};
 use fluvial_model::manifest::RelativePath;
 use fluvial_proto::v1;
 use fluvial_proto::v1::relay_service_server::RelayServiceServer;
@@ -26,7 +26,7 @@ use tempfile::TempDir;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::service::Routes;
 
-/// Generous: the machine may have other work.
+/// A generous timeout, because the machine may be busy.
 const DEADLINE: Duration = Duration::from_secs(60);
 pub const OPERATION: &str = "op-1";
 
@@ -62,7 +62,7 @@ impl Agent {
                 accepts_joins: false,
                 is_pvc_exporter: false,
             },
-            guard: listener::guard(credentials.clone(), domain(), &denied),
+            authenticator: listener::authenticator(credentials.clone(), domain(), &denied),
             services: Routes::new(RelayServiceServer::new(relays.clone())).prepare().into_axum_router(),
             awaited: ReverseConnections::default(),
         };
@@ -166,7 +166,7 @@ async fn reverse_connections_from_impostors_are_rejected() {
     let [a, b, c] = ["a", "b", "c"].map(|cluster| Agent::new(&authority, cluster));
     let stranger = Agent::new(&Authority::generate(domain(), Timestamp::now()).unwrap(), "a");
     let (_server, address) = b.listen().await;
-    // All of them would serve the operation.
+    // All three agents are willing to serve the operation.
     let _served = [&a, &c, &stranger].map(|agent| agent.serve(OPERATION, "b"));
     let connections = b.connections("a");
     let _impostors = [&c, &stranger].map(|agent| agent.dialling("b", &address, OPERATION));
@@ -207,7 +207,8 @@ async fn the_ranges_of_one_read_use_all_connections_whichever_side_dials() {
         let calls = Arc::new(Mutex::new(HashMap::<usize, u32>::new()));
         let counted = calls.clone();
         a.handler.services = a.handler.services.layer(from_fn(move |request: Request, next: Next| {
-            // Reverse connections all have the same address, but each has this flag of its own.
+            // Reverse connections all have the same peer address, so tell them apart by the pointer to their `known`
+            // flag.
             let connection = Arc::as_ptr(&request.extensions().get::<Peer>().unwrap().known).addr();
             *counted.lock().unwrap().entry(connection).or_default() += 1;
             next.run(request)

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::dialect;
 use crate::kinds::embedded::{NodeSelector, Toleration};
 use crate::kinds::source::EncryptOption;
-use crate::kinds::{Dataset, Mount, SecretKeySelector, Storage};
+use crate::kinds::{Dataset, Home, Mount, SecretKeySelector, Storage};
 use crate::manifest::{RelativePath, Root, short_hash};
 use crate::meta::ObjectMeta;
 use crate::place::{self, Place};
@@ -18,14 +18,15 @@ use crate::registration::CLUSTER_LABEL;
 use crate::source_filter::{SourceFilter, literal_path};
 use crate::uri::Uri;
 
-/// The patterns by which a cutover to a whole Storage leaves out Fluvial's directories there, in case they appear. One that exists
-/// at the cutover is left out like any other path, without the final slash.
+/// The patterns that exclude Fluvial's own directories when a dataset is cut over to a whole Storage, in case those
+/// directories appear later. A directory that exists at the cutover is excluded like any other path, by a pattern
+/// without the final slash.
 pub(crate) const RESERVED_PATTERNS: [&str; 2] = ["/.fluvial-versions/", "/_catalog/"];
 
 /// A storage location to read or write, with references to its credentials.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Endpoint {
-    /// Where it appears in the dataset's tree; empty for the root.
+    /// The path at which the location appears in the dataset's tree; empty for the root.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub path: String,
     pub uri: Uri,
@@ -37,21 +38,21 @@ pub struct Endpoint {
     /// For a dataset's source: which of its files belong to the dataset.
     #[serde(default, skip_serializing_if = "SourceFilter::is_empty")]
     pub filter: SourceFilter,
-    /// It is a home in a directory, and not a user's source.
+    /// Whether the location is a copy in a directory, rather than a user's source.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_home: bool,
-    /// For a home: the version to show in place of its own files.
+    /// For a copy: the kept version to show instead of the copy's own files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<Box<KeptVersion>>,
     /// Set if the options ask for the agent's identity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub identity: Option<Box<Identity>>,
-    /// Limits its folder, and the paths in its options and Secrets.
+    /// The folders in which the endpoint's own folder, and any path in its options and Secrets, must lie.
     #[serde(default, skip_serializing_if = "FolderAccess::is_unrestricted")]
     pub folder_access: FolderAccess,
 }
 
-/// Who asks for an agent's identity, and the answer of [`crate::lending::lend`].
+/// A request to use an agent's cloud identity, and the answer that [`crate::tenancy::lending::lend`] has given.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Identity {
@@ -60,7 +61,8 @@ pub struct Identity {
     pub(crate) lent: Option<Access>,
 }
 
-/// On a Storage without a name, which stands for a user's location: its [`Borrower`] as JSON.
+/// The annotation that holds a [`Borrower`] as JSON. It is set on a Storage without a name, which stands for a location
+/// that a user has named.
 const BORROWER: &str = "borrower";
 
 impl Identity {
@@ -68,7 +70,7 @@ impl Identity {
         lending::asks(uri, options).then(|| Box::new(Self { borrower: by(), ..Self::default() }))
     }
 
-    /// For a location in a Storage, or in what [`on_behalf_of`] returns.
+    /// The identity request for a location in a Storage, or in the unnamed Storage that [`on_behalf_of`] returns.
     pub(crate) fn of_storage(storage: &Storage, uri: &Uri) -> Option<Box<Self>> {
         let meta = &storage.metadata;
         Self::asked(uri, &storage.spec.options, || match meta.annotations.get(BORROWER) {
@@ -78,7 +80,7 @@ impl Identity {
     }
 }
 
-/// Records whose location a Storage without a name stands for.
+/// Records the borrower on a Storage without a name, which stands for a location that a user has named.
 pub(crate) fn on_behalf_of(borrower: &Borrower, mut storage: Storage) -> Storage {
     storage.metadata.annotations.insert(BORROWER.to_owned(), serde_json::json!(borrower).to_string());
     storage
@@ -96,21 +98,23 @@ pub(crate) fn source_borrower(object: &ObjectMeta, dataset: &Dataset) -> Borrowe
     Borrower { storage, ..borrower(object, &dataset.metadata.name) }
 }
 
-/// A version that is read from a home and the files that were set aside for it.
+/// A version that is read from a copy together with the files that were set aside for the version.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct KeptVersion {
     pub root: Root,
-    /// Where those files are. It is opened with the home's options.
+    /// The directory with the files that were set aside. It is opened with the copy's options.
     pub area: Uri,
-    /// The home's own files were this version last, so an agent that ignores all this reads them as it always has.
+    /// The copy's own files were this version when the work was planned, so an older agent that ignores this struct
+    /// still reads the right files.
     pub is_present: bool,
-    /// Some of the home's files are known to be bad, so a file's size and time prove nothing.
+    /// Some of the copy's files are known to be damaged, so a matching size and time do not prove that a file is
+    /// intact.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_damaged: bool,
 }
 
 impl Endpoint {
-    /// Whether it names a queue with its notifications.
+    /// Whether the endpoint's options name a queue with change notifications.
     pub(crate) fn has_queue(&self) -> bool {
         let option = crate::backends::QUEUE_OPTION;
         self.uri.scheme() == "s3" && (self.options.contains_key(option) || self.secrets.contains_key(option))
@@ -126,7 +130,8 @@ impl Endpoint {
         Self { path, uri, options, secrets, filter, is_home: false, version: None, identity: None, folder_access }
     }
 
-    /// Records the rights of whoever named it, if it can name a path of the agent's machine.
+    /// Records which folders the endpoint may access. This has no effect on an endpoint that cannot name a path on the
+    /// agent's machine.
     pub fn confine(&mut self, access: &FolderAccess) {
         let has_file = self.options.contains_key(Self::PATH_OPTION) || self.secrets.contains_key(Self::PATH_OPTION);
         if self.uri.is_folder() || self.uri.is_engine() || has_file {
@@ -145,7 +150,8 @@ impl Endpoint {
         self.options.get("endpoint").map_or("", String::as_str)
     }
 
-    /// What it is, as far as its names say. `machine` is where a folder is, or empty if that is not known.
+    /// The place that the endpoint's address and options name. `machine` is the machine that has a folder, or empty if
+    /// that is unknown.
     #[must_use]
     pub fn place(&self, machine: &str) -> Option<Place> {
         let uri = self.uri.to_string();
@@ -153,19 +159,21 @@ impl Endpoint {
         Place::new(&uri, &if self.uri.is_folder() { machine.to_owned() } else { server() })
     }
 
-    /// Whether a reader that knows no filters would show other files than the dataset's. Nothing new is put into a Storage that a
-    /// source takes up, so [`RESERVED_PATTERNS`] alone do not count.
+    /// Whether a reader that cannot apply filters would show other files than the dataset's. [`RESERVED_PATTERNS`]
+    /// alone do not count, because Fluvial puts nothing new into a Storage that a source takes up entirely.
     pub(crate) fn needs_filter(&self) -> bool {
         let SourceFilter { include, exclude, follow_links } = &self.filter;
         *follow_links || !include.is_empty() || exclude.iter().any(|it| !RESERVED_PATTERNS.contains(&it.as_str()))
     }
 
-    /// The other people's files in a mirror that is written: each of a cutover's patterns matches one path.
+    /// The paths that a writable mount hides because they are other people's files in the mirror. Each exclude pattern
+    /// of a cutover matches exactly one path.
     pub fn hidden_paths(&self) -> impl Iterator<Item = RelativePath> {
         self.filter.exclude.iter().filter_map(|pattern| RelativePath::parse(&literal_path(pattern)).ok())
     }
 
-    /// Why an agent must not open it: it asks for the agent's identity, which the hub has not lent for this access.
+    /// Why an agent must not open the endpoint, such as when it asks for the agent's identity and the hub has not lent
+    /// that for this access.
     #[must_use]
     pub fn identity_refusal(&self, access: Access) -> Option<String> {
         let (lent, cluster) = self.identity.as_ref().map_or((None, None), |it| (it.lent, it.cluster.as_deref()));
@@ -185,13 +193,13 @@ impl Endpoint {
         Some(Request { borrower: &self.identity.as_ref()?.borrower, uri: &self.uri, options: &self.options, access })
     }
 
-    /// What a writable mount does with this target.
+    /// Whether a writable mount reads or writes this endpoint.
     #[must_use]
     pub fn mount_access(&self, read_only_paths: &[String]) -> Access {
         if read_only_paths.contains(&self.path) { Access::Read } else { Access::Write }
     }
 
-    /// Whether the two are equal, apart from what the hub has recorded about an identity and folders.
+    /// Whether two endpoints are equal, apart from the identity and the folder access that the hub has filled in.
     #[must_use]
     pub fn is_same(&self, other: &Self) -> bool {
         self.uri == other.uri
@@ -205,7 +213,8 @@ impl Endpoint {
         Self::new(Uri::engine())
     }
 
-    /// The Secrets that the hub resolves. It must skip a member cluster's: a hub Secret with that name is unrelated.
+    /// The Secrets that the hub resolves. Secrets in a member cluster are left out, because a Secret of the same name
+    /// on the hub is unrelated.
     pub fn hub_secrets(&self) -> impl Iterator<Item = &SecretKeySelector> {
         self.secrets.values().filter(|reference| reference.cluster.is_empty())
     }
@@ -227,7 +236,7 @@ pub struct WorkerNodes {
     /// The tolerated taints.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub tolerations: Vec<Toleration>,
-    /// The nodes cache no other dataset.
+    /// Whether the nodes must cache no other dataset.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub exclusive: bool,
 }
@@ -256,6 +265,31 @@ pub(crate) fn secrets(
         (option.name.clone(), reference)
     });
     dialect::translate(scheme, named)
+}
+
+/// The endpoint for a URI inside a Storage.
+#[must_use]
+pub fn storage_endpoint(storage: &Storage, uri: Uri) -> Endpoint {
+    Endpoint {
+        path: String::new(),
+        options: dialect::options(uri.scheme(), &storage.spec.options),
+        secrets: secrets(uri.scheme(), &storage.spec.encrypt_options, "default", false),
+        filter: Default::default(),
+        is_home: false,
+        folder_access: Default::default(),
+        version: None,
+        identity: Identity::of_storage(storage, &uri),
+        uri,
+    }
+}
+
+/// The endpoint of a copy, if the copy lies in this Storage.
+pub(crate) fn home_endpoint(home: &Home, storage: &Storage) -> Option<Endpoint> {
+    if !home.is_in(storage) {
+        return None;
+    }
+    let uri = Uri::parse(&home.uri).ok()?;
+    Some(Endpoint { is_home: !uri.is_object_store(), ..storage_endpoint(storage, uri) })
 }
 
 /// The mounts of a dataset, as an agent opens them. Secrets come from the dataset's own namespace, or after a

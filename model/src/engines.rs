@@ -90,7 +90,7 @@ pub fn status(cluster: &str, work: &EngineWork, report: Option<&EngineReport>) -
 /// The reason of the event for [`new_exit`].
 pub const RESTARTED: &str = "EngineRestarted";
 
-/// The latest exit of a component that `before` did not know of.
+/// The description of the latest component exit that is in `after` but not in `before`.
 #[must_use]
 pub fn new_exit<'a>(before: &[EngineStatus], after: &'a [EngineStatus]) -> Option<&'a str> {
     let is_new = |engine: &&EngineStatus| {

@@ -3,11 +3,12 @@
 use heck::{ToSnakeCase as _, ToUpperCamelCase as _};
 use prost_types::{FileDescriptorSet, MethodDescriptorProto, ServiceDescriptorProto};
 
-/// The services that hubs and agents call. Only the Raft store and `join` call the others.
+/// The services that get a wrapped client, because hubs and agents call them. The other services are called only by the
+/// Raft store and by `join`.
 const WITH_CLIENT: [&str; 7] =
     ["AgentService", "CopyService", "HubService", "NodeService", "ReadService", "RelayService", "ShareService"];
 
-/// A call of `service!` for each service.
+/// Generates a call of `service!` for each service.
 pub fn services(descriptors: &FileDescriptorSet) -> String {
     let call = |(module, service): (&str, &ServiceDescriptorProto)| {
         let (name, snake_case) = (service.name(), service.name().to_snake_case());
@@ -28,7 +29,7 @@ pub fn services(descriptors: &FileDescriptorSet) -> String {
     all_services(descriptors).map(call).collect()
 }
 
-/// A call of `client!` for each service in [`WITH_CLIENT`].
+/// Generates a call of `client!` for each service in [`WITH_CLIENT`].
 pub fn clients(descriptors: &FileDescriptorSet) -> String {
     let call = |(module, service): (&str, &ServiceDescriptorProto)| {
         let signature = |method: &MethodDescriptorProto| {

@@ -1,6 +1,7 @@
 //! gRPC clients over a [`Channel`], whose calls return boxed futures.
 //!
-//! tonic's clients are generic, so each crate that used one would compile its encoding again. These are compiled here.
+//! tonic's clients are generic, so every crate that used one would compile its encoding again. These clients are
+//! compiled once, in this crate.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -46,7 +47,7 @@ macro_rules! client {
             }
 
             $(pub fn $method(&mut self, request: impl IntoRequest<$input>) -> BoxFuture<'_, Result<Response<$output>, Status>> {
-                // Not generic, unlike the method around it.
+                // This inner function is not generic, so it is compiled once and not for each caller.
                 fn call(client: &mut $client, request: Request<$input>) -> BoxFuture<'_, Result<Response<$output>, Status>> {
                     Box::pin(client.0.$method(request))
                 }

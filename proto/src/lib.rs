@@ -1,6 +1,7 @@
 //! The wire and the disk format of Fluvial: generated messages, and their conversions to and from `fluvial-base`.
 //!
-//! Invariants: fields are added, never renumbered; what is removed stays reserved. Only this crate knows both shapes.
+//! Invariants: fields are added, never renumbered; the numbers of removed fields stay reserved. Only this crate knows
+//! both the protobuf messages and the base types.
 
 /// Generated from `proto/fluvial/v1/*.proto`.
 #[allow(clippy::all, missing_docs, unused_qualifications)]
@@ -31,7 +32,8 @@ pub mod transport;
 pub const MAX_AGENT_MESSAGE: usize = 4 << 20;
 
 impl v1::Assign {
-    /// Whether an agent can receive it. A larger one would end the session, and be sent again in the next.
+    /// Whether this fits in a message that an agent accepts. A larger message would end the session, and be sent again
+    /// in the next session.
     #[must_use]
     pub fn fits_in_a_message(&self) -> bool {
         // The enclosing message adds a tag and a length.

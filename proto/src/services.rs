@@ -1,7 +1,7 @@
 //! Routes gRPC calls to boxed implementations of the services.
 //!
-//! tonic's servers are generic over the implementation, so each crate that used one would compile all of its routing and
-//! encoding. Behind a box, that code is compiled once, here.
+//! tonic's servers are generic over the implementation, so each crate that used one would compile all of its routing
+//! and encoding. Behind a box, that code is compiled once, here.
 
 use futures::stream::BoxStream;
 use tonic::service::Routes;
@@ -10,7 +10,7 @@ use tonic::{Request, Response, Status};
 /// The messages of a streamed response.
 pub type ResponseStream<T> = BoxStream<'static, Result<T, Status>>;
 
-/// The services of one server. Each service has a method of its name that adds it.
+/// The gRPC services of one server. Each service is added by a method named after it.
 #[derive(Debug)]
 #[must_use]
 pub struct GrpcServices {
@@ -20,7 +20,7 @@ pub struct GrpcServices {
 }
 
 impl Default for GrpcServices {
-    /// No services, and tonic's default limits.
+    /// Creates an empty set of services with tonic's default message size limits.
     fn default() -> Self {
         Self { routes: Routes::default(), max_request_bytes: 4 << 20, max_response_bytes: usize::MAX }
     }

@@ -48,7 +48,7 @@ impl Connector {
         endpoint.connect_with_connector_lazy(tower::service_fn(self.0))
     }
 
-    /// A channel that is connected.
+    /// Creates a channel and connects it immediately.
     #[must_use]
     pub fn connect(self, endpoint: Endpoint) -> BoxFuture<'static, Result<Channel, Error>> {
         async move { endpoint.connect_with_connector(tower::service_fn(self.0)).await }.boxed()

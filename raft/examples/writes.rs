@@ -20,7 +20,7 @@ const CASE: Duration = Duration::from_secs(4);
 #[derive(Clone, Copy, PartialEq)]
 enum Kind {
     Write,
-    /// With a record for the audit trail.
+    /// Writes that carry a record for the audit log.
     Audited,
     Read,
 }

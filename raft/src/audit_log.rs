@@ -37,7 +37,7 @@ pub fn create(db: &Connection) -> rusqlite::Result<()> {
     ))
 }
 
-/// A hash of a row, as text in a column.
+/// Reads a hash from a text column of a row.
 fn hash(row: &Row<'_>, column: usize) -> rusqlite::Result<Hash> {
     let text: String = row.get(column)?;
     let digest = text.parse::<Digest>();
@@ -45,7 +45,7 @@ fn hash(row: &Row<'_>, column: usize) -> rusqlite::Result<Hash> {
     digest.map(|digest| *digest.as_bytes()).map_err(wrong)
 }
 
-/// The last record.
+/// The head of the hash chain, which is the last audit record.
 pub fn head(db: &Connection) -> rusqlite::Result<Head> {
     let last = db
         .prepare_cached("SELECT sequence, hash FROM fv_row_audit ORDER BY sequence DESC LIMIT 1")?

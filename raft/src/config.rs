@@ -17,11 +17,11 @@ pub const HISTORY: u64 = 100_000;
 pub struct Config {
     /// This node's id, never used by another node of the cluster, not even a removed one.
     pub node_id: u64,
-    /// The cluster's name or id: nodes of another cluster are refused, and so is a data directory of another.
+    /// The cluster's name or id. Nodes and data directories that belong to another cluster are refused.
     pub cluster_id: String,
-    /// Where everything is kept; created if absent.
+    /// The directory of the log, the catalog and the snapshots. It is created if it is missing.
     pub data_dir: PathBuf,
-    /// Where the other nodes reach this one, as the [`PeerConnector`](crate::PeerConnector) understands it.
+    /// The address at which other nodes reach this node, in the format of the [`PeerConnector`](crate::PeerConnector).
     pub address: String,
     /// The SQL tables to keep up to date.
     pub projection: Projection,
@@ -30,7 +30,7 @@ pub struct Config {
     pub snapshot_after: u64,
     /// Log entries retained behind the snapshot, for followers that were briefly offline.
     pub keep_log: u64,
-    /// How many revisions of history are kept at least.
+    /// The minimum number of revisions kept in the history.
     pub history: u64,
 }
 
@@ -75,7 +75,8 @@ pub struct Timings {
 }
 
 impl Default for Timings {
-    /// Usually replaces a dead leader within a second, and tolerates half-second stalls on a loaded machine.
+    /// The default timings usually replace a dead leader within a second, and tolerate half-second stalls on a loaded
+    /// machine.
     fn default() -> Self {
         Self {
             heartbeat: Duration::from_millis(100),

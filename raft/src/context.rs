@@ -28,7 +28,7 @@ pub(crate) struct Inner {
     pub reads: Reads,
     /// Serialises membership changes.
     pub changing: tokio::sync::Mutex<()>,
-    /// Whether the state is at least as new as before the last stop.
+    /// Whether the catalog has again reached the state that it had before this node last stopped.
     pub recovered: watch::Sender<bool>,
     pub history: u64,
     /// The open files and the data directory lock, until shutdown.
@@ -49,7 +49,7 @@ pub(crate) struct OpenFiles {
     pub log: LogStore,
     pub catalog: Arc<Mutex<Catalog>>,
     pub health: Arc<Health>,
-    /// Held for its lock.
+    /// Keeps the data directory locked while this file is open.
     pub _lock: std::fs::File,
 }
 

@@ -51,9 +51,9 @@ async fn keys(store: &dyn Store, request: ListRequest) -> Vec<String> {
 /// Which writes advance a store's revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Numbering {
-    /// Only this store's: each change adds exactly one.
+    /// Only this store's writes advance the revision, each by exactly one.
     Own,
-    /// Other clients' too: revisions increase with arbitrary gaps.
+    /// The writes of other clients advance the revision too, so revisions increase with arbitrary gaps.
     Shared,
 }
 
@@ -126,7 +126,7 @@ async fn a_conflict_returns_the_current_value(store: &dyn Store) {
 async fn revisions_grow_with_each_change(store: &dyn Store, numbering: Numbering) {
     let first = commit(store, put("grow/a", "1")).await;
     let second = commit(store, put("grow/a", "2")).await;
-    // Nothing changes: the revision stays.
+    // An empty transaction does not advance the revision.
     let empty = commit(store, Txn::default()).await;
     let absent = Txn { compares: vec![], ops: vec![Op::Delete { key: "grow/none".into() }], ..Txn::default() };
     let absent = commit(store, absent).await;
@@ -182,7 +182,7 @@ async fn a_listing_is_paginated_at_one_revision(store: &dyn Store) {
     let names = |items: &[KeyValue]| items.iter().map(|item| item.key.clone()).collect::<Vec<_>>();
     assert_eq!(names(&first.items), ["page/0", "page/1", "page/2"]);
     assert_eq!((first.more, first.remaining), (true, Some(4)));
-    // Writes between pages do not appear in them.
+    // A write made between two pages does not appear in the later page.
     commit(store, put("page/3", "new")).await;
     commit(store, Txn { compares: vec![], ops: vec![Op::Delete { key: "page/4".into() }], ..Txn::default() }).await;
     commit(store, put("page/45", "new")).await;
@@ -257,7 +257,7 @@ async fn a_watch_is_ordered_complete_and_resumable(store: &dyn Store) {
     expected.push(Event { revision: deleted, key: first.key, value: None, previous: first.value });
     assert_eq!(pull(&mut early, expected.len()).await, expected);
     assert!(early.revision() >= deleted);
-    // From the past, and from the middle.
+    // A watch can start from a past revision, including one in the middle of the changes.
     let mut late = store.watch("watch/", start).await.unwrap();
     assert_eq!(pull(&mut late, expected.len()).await, expected);
     let middle = expected[3].revision;

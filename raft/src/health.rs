@@ -94,9 +94,9 @@ impl Drop for WriteGuard<'_> {
 #[derive(Debug)]
 pub struct Health {
     failure: watch::Sender<Option<Failure>>,
-    /// The writer of the log.
+    /// Tracks the disk writes of the log.
     pub log: Worker,
-    /// The state machine.
+    /// Tracks the disk writes of the state machine.
     pub machine: Worker,
 }
 
@@ -152,7 +152,7 @@ impl Health {
 /// Fails the node when one write takes longer than `limit`. Each check counts for at most [`POLL_INTERVAL`], so a
 /// suspended process is not mistaken for a stalled disk.
 pub async fn watch_stalls(health: Arc<Health>, limit: Duration) {
-    let looks = u32::try_from(limit.as_millis() / POLL_INTERVAL.as_millis()).unwrap_or(u32::MAX).max(1);
+    let polls = u32::try_from(limit.as_millis() / POLL_INTERVAL.as_millis()).unwrap_or(u32::MAX).max(1);
     let mut ticks = tokio::time::interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut seen = [(None, 0_u32); 2];
@@ -163,7 +163,7 @@ pub async fn watch_stalls(health: Arc<Health>, limit: Duration) {
             let now = worker.in_progress();
             *count = if now.is_some() && now == *write_sequence { *count + 1 } else { 0 };
             *write_sequence = now;
-            if *count >= looks {
+            if *count >= polls {
                 let reason = format!("the disk has stalled: a write of {what} took more than {limit:?}");
                 health.fail(FailureKind::DiskStalled, reason);
                 return;

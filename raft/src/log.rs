@@ -43,13 +43,13 @@ use crate::types::{
     Entry, LogId, TypeConfig, Vote, entry_bytes, entry_in, entry_out, log_id_in, log_id_out, vote_in, vote_out,
 };
 
-/// Jobs that may wait for the writer. Raft appends at most 4,096 entries a job and waits for votes, so this bounds
-/// what is in memory but not on disk to what Raft's own channels already admit.
+/// The capacity of the writer's job queue. Raft appends at most 4,096 entries per job and waits for each vote, so the
+/// queue holds no more unsynced data than Raft's own channels already allow.
 const QUEUE: usize = 1024;
 /// Maximum jobs per commit: enough to amortise the sync while keeping commits short.
 const JOBS_PER_COMMIT: usize = 256;
-/// How much of the newest log stays in memory for followers and for the state machine: 8 MiB is some 8,000 objects,
-/// several times what a healthy follower is ever behind.
+/// How many bytes of the newest entries stay in memory for followers and the state machine. 8 MiB holds about 8,000
+/// objects, several times the lag of a healthy follower.
 const CACHE_BYTES: usize = 8 << 20;
 /// How long a connection waits for another one's lock before it reports an error.
 const BUSY: std::time::Duration = std::time::Duration::from_secs(5);
@@ -68,7 +68,7 @@ struct State {
     cache_bytes: usize,
     /// The index of the first cached entry, or of the next one to come if none is cached.
     cache_first: u64,
-    /// Entries up to here are on disk.
+    /// How far the log has been synced to disk, as an entry index.
     flushed: u64,
 }
 
@@ -134,7 +134,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 fn signed(index: u64) -> i64 {
-    // Indexes count entries: they do not reach 2^63.
+    // A log index counts entries, so it never reaches 2^63.
     i64::try_from(index).unwrap_or(i64::MAX)
 }
 
@@ -227,7 +227,7 @@ impl LogStore {
         let mut writer = Writer { db, health, counter, extent, shared, failed: None, committed: None };
         #[cfg(debug_assertions)]
         if fluvial_runtime::simulation::running() {
-            // A task replaces the writer thread, and likewise ends when the queue closes.
+            // In a simulation, a task replaces the writer thread. The task also ends when the queue closes.
             fluvial_runtime::spawn(async move {
                 let mut queue = queue;
                 while let Some(first) = queue.recv().await {
@@ -317,7 +317,8 @@ impl LogStore {
         wait.await.map_err(|_| io::Error::other("the log's writer has ended"))?
     }
 
-    /// The entries of `start..end` in order, at most about `limit` bytes of them but at least one if there is one.
+    /// Reads the entries `start..end` in order, and stops after about `limit` bytes. Returns at least one entry if the
+    /// range has any.
     fn read(&self, start: u64, end: u64, limit: usize) -> Result<Vec<Entry>, LogError> {
         let mut bytes = 0;
         let mut within = |entry: &Entry| {
@@ -364,7 +365,7 @@ fn read_row(row: &rusqlite::Row<'_>) -> rusqlite::Result<(u64, u32, Vec<u8>)> {
     Ok((u64::try_from(index).unwrap_or(0), row.get(1)?, row.get(2)?))
 }
 
-/// The jobs that share the next commit.
+/// Collects the queued jobs that will be written in the next commit.
 fn gather(first: Job, queue: &mut mpsc::Receiver<Job>) -> Vec<Job> {
     let mut jobs = vec![first];
     while jobs.len() < JOBS_PER_COMMIT {

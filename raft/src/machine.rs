@@ -59,7 +59,7 @@ pub enum MachineError {
     Lost { path: PathBuf },
 }
 
-/// The writing side of the catalog.
+/// The catalog's write connection and applied state.
 pub struct Catalog {
     pub db: Connection,
     pub path: PathBuf,
@@ -88,7 +88,7 @@ impl Catalog {
         let path = dir.join(file_name(generation));
         let sealed =
             shutdown_checksum::open(&path).map_err(|source| MachineError::Dir { dir: dir.to_owned(), source })?;
-        // This injected bug has an effect only if an unsealed catalog is also trusted.
+        // This injected bug has an effect only if a catalog without a shutdown checksum is trusted too.
         let trusted = known_bug!(AppliedApart) && newest.is_some();
         if !sealed && !trusted {
             if !can_be_made_again {
@@ -121,7 +121,7 @@ impl Catalog {
         }
     }
 
-    /// Opens one generation.
+    /// Opens the catalog file of the given generation.
     pub fn at_path(dir: &Path, projection: Projection, generation: u64) -> Result<Self, MachineError> {
         let path = dir.join(file_name(generation));
         let open_error = |source| MachineError::Open { path: path.clone(), source };
@@ -131,7 +131,7 @@ impl Catalog {
         Ok(Self { db, path, generation, projection, at, closed: false })
     }
 
-    /// Removes every catalog but that of `keep`.
+    /// Removes the catalog files of all generations except `keep`.
     pub fn remove_others(dir: &Path, keep: u64) -> Result<(), MachineError> {
         let dir_error = |source| MachineError::Dir { dir: dir.to_owned(), source };
         let kept = file_name(keep);
@@ -214,7 +214,7 @@ fn apply_command(
     use v1::command::Kind;
     let kind = match v1::Command::decode(command) {
         Ok(v1::Command { kind: Some(kind) }) => kind,
-        // A newer version's command: every replica of this version refuses it alike.
+        // The command comes from a newer release. All replicas of this release refuse it in the same way.
         Ok(v1::Command { kind: None }) => return Ok(Applied::Malformed { reason: "unknown kind of command".into() }),
         Err(error) => return Ok(Applied::Malformed { reason: format!("undecodable command: {error}") }),
     };
@@ -241,7 +241,10 @@ fn apply_txn(
     if let Some(key) = txn.written_twice() {
         return Ok(Applied::Malformed { reason: format!("key {key:?} is written twice") });
     }
-    for compare in txn.compares.iter().filter(|_| !known_bug!(CompareSkipped)) {
+    for compare in &txn.compares {
+        if known_bug!(CompareSkipped) {
+            continue;
+        }
         let current = query::get(db, compare.key())?;
         if !compare.holds(current.as_ref().map(|kv| kv.mod_revision)) {
             return Ok(Applied::Txn(TxnOutcome::Conflict { key: compare.key().to_owned(), current }));
@@ -257,7 +260,7 @@ fn apply_txn(
     }
     if !changes.is_empty() {
         at.revision = revision.0;
-        // The order in which the history returns them.
+        // Sort by key, so that watchers see the same order as when they read the events from the history.
         changes.sort_by(|a, b| a.key.cmp(&b.key));
         events.append(&mut changes);
     }
@@ -281,7 +284,7 @@ fn apply_op(db: &Connection, projection: Projection, revision: Revision, op: Op)
     Ok(Some(event))
 }
 
-/// Writes one change: into the history, the projected rows and the objects.
+/// Writes one change to the history, the projected SQL rows and the table of objects.
 pub fn record(db: &Connection, projection: Projection, event: &Event) -> rusqlite::Result<()> {
     let Event { revision, key, value, previous } = event;
     db.prepare_cached(
@@ -335,7 +338,7 @@ pub struct StateMachine {
 }
 
 fn lock(catalog: &Mutex<Catalog>) -> MutexGuard<'_, Catalog> {
-    // A panic inside leaves at worst an open transaction, which SQLite rolls back.
+    // Poisoning is harmless: a panic leaves at worst an open transaction, which SQLite rolls back.
     catalog.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -374,7 +377,7 @@ impl StateMachine {
         }
         let dir = snapshots.dir().to_owned();
         let generation = catalog.generation + 1;
-        // Save it first, so that after a crash the next start finds and installs it.
+        // Save the snapshot first, so that after a crash the next start finds and installs it.
         snapshots.keep(meta, snapshot)?;
         let mut file = tempfile::Builder::new().prefix("incoming-").tempfile_in(&dir)?;
         copy_checked(snapshot, file.as_file_mut())?;

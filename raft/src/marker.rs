@@ -96,7 +96,7 @@ pub fn check(dir: &Path, node: u64, cluster: &str, log: &Path) -> Result<bool, M
     Ok(false)
 }
 
-/// Marks `dir`, once its log exists.
+/// Writes the marker file that names the owner of `dir`. Call this after the log has been created.
 pub fn write(dir: &Path, node: u64, cluster: &str) -> Result<(), MarkerError> {
     let path = dir.join(FILE);
     let owner = Owner { node, cluster: cluster.to_owned() };

@@ -18,15 +18,17 @@ use crate::context::Inner;
 use crate::propose::leader;
 use crate::types::{LogId, StoredMembership, TypeConfig};
 
-/// How long one call waits for a new hub, and so holds up other changes. The hub goes on catching up as a learner.
+/// How long one call waits for a new hub to catch up, which blocks other membership changes. After the timeout, the hub
+/// continues to catch up as a learner.
 const CATCH_UP: Duration = Duration::from_secs(30);
 /// A learner has caught up if it gets the leader's last entry within this time.
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(2);
-/// How often a leader whose lease has lapsed repeats a change, and the delay in between: some heartbeats in all.
+/// How many times a leader retries a membership change while its lease has lapsed, and the delay between attempts.
+/// Together they span several heartbeats.
 const LEASE_RETRIES: u32 = 40;
 const LEASE_RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// What a node may do.
+/// The role of a node in the Raft cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
     /// Counts for majorities and can lead.
@@ -75,7 +77,7 @@ impl MembershipError {
     }
 }
 
-/// One change.
+/// A change of the cluster's membership.
 #[derive(Debug, Clone)]
 pub(crate) enum Change {
     Add { id: u64, address: String },
@@ -109,13 +111,13 @@ pub(crate) async fn settle(inner: &Inner) -> Result<bool, MembershipError> {
     if !is_joint(&inner.membership()) {
         return Ok(false);
     }
-    // If the lock is held, the change is this leader's own.
+    // If the lock is held, this leader is making the unfinished change itself, so there is nothing to complete.
     let Ok(_one_at_a_time) = inner.changing.try_lock() else { return Ok(false) };
     finish(inner).await?;
     Ok(true)
 }
 
-/// Makes the change, here or on the leader.
+/// Makes a membership change, forwarding it to the leader if this node is a follower.
 pub(crate) async fn change(inner: &Inner, change: Change) -> Result<(), MembershipError> {
     let deadline = Instant::now() + inner.timings.request;
     let to = leader(inner, deadline).await.map_err(|_| MembershipError::NoLeader)?;
@@ -139,7 +141,7 @@ pub(crate) async fn change(inner: &Inner, change: Change) -> Result<(), Membersh
     }
 }
 
-/// Makes the change on this node, which must lead.
+/// Makes a membership change on this node, which must be the leader.
 pub(crate) async fn change_here(inner: &Inner, change: Change) -> Result<(), MembershipError> {
     let _one_at_a_time = inner.changing.lock().await;
     match change {
@@ -182,7 +184,7 @@ async fn until_caught_up(inner: &Inner, id: u64) -> Result<(), MembershipError> 
             metrics.replication.as_ref().is_none_or(|all| matched(all) >= last)
         };
         let reached = inner.raft.wait(None).metrics(has_last, "a learner to catch up").await;
-        // Only a leader replicates.
+        // Only a leader has replication metrics, so their absence means that this node is no longer the leader.
         reached.ok().and_then(|metrics| metrics.replication).ok_or(MembershipError::NoLeader)?;
         if started.elapsed() <= CAUGHT_UP_WITHIN {
             return Ok(());

@@ -109,10 +109,12 @@ fn raft_config(config: &Config) -> Result<openraft::Config, OpenError> {
         election_timeout_max: millis(timings.election_max),
         install_snapshot_timeout: millis(SNAPSHOT_LIMIT),
         enable_pre_vote: Some(true),
-        // The catalog is not synced with every commit: a leader that restarts must hear from the others first.
+        // The catalog is not synced on every commit, so a leader that restarts must not resume leading before it has
+        // heard from the other nodes.
         enable_leader_restore: Some(false),
-        // A follower on a reverted disk has lost entries that it had confirmed. Without this it never gets them again, and
-        // goes on voting with its old log. No simulated disk is reverted, so there such a loss is a bug.
+        // A follower whose disk was reverted has lost entries that it had acknowledged. Without this option the leader
+        // never resends them, and the follower keeps voting with its old log. Simulations never revert a disk, so there
+        // the option is off and such a loss shows up as a bug.
         allow_log_reversion: Some(!is_simulated()),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(config.snapshot_after),
         max_in_snapshot_log_to_keep: config.keep_log,
@@ -120,7 +122,7 @@ fn raft_config(config: &Config) -> Result<openraft::Config, OpenError> {
         replication_lag_threshold: config.snapshot_after.saturating_add(config.keep_log),
         purge_batch_size: 256,
         max_payload_entries: 512,
-        // Followers sync while the leader does.
+        // Send entries to the followers before the leader has synced them, so that all nodes sync in parallel.
         broadcast_submitted_on_append: Some(true),
         backoff: "50ms 100ms 200ms ...1000ms".into(),
         ..openraft::Config::default()
@@ -333,8 +335,9 @@ impl RaftStore {
         }
     }
 
-    /// Serves stale reads of what this replica knows to be committed, although no leader has confirmed that since the start.
-    /// They may then be older than reads before the restart. For saving a survivor's state, never for serving clients.
+    /// Allows stale reads of the entries that this replica knows to be committed, even though no leader has confirmed
+    /// them since the start. Such reads may be older than reads before the restart. Use this to save the state of a
+    /// surviving hub, never to serve clients.
     pub fn read_unconfirmed(&self) {
         self.inner.recovered.send_replace(true);
     }
@@ -425,7 +428,7 @@ async fn follow_leadership(inner: Arc<Inner>) {
         let now = {
             let metrics = metrics.borrow_watched();
             let stopped = has_ended(&inner) || inner.shared.health.failure().is_some();
-            let leader = metrics.current_leader.filter(|_| !stopped);
+            let leader = if stopped { None } else { metrics.current_leader };
             Leadership { leader, is_self: leader == Some(inner.peers.self_id), term: metrics.vote.leader_id.term }
         };
         inner.leadership.send_if_modified(|current| std::mem::replace(current, now) != now);
@@ -447,7 +450,7 @@ async fn follow_recovery(inner: Arc<Inner>) {
 
 /// Bounds the history. The leader proposes compactions, so that all replicas compact identically.
 async fn forget_history(inner: Arc<Inner>) {
-    // Small steps: a hundredth of the history at a time keeps the deleting transaction short.
+    // Compact a hundredth of the history at a time, which keeps each deleting transaction short.
     let slack = (inner.history / 100).max(1);
     let mut revisions = inner.shared.revisions();
     let mut done = 0;
@@ -474,7 +477,8 @@ impl Store for RaftStore {
     async fn get(&self, key: &str, consistency: Consistency) -> Result<Option<KeyValue>, StoreError> {
         check_key(key)?;
         self.fresh(consistency).await?;
-        // A point read of a cached page takes microseconds, less than a thread hop.
+        // Read on this thread: a point read of a cached page takes microseconds, less than a switch to the blocking
+        // pool.
         self.inner.shared.read(|db| query::get_now(db, key))
     }
 
@@ -483,7 +487,7 @@ impl Store for RaftStore {
         if let Some(revision) = request.revision
             && revision > self.revision()
         {
-            // This replica may just be lagging.
+            // The revision may exist although this replica has not applied it yet, so catch up first.
             self.barrier().await?;
         }
         self.inner.shared.read_blocking(move |db| query::list(db, &request)).await

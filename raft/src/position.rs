@@ -44,7 +44,7 @@ impl Position {
         }
     }
 
-    /// How many log entries are applied.
+    /// The number of log entries that have been applied.
     pub fn entries(&self) -> u64 {
         self.applied.map_or(0, |id| id.index + 1)
     }

@@ -5,7 +5,7 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 
 use crate::node::RaftStore;
 use crate::position;
-use crate::simulation::{At, Probe};
+use crate::simulation::{At, Probe, StateDigest};
 use crate::store::Store as _;
 
 impl RaftStore {
@@ -35,7 +35,7 @@ impl RaftStore {
     ///
     /// # Errors
     /// On a database error.
-    pub fn state_digest(&self) -> Result<(u64, u32), crate::StoreError> {
+    pub fn state_digest(&self) -> Result<StateDigest, crate::StoreError> {
         self.inner.shared.read(|db| {
             let mut digest = 0;
             for table in ["fv_objects", "fv_history", "fv_state"] {
@@ -52,7 +52,7 @@ impl RaftStore {
             }
             let row = crate::schema::read_state(db).map_err(crate::StoreError::storage)?;
             let at = position::Position::decode(row).map_err(crate::StoreError::storage)?;
-            Ok((at.entries(), digest))
+            Ok(StateDigest { entries: at.entries(), digest })
         })
     }
 }

@@ -24,20 +24,22 @@ use crate::types::{Applied, Command, TypeConfig, applied_in};
 
 /// Capacity of the forwarding queue: twice the 1,024 writers of a large fleet. When it is full, callers wait.
 const QUEUE: usize = 2048;
-/// Proposals and bytes forwarded in one call: with one proposal of 2 MiB on top it is half of the largest message.
+/// The maximum number of proposals and of bytes forwarded in one call. A full batch plus one 2 MiB proposal is half of
+/// the message size limit.
 const BATCH: usize = 256;
 const BATCH_BYTES: usize = 2 << 20;
-/// Calls to the leader at the same time: one being applied, one being synced, one on its way, and one to spare.
+/// The maximum number of concurrent calls to the leader: one being applied, one being synced, one in transit and one
+/// spare.
 const CALLS: usize = 4;
-/// How long to wait when the leader is known but not ready, or changes.
+/// The retry delay when the leader is not ready yet or has just changed.
 const RETRY: Duration = Duration::from_millis(20);
 
 /// The outcome of one proposal.
 pub enum ProposalOutcome {
     Applied(Applied),
-    /// Certainly not appended.
+    /// The proposal was certainly not appended to the log.
     NotLeader,
-    /// It may have been appended.
+    /// The proposal may have been appended to the log.
     Unknown(String),
 }
 
@@ -45,7 +47,7 @@ pub fn queue() -> (Proposals, mpsc::Receiver<Proposal>) {
     mpsc::channel(QUEUE)
 }
 
-/// Writes on this node, if it leads.
+/// Proposes the commands to this node's Raft, which accepts them only if this node is the leader.
 pub async fn write_here(raft: &Raft, commands: Vec<Command>, limit: Duration) -> Vec<ProposalOutcome> {
     let count = commands.len();
     let deadline = Instant::now() + limit;
@@ -85,7 +87,7 @@ fn outcome_of(error: ClientWriteError<TypeConfig>) -> ProposalOutcome {
     }
 }
 
-/// Carries out `command`, here or on the leader.
+/// Proposes `command` and waits for its result. A follower forwards the command to the leader.
 pub async fn propose(inner: &Inner, command: Command) -> Result<Applied, StoreError> {
     let deadline = Instant::now() + inner.timings.request;
     loop {

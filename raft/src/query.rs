@@ -1,7 +1,7 @@
 //! ② Reading the catalog: a key, a page of keys at a revision, the events of the kept history.
 //!
-//! Invariants: each function reads one consistent state; an older state is the current one with the later changes
-//! undone (see `schema`).
+//! Invariants: each function reads one consistent state; an older state is computed from the current state by undoing
+//! the later changes (see `schema`).
 
 use std::sync::Arc;
 
@@ -44,14 +44,14 @@ fn kv(row: &Row<'_>) -> rusqlite::Result<KeyValue> {
     })
 }
 
-/// What `key` holds now.
+/// Reads the current value of `key`.
 pub fn get(db: &Connection, key: &str) -> rusqlite::Result<Option<KeyValue>> {
     db.prepare_cached("SELECT key, value, create_revision, mod_revision FROM fv_objects WHERE key = ?1")?
         .query_row([key.as_bytes()], kv)
         .optional()
 }
 
-/// The same, for callers outside of a transaction.
+/// Like [`get`], for callers outside a transaction.
 pub fn get_now(db: &Connection, key: &str) -> Result<Option<KeyValue>, StoreError> {
     get(db, key).map_err(failed)
 }
@@ -141,7 +141,7 @@ fn read_rows(
 fn count(db: &Connection, since: Since, to: &str, last: &str, upper: Option<&[u8]>, at: u64) -> rusqlite::Result<u64> {
     let newest = since == Since::Nothing;
     let sql = if newest {
-        // Without the revision the count is answered by the key's index alone.
+        // Without a condition on the revision, SQLite can count the rows from the index of keys alone.
         format!("SELECT count(*) FROM (SELECT 1 FROM fv_objects WHERE key > ?1 AND {to} LIMIT ?3)")
     } else {
         format!("SELECT count(*) FROM ({})", rows_sql(since, ">", to))

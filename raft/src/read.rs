@@ -54,7 +54,7 @@ pub async fn barrier(inner: &Inner) -> Result<(), StoreError> {
     applied(inner, index, deadline).await
 }
 
-/// Whether a majority confirms a leader, within twice the time that it takes to replace one.
+/// Whether a majority confirms a leader within twice the time that it takes to replace a dead leader.
 pub async fn has_quorum(inner: &Inner) -> bool {
     let deadline = Instant::now() + inner.timings.election_max * 4;
     matches!(tokio::time::timeout_at(deadline, read_index(inner, deadline)).await, Ok(Ok(_)))

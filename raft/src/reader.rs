@@ -1,4 +1,4 @@
-//! ② Blocking reads of a catalog file, for what a hub derives from it.
+//! ② Blocking reads of a catalog file, for the parts of a hub that derive data from the catalog.
 
 use std::path::Path;
 
@@ -13,12 +13,12 @@ use crate::schema::{open_reader, read_state};
 pub struct CatalogReader(Connection);
 
 impl CatalogReader {
-    /// Each read sees the newest state.
+    /// Opens a reader whose reads each see the newest state of the catalog.
     pub fn open(path: &Path) -> rusqlite::Result<Self> {
         open_reader(path).map(Self)
     }
 
-    /// Every read sees the state of this moment.
+    /// Opens a reader whose reads all see the catalog as it is at the time of this call.
     pub fn open_snapshot(path: &Path) -> rusqlite::Result<Self> {
         let reader = Self::open(path)?;
         reader.0.execute_batch("BEGIN; SELECT count(*) FROM sqlite_schema")?;
@@ -45,7 +45,7 @@ impl CatalogReader {
         let sql = "SELECT DISTINCT CAST(key AS TEXT) FROM fv_history WHERE revision > ?1 AND +key >= ?2 AND +key < ?3";
         let bounds = (signed(after.0), prefix.as_bytes(), prefix_end(prefix));
         let keys = self.0.prepare_cached(sql)?.query_map(bounds, |row| row.get(0))?.collect::<Result<_, _>>()?;
-        // Read last, so that a compaction in between is noticed.
+        // Read the state after the keys, so that a compaction during the query is noticed.
         let state = read_state(&self.0)?;
         Ok((state.compacted..=state.revision).contains(&after.0).then_some(keys))
     }

@@ -70,13 +70,13 @@ struct Open {
     catalog: Catalog,
     /// Identifies the upstream store; empty until the first sync.
     source: String,
-    /// Changes since the history was last measured.
+    /// The number of changes applied since the size of the history was last checked.
     untrimmed: usize,
-    /// Held for its lock.
+    /// Keeps the directory locked while this file is open.
     _lock: std::fs::File,
 }
 
-/// The catalog of a history that is kept elsewhere; clones share it.
+/// A local catalog that follows the history of an external store. Clones share the catalog.
 #[derive(Clone)]
 pub struct Replica {
     dir: Arc<Path>,
@@ -221,7 +221,8 @@ impl Replica {
     /// # Errors
     /// On a database error.
     pub fn get(&self, key: &str) -> Result<Option<KeyValue>, StoreError> {
-        // A point read of a cached page takes microseconds, less than a thread hop.
+        // Read on this thread: a point read of a cached page takes microseconds, less than a switch to the blocking
+        // pool.
         self.shared.read(|db| query::get_now(db, key))
     }
 
@@ -266,7 +267,7 @@ impl Replica {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Open>> {
-        // A panic inside leaves at worst an open transaction, which SQLite rolls back.
+        // Poisoning is harmless: a panic leaves at worst an open transaction, which SQLite rolls back.
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -299,7 +300,7 @@ impl Open {
         {
             audit_log::append(&txn, revision.0, entries)?;
         }
-        // The order in which the history returns them.
+        // Sort by revision and key, so that watchers see the same order as when they read the events from the history.
         events.sort_by(|a: &Arc<Event>, b| (a.revision, &a.key).cmp(&(b.revision, &b.key)));
         state.revision = state.revision.max(upto.0);
         self.untrimmed += events.len();

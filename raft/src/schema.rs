@@ -29,7 +29,7 @@ pub fn open(path: &Path, projection: Projection) -> rusqlite::Result<Connection>
     // No sync is needed: a catalog that was not closed cleanly is rebuilt from the log (`shutdown_checksum`).
     db.pragma_update(None, "synchronous", "OFF")?;
     db.pragma_update(None, "wal_autocheckpoint", 4000)?;
-    // 16 MiB of pages: the upper levels of a catalog of a million objects.
+    // A 16 MiB page cache holds the upper B-tree levels of a catalog with a million objects.
     db.pragma_update(None, "cache_size", -16_384)?;
     db.set_prepared_statement_cache_capacity(128);
     db.execute_batch(
@@ -85,7 +85,8 @@ pub fn open_reader(path: &Path) -> rusqlite::Result<Connection> {
     Ok(db)
 }
 
-/// A fingerprint of whatever decides the stored rows. A release that changes none of it starts without computing them again.
+/// A fingerprint of the definitions that determine the projected rows. If a new release has the same fingerprint, it
+/// starts without rebuilding the rows.
 fn fingerprint(Projection { tables, version, .. }: Projection) -> String {
     let definitions: String = projected(tables).map(table_sql).collect();
     format!("rows-{version}-{:08x}", crc32c::crc32c(definitions.as_bytes()))
@@ -110,7 +111,7 @@ fn table_sql(table: &Table) -> String {
     format!("CREATE TABLE {} (fv_key BLOB NOT NULL{});", row_table(table.name), columns.collect::<String>())
 }
 
-/// Replaces the indexes and views that are not as the tables define them.
+/// Recreates the indexes and views that differ from their definitions in `tables`.
 fn create_indexes_and_views(db: &Connection, tables: &[Table]) -> rusqlite::Result<()> {
     let mut wanted = BTreeSet::new();
     for table in tables.iter().filter(|table| table.stored) {
@@ -138,7 +139,8 @@ fn create_indexes_and_views(db: &Connection, tables: &[Table]) -> rusqlite::Resu
     wanted.iter().try_for_each(|sql| db.execute_batch(sql))
 }
 
-/// Drops all projected tables, and fills them again from the objects. Their indexes are made afterwards, which is faster.
+/// Drops all projected tables, and fills them again from the objects. Their indexes are made afterwards, which is
+/// faster.
 fn rebuild(db: &mut Connection, projection: Projection) -> rusqlite::Result<()> {
     let txn = db.transaction()?;
     let old: Vec<String> = txn
@@ -186,7 +188,8 @@ fn execute(db: &Connection, sql: &str, key: &str, row: &Row) -> rusqlite::Result
     statement.raw_execute()
 }
 
-/// Deletes a row by its values, which saves every table an index of keys. Returns whether it was there.
+/// Deletes a projected row by matching its values, so that the tables need no index on the object key. Returns whether
+/// the row existed.
 fn delete_row(db: &Connection, tables: &[Table], key: &str, row: &Row) -> rusqlite::Result<bool> {
     let (name, rows) = (row.table, row_table(row.table));
     let mut sql = format!(
@@ -210,7 +213,7 @@ pub fn replace_rows(
     let RowChanges { removed, added } = (projection.changes)(key, old, new);
     for row in &removed {
         if !delete_row(db, projection.tables, key, row)? {
-            // Another build with the same fingerprint computed other values.
+            // The old row was not found: another build with the same fingerprint computed different values for it.
             for table in projected(projection.tables) {
                 db.execute(&format!("DELETE FROM {} WHERE fv_key = ?1", row_table(table.name)), [key.as_bytes()])?;
             }

@@ -30,7 +30,7 @@ use crate::snapshot::{self, Snapshots};
 use crate::store::{StoreError, check_key};
 use crate::types::{LogId, StoredMembership, Vote};
 
-/// The log index of the seeded data: after the entry that made the node the only member.
+/// The log index of the seeded data. It follows the entry that makes this node the only member.
 const INDEX: u64 = 1;
 /// Rows per transaction: enough to amortise the commit while keeping the write-ahead log small.
 const ROWS_PER_TXN: u64 = 10_000;
@@ -40,13 +40,13 @@ const GENERATION: u64 = 1;
 /// Settings of a node that starts with existing data.
 #[derive(Debug, Clone)]
 pub struct Seed {
-    /// Where the store will be: a directory that does not exist, or is empty.
+    /// The store's data directory, which must be missing or empty.
     pub dir: PathBuf,
     /// An id that was never used before.
     pub node_id: u64,
     /// The id of the new cluster.
     pub cluster_id: String,
-    /// Where others reach the node.
+    /// The address at which other nodes reach this node.
     pub address: String,
     /// The revision given to all keys.
     pub revision: Revision,
@@ -103,7 +103,7 @@ impl Seeding {
         let path = seed.dir.join(file_name(GENERATION));
         let catalog = |source| SeedError::Catalog { path: path.clone(), source };
         let db = schema::open(&path, seed.projection).map_err(catalog)?;
-        // Synced once at the end.
+        // Commits are not synced, because the file is synced once when seeding finishes.
         db.pragma_update(None, "synchronous", "OFF").map_err(catalog)?;
         db.execute_batch("BEGIN").map_err(catalog)?;
         Ok(Self { seed, db, path, open_rows: 0 })

@@ -38,12 +38,13 @@ const SNAPSHOT_PART: Duration = Duration::from_secs(30);
 #[derive(Clone)]
 struct PeerServer {
     inner: Arc<Inner>,
-    /// Limits the warning about a reverted log to one.
+    /// Ensures that the warning about a reverted log is logged only once.
     reverted: Arc<Once>,
 }
 
-/// Adds the service for `store`'s peers, whose limits then apply to later services too. Set an HTTP/2 stream window of at
-/// least 4 MiB on the server that carries it, or followers that catch up wait for window updates.
+/// Adds the service that `store`'s peers call. Its message size limits also apply to services that are added later.
+/// Give the server an HTTP/2 stream window of at least 4 MiB, or followers that are catching up will wait for window
+/// updates.
 pub fn add_peer_service(services: GrpcServices, store: &RaftStore) -> GrpcServices {
     services
         .with_limits(MAX_MESSAGE, MAX_MESSAGE)
@@ -97,7 +98,8 @@ impl PeerServer {
         Ok(&self.inner.raft)
     }
 
-    /// Also refuses calls after a failure. openraft would log an error for each, and the disk may be full.
+    /// Like [`Self::check`], but also refuses calls after this node has failed. Otherwise openraft would log an error
+    /// for each call, possibly to a full disk.
     fn check_healthy<T>(&self, request: &Request<T>) -> Result<&Raft, Status> {
         let raft = self.check(request)?;
         self.inner.shared.health.failure().map_or(Ok(raft), |failure| Err(stopped(failure)))
@@ -119,7 +121,7 @@ impl PeerServer {
             .map_err(malformed)?;
         let meta = SnapshotMeta { last_log_id: header.last_log_id.map(log_id_in), last_membership: membership };
         let vote = vote_in(header.vote, "PeerSnapshotHeader").map_err(malformed)?;
-        // Three copies exist at once: received, retained and installed.
+        // The snapshot needs three times its size: the received file, the retained copy and the installed catalog.
         if !self.inner.snapshots.has_space(header.bytes.saturating_mul(3)) {
             return Err(Status::resource_exhausted("this node's disk has no room for the snapshot"));
         }
@@ -194,7 +196,8 @@ impl PeerService for PeerServer {
         let prev = append.prev_log_id;
         let last = append.entries.last().map(|entry| entry.log_id).or(prev);
         let answer = raft.append_entries(append).await.map_err(stopped)?;
-        // Only heartbeats come this way, and they name the last entry that this node has confirmed to the leader.
+        // Only heartbeats use this call. A heartbeat names the last entry that this node has acknowledged, so a
+        // conflict means that this node has lost entries.
         if matches!(answer, AppendEntriesResponse::Conflict) {
             self.reverted.call_once(|| {
                 tracing::warn!(

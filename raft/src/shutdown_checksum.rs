@@ -9,19 +9,11 @@ use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
 
-use serde::{Deserialize, Serialize};
-
-use crate::snapshot::copy;
+use crate::snapshot::{Checksum, copy};
 
 /// A large catalog is read in this many ranges at once, which keeps the disk and several cores busy.
 const READERS: u64 = 8;
 const SMALLEST_RANGE: u64 = 64 << 20;
-
-#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Checksum {
-    bytes: u64,
-    crc32c: u32,
-}
 
 fn path_of(catalog: &Path) -> PathBuf {
     catalog.with_extension("seal")
@@ -40,9 +32,9 @@ fn measure_in_ranges(catalog: &Path, length: u64, range: u64) -> io::Result<Chec
     };
     std::thread::scope(|scope| {
         let readers: Vec<_> = (1..length.div_ceil(range)).map(|number| scope.spawn(move || read(number))).collect();
-        let (mut bytes, mut crc32c) = read(0)?;
+        let Checksum { mut bytes, mut crc32c } = read(0)?;
         for reader in readers {
-            let (more, checksum) =
+            let Checksum { bytes: more, crc32c: checksum } =
                 reader.join().map_err(|_| io::Error::other("a reader of the catalog panicked"))??;
             crc32c = crc32c::crc32c_combine(crc32c, checksum, usize::try_from(more).map_err(io::Error::other)?);
             bytes += more;

@@ -43,7 +43,7 @@ pub enum Seen {
     Opened { vote: Option<Ballot>, purged: Option<At>, entries: Vec<(At, u32)> },
     /// The catalog was opened.
     CatalogOpened { applied: Option<At>, revision: u64 },
-    /// An entry follows `before` in the log, not on disk yet; the digest is of its bytes.
+    /// An entry was appended after `before`, but is not on disk yet. The digest covers the entry's bytes.
     Appended { before: Option<At>, at: At, digest: u32 },
     /// The log was reported to Raft as synced up to here.
     Flushed { at: At },
@@ -89,6 +89,15 @@ pub(crate) fn seen(what: impl FnOnce() -> Seen) {
 pub(crate) fn digest(entry: &Entry) -> u32 {
     use prost::Message as _;
     crc32c::crc32c(&entry_out(entry).encode_to_vec())
+}
+
+/// A digest of a catalog's logical contents, for comparing replicas.
+#[derive(Debug, Clone, Copy)]
+pub struct StateDigest {
+    /// The number of log entries that the catalog has applied.
+    pub entries: u64,
+    /// The CRC-32C of the catalog's objects, history and state.
+    pub digest: u32,
 }
 
 /// A node's internal Raft state.

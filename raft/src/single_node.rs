@@ -14,7 +14,7 @@ use crate::node::RaftStore;
 use crate::store::Store as _;
 use crate::transport::{ConnectError, PeerConnector};
 
-/// Nothing listens here, and nothing connects to it.
+/// A placeholder address: a single node has no peers, so nothing listens on it or connects to it.
 const ADDRESS: &str = "127.0.0.1:1";
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -23,21 +23,28 @@ use crate::position::Position;
 use crate::schema::{open_reader, read_state};
 use crate::types::{LogId, Snapshot, SnapshotFile, SnapshotMeta, TypeConfig};
 
-/// A snapshot needs one new log entry per this many catalog bytes, so that its cost per entry stays below that of the
-/// write.
+/// A snapshot is due only after one new log entry per this many bytes of catalog. This keeps the cost of snapshots per
+/// entry below the cost of writing the entry.
 const BYTES_PER_ENTRY: u64 = 2048;
 /// Free space to leave for the log and catalog: twice the maximum size of the larger write-ahead log.
 const SPARE_BYTES: u64 = 32 << 20;
-/// A new snapshot has no other connections.
+/// The lock timeout for a new snapshot file. It is short, because no other connection uses that file.
 const BUSY: std::time::Duration = std::time::Duration::from_secs(1);
-/// How much is copied at a time.
+/// The buffer size for copying a snapshot.
 const CHUNK: usize = 256 << 10;
+
+/// The length and CRC-32C of a file's contents. The shutdown checksum is stored in this form.
+#[derive(Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct Checksum {
+    pub bytes: u64,
+    pub crc32c: u32,
+}
 
 /// Copies `from` into `to` and verifies the checksum.
 pub fn copy_checked(from: &SnapshotFile, to: &mut File) -> io::Result<()> {
     let mut source = &from.file;
     source.rewind()?;
-    let (bytes, crc32c) = copy(&mut source, Some(to))?;
+    let Checksum { bytes, crc32c } = copy(&mut source, Some(to))?;
     if (bytes, crc32c) != (from.bytes, from.crc32c) {
         return Err(io::Error::other("the snapshot file is damaged: checksum mismatch"));
     }
@@ -45,13 +52,13 @@ pub fn copy_checked(from: &SnapshotFile, to: &mut File) -> io::Result<()> {
 }
 
 /// Reads all bytes, copying them to `to` if given, and returns their count and checksum.
-pub fn copy(from: &mut impl io::Read, mut to: Option<&mut File>) -> io::Result<(u64, u32)> {
+pub fn copy(from: &mut impl io::Read, mut to: Option<&mut File>) -> io::Result<Checksum> {
     let mut buffer = vec![0; CHUNK];
     let (mut bytes, mut crc32c) = (0, 0);
     loop {
         let read = from.read(&mut buffer)?;
         if read == 0 {
-            return Ok((bytes, crc32c));
+            return Ok(Checksum { bytes, crc32c });
         }
         let chunk = &buffer[..read];
         crc32c = crc32c::crc32c_append(crc32c, chunk);
@@ -117,7 +124,7 @@ impl Snapshots {
         for (found, path) in kept.into_iter().rev() {
             if current.is_some() {
                 std::fs::remove_file(path)?;
-            } else if copy(&mut File::open(&path)?, None)?.1 == found.crc32c {
+            } else if copy(&mut File::open(&path)?, None)?.crc32c == found.crc32c {
                 current = Some(found);
             } else {
                 tracing::error!(path = %path.display(), "this snapshot is damaged: checksum mismatch");
@@ -156,7 +163,7 @@ impl Snapshots {
         self.forced.store(true, Ordering::Release);
     }
 
-    /// Whether a catalog of `bytes`, applied up to `entries`, is worth a snapshot.
+    /// Whether a snapshot is due for a catalog of size `bytes` that has applied `entries` log entries.
     pub fn due(&self, entries: u64, bytes: u64) -> bool {
         if self.forced.swap(false, Ordering::AcqRel) {
             return true;
@@ -216,7 +223,7 @@ impl Snapshots {
         Ok(())
     }
 
-    /// The current snapshot, opened.
+    /// Opens the current snapshot, if there is one.
     pub fn current(&self) -> io::Result<Option<Snapshot>> {
         // The lock prevents the file from being replaced before it is opened.
         let current = self.lock();
@@ -237,7 +244,8 @@ fn meta_of(db: &Connection) -> io::Result<SnapshotMeta> {
 
 /// Copies the catalog as it was when the builder was created.
 pub struct SnapshotBuilder {
-    /// A connection inside of a read transaction; Raft calls from one task at a time.
+    /// A connection with an open read transaction. The mutex is uncontended, because Raft calls from one task at a
+    /// time.
     source: Mutex<Option<rusqlite::Result<Connection>>>,
     snapshots: Arc<Snapshots>,
     health: Arc<Health>,
@@ -271,7 +279,7 @@ pub fn build(source: &Connection, snapshots: &Snapshots) -> io::Result<Snapshot>
         copy.pragma_update(None, "journal_mode", "DELETE").map_err(io::Error::other)?;
     }
     file.rewind()?;
-    let (bytes, crc32c) = copy(file.as_file_mut(), None)?;
+    let Checksum { bytes, crc32c } = copy(file.as_file_mut(), None)?;
     let kept = RetainedSnapshot { entries: meta.last_log_id.map_or(0, |id| id.index + 1), crc32c };
     let open = file.reopen()?;
     snapshots.make_current(file, kept)?;

@@ -13,14 +13,15 @@ use fluvial_base::store::{Event, KeyValue, Revision, Txn, TxnOutcome};
 
 use crate::health::Failure;
 
-/// Longest key, in bytes: a kind, a namespace and a name of 253 each leave room.
+/// The maximum key length in bytes: enough for a kind, a namespace and a name of 253 bytes each.
 pub const MAX_KEY_BYTES: usize = 1024;
 /// The maximum number of writes, and separately of comparisons, in one transaction.
 pub const MAX_TXN_OPS: usize = 512;
 /// The transaction size that every store supports: etcd's default, minus one for the audit record. Larger changes are
 /// split where possible.
 pub const COMMON_TXN_OPS: usize = 127;
-/// Most bytes of keys and values in one transaction: etcd's 1.5 MiB request limit, plus room for a large Secret.
+/// The maximum size of the keys and values in one transaction: etcd's 1.5 MiB request limit, plus room for a large
+/// Secret.
 pub const MAX_TXN_BYTES: usize = 2 * 1024 * 1024;
 
 /// How fresh a read must be.
@@ -29,20 +30,20 @@ pub enum Consistency {
     /// Sees every write that was acknowledged before the read began, anywhere.
     #[default]
     Linearizable,
-    /// What this replica has applied; never waits for another hub.
+    /// Sees the writes that this replica has applied, and never waits for another hub.
     Stale,
 }
 
-/// What to list.
+/// The parameters of a request to list keys.
 #[derive(Debug, Clone, Default)]
 pub struct ListRequest {
-    /// Keys that begin with this; all keys if empty.
+    /// Lists the keys that begin with this prefix, or all keys if it is empty.
     pub prefix: String,
-    /// Only keys after this one.
+    /// Lists only the keys that sort after this key.
     pub after: Option<String>,
     /// The maximum number of items.
     pub limit: Option<usize>,
-    /// The state at this revision; the newest if absent.
+    /// Lists the state at this revision, or the newest state if `None`.
     pub revision: Option<Revision>,
     pub consistency: Consistency,
     /// Whether to count the keys after the page, which can cost more than the page itself.
@@ -53,11 +54,11 @@ pub struct ListRequest {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listing {
     pub items: Vec<KeyValue>,
-    /// The state that was listed: ask for the next page at this revision.
+    /// The revision of the listed state. Request the next page at this revision.
     pub revision: Revision,
     /// Whether keys follow after the last item.
     pub more: bool,
-    /// How many follow, if that was asked for; counting stops at [`REMAINING_CAP`].
+    /// The number of keys after this page, if the request asked for it. Counting stops at [`REMAINING_CAP`].
     pub remaining: Option<u64>,
 }
 
@@ -82,13 +83,13 @@ pub enum StoreError {
     /// The history before `oldest` is compacted: list again and watch from the listing's revision.
     #[error("the revision is compacted: history begins at revision {oldest}")]
     Compacted { oldest: Revision },
-    /// The revision has not happened yet.
+    /// The requested revision is newer than the store's newest revision.
     #[error("revision {asked} does not exist yet: the latest is {newest}")]
     FutureRevision { asked: Revision, newest: Revision },
-    /// Certainly not applied; try again after `retry_after`.
+    /// The request was certainly not applied. Try again after `retry_after`.
     #[error("the store is unavailable: {reason}")]
     Unavailable { reason: String, retry_after: Duration },
-    /// A write that may or may not have happened: read to find out, and never report it as failed.
+    /// The write may or may not have been applied. Read the keys to find out, and never report the write as failed.
     #[error("the outcome of the write is unknown: {reason}")]
     UnknownOutcome { reason: String },
     /// The request exceeds a limit; nothing happened.
@@ -130,7 +131,7 @@ impl StoreError {
 pub trait WatchSource: Send {
     /// The next events, whole revisions in order; waits until there are some. Dropping the future loses nothing.
     async fn next(&mut self) -> Result<Vec<Arc<Event>>, StoreError>;
-    /// Everything up to here was delivered.
+    /// The revision up to which all events have been delivered.
     fn revision(&self) -> Revision;
 }
 
@@ -146,7 +147,7 @@ impl Watch {
         Self { source }
     }
 
-    /// The next events, never a part of a revision; waits until there are some. Dropping the future loses nothing.
+    /// Waits for the next events, which always make up whole revisions. Dropping the future loses no events.
     ///
     /// # Errors
     /// [`StoreError::Compacted`] when the watcher fell behind the kept history; the watch is then over.
@@ -154,7 +155,7 @@ impl Watch {
         self.source.next().await
     }
 
-    /// Everything up to here was delivered: where to resume.
+    /// The revision up to which all events have been delivered. A new watch can resume from it.
     #[must_use]
     pub fn revision(&self) -> Revision {
         self.source.revision()
@@ -168,7 +169,7 @@ pub trait Store: Send + Sync + 'static {
     async fn get(&self, key: &str, consistency: Consistency) -> Result<Option<KeyValue>, StoreError>;
     /// A page of keys.
     async fn list(&self, request: ListRequest) -> Result<Listing, StoreError>;
-    /// Checks all compares and makes all writes, or none.
+    /// Applies a transaction atomically: all its writes if all its comparisons hold, and otherwise none.
     async fn txn(&self, txn: Txn) -> Result<TxnOutcome, StoreError>;
     /// Events under `prefix` with a revision greater than `after`.
     async fn watch(&self, prefix: &str, after: Revision) -> Result<Watch, StoreError>;
@@ -178,8 +179,8 @@ pub trait Store: Send + Sync + 'static {
     fn revision(&self) -> Revision;
     /// Subscribes to this node's view of the leadership.
     fn leadership(&self) -> tokio::sync::watch::Receiver<Leadership>;
-    /// The leadership for health reports: it names no leader while this node cannot reach one that has a majority. The
-    /// default suits a store whose [`Self::leadership`] expires by itself.
+    /// The leadership to show in health reports. It names no leader while this node cannot reach a leader that has a
+    /// majority. The default implementation suits a store whose [`Self::leadership`] expires by itself.
     async fn confirmed_leadership(&self) -> Leadership {
         *self.leadership().borrow()
     }

@@ -44,7 +44,8 @@ pub(crate) const PEER_METADATA_PROTOCOL: &str = "fluvial-protocol";
 /// not change it, and a command that a hub does not know is refused by every hub.
 pub(crate) const PROTOCOL: u32 = 1;
 
-/// The largest message between hubs: 1 MiB of log entries and one of 2 MiB on top, or a full batch of proposals, twice.
+/// The size limit for messages between hubs. It is at least twice the largest expected message, which is 1 MiB of log
+/// entries plus one 2 MiB entry, or a full batch of proposals.
 pub const MAX_MESSAGE: usize = 8 << 20;
 /// Snapshot bytes in one message.
 const SNAPSHOT_CHUNK: usize = 256 << 10;
@@ -148,7 +149,8 @@ impl Peers {
         Err(tonic::Status::failed_precondition(message))
     }
 
-    /// Logs that a peer does not answer, once, and that it answers again. The consensus library logs each attempt.
+    /// Logs once when a peer stops answering, and once when it answers again. The consensus library would log every
+    /// attempt.
     fn log_contact(&self, id: u64, outcome: Result<(), &dyn std::fmt::Display>) {
         let mut silent = self.silent.lock().unwrap_or_else(PoisonError::into_inner);
         match outcome {
@@ -225,7 +227,8 @@ pub struct PeerNetwork {
     peers: Arc<Peers>,
     id: u64,
     address: String,
-    /// Heartbeats: a stream for one message costs more than a call.
+    /// Whether to send unary calls instead of a stream. Heartbeats do, because a stream for one message costs more than
+    /// a call.
     single_calls: bool,
 }
 
@@ -244,7 +247,7 @@ impl PeerNetwork {
         if status.code() == tonic::Code::Unavailable {
             self.peers.forget(self.id);
         }
-        // Unreachable, not Network: Raft backs off before it tries again.
+        // Report `Unreachable` rather than `Network`, so that Raft backs off before it retries.
         RPCError::Unreachable(Unreachable::new(status))
     }
 
@@ -427,7 +430,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
             crc32c: snapshot.snapshot.crc32c,
         };
         let (parts, stream) = mpsc::channel(SNAPSHOT_QUEUE);
-        // The task ends with the file, with an error, or when the receiving end is dropped.
+        // The task ends at the end of the file, on an error, or when the receiver is dropped.
         let reading = fluvial_runtime::spawn(read_parts(header, snapshot.snapshot, parts));
         let request = self.peers.request(self.id, ReceiverStream::new(stream));
         let sending = self

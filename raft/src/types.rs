@@ -10,12 +10,13 @@ use fluvial_proto::v1;
 use openraft::impls::leader_id_adv::LeaderId;
 use openraft::{BasicNode, EntryPayload, Membership};
 
-/// An encoded `v1::Command`: encoded once by the proposer, carried as it is by log and wire, decoded when applied.
+/// An encoded `v1::Command`. The proposer encodes it once, the log and the network carry the bytes unchanged, and the
+/// state machine decodes it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Command(pub Bytes);
 
 impl fmt::Debug for Command {
-    // The bytes may hold secrets.
+    // Omits the command's bytes, because they may contain secrets.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Command({} bytes)", self.0.len())
     }
@@ -60,7 +61,7 @@ pub type StoredMembership = openraft::type_config::alias::StoredMembershipOf<Typ
 pub type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<TypeConfig>;
 pub type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotFile>;
 
-/// A message that another version or a damaged peer sent.
+/// A message is malformed, because it came from another release or from a damaged peer.
 #[derive(Debug, thiserror::Error)]
 pub enum ShapeError {
     #[error("{message} lacks required field {field}")]

@@ -28,7 +28,7 @@ impl Subscription {
         Revision(self.due.load(Ordering::Acquire))
     }
 
-    /// Returns when there may be something new. Dropping the future loses nothing.
+    /// Waits until there may be new events for this watcher. Dropping the future loses no wake-up.
     pub async fn wait(&self) {
         self.wake.notified().await;
     }
@@ -41,7 +41,7 @@ impl Subscription {
 
 #[derive(Debug, Default)]
 struct Table {
-    /// By prefixes that end at a slash, which almost all do.
+    /// The watchers whose prefix ends with a slash, by prefix. Almost all watchers are of this kind.
     folders: HashMap<String, Vec<Arc<Subscription>>>,
     others: Vec<Arc<Subscription>>,
 }

@@ -24,11 +24,12 @@ use crate::store::{StoreError, WatchSource};
 use crate::wake::{Subscription, Watchers};
 use crate::{query, schema};
 
-/// The ring's bounds: 8,192 events are some seconds of the fastest writing; 8 MiB keeps a hub's idle footprint small
-/// even if each is a large object.
+/// The limits of the ring buffer. 8,192 events cover a few seconds at the peak write rate, and 8 MiB keeps an idle hub
+/// small even if every event is a large object.
 const RING_EVENTS: usize = 8192;
 const RING_BYTES: usize = 8 << 20;
-/// Events that a watcher gets at once, so that one far behind does not hold all of them in memory.
+/// The maximum number of events that a watcher receives at once, so that a lagging watcher does not load its whole
+/// backlog into memory.
 const BATCH: usize = 1024;
 /// The size of the read connection pool. More readers would only compete for CPUs, and opening a connection costs more
 /// than most reads.
@@ -45,7 +46,7 @@ fn ring_events() -> usize {
 
 #[derive(Default)]
 struct Ring {
-    /// Every event after this revision is here.
+    /// The ring holds every event after this revision.
     floor: Revision,
     events: VecDeque<Arc<Event>>,
     bytes: usize,
@@ -85,8 +86,8 @@ pub struct Shared {
     applied: watch::Sender<u64>,
     ring: RwLock<Ring>,
     watchers: Watchers,
-    /// Held from marking watchers until the revision is published. A watcher that registered in between would be neither
-    /// marked for that revision nor see it as the latest.
+    /// Held from marking watchers until the revision is published. A watcher that registered in between would be
+    /// neither marked for that revision nor see it as the latest.
     publishing: Mutex<()>,
     readers: Mutex<Readers>,
     permits: Arc<Semaphore>,
@@ -219,7 +220,8 @@ impl Shared {
         }
     }
 
-    /// Events after `after` from the ring: a batch and up to where it is complete; none if they are no longer there.
+    /// Reads a batch of the events after `after` from the ring, with the revision up to which the batch is complete.
+    /// Returns `None` if the ring no longer holds those events.
     fn recent(&self, after: Revision, prefix: &str) -> Option<(Vec<Arc<Event>>, Revision)> {
         let newest = self.revision();
         let ring = self.ring.read().unwrap_or_else(PoisonError::into_inner);
@@ -244,7 +246,7 @@ impl Shared {
     }
 }
 
-/// A watcher of the state that is applied here.
+/// A watch on this replica's catalog.
 pub struct LocalWatch {
     shared: Arc<Shared>,
     at: Revision,
@@ -254,7 +256,7 @@ pub struct LocalWatch {
 }
 
 impl LocalWatch {
-    /// Watches `prefix` for events after `after`, which must have happened here.
+    /// Watches `prefix` for events after the revision `after`, which this replica must already have applied.
     pub async fn start(shared: &Arc<Shared>, prefix: &str, after: Revision) -> Result<Self, StoreError> {
         let oldest = shared.read_blocking(|db| query::oldest(db)).await?;
         if after < oldest {
@@ -276,7 +278,7 @@ impl Drop for LocalWatch {
 impl WatchSource for LocalWatch {
     async fn next(&mut self) -> Result<Vec<Arc<Event>>, StoreError> {
         loop {
-            // In this order: see `wake`.
+            // Read the newest revision before this watcher's mark, or an event could be missed (see `wake`).
             let newest = self.shared.revision();
             if self.mark.due() <= self.at {
                 self.at = self.at.max(newest);

@@ -18,8 +18,9 @@ pub fn repo_root() -> &'static Path {
 
 /// The path of a bed program, such as `minio` or `kubectl`.
 ///
-/// A missing program is installed first, which can take minutes. On CI (`CI=true`) it is a failure instead: there a suite
-/// sees only the components that `tests/suites.toml` gives it, and a test that installs would hide that one is not listed.
+/// A missing program is installed first, which can take minutes. On CI (`CI=true`) a missing program is a failure
+/// instead: there a suite has only the components that `tests/suites.toml` lists for it, and installing on demand would
+/// hide an incomplete list.
 #[track_caller]
 pub fn bed_bin(name: &str) -> PathBuf {
     let program = bed_folder().join(name);
@@ -33,7 +34,7 @@ pub fn bed_bin(name: &str) -> PathBuf {
     program
 }
 
-/// The `fluvial` binary of this build: `$FLUVIAL_BIN`, else the one beside the running test's own target folder.
+/// The `fluvial` binary of this build: `$FLUVIAL_BIN` if set, otherwise the binary in the running test's target folder.
 ///
 /// The nextest profile builds it before the first system test (`.config/nextest.toml`); under plain `cargo test`, build
 /// it first with `cargo build -p fluvial`.
@@ -44,7 +45,8 @@ pub fn fluvial_bin() -> PathBuf {
     program
 }
 
-/// A command for a script that tests this build: it finds it as `$FLUVIAL_BIN`, and these programs of the bed on `PATH`.
+/// A command for a script that tests this build. The script finds `fluvial` as `$FLUVIAL_BIN`, and the test bed's
+/// `programs` on `PATH`.
 #[track_caller]
 pub fn script(interpreter: impl AsRef<OsStr>, programs: &[&str]) -> Command {
     for name in programs {
@@ -96,7 +98,8 @@ pub fn closed_address() -> (String, tokio::net::TcpSocket) {
     (socket.local_addr().expect("the socket is bound").to_string(), socket)
 }
 
-/// Test executables are `target/PROFILE/deps/NAME-HASH`, binaries `target/PROFILE/NAME`.
+/// The path of `fluvial` relative to this executable. Test executables are `target/PROFILE/deps/NAME-HASH`, and
+/// binaries are `target/PROFILE/NAME`.
 fn beside_this_test() -> PathBuf {
     let this = std::env::current_exe().expect("failed to get the test executable's path");
     let folder = this.parent().expect("the test executable is under target/PROFILE");
@@ -107,7 +110,7 @@ fn installer() -> PathBuf {
     repo_root().join("tests/bed/install")
 }
 
-/// The installer knows the folder; asking it keeps the rule in one place.
+/// The folder of the test bed's programs. The installer is asked for it, so that its location is defined in one place.
 fn bed_folder() -> &'static Path {
     static FOLDER: OnceLock<PathBuf> = OnceLock::new();
     FOLDER.get_or_init(|| {

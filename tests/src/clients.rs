@@ -258,7 +258,7 @@ async fn work(
     // The last observed state of each register, which swaps expect.
     let mut seen = initial;
     let mut turn = client;
-    // Registers whose last write has an unknown outcome. Their next operation is a read.
+    // The registers whose last write has an unknown outcome. The next operation on such a register is a read.
     let mut unsure = vec![false; shared.registers.len()];
     while !shared.stop.load(Ordering::Relaxed) {
         turn += 1;

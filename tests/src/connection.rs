@@ -88,7 +88,7 @@ pub fn client_tls(roots: &[u8], chain: &[u8], key: &[u8]) -> Result<ClientConfig
     Ok(config.with_root_certificates(store).with_client_auth_cert(chain, key)?)
 }
 
-/// The TLS of a kubeconfig's user.
+/// The TLS client configuration of a kubeconfig's user.
 pub fn kubeconfig_tls(kubeconfig: &Path) -> Result<ClientConfig> {
     user_tls(&read_kubeconfig(kubeconfig)?)
 }

@@ -99,7 +99,7 @@ impl Disk {
     #[track_caller]
     pub fn set_read_only(&self, read_only: bool) {
         let options = if read_only { "remount,ro" } else { "remount,rw" };
-        // Refused as long as a file is open for writing.
+        // The kernel refuses the remount as long as a file is open for writing, so retry.
         wait_for(UNMOUNT_DEADLINE, "the disk to be remounted", || {
             let output =
                 Command::new("mount").args(["-o", options]).arg(&self.directory).output().expect("failed to run mount");
@@ -107,7 +107,7 @@ impl Disk {
         });
     }
 
-    /// Cuts its power.
+    /// Simulates a power cut: unsynced data is lost.
     #[track_caller]
     pub fn cut_power(&self) {
         run(Command::new("perl").args(["-e", CUT]).arg(&self.directory));
@@ -160,7 +160,7 @@ impl Disk {
         text
     }
 
-    /// MiB that can be written.
+    /// The free space in MiB.
     fn free_mib(&self) -> u64 {
         let found = nix::sys::statvfs::statvfs(&self.directory).expect("the disk should be mounted");
         (found.blocks_available() * found.fragment_size()) >> 20
@@ -178,7 +178,7 @@ impl Disk {
         used.saturating_sub(named.expect("du should print a number"))
     }
 
-    /// Its directory as text.
+    /// The disk's directory as a string.
     pub fn text(&self) -> &str {
         Path::to_str(&self.directory).expect("a UTF-8 path")
     }

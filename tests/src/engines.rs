@@ -59,7 +59,7 @@ pub fn tier(medium: &str, quota: &str) -> Value {
     json!({ "levels": [{ "mediumtype": medium, "quota": quota }] })
 }
 
-/// The processes that work in a directory or below it, as engines do in their agent's data directory.
+/// The processes whose working directory is in or below `directory`. Engines run in their agent's data directory.
 pub fn processes(directory: &Path) -> Vec<u32> {
     let all = fs::read_dir("/proc").expect("failed to list processes").flatten();
     let inside =

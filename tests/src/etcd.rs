@@ -26,7 +26,7 @@ pub struct Etcd {
     members: BTreeMap<usize, Process>,
     clients: Vec<u16>,
     peers: Vec<u16>,
-    /// The lines in front of the peer ports, if any.
+    /// The simulated network lines in front of the peer ports, if any.
     lines: Vec<Line>,
     tls: bool,
     folder: TempDir,
@@ -49,12 +49,12 @@ fn make_certificates(folder: &Path) {
 }
 
 impl Etcd {
-    /// Starts them; [`Etcd::wait`] waits until they answer.
+    /// Starts the members. [`Etcd::wait`] waits until they answer.
     pub fn start(members: usize, tls: bool) -> Self {
         Self::start_apart(members, tls, None)
     }
 
-    /// Like `start`, with such a line between each two.
+    /// Like `start`, with a simulated network line of this `shape` between the members.
     pub fn start_apart(members: usize, tls: bool, shape: Option<Shape>) -> Self {
         let folder =
             tempfile::Builder::new().prefix("etcd-").tempdir().expect("failed to create a temporary directory");
@@ -97,7 +97,7 @@ impl Etcd {
         self.members.insert(member, Process::start(&mut command, &folder.join(format!("m{member}.log"))));
     }
 
-    /// SIGKILL.
+    /// Kills a member with SIGKILL.
     pub fn kill(&mut self, member: usize) {
         if let Some(process) = self.members.remove(&member) {
             process.kill();

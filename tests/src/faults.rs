@@ -80,7 +80,8 @@ fn registers(federation: &Federation, hub: usize) -> Result<String, String> {
     Ok(items.map(|item| format!("{} {}\n", item["metadata"], item["spec"])).collect())
 }
 
-/// One test's result line. `lost` and `stale` are 0, or the history check would have failed.
+/// The statistics of one test, as JSON. `lost` and `stale` are always 0, since the history check would have failed
+/// otherwise.
 fn figures(proof: &str, seed: Option<u64>, outcome: &Outcome) -> Value {
     let mut outages: Vec<u64> = outcome.outages.iter().filter_map(|gap| gap.as_millis().try_into().ok()).collect();
     outages.sort_unstable();
@@ -124,11 +125,11 @@ pub fn ready(federation: &Federation, hub: usize) -> Result<String, String> {
     federation.read_on(hub, "/readyz")
 }
 
-/// Waits until `witness` reports a leader other than `old`, and returns it.
+/// Waits until the hub with the number `observer` reports a leader other than `old`, and returns that leader.
 #[track_caller]
-pub fn wait_for_new_leader(federation: &Federation, witness: usize, old: usize) -> usize {
+pub fn wait_for_new_leader(federation: &Federation, observer: usize, old: usize) -> usize {
     wait_for(DEADLINE, "another leader", || {
-        let leader = federation.leader_seen_by(witness)?;
+        let leader = federation.leader_seen_by(observer)?;
         if leader == old { Err(format!("{old} leads")) } else { Ok(leader) }
     })
 }
@@ -149,7 +150,7 @@ pub fn next_write(clients: &Clients) -> Duration {
     since.elapsed()
 }
 
-/// One of three hubs that is not this one.
+/// The number of another hub, in a federation of three.
 pub fn other_than(hub: usize) -> usize {
     hub % 3 + 1
 }

@@ -1,8 +1,9 @@
 //! A federation for one test, run as its users run it: the `fluvial` binary in processes of its own, killed by SIGKILL
 //! when a test says so and when it ends.
 //!
-//! [`Federation`] has hubs and members as separate processes, each of which can be killed and started again; [`Up`] has
-//! all of them in one. Both use a temporary directory with one log per process, whose tail is shown when a wait fails.
+//! [`Federation`] runs hubs and members as separate processes, each of which can be killed and started again. [`Up`]
+//! runs all of them in one process. Both use a temporary directory with one log per process, whose last lines are shown
+//! when a wait fails.
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
@@ -49,7 +50,7 @@ pub struct Up {
     folder: TempDir,
     arguments: Vec<String>,
     process: Option<Process>,
-    /// Added to its environment from the next [`Up::run`] on.
+    /// Variables that are added to the process's environment from the next [`Up::run`] on.
     pub environment: Vec<(String, String)>,
     /// The JSON line printed on readiness.
     pub ready: Value,
@@ -103,7 +104,7 @@ impl Process {
         self.child.id()
     }
 
-    /// SIGKILL, and waits until it is gone.
+    /// Kills the process with SIGKILL, and waits until it is gone.
     pub fn kill(mut self) {
         self.end();
     }
@@ -122,11 +123,11 @@ impl Drop for Process {
 }
 
 impl Api {
-    /// `fluvial` with this kubeconfig, to add arguments to.
+    /// A `fluvial` command with this kubeconfig, to which the caller adds arguments.
     pub fn command(&self) -> Command {
         let mut command = Command::new(fluvial_bin());
         command.arg("--kubeconfig").arg(&self.kubeconfig);
-        // It caches the addresses of the other hubs.
+        // The client caches the addresses of the other hubs. Keep that cache inside the test's folder.
         command.env("XDG_CACHE_HOME", self.kubeconfig.with_file_name("client-cache"));
         command
     }
@@ -145,7 +146,7 @@ impl Api {
     /// With its standard error, if it exits with another code than 0.
     pub fn kubectl(&self, arguments: &[&str]) -> Result<String, String> {
         let mut command = Command::new(bed_bin("kubectl"));
-        // A short-lived process needs neither garbage collection nor a second thread.
+        // Save CPU time: the short-lived kubectl needs neither garbage collection nor a second thread.
         command.envs([("GOGC", "off"), ("GOMEMLIMIT", "1GiB"), ("GOMAXPROCS", "1")]);
         command.arg("--kubeconfig").arg(&self.kubeconfig).arg("--request-timeout=20s").args(arguments);
         stdout_of(command.output().expect("failed to start kubectl"))
@@ -257,7 +258,7 @@ impl Up {
         let stdout = child.stdout.take().expect("the child's stdout is not piped");
         let process = Process { child };
         let (line, output) = std::sync::mpsc::channel();
-        // Ends with the process, whose output it reads.
+        // This thread reads the first line of the process's output, and ends at the latest when the process does.
         std::thread::spawn(move || {
             let mut first = String::new();
             let _ = BufReader::new(stdout).read_line(&mut first);
@@ -270,12 +271,12 @@ impl Up {
         self.process = Some(process);
     }
 
-    /// SIGKILL.
+    /// Kills the process with SIGKILL.
     pub fn kill(&mut self) {
         self.process.take().expect("the process should be running").kill();
     }
 
-    /// SIGTERM, and waits until it has exited.
+    /// Sends SIGTERM, and waits until the process has exited.
     pub fn stop(&mut self) {
         let mut process = self.process.take().expect("the process should be running");
         assert!(Command::new("kill").arg(process.id().to_string()).status().expect("failed to start kill").success());
@@ -283,7 +284,7 @@ impl Up {
         assert!(wait_for(DEADLINE, "`fluvial up` to exit", exited).success());
     }
 
-    /// A folder of this test.
+    /// The test's temporary folder.
     pub fn folder(&self) -> &Path {
         self.folder.path()
     }
@@ -439,11 +440,12 @@ impl Federation {
         self.urls.push(format!("https://{listen}"));
     }
 
-    /// Waits until `witness` reports exactly `voters` hubs, all of them voters, and the last promotion is committed.
+    /// Waits until the hub with the number `observer` reports exactly `voters` hubs, all of them voters, and the last
+    /// promotion is committed.
     #[track_caller]
-    pub fn until_voters(&self, witness: usize, voters: usize) {
+    pub fn until_voters(&self, observer: usize, voters: usize) {
         wait_for(DEADLINE, "the hubs to become voters", || {
-            let members = self.read_on(witness, HUBS)?;
+            let members = self.read_on(observer, HUBS)?;
             let (all, of_them) = (members.matches("\"role\"").count(), members.matches("\"voter\"").count());
             let is_changing = members.contains("\"changing\":true");
             if (all, of_them) == (voters, voters) && !is_changing { Ok(()) } else { Err(members) }
@@ -532,12 +534,12 @@ impl Federation {
         })
     }
 
-    /// The leader's number according to hub `witness`.
+    /// The leader's number according to hub `observer`.
     ///
     /// # Errors
     /// If it knows no leader, or does not respond within two seconds.
-    pub fn leader_seen_by(&self, witness: usize) -> Result<usize, String> {
-        let hubs = self.read_on(witness, HUBS)?;
+    pub fn leader_seen_by(&self, observer: usize) -> Result<usize, String> {
+        let hubs = self.read_on(observer, HUBS)?;
         let hubs: Value = serde_json::from_str(&hubs).map_err(|error| error.to_string())?;
         let leader = hubs["items"].as_array().into_iter().flatten().find(|hub| hub["leader"] == true);
         let address = leader.and_then(|hub| hub["address"].as_str()).ok_or("nobody leads")?;
@@ -556,7 +558,7 @@ impl Federation {
         self.hubs.insert(number, process);
     }
 
-    /// SIGKILL.
+    /// Kills a hub with SIGKILL.
     pub fn kill_hub(&mut self, number: usize) {
         self.hubs.remove(&number).expect("the process should be running").kill();
     }
@@ -624,7 +626,7 @@ impl Federation {
         self.members.get_mut(name)?.child.try_wait().expect("failed to wait for the child process")
     }
 
-    /// SIGKILL.
+    /// Kills a member with SIGKILL.
     pub fn kill_member(&mut self, name: &str) {
         self.members.remove(name).expect("the process should be running").kill();
     }
@@ -648,7 +650,7 @@ impl Federation {
         self.nodes.insert(name.to_owned(), process);
     }
 
-    /// SIGKILL.
+    /// Kills a node with SIGKILL.
     pub fn kill_node(&mut self, name: &str) {
         self.nodes.remove(name).expect("the process should be running").kill();
     }
@@ -667,7 +669,7 @@ impl Federation {
         self.log(process).lines().rev().take(5).map(str::to_owned).collect()
     }
 
-    /// A folder of this test.
+    /// The test's temporary folder.
     pub fn folder(&self) -> &Path {
         self.folder.path()
     }

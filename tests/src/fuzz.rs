@@ -10,7 +10,7 @@ use crate::random::{Random, number, seed};
 
 /// Default run time per target; `FLUVIAL_FUZZ_SECONDS` overrides it.
 const DEFAULT_DURATION: Duration = Duration::from_secs(2);
-/// No parser may take longer for one input, on a busy machine and without optimisation.
+/// The time limit for parsing one input. It allows for a busy machine and an unoptimised build.
 const SLOW: Duration = Duration::from_secs(5);
 /// Inputs are truncated to this length.
 const LONGEST: usize = 64 * 1024;

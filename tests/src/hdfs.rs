@@ -19,7 +19,7 @@ pub struct Hdfs {
 }
 
 impl Hdfs {
-    /// Starts one with a copy of `folder` at `remote`.
+    /// Starts an HDFS that has a copy of `folder` at the path `remote`.
     #[track_caller]
     pub fn start(folder: &Path, remote: &str) -> Self {
         let data = tempfile::tempdir().expect("failed to create a temporary directory");

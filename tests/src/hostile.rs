@@ -52,7 +52,7 @@ pub async fn connect_from(source: IpAddr, address: &str) -> Result<TcpStream> {
     Ok(socket.connect(address.parse()?).await?)
 }
 
-/// TLS from `source`, for a protocol.
+/// Opens a TLS connection from the address `source`, for the given HTTP version.
 ///
 /// # Errors
 /// If the hub refuses.
@@ -143,7 +143,7 @@ pub mod flag {
     pub const END_HEADERS: u8 = 4;
 }
 
-/// A frame.
+/// Builds an HTTP/2 frame.
 #[must_use]
 pub fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     let length = u32::try_from(payload.len()).expect("the frame length fits in u32").to_be_bytes();
@@ -169,7 +169,7 @@ pub fn get_version() -> Vec<u8> {
 #[must_use]
 pub fn padding(bytes: usize) -> Vec<u8> {
     let mut block = vec![0x10, 1, b'x', 0x7f];
-    // An integer of more than seven bits: what exceeds 127, seven bits at a time.
+    // HPACK encodes an integer of 127 or more as the remainder above 127, in groups of seven bits.
     let mut rest = bytes - 127;
     while rest >= 128 {
         block.push(u8::try_from(rest % 128).expect("seven bits") | 0x80);

@@ -40,7 +40,7 @@ pub fn unix_now() -> i64 {
 }
 
 impl Issuer {
-    /// An issuer with a first key, `one`, in a folder of its own.
+    /// Starts an issuer in `folder`, with a first key named `one`.
     pub fn start(folder: &Path) -> Self {
         fs::create_dir_all(folder.join(".well-known")).expect("failed to create a directory");
         let port = free_port();

@@ -1,7 +1,8 @@
-//! A long line: a TCP proxy with a round trip, a rate and a window.
+//! A simulated long-distance network line: a TCP proxy with a round-trip time, a bandwidth and a window size.
 //!
-//! Connecting takes one round trip. The connections from one IP address take turns at the rate, in each direction, so every
-//! machine of a [`crate::network::Network`] has a line of its own. Deliberately absent: packet loss and TCP's slow start.
+//! Connecting takes one round trip. The connections from one IP address share the bandwidth in each direction, so every
+//! machine of a [`crate::network::Network`] has a line of its own. Deliberately absent: packet loss and TCP's slow
+//! start.
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
@@ -17,11 +18,11 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::server_thread::ServerThread;
 
-/// The most that a connection sends in one turn.
+/// The most bytes that a connection sends before the other connections get their turn.
 const TURN: usize = 64 << 10;
-/// How far ahead a connection may book the wire, so that the wire stays busy while this thread waits for a processor.
+/// How far ahead a connection may reserve sending time, so that the line stays busy while this thread waits for a CPU.
 const QUEUE: Duration = Duration::from_millis(20);
-/// Turns that are under way on one connection, or wait for a slow receiver.
+/// How many chunks of one connection may be in flight or waiting for a slow receiver.
 const TURNS_UNDER_WAY: usize = 1024;
 
 /// The properties of a line.
@@ -41,7 +42,7 @@ impl Shape {
     }
 }
 
-/// What has crossed a line.
+/// The connections and bytes that have crossed a line.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Traffic {
     pub connections: u64,
@@ -64,7 +65,7 @@ pub struct Line {
 }
 
 impl Line {
-    /// Starts it on loopback in front of `HOST:PORT` or `http://HOST:PORT`, where nothing has to listen yet.
+    /// Starts a line on loopback in front of `HOST:PORT` or `http://HOST:PORT`. The server need not be listening yet.
     pub fn start(server: &str, shape: Shape) -> Self {
         Self::start_at("127.0.0.1", server, shape)
     }
@@ -113,12 +114,12 @@ impl Line {
     }
 }
 
-/// One direction of a line, with the time until which it is booked.
+/// One direction of a line. It holds the time until which the line is reserved for sending.
 #[derive(Default)]
 struct Wire(Mutex<Option<Instant>>);
 
 impl Wire {
-    /// Returns when the last of these bytes leaves.
+    /// Reserves the time to send `bytes`, and returns when the last of them leaves.
     fn book(&self, now: Instant, bytes: usize, shape: Shape) -> Instant {
         let mut booked = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let start = booked.map_or(now, |until| until.max(now));
@@ -126,7 +127,7 @@ impl Wire {
     }
 }
 
-/// Carries one direction of a connection to its end.
+/// Forwards one direction of a connection until it ends.
 async fn carry(
     mut from: ReadHalf<'_>,
     mut to: WriteHalf<'_>,
@@ -143,7 +144,7 @@ async fn carry(
                 wait_until(at).await;
                 window += bytes;
             }
-            // What was sent before a reset still arrives.
+            // Treat a reset like the end of the stream, so that the bytes sent before it still arrive.
             let Ok(bytes @ 1..) = from.read(&mut buffer[..window.min(TURN)]).await else { break };
             let leaves = wire.book(Instant::now(), bytes, shape);
             window -= bytes;
@@ -166,7 +167,8 @@ async fn carry(
     tokio::try_join!(send, deliver).map(drop)
 }
 
-/// Unlike a timer, does not wait for the next millisecond if the time has come.
+/// Sleeps until `time`. Unlike a plain timer, it returns at once if that time has passed, instead of at the next
+/// millisecond.
 async fn wait_until(time: Instant) {
     if time > Instant::now() {
         sleep_until(time).await;

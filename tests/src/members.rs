@@ -1,10 +1,10 @@
 //! Thousands of simulated members in one process, with the agent's connection, protocol and backoff but no engine or
 //! disk.
 //!
-//! A [`Member`] holds an mTLS session, sends heartbeats, acknowledges assignments, and fakes scan, cache and claim reports;
-//! its state is in memory only. Its certificate is issued directly from the CA in the hub's data directory, because
-//! hubs allow one join per second per address, or three hours for 10,000 members. The Cluster object is created through
-//! the API.
+//! A [`Member`] holds an mTLS session, sends heartbeats, acknowledges assignments, and fakes scan, cache and claim
+//! reports; its state is in memory only. Its certificate is issued directly from the CA in the hub's data directory,
+//! because hubs allow one join per second per address, so that 10,000 members would need three hours. The Cluster
+//! object is created through the API.
 //!
 //! Deliberately absent: caches, mounts and a ledger, none of which the hub sees.
 
@@ -18,15 +18,16 @@ use anyhow::{Context as _, Result, anyhow, bail};
 use fluvial_certs::tls::{ALPN_H2, client_config};
 use fluvial_certs::{Authority, Bundle, Identity, KeyPair};
 use fluvial_hub::data_dir::DataDirectory;
-use fluvial_member_agent::connect::connect;
+use fluvial_member_agent::network::connect::connect;
 use fluvial_member_agent::uplink::backoff;
-use fluvial_model::desired::Work;
-use fluvial_model::features;
-use fluvial_model::liveness::HEARTBEAT;
-use fluvial_model::report::{
+use fluvial_model::fleet::liveness::HEARTBEAT;
+use fluvial_model::protocol::desired::Work;
+use fluvial_model::protocol::features;
+use fluvial_model::protocol::report::{
     AgentReport, CachePhase, CacheReport, ClaimReport, Problem, Report, ScanReport, Totals, Version,
 };
-use fluvial_model::storage_check::LookedAt;
+use fluvial_model::reason::Reason;
+use fluvial_model::storage_check::CheckedCopy;
 use fluvial_proto::v1;
 use fluvial_proto::v1::agent_message::Message as FromAgent;
 use fluvial_proto::v1::agent_service_client::AgentServiceClient;
@@ -64,7 +65,7 @@ impl CertificateIssuer {
         Ok(Self { authority: DataDirectory::new(folder).authority().context("reading the hub's authority")? })
     }
 
-    /// The TLS of the agent of `cluster`.
+    /// The TLS client configuration for the agent of `cluster`, with a new certificate.
     pub fn tls(&self, cluster: &str) -> Result<Arc<ClientConfig>> {
         let key = KeyPair::generate()?;
         let identity = Identity::Cluster { name: cluster.to_owned() };
@@ -149,27 +150,27 @@ pub fn now_us() -> u64 {
     u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// A member's Storage, which has every copy that the hub asks about.
+/// A member's simulated Storage. It claims to have every copy that the hub asks about.
 #[derive(Debug, Default)]
 pub struct SimulatedStorage {
-    /// It does not answer.
+    /// Whether the Storage is unreachable.
     pub is_down: AtomicBool,
-    /// How often the hub has had it looked at.
-    pub looks: AtomicUsize,
-    /// The scans that its member was assigned.
+    /// How many health checks the hub has requested.
+    pub health_checks: AtomicUsize,
+    /// How many scans the Storage's member was assigned.
     pub scans: AtomicUsize,
 }
 
 impl SimulatedStorage {
     /// The answer to [`v1::CheckStorage`].
     fn check(&self, question: &v1::CheckStorage) -> Result<v1::AskReply> {
-        self.looks.fetch_add(1, Ordering::Relaxed);
+        self.health_checks.fetch_add(1, Ordering::Relaxed);
         let mut reply = v1::AskReply::default();
         if self.is_down.load(Ordering::Relaxed) {
-            let (reason, message) = (Problem::UNREACHABLE.to_owned(), "connection refused".to_owned());
+            let (reason, message) = (Reason::Unreachable, "connection refused".to_owned());
             reply.problem = serde_json::to_vec(&Problem { reason, message, retrying: true })?.into();
         } else if !question.copies.is_empty() {
-            let mut copies: Vec<LookedAt> = serde_json::from_slice(&question.copies)?;
+            let mut copies: Vec<CheckedCopy> = serde_json::from_slice(&question.copies)?;
             copies.iter_mut().for_each(|copy| copy.file = Some("file".to_owned()));
             reply.data = serde_json::to_vec(&copies)?.into();
         }
@@ -186,7 +187,7 @@ pub struct Member {
     /// Whether this member repeatedly reconnects while flapping is enabled.
     pub flaps: bool,
     pub crowd: Arc<MemberStats>,
-    /// With a Storage, it also reports all features of this build.
+    /// The member's Storage, if it has one. Such a member also reports all features of this build.
     pub storage: Option<Arc<SimulatedStorage>>,
 }
 
@@ -212,7 +213,7 @@ struct Known {
     reports: HashMap<String, (u64, Vec<u8>, Instant)>,
 }
 
-/// Counts a session for as long as it lives.
+/// Counts a session as connected until this value is dropped.
 struct Present<'a>(&'a MemberStats);
 
 impl Drop for Present<'_> {
@@ -269,7 +270,7 @@ impl Member {
         }
     }
 
-    /// Opens a session at this position. The caller handles all further messages.
+    /// Opens a session that resumes from `epoch` and `cursor`. The caller handles all further messages.
     pub async fn open(&self, address: &str, epoch: u64, cursor: u64) -> Result<Opened> {
         let channel = connect(address, self.tls.clone()).await?;
         let (out, queue) = mpsc::channel(OUTBOUND);

@@ -31,17 +31,17 @@ pub struct MemoryS3 {
     store: Arc<Mutex<Store>>,
 }
 
-/// What becomes of a request that has arrived whole.
+/// What the server does with a request once it has received all of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
     Pass,
-    /// It waits, and is judged again for as long as its client is connected.
+    /// The request waits, and is judged again periodically for as long as its client is connected.
     Hold,
-    /// It gets status 403.
+    /// The request is refused with status 403.
     Deny,
 }
 
-/// How often a held request is judged.
+/// The interval at which a held request is judged again.
 const HOLD: Duration = Duration::from_millis(25);
 
 fn lock(store: &Mutex<Store>) -> MutexGuard<'_, Store> {
@@ -49,11 +49,11 @@ fn lock(store: &Mutex<Store>) -> MutexGuard<'_, Store> {
 }
 
 impl MemoryS3 {
-    /// An access key and a secret for clients that need one.
+    /// The value of both the access key and the secret key, for clients that need them. The server does not check it.
     pub const KEY: &'static str = "unchecked";
     pub const REGION: &'static str = "us-east-1";
 
-    /// Starts it on loopback.
+    /// Starts a server on loopback.
     pub fn start() -> Self {
         Self::start_with_gate(|_| Verdict::Pass)
     }
@@ -134,7 +134,7 @@ impl MemoryS3 {
     /// The objects of a bucket, except generated ones, and the unfinished uploads of all buckets.
     pub fn count_objects_and_uploads(&self, bucket: &str) -> (usize, usize) {
         let mut store = lock(&self.store);
-        // A copy's description is written in the background.
+        // Leave out the descriptions of copies, which are written in the background at an unknown time.
         let objects =
             store.bucket(bucket).objects.keys().filter(|key| !key.contains(".fluvial-versions/catalog/")).count();
         (objects, store.count_uploads())
@@ -145,7 +145,8 @@ impl MemoryS3 {
         lock(&self.store).bucket(bucket).objects.retain(|key, _| !key.starts_with(prefix));
     }
 
-    /// Gives a bucket `count` objects with the same `data`, which take no memory. `key` must ascend with its argument.
+    /// Gives a bucket `count` objects with the same `data`, which take no memory. `key` computes the key of each from
+    /// its number, and must return keys in ascending order.
     pub fn generate(&self, bucket: &str, count: u64, key: fn(u64) -> String, data: &[u8]) {
         lock(&self.store).bucket(bucket).generated = Some(Generated { count, key, object: object_of(data) });
     }

@@ -22,14 +22,15 @@ use tempfile::TempDir;
 const READY_DEADLINE: Duration = Duration::from_secs(30);
 /// A request to loopback that takes longer than this has failed.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// A presigned request is sent at once.
+/// How long a presigned request is valid. It is sent at once, so a minute is enough.
 const SIGNATURE_VALID: Duration = Duration::from_secs(60);
 /// Another process can take the free port before MinIO binds it, so try three times.
 const START_ATTEMPTS: u32 = 3;
 /// The largest object that [`Minio::get_object`] reads into memory.
-const GET_LIMIT_BYTES: u64 = 1 << 30;
+const GET_LIMIT_BYTES: u64 = 4 << 30;
 
-/// No console and no update check. The last two save CPU time: a smaller buffer pool, and less garbage collection.
+/// MinIO's environment: no console and no update check. The last two variables save CPU time, with a smaller buffer
+/// pool and less garbage collection.
 const SETTINGS: [(&str, &str); 4] =
     [("MINIO_BROWSER", "off"), ("MINIO_UPDATE", "off"), ("MINIO_CI_CD", "1"), ("GOGC", "400")];
 
@@ -167,7 +168,7 @@ impl Minio {
         body.unwrap_or_else(|e| panic!("reading `{bucket}/{key}` failed: {e}"))
     }
 
-    /// Replaces the tags of an object by one.
+    /// Replaces all tags of an object by a single tag.
     #[track_caller]
     pub fn set_tag(&self, bucket: &str, key: &str, name: &str, value: &str) {
         let body = format!("<Tagging><TagSet><Tag><Key>{name}</Key><Value>{value}</Value></Tag></TagSet></Tagging>");

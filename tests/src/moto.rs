@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::bed::{bed_bin, free_port};
 use crate::wait::wait_for;
 
-/// It loads each service at its first request.
+/// The timeout for a request. It is long because moto loads each service on its first request.
 const DEADLINE: Duration = Duration::from_secs(120);
 const ACCOUNT: &str = "123456789012";
 
@@ -63,7 +63,7 @@ impl Moto {
         format!("{}/{ACCOUNT}/{queue}", self.endpoint)
     }
 
-    /// Creates a queue that is told of a bucket's new objects.
+    /// Creates a queue that receives a notification for each new object in a bucket.
     #[track_caller]
     pub fn notify(&self, bucket: &str, queue: &str) {
         self.sqs("CreateQueue", &json!({ "QueueName": queue }));

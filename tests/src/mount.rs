@@ -119,7 +119,7 @@ pub fn peak(pid: u32) -> u64 {
         << 10
 }
 
-/// The home of a dataset that is written through mounts.
+/// The kind of source of a dataset that is written through mounts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HomeKind {
     /// A folder.
@@ -128,7 +128,7 @@ pub enum HomeKind {
     Bucket,
 }
 
-/// A dataset `set` of access mode `mode` with one file `first`, at a home of its own.
+/// Creates the dataset `set` with the access mode `mode`, on a new source that has one file, `first`.
 #[track_caller]
 pub fn writable_dataset(api: &Api, kind: HomeKind, mode: &str, folder: &Path, minio: Option<&Minio>) {
     let create = ["dataset", "create", "set", "--access-mode", mode, "--wait", "--timeout", "60s", "--mount"];

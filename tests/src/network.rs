@@ -102,7 +102,7 @@ impl Network {
         format!("{}-{machine}", self.bridge())
     }
 
-    /// The address of a machine; of the test itself, for 0.
+    /// The address of a machine. Number 0 is the test itself.
     pub fn address(&self, machine: usize) -> String {
         format!("10.{}.{}.{}", 64 + self.id / 256, self.id % 256, machine + 1)
     }

@@ -18,7 +18,7 @@ fn collection(kind: &str) -> Option<String> {
         "pod" => ("v1".to_owned(), "pods", Scope::Namespaced),
         "pvc" | "persistentvolumeclaim" => ("v1".to_owned(), "persistentvolumeclaims", Scope::Namespaced),
         "node" => ("v1".to_owned(), "nodes", Scope::Cluster),
-        // A member cluster's quota is not the hub's kind, so kubectl resolves the name.
+        // In a member cluster, `quota` does not mean the hub's kind, so leave it to kubectl to resolve the name.
         "quota" => return None,
         _ => {
             let info = &KINDS.iter().find(|known| known.info.singular == kind)?.info;
@@ -69,7 +69,7 @@ pub(crate) fn get(kubeconfig: &Path, kind: &str, name: &str) -> Result<Option<Va
     }
     ensure!(reply.status == StatusCode::OK, "status {}", reply.status);
     let mut object: Value = serde_json::from_slice(&reply.body)?;
-    // As kubectl does.
+    // Remove the managed fields, as kubectl does.
     object["metadata"].as_object_mut().context("no metadata")?.remove("managedFields");
     Ok(Some(object))
 }

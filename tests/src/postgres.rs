@@ -100,7 +100,7 @@ impl Postgres {
         done("psql", self.client("psql").args(["-X", "-q", "-A", "-t", "-v", "ON_ERROR_STOP=1", "-c", sql]))
     }
 
-    /// Makes a table of the catalog, without its indexes.
+    /// Creates one of the catalog's tables, without its indexes.
     pub fn create(&self, table: &str) -> Result<()> {
         let table = TABLES.iter().find(|known| known.name == table).context("not a catalog table")?;
         let columns = table.columns.iter().map(|column| {
@@ -120,7 +120,7 @@ impl Postgres {
         self.sql(&format!("\\copy {table} from '{}' with (format csv, header true)", csv.display())).map(drop)
     }
 
-    /// The indexes that the catalog has, and the statistics that the planner needs.
+    /// Creates the catalog's indexes on a table, and gathers the statistics that PostgreSQL's planner needs.
     pub fn index(&self, table: &str) -> Result<()> {
         let known = TABLES.iter().find(|known| known.name == table).context("not a catalog table")?;
         for columns in known.indexes {
@@ -150,7 +150,8 @@ impl Postgres {
         for entry in
             fs::read_dir(work.path())?.flatten().filter(|e| e.file_name().to_string_lossy().starts_with("pgbench_log"))
         {
-            // client, transaction, microseconds, …
+            // Each line of pgbench's log has the client, the transaction and the microseconds, followed by other
+            // fields.
             let text = fs::read_to_string(entry.path())?;
             taken.extend(
                 text.lines().filter_map(|line| line.split(' ').nth(2)?.parse::<f64>().ok()).map(|us| us / 1000.0),

@@ -26,7 +26,7 @@ pub enum Fault {
     Truncate,
     /// Corrupts one byte of the body.
     WrongByte,
-    /// Some 64 KiB every 20 ms.
+    /// Sends the body slowly, at about 64 KiB every 20 ms.
     Slow,
     /// Sends nothing of an object beyond this offset, until the client gives up.
     StallAt(u64),
@@ -70,7 +70,7 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    /// Starts it in front of `http://HOST:PORT`.
+    /// Starts a proxy in front of `http://HOST:PORT`.
     #[track_caller]
     pub fn start(server: &str) -> Self {
         let server: SocketAddr = server
@@ -100,7 +100,8 @@ impl Proxy {
         self.shared.hits.store(0, Ordering::Relaxed);
     }
 
-    /// Open connections. Each holds the shared state, as do this handle and the accept loop.
+    /// The number of open connections. Each holds a reference to the shared state, as do this handle and the accept
+    /// loop.
     pub fn connections(&self) -> usize {
         Arc::strong_count(&self.shared) - 2
     }
@@ -178,7 +179,7 @@ fn pass(shared: &Shared, mut client: TcpStream, server: SocketAddr) -> io::Resul
     let (request, rest) = head(&mut client)?;
     let line = String::from_utf8_lossy(&request).lines().next().unwrap_or_default().to_owned();
     let path = line.split(' ').nth(1).unwrap_or_default().split('?').next().unwrap_or_default().to_owned();
-    // `/bucket/key`: a listing has no key.
+    // An object read has the path `/bucket/key`, while a listing has no key.
     let read = line.starts_with("GET ") && path.trim_matches('/').contains('/');
     if read {
         shared.requests.fetch_add(1, Ordering::Relaxed);

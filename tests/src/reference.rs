@@ -93,7 +93,7 @@ pub struct Reference {
 }
 
 impl Reference {
-    /// An empty one.
+    /// An empty file system.
     pub fn new(limits: Limits) -> Self {
         Self { limits, entries: BTreeMap::new(), files: Vec::new(), slots: [None; SLOTS] }
     }

@@ -6,10 +6,11 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// Clients open hundreds of connections at once, and one that finds the queue full waits for a second.
+/// The length of the accept queue. Clients open hundreds of connections at once, and a client that finds the queue full
+/// waits for a second.
 const BACKLOG: u32 = 4096;
 
-/// Ends with all its connections when dropped.
+/// The server. Dropping it stops it and closes all its connections.
 #[derive(Debug)]
 pub(crate) struct ServerThread {
     pub(crate) address: SocketAddr,

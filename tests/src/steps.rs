@@ -40,7 +40,7 @@ impl Api {
         self.fluvial(&[arguments, &more].concat())
     }
 
-    /// A Storage in a folder of a cluster; the folder is made.
+    /// Creates a folder, and a Storage of `cluster` in it.
     #[track_caller]
     pub fn path_storage(&self, name: &str, cluster: &str, folder: &Path) {
         std::fs::create_dir_all(folder).expect("failed to create a directory");
@@ -49,18 +49,19 @@ impl Api {
             .expect("failed to create the storage");
     }
 
-    /// A Storage in a bucket; `place` is `BUCKET` or `BUCKET/PREFIX`.
+    /// Creates a Storage in a bucket; `place` is `BUCKET` or `BUCKET/PREFIX`.
     #[track_caller]
     pub fn s3_storage(&self, name: &str, cluster: &str, place: &str, minio: &Minio) {
         self.s3_storage_at(name, cluster, place, minio, &minio.endpoint);
     }
 
-    /// Like `s3_dataset`, with a different endpoint.
+    /// Like `s3_storage`, with a different endpoint.
     #[track_caller]
     pub fn s3_storage_at(&self, name: &str, cluster: &str, place: &str, minio: &Minio, endpoint: &str) {
         let uri = format!("s3://{place}");
         let mut arguments = vec!["storage", "create", name, "--uri", &uri, "--cluster", cluster, "--no-check"];
-        // A proxy counts requests, and the hub's own checks must not be among them.
+        // Another endpoint is a proxy that counts requests. Make the hub's health checks rare, so that they are not
+        // counted.
         arguments.extend((endpoint != minio.endpoint).then_some("--check-every=1h"));
         self.fluvial_with(&arguments, &s3_options_at(minio, endpoint)).expect("failed to create the storage");
         self.until_checked(name);
@@ -72,7 +73,8 @@ impl Api {
         self.wait_until("storage", storage, "/status/conditions/0/status", |ready| ready != "Unknown");
     }
 
-    /// Waits until the versions in a dataset's copies are described in their Storages, which happens after a pass has ended.
+    /// Waits until the Storage of each of a dataset's copies has the description of that copy's version. Descriptions
+    /// are written after a pass has ended.
     #[track_caller]
     pub fn until_described(&self, dataset: &str) {
         let is_described = |home: &Value| {
@@ -84,7 +86,7 @@ impl Api {
         });
     }
 
-    /// A dataset of a folder, scanned.
+    /// Creates a dataset from a folder, waits for its scan, and returns it.
     #[track_caller]
     pub fn path_dataset(&self, name: &str, folder: &Path) -> Value {
         self.fluvial(&["dataset", "create", name, "--mount", &file_uri(folder), "--wait", "--timeout", "60s"])
@@ -92,7 +94,7 @@ impl Api {
         self.get("dataset", name).expect("it exists")
     }
 
-    /// A dataset of a bucket, scanned.
+    /// Creates a dataset from a bucket, waits for its scan, and returns it.
     #[track_caller]
     pub fn s3_dataset(&self, name: &str, place: &str, minio: &Minio) -> Value {
         self.s3_dataset_at(name, place, minio, &minio.endpoint)
@@ -151,7 +153,8 @@ impl Api {
         assert_eq!(phase, "Complete", "{operation}: {message}");
     }
 
-    /// The URI of the newest home of a dataset in a Storage. An earlier one is listed until it has been removed.
+    /// The URI of a dataset's newest copy in a Storage. The status also lists earlier copies until they have been
+    /// removed.
     #[track_caller]
     pub fn home(&self, dataset: &str, storage: &str) -> String {
         let found = self.get("dataset", dataset).expect("the dataset should exist");

@@ -18,7 +18,7 @@ fn apply(api: &Api, kind: &str, name: &str, spec: &Value) -> Result<String, Stri
     )
 }
 
-/// The dataset `d`, whose only file has this name. Returns its uid.
+/// Creates the dataset `d` with one file of the given name, and returns the dataset's uid.
 fn dataset(up: &Up, file: &str) -> Value {
     let source = up.folder().join(file);
     fs::create_dir_all(&source).unwrap();
@@ -48,7 +48,7 @@ fn requests_runs_steps_and_parts_are_admitted_and_bound() {
     apply(api, "Quota", "q", &json!({ "objects": { "dataloads": 1, "datamigrates": 1 } })).unwrap();
     api.wait_until("quota", "q", "/spec", Value::is_object);
 
-    // Requests.
+    // Operations that users create directly.
     let mut often = json!({ "dataset": { "name": "d" }, "policy": "Cron", "schedule": "* * * * * *" });
     apply(api, "DataLoad", "often", &often).unwrap();
     assert_eq!(api.get("dataload", "often").unwrap()["status"]["datasetUids"]["d"], uid);
@@ -63,12 +63,12 @@ fn requests_runs_steps_and_parts_are_admitted_and_bound() {
     apply(api, "DataFlow", "flow", &json!({ "steps": steps })).unwrap();
     api.wait_until("dataflow", "flow", "/status/steps/0/message", names_quota);
 
-    // Parts count as their migration.
+    // The parts of a migration to several targets count as one operation.
     run(api, "sync d --to one --to two --name both --wait", 0, "");
     let part = api.get("datamigrate", "both").unwrap()["status"]["targets"][0]["operation"].take();
     assert_eq!(api.get("datamigrate", part.as_str().unwrap()).unwrap()["status"]["datasetUids"]["d"], uid);
 
-    // A step that is forbidden is not tried again, until someone asks for that.
+    // A flow step that admission refuses is not retried until a user asks for a retry.
     run(api, "dataset delete d", 0, "deleted");
     let second = dataset(&up, "second");
     let flow = api.wait_until("dataflow", "flow", "/status/phase", |phase| phase == "Failed");
@@ -83,7 +83,7 @@ fn requests_runs_steps_and_parts_are_admitted_and_bound() {
 fn operations_that_outlive_their_dataset_write_nothing() {
     let up = with_storages();
     let api = &up.api;
-    // As a deployment tool may order them.
+    // Create the schedule before its dataset, as a deployment tool may.
     let to = json!({ "storage": { "name": "one", "path": "often" } });
     let from = json!({ "dataset": { "name": "d" } });
     let often = json!({ "from": from, "to": to, "mode": "sync", "policy": "Cron", "schedule": "*/2 * * * * *" });

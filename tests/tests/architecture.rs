@@ -447,7 +447,7 @@ fn states_of_copies_change_only_by_named_transitions() {
         text.split("#[cfg(test)]").next().unwrap().contains(" = HomeState::")
     };
     let found: Vec<_> = files.filter(|file| !file.to_string_lossy().contains("/tests")).filter(sets_state).collect();
-    assert_eq!(found, [repo_root().join("model/src/home_state.rs")]);
+    assert_eq!(found, [repo_root().join("model/src/copies/home_state.rs")]);
 }
 
 #[test]

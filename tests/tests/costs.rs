@@ -12,7 +12,7 @@ use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
 
 const FILE: usize = 100_000;
-/// Ten such files, which cost 1.00 on their way out of a cloud.
+/// The total bytes of the ten test files. Their egress from a cloud costs 1.00.
 const TOTAL: u64 = 1_000_000;
 
 /// Runs a command that must exit with `code` and print `expected`.

@@ -201,7 +201,7 @@ fn removed_cluster_cannot_reconnect() {
     });
     assert_eq!(api.get("cluster", "a"), None, "a removed cluster must not re-register itself");
     assert_eq!(api.get("cluster", "b").unwrap()["status"]["state"], "Ready");
-    // It can rejoin with a new token.
+    // The removed cluster can rejoin with a new token.
     let token = federation.token(&["--cluster", "a"]);
     federation.kill_member("a");
     fs::remove_dir_all(federation.member_dir("a")).unwrap();

@@ -79,7 +79,7 @@ fn etcd_backed_hubs_survive_hub_and_etcd_member_kills() {
         if members.matches("voter").count() == 1 { Ok(()) } else { Err(members) }
     });
 
-    // It restarts and catches up.
+    // The killed hub restarts and catches up.
     federation.run_hub(leader);
     let back = at(&federation, leader);
     wait_for(DEADLINE, "the hub to come back", || {

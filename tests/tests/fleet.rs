@@ -92,8 +92,8 @@ fn placement_fails_over_permanently_and_leaves_the_silent_cluster_alone() {
     let log = federation.log(&format!("hub-{leader}"));
     assert!(log.contains("the cluster's agent has stopped responding"), "{log}");
     federation.kill_hub(leader);
-    let witness = leader % 3 + 1;
-    wait_for(DEADLINE, "another leader", || match federation.leader_seen_by(witness)? {
+    let observer = leader % 3 + 1;
+    wait_for(DEADLINE, "another leader", || match federation.leader_seen_by(observer)? {
         new if new == leader => Err(format!("{new} leads")),
         new => Ok(new),
     });

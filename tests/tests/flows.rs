@@ -194,10 +194,10 @@ fn flow_resumes_at_the_failed_step_across_leader_changes() {
     federation.api.wait_until("dataflow", "words", "/status/steps/1/phase", |phase| phase == "Running");
     federation.kill_hub(leader);
     std::fs::remove_file(&hold).unwrap();
-    let witness = leader % 3 + 1;
-    wait_for_new_leader(&federation, witness, leader);
+    let observer = leader % 3 + 1;
+    wait_for_new_leader(&federation, observer, leader);
     let current = |federation: &Federation| {
-        let flow = federation.on(witness, &["get", "dataflow", "words", "-o", "json"])?;
+        let flow = federation.on(observer, &["get", "dataflow", "words", "-o", "json"])?;
         Ok::<Value, String>(serde_json::from_str::<Value>(&flow).unwrap()["status"].clone())
     };
     wait_for(DEADLINE, "the flow to fail", || match current(&federation)? {

@@ -15,11 +15,11 @@ use fluvial_hub::catalog::{CatalogSource, Format, Limits, QueryEngine, RowFilter
 use fluvial_hub::path;
 use fluvial_hub::vault::Vault;
 use fluvial_model::audit::{Entry, Head};
-use fluvial_model::desired::Work;
+use fluvial_model::datasets::notification::{changed_objects, changed_paths};
 use fluvial_model::kinds::{Dataset, KINDS};
 use fluvial_model::manifest::{self, RelativePath};
-use fluvial_model::notification::{changed_objects, changed_paths};
-use fluvial_model::report::{AgentReport, Report};
+use fluvial_model::protocol::desired::Work;
+use fluvial_model::protocol::report::{AgentReport, Report};
 use fluvial_model::resource::Resource as _;
 use fluvial_model::selector::LabelSelector;
 use fluvial_model::store::{Revision, Txn, TxnOutcome};

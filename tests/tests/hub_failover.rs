@@ -23,7 +23,7 @@ fn commands_go_on_to_the_next_hub_and_the_last_one_saves_a_snapshot() {
         assert_eq!((&hub["state"], &hub["version"]), (&json!("Ready"), &json!(env!("CARGO_PKG_VERSION"))), "{hub}");
         assert!(hub["lag"].is_u64(), "{hub}");
     }
-    // On another machine, which has learned nothing.
+    // A user on another machine, whose client has not learned the hubs' addresses yet.
     let ann = Api { kubeconfig: folder.join("elsewhere/kubeconfig") };
     api.fluvial(&["user", "create", "ann", "--token", "--group=system:masters", "-f", &path("elsewhere/kubeconfig")])
         .unwrap();
@@ -34,7 +34,7 @@ fn commands_go_on_to_the_next_hub_and_the_last_one_saves_a_snapshot() {
     fs::rename(path("source/old"), path("source/new")).unwrap();
     api.fluvial(&["dataset", "rescan", "set", "--wait"]).unwrap();
 
-    // A hub that hangs is left as one that is dead.
+    // Commands fail over from a hung hub as they do from a dead one.
     fleet.signal_hub(1, "-STOP");
     wait_for(DEADLINE, "another leader", || {
         fleet.leader_seen_by(2).and_then(|hub| (hub != 1).then_some(()).ok_or(String::new()))

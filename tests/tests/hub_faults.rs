@@ -189,7 +189,7 @@ fn paused_leader_resumes_as_follower_without_stale_reads() {
             federation.signal_hub(old, "-STOP");
             wait_for_new_leader(federation, other_than(old), old);
             more(federation, clients, "writes while the old leader is paused");
-            // It now answers the requests queued during the pause; no answer may be stale.
+            // The resumed hub now answers the requests queued during the pause; no answer may be stale.
             federation.signal_hub(old, "-CONT");
             follows(federation, old);
         }

@@ -118,9 +118,9 @@ fn snapshot_transfer_survives_kills_of_either_end_under_load() {
     });
 }
 
-/// Whether `witness` reports a change of voters in progress.
-fn changing(federation: &Federation, witness: usize) -> Result<bool, String> {
-    let hubs = federation.read_on(witness, HUBS)?;
+/// Whether `observer` reports a change of voters in progress.
+fn changing(federation: &Federation, observer: usize) -> Result<bool, String> {
+    let hubs = federation.read_on(observer, HUBS)?;
     let hubs: Value = serde_json::from_str(&hubs).map_err(|error| error.to_string())?;
     hubs["changing"].as_bool().ok_or_else(|| hubs.to_string())
 }

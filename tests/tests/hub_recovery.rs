@@ -1,4 +1,4 @@
-//! Ways back after a reverted disk, an expired kubeconfig, a restore at a new address, and the loss of a whole fleet.
+//! Recovery from a reverted disk, an expired kubeconfig, a restore at a new address, and the loss of a whole fleet.
 
 use std::fs;
 use std::process::Command;
@@ -33,7 +33,7 @@ fn a_hub_on_a_reverted_disk_catches_up_and_is_ready_only_then() {
     wait_for(DEADLINE, "the reverted hub to be ready", || ready(&fleet, hub));
     let first = fleet.read_on(hub, "/api/v1/namespaces/later");
     assert!(!first.is_err_and(|error| error.contains("starting")), "it was ready while it was starting");
-    // Now the majority needs it.
+    // Kill the third hub, so that the quorum depends on the hub whose disk was reverted.
     fleet.kill_hub(6 - leader - hub);
     wait_for(DEADLINE, "a read of what it had lost", || fleet.read_on(hub, "/api/v1/namespaces/later"));
     wait_for(DEADLINE, "a write", || fleet.api.kubectl(&["label", "--overwrite", "namespace", "later", "a=b"]));

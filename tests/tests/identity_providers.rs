@@ -101,7 +101,7 @@ fn oidc_token_grants_its_users_roles() {
 
 #[test]
 fn keys_are_fetched_through_the_proxy_and_then_directly() {
-    // It is both the proxy and the provider, and hangs up after the first byte.
+    // This listener plays both the proxy and the provider, and hangs up after the first byte.
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let (port, first_bytes) = (listener.local_addr().unwrap().port(), Arc::new(Mutex::new(Vec::new())));
     let seen = first_bytes.clone();
@@ -120,7 +120,7 @@ fn keys_are_fetched_through_the_proxy_and_then_directly() {
     fleet.run_hub(1);
     let signer = Issuer::start(&fleet.folder().join("issuer"));
     let (connect, handshake) = (b'C', 0x16);
-    // The second spelling does not count as this machine. Only a kernel with IPv6 reaches it directly.
+    // The IPv4-mapped address does not count as loopback. Only a kernel with IPv6 can reach it directly.
     for (name, host) in [("near", "127.0.0.1"), ("far", "[::ffff:127.0.0.1]")] {
         let issuer = format!("https://{host}:{port}");
         let provider = json!({

@@ -158,7 +158,7 @@ fn the_hubs_chart_forms_a_fleet_that_outlives_its_pods_and_volumes() {
     assert_eq!(tree::difference(&source, &copy.join("set")), "");
     api.kubectl(&["--tls-server-name=hub.example", "get", "dataset", "set"]).unwrap();
 
-    // The other cluster reaches only the public address, and has found the new pods behind it.
+    // The other cluster reaches only the public address, and has found the new hub pods behind that address.
     let dataset = "{apiVersion: data.fluid.io/v1alpha1, kind: Dataset, metadata: {name: from-edge}, \
                    spec: {mounts: [{name: data, mountPoint: 'local:///data'}]}}";
     edge.cluster.apply(dataset).unwrap();

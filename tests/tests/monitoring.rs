@@ -1,4 +1,4 @@
-//! What shows that a fleet is unwell: alerts and dashboards in a real Prometheus, `fluvial doctor`, and traces.
+//! How a fleet's problems show: alerts and dashboards in a real Prometheus, `fluvial doctor`, and traces.
 
 mod alerts;
 mod doctor;

@@ -438,7 +438,7 @@ fn mount_that_cannot_start_backs_off_and_recovers() {
         let log = federation.log("member-a");
         (log.matches("open the sources for writing").count() >= 6).then_some(()).ok_or(log)
     });
-    // The five pauses begin at 100 ms and double. A slow machine only adds to them.
+    // The five retry delays start at 100 ms and double, 3.1 s in all. A slow machine only takes longer.
     assert!(started.elapsed() >= Duration::from_millis(3100), "{:?}", started.elapsed());
 
     fs::rename(folder.join("away"), folder.join("home")).unwrap();

@@ -72,7 +72,7 @@ fn unknown_states_are_shown_and_fail_no_command() {
         run(api, "flow get f", 0, "Draining: ").lines().any(|row| row.starts_with("s ") && row.contains("Deferred"))
     );
     assert!(run(api, "node list", 0, "").lines().any(|row| row.starts_with("n ") && row.contains("Hibernating")));
-    // It has read the dataset and the mounts before it refuses.
+    // The refusals show that the command could read the dataset and its mounts.
     run(api, "dataset rename d e", 1, "it is mounted");
     run(api, "dataset rename d e", 1, "dataset d: status.phase is Archived, which this release does not know");
     run(api, "op wait m", 1, "operation \"m\" is Expired: TooLate");

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use fluvial_member_agent::JoinConfig;
-use fluvial_member_agent::join::{Registration, register};
+use fluvial_member_agent::network::join::{Registration, register};
 use fluvial_model::causes::chain;
 use fluvial_tests::federation::{DEADLINE, Federation};
 use fluvial_tests::issuer::{Issuer, unix_now};
@@ -12,7 +12,8 @@ use fluvial_tests::promise::promised;
 use fluvial_tests::wait::wait_for;
 use serde_json::json;
 
-/// Asks for a name from the data directory of the member `machine`, and waits for approval this long.
+/// Runs `member join` with the data directory of `machine`, asks for the cluster name `name`, and waits up to `timeout`
+/// for approval.
 fn join(fleet: &Federation, machine: &str, token: &str, name: &str, timeout: &str) -> Result<String, String> {
     let data_dir = fleet.member_dir(machine);
     let mut words = vec!["member", "join", "--hub", &fleet.urls[0], "--token", token, "--timeout", timeout];
@@ -36,7 +37,7 @@ fn a_reusable_token_admits_clusters_within_its_limits() {
     let limits = "--reusable --names edge-*,gpus --label tier=edge --max-clusters 4 --approve edge-*";
     let token = fleet.token(&limits.split(' ').collect::<Vec<_>>());
 
-    // By rule, and with a name that the hub makes.
+    // Approval by rule, with a cluster name that the hub generates.
     join(&fleet, "first", &token, "", "1m").unwrap();
     fleet.run_member("first");
     let generated = wait_for(DEADLINE, "the cluster to be ready", || {
@@ -52,7 +53,7 @@ fn a_reusable_token_admits_clusters_within_its_limits() {
     let as_node = ["node", "join", "--hub", &fleet.urls[0], "--token", &token, "--data-dir", node.to_str().unwrap()];
     assert_refused(api.fluvial(&[&as_node[..], &["--node-name=n"]].concat()), "admits only the agent of a cluster");
 
-    // By hand. Replacing the spec, as GitOps does, approves nothing.
+    // Manual approval. Replacing the spec, as GitOps does, approves nothing.
     assert_refused(join(&fleet, "gpus", &token, "gpus", "1s"), "fluvial cluster approve gpus");
     api.kubectl(&["patch", "cluster", "gpus", "--type=merge", r#"--patch={"spec":{"approval":null}}"#]).unwrap();
     assert_refused(join(&fleet, "gpus", &token, "gpus", "1s"), "is not approved yet");

@@ -65,7 +65,7 @@ fn relayed_copy_resumes_after_either_agent_is_killed() {
     for killed in ["a", "b", "a"] {
         assert_eq!(api.in_mid_copy("over"), "b", "the target's agent should do the copy");
         federation.kill_member(killed);
-        // The one that was killed comes back at another port.
+        // The killed agent restarts on another port.
         federation.run_member(killed);
     }
     api.complete("over");

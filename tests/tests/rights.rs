@@ -145,7 +145,7 @@ impl Watching {
         watching
     }
 
-    /// Waits until the hub has ended it.
+    /// Waits until the hub has ended the watch.
     fn ended(&mut self) {
         wait_for(DEADLINE, "the watch to end", || match self.child.try_wait() {
             Ok(Some(_)) => Ok(()),

@@ -2,11 +2,11 @@
 
 use fluvial_tests::bed::{repo_root, script};
 
-/// Each fails in another way with the program of commit 8ffc5f30.
+/// Regression seeds: each fails in a different way with the program of commit 8ffc5f30.
 const SEEDS: [&str; 10] = ["27", "4", "10", "15", "33", "46", "86", "100", "305", "4864"];
 /// Protects a dataset, is refused a cutover from a source that is not lost, drains a Storage, and adopts in a new fleet.
 const RECOVERY_SEED: &str = "1031065";
-/// Between them they damage a protected source, lose it during a pass, unmount a Storage, and go back.
+/// Together, these seeds damage a protected source, lose it during a pass, unmount a Storage, and roll back.
 const SURVIVAL_SEEDS: [&str; 2] = ["2000006", "2000215"];
 
 #[test]

@@ -22,7 +22,7 @@ const AGENT: &str = "a";
 /// The target refuses all requests of this node.
 const STRANGER: &str = "stranger";
 const SECRET: &str = "the-secret-of-the-source";
-/// The object that says whose the mirror is.
+/// The claim object, which records the mirror's owner.
 const CLAIM: usize = 1;
 const ALL: usize = usize::MAX;
 const MEDIUM: usize = 256 << 10;
@@ -231,7 +231,7 @@ fn the_work_of_a_silent_node_goes_to_others_and_its_late_writes_do_no_harm() {
     bed.source.put_object("source", &late.path, b"newer");
     bed.files.insert(late.path.clone(), b"newer".into());
 
-    // The copy cannot vouch for the newer file, which the held write would replace.
+    // The copy must fail: the lost node's held write could still overwrite the newer file.
     assert_eq!(bed.federation.api.ended("copy").0, "Failed");
     let report = bed.run("op report copy -o csv");
     assert!(report.lines().any(|row| row.contains(&late.path) && row.contains("node that was lost")), "{report}");

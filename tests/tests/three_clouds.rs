@@ -141,7 +141,7 @@ fn s3_to_gcs_to_azure_without_keys_reads_each_byte_once_despite_outages_and_kill
         run(&fleet, &line);
     }
 
-    // The first kill finds an agent that waits for its source, and the second parts in memory that wait for the target.
+    // At the first kill the agent is waiting for its source. At the second it holds parts in memory for the target.
     for (name, from, to, streams) in [("gcs", &s3, &gcs, "--parallelism 1"), ("azure", &gcs, &azure, "")] {
         let holds_parts = streams.is_empty();
         (to.traffic().refuses_parts, from.traffic().refuses_ranges) = (holds_parts, !holds_parts);

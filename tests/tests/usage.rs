@@ -235,7 +235,7 @@ async fn only_an_unused_placement_expires_when_idle() {
 
     let expired = wait_for(2 * DEADLINE, "an expiry", || {
         run(api, "dataset cat read file");
-        // Only to keep the load down.
+        // This sleep only reduces the load from polling.
         std::thread::sleep(std::time::Duration::from_secs(3));
         let rows = api.query("select name from placements where expired_at is not null").unwrap();
         if rows == json!([]) { Err(rows) } else { Ok(rows) }

@@ -88,7 +88,7 @@ export function withoutRepeats(message: string): string {
   return [...clusters].map(([error, all]) => (all.length > 0 ? `${named(all)}: ${error}` : error)).join('; ');
 }
 
-/** The hub's advice names commands. This names the controls that do the same. */
+/** Rewrites the hub's advice to name the page's controls instead of the equivalent commands. */
 export const withControls = (message?: string | null) =>
   message
     ?.replace('`fluvial storage create`', '“New Storage”')

@@ -13,7 +13,7 @@ const compressors: Compressors = {
   ZSTD: (input) => decompress(input),
 };
 
-/** Of a binary value. */
+/** How many bytes of a binary value are shown. */
 const MAX_SHOWN_BYTES = 500;
 
 /** Older writers do not mark their strings, so bytes that are text are shown as text. */
@@ -52,7 +52,7 @@ export async function firstRows(file: AsyncBuffer, limit: number) {
     return false;
   });
   const rowEnd = columns.length > 0 ? Math.min(limit, Number(group?.num_rows ?? 0)) : 0;
-  // For INT96, which has no annotation to take out.
+  // INT96 timestamps have no type annotation to remove from the schema, so they need a custom parser.
   const parsers = { timestampFromNanoseconds: (ticks: bigint) => timestamp(ticks, 9) };
   const rows =
     rowEnd > 0 ? await parquetReadObjects({ file, metadata, columns, rowEnd, compressors, parsers, utf8: false }) : [];

@@ -14,7 +14,7 @@ const SECTIONS = [
   ['audit', 'Audit'],
 ] as const;
 
-/** Those that the user may see. */
+/** The navigation sections that the user may see. */
 export function useSections() {
   const may = useRights();
   return SECTIONS.filter(([, , resource]) => !resource || may({ verb: 'list', resource }) !== false);

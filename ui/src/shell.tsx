@@ -65,7 +65,7 @@ async function whoAmI(signal: AbortSignal) {
   return (await json<Review>(path, { method: 'POST', body: {}, signal })).status.userInfo.username;
 }
 
-/** With the pause between two questions, a hub that hangs is noticed within 10 s. */
+/** How long to wait for the hub, in milliseconds. With the polling interval, a hung hub is noticed within 10 s. */
 const PATIENCE = 6000;
 
 function Connection() {

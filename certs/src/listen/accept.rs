@@ -16,12 +16,13 @@ use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 
 use super::connection::{Connection, ShutdownSignals};
-use super::handler::{Guard, Peer, RequestHandler};
+use super::handler::{Authenticator, Peer, RequestHandler};
 use super::unauthenticated::{UnauthenticatedConnections, UnauthenticatedSlot};
 use crate::identity::Identity;
 
-/// Maximum concurrent handshakes. Each costs about 1 ms of CPU, so all finish well before the next heartbeat. Blocking
-/// other clients takes sixteen addresses that each stall up to their own limit.
+/// The maximum number of concurrent handshakes. Each costs about 1 ms of CPU, so all finish well before the next
+/// heartbeat. To block other clients, sixteen addresses would each have to stall handshakes up to the per-address
+/// limit.
 const MAX_HANDSHAKES: usize = 256;
 /// How long a client may hold a handshake permit: one round trip on a slow link and a busy machine.
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -73,7 +74,7 @@ impl Drop for RunningServer {
 /// If the listener has no address.
 pub fn serve(
     listener: impl Into<Listener>,
-    guard: Guard,
+    authenticator: Authenticator,
     handler: Arc<dyn RequestHandler>,
     connections: usize,
 ) -> io::Result<RunningServer> {
@@ -82,7 +83,7 @@ pub fn serve(
     let ending = ShutdownSignals { graceful: CancellationToken::new(), now: CancellationToken::new() };
     let tasks = TaskTracker::new();
     let acceptor = Acceptor {
-        guard: Arc::new(guard),
+        authenticator: Arc::new(authenticator),
         handler,
         connections: Arc::new(Semaphore::new(connections)),
         handshakes: Arc::new(Semaphore::new(MAX_HANDSHAKES)),
@@ -95,7 +96,7 @@ pub fn serve(
 }
 
 struct Acceptor {
-    guard: Arc<Guard>,
+    authenticator: Arc<Authenticator>,
     handler: Arc<dyn RequestHandler>,
     connections: Arc<Semaphore>,
     handshakes: Arc<Semaphore>,
@@ -107,7 +108,8 @@ struct Acceptor {
 impl Acceptor {
     async fn run(self, listener: Listener) {
         let graceful = self.ending.graceful.clone();
-        // Ends with the listener closed, so that clients go elsewhere while old requests finish.
+        // The listener is closed when this ends, so that new clients go to another server while running requests
+        // finish.
         let _ = graceful.run_until_cancelled(self.accept_all(listener)).await;
     }
 
@@ -129,22 +131,22 @@ impl Acceptor {
         let Some(unauthenticated_slot) = self.unauthenticated.enter(address.ip()) else {
             return debug!(%address, "too many unauthenticated connections from this address");
         };
-        let (guard, handler) = (self.guard.clone(), self.handler.clone());
+        let (authenticator, handler) = (self.authenticator.clone(), self.handler.clone());
         let (handshakes, ending, tasks) = (self.handshakes.clone(), self.ending.clone(), self.tasks.clone());
         self.tasks.spawn(async move {
             let _permit = permit;
             let stream = tokio::select! {
                 () = ending.graceful.cancelled() => return,
                 () = unauthenticated_slot.displaced() => return debug!(%address, "handshake dropped to admit another connection"),
-                done = tokio::time::timeout(HANDSHAKE_TIMEOUT, Box::pin(handshake(socket, &guard, &handshakes, &unauthenticated_slot))) => match done {
+                done = tokio::time::timeout(HANDSHAKE_TIMEOUT, Box::pin(handshake(socket, &authenticator, &handshakes, &unauthenticated_slot))) => match done {
                     Ok(Ok(stream)) => stream,
                     Ok(Err(error)) => return debug!(%address, %error, "handshake failed"),
                     Err(_) => return debug!(%address, "handshake timed out"),
                 },
             };
-            let Some(peer) = identify(&stream, address, &guard) else { return };
+            let Some(peer) = identify(&stream, address, &authenticator) else { return };
             let unauthenticated_slot = peer.verified.is_none().then_some(unauthenticated_slot);
-            let connection = Connection { stream, peer, guard, handler, ending, tasks, unauthenticated_slot };
+            let connection = Connection { stream, peer, authenticator, handler, ending, tasks, unauthenticated_slot };
             if connection.is_reverse() { Box::pin(connection.hand_over()).await } else { Box::pin(connection.run()).await }
         });
     }
@@ -154,7 +156,7 @@ impl Acceptor {
 /// is moved through.
 async fn handshake(
     socket: Stream,
-    guard: &Guard,
+    authenticator: &Authenticator,
     handshakes: &Semaphore,
     unauthenticated_slot: &UnauthenticatedSlot,
 ) -> io::Result<Box<TlsStream<Stream>>> {
@@ -164,24 +166,25 @@ async fn handshake(
     // Take the per-address permit first, so that a stalling address holds only a few global permits.
     let _own = unauthenticated_slot.permit().await;
     let _permit = handshakes.acquire().await.map_err(io::Error::other)?;
-    let stream = tokio::time::timeout(PERMIT_TIMEOUT, started.into_stream(guard.credentials.server_config())).await;
+    let stream =
+        tokio::time::timeout(PERMIT_TIMEOUT, started.into_stream(authenticator.credentials.server_config())).await;
     stream.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?.map(|stream| Box::new(TlsStream::Server(stream)))
 }
 
 /// Identifies the peer; `None` if it presented a certificate with an invalid identity or an unknown root.
-pub(super) fn identify(stream: &TlsStream<Stream>, address: SocketAddr, guard: &Guard) -> Option<Peer> {
+pub(super) fn identify(stream: &TlsStream<Stream>, address: SocketAddr, authenticator: &Authenticator) -> Option<Peer> {
     let Some(leaf) = stream.get_ref().1.peer_certificates().and_then(<[_]>::first) else {
         return Some(Peer { address, verified: None, expired: None, known: Arc::default() });
     };
-    match Identity::from_leaf(leaf, &guard.trust_domain) {
+    match Identity::from_leaf(leaf, &authenticator.trust_domain) {
         // A revoked peer is admitted so that its requests can be rejected with the reason.
         Ok(mut verified) => {
-            verified.authority = guard.credentials.current().bundle.root_of(leaf);
+            verified.authority = authenticator.credentials.current().bundle.root_of(leaf);
             if verified.authority.is_none() {
                 debug!(%address, "the certificate's authority was removed during the handshake");
                 return None;
             }
-            let is_expired = guard.credentials.accepts_expired() && verified.not_after < Timestamp::now();
+            let is_expired = authenticator.credentials.accepts_expired() && verified.not_after < Timestamp::now();
             let leaf = Some(Arc::new(verified));
             let (verified, expired) = if is_expired { (None, leaf) } else { (leaf, None) };
             Some(Peer { address, verified, expired, known: Arc::default() })

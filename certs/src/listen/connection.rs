@@ -16,24 +16,25 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::debug;
 
-use super::handler::{Guard, Limits, Peer, RequestHandler};
+use super::handler::{Authenticator, Limits, Peer, RequestHandler};
 use super::unauthenticated::UnauthenticatedSlot;
 use crate::identity::Verified;
 
 /// The HTTP/2 keep-alive interval. With the timeout, a dead connection is closed after 50 s.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 const PING_TIMEOUT: Duration = Duration::from_secs(20);
-/// The lifetime of a connection without a certificate: enough for a join or a probe. Authenticating by token lifts it.
+/// The lifetime of a connection without a certificate: enough for a join or a probe. The limit no longer applies once
+/// the peer authenticates with a token.
 const ANONYMOUS_LIFETIME: Duration = Duration::from_secs(60);
 /// The lifetime of a connection whose certificate was already revoked: enough to return the error.
 const REVOKED_LIFETIME: Duration = Duration::from_secs(5);
-/// A connection stops accepting requests before its certificate expires: by a tenth of the remaining time, at most by
-/// this.
+/// A connection stops accepting requests shortly before its certificate expires: a tenth of the remaining validity
+/// earlier, but at most this long.
 const MAX_DRAIN_BEFORE_EXPIRY: Duration = Duration::from_secs(30);
 /// The grace period for running requests after the certificate is revoked or expires.
 const CLOSE_GRACE: Duration = Duration::from_millis(500);
-/// How often a connection's expiry is compared with the wall clock: timers do not notice a suspend or a clock that was
-/// set.
+/// How often a connection's expiry is compared with the wall clock. A timer alone would miss a suspend or a change of
+/// the system time.
 const CLOCK_CHECK: Duration = Duration::from_secs(30);
 /// How long a client may take to send the head of an HTTP/1 request.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
@@ -54,7 +55,7 @@ pub(super) struct ShutdownSignals {
 pub(super) struct Connection {
     pub(super) stream: Box<TlsStream<Stream>>,
     pub(super) peer: Peer,
-    pub(super) guard: Arc<Guard>,
+    pub(super) authenticator: Arc<Authenticator>,
     pub(super) handler: Arc<dyn RequestHandler>,
     pub(super) ending: ShutdownSignals,
     pub(super) tasks: TaskTracker,
@@ -65,7 +66,7 @@ pub(super) struct Connection {
 impl Connection {
     /// Serves requests until either side closes the connection, or it expires or is revoked.
     pub(super) async fn run(self) {
-        let Self { stream, peer, guard, handler, ending, tasks, unauthenticated_slot } = self;
+        let Self { stream, peer, authenticator, handler, ending, tasks, unauthenticated_slot } = self;
         // The connection's streams end with it, whichever side closes it.
         let life = ending.now.child_token();
         let _end_streams = life.clone().drop_guard();
@@ -78,7 +79,7 @@ impl Connection {
             })
         };
         let mut connection = std::pin::pin!(builder.serve_connection(TokioIo::new(stream), service));
-        let mut over = std::pin::pin!(until_rejected(&peer, &guard));
+        let mut over = std::pin::pin!(until_rejected(&peer, &authenticator));
         let mut displaced = std::pin::pin!(async {
             match &unauthenticated_slot {
                 Some(unauthenticated_slot) => unauthenticated_slot.displaced().await,
@@ -124,20 +125,21 @@ impl Connection {
 }
 
 /// Resolves, with the reason, when the connection must be closed.
-pub(super) async fn until_rejected(peer: &Peer, guard: &Guard) -> &'static str {
+pub(super) async fn until_rejected(peer: &Peer, authenticator: &Authenticator) -> &'static str {
     let Some(verified) = &peer.verified else {
         tokio::time::sleep(ANONYMOUS_LIFETIME).await;
         if peer.known.load(Ordering::Relaxed) {
-            // Each request is authenticated again, and keep-alive pings detect a dead peer.
+            // This connection needs no time limit: each request is authenticated again, and keep-alive pings detect a
+            // dead peer.
             std::future::pending::<()>().await;
         }
         return "connections without a certificate are short-lived";
     };
-    if guard.denied.check(verified).is_err() {
+    if authenticator.denied.check(verified).is_err() {
         tokio::time::sleep(REVOKED_LIFETIME).await;
         return "its certificate was revoked earlier";
     }
-    let mut changed = guard.denied_changed.clone();
+    let mut changed = authenticator.denied_changed.clone();
     let expiry = async {
         while !time_left(verified).is_zero() {
             tokio::time::sleep(time_left(verified).min(CLOCK_CHECK)).await;
@@ -145,7 +147,7 @@ pub(super) async fn until_rejected(peer: &Peer, guard: &Guard) -> &'static str {
     };
     let revoked = async {
         loop {
-            if guard.denied.check(verified).is_err() {
+            if authenticator.denied.check(verified).is_err() {
                 return;
             }
             if changed.changed().await.is_err() {

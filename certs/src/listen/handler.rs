@@ -33,14 +33,14 @@ pub struct Peer {
 
 /// The credentials and deny list used to authenticate connections.
 #[derive(Debug, Clone)]
-pub struct Guard {
+pub struct Authenticator {
     /// The server's TLS credentials.
     pub credentials: Arc<Reloadable>,
     /// The trust domain whose certificates are accepted.
     pub trust_domain: TrustDomain,
     /// The revoked certificates and identities.
     pub denied: Arc<DenyList>,
-    /// Changes whenever `denied` does; 0 until it was read for the first time.
+    /// A counter that changes whenever `denied` does. It is 0 until the deny list has been loaded for the first time.
     pub denied_changed: watch::Receiver<u64>,
 }
 

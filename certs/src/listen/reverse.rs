@@ -22,7 +22,7 @@ use tracing::debug;
 
 use super::accept::identify;
 use super::connection::{Connection, ShutdownSignals, until_rejected};
-use super::handler::{Answer, Guard, Limits, Peer, RequestHandler};
+use super::handler::{Answer, Authenticator, Limits, Peer, RequestHandler};
 use crate::tls::ALPN_REVERSE;
 
 /// The timeout for the dialler to send the purpose.
@@ -45,7 +45,7 @@ impl Connection {
         let forwarding = async {
             let purpose = tokio::time::timeout(PURPOSE_TIMEOUT, purpose(&mut self.stream)).await;
             let Ok(Ok(purpose)) = purpose else { return "timed out waiting for the connection's purpose" };
-            if self.peer.verified.as_ref().is_none_or(|verified| self.guard.denied.check(verified).is_err()) {
+            if self.peer.verified.as_ref().is_none_or(|verified| self.authenticator.denied.check(verified).is_err()) {
                 return "peer certificate was revoked, or none was presented";
             }
             match self.handler.reversed(&self.peer, &purpose) {
@@ -55,7 +55,7 @@ impl Connection {
         };
         let why = tokio::select! {
             why = forwarding => why,
-            why = until_rejected(&self.peer, &self.guard) => why,
+            why = until_rejected(&self.peer, &self.authenticator) => why,
             () = self.ending.graceful.cancelled() => "the server is shutting down",
         };
         debug!(%address, why, "reverse connection closed");
@@ -87,12 +87,12 @@ async fn forward(stream: Box<TlsStream<Stream>>, inside: DuplexStream) -> &'stat
 pub async fn answer(
     stream: tokio_rustls::client::TlsStream<Stream>,
     purpose: &str,
-    guard: Arc<Guard>,
+    authenticator: Arc<Authenticator>,
     handler: Arc<dyn RequestHandler>,
 ) -> io::Result<bool> {
     let mut stream = Box::new(TlsStream::Client(stream));
     let address: SocketAddr = stream.get_ref().0.peer_addr()?;
-    let Some(peer) = identify(&stream, address, &guard) else { return Ok(false) };
+    let Some(peer) = identify(&stream, address, &authenticator) else { return Ok(false) };
     let mut word = vec![u8::try_from(purpose.len()).map_err(io::Error::other)?];
     word.extend_from_slice(purpose.as_bytes());
     let reported = async {
@@ -103,8 +103,15 @@ pub async fn answer(
     let asked = Arc::new(AtomicBool::new(false));
     let ending = ShutdownSignals { graceful: CancellationToken::new(), now: CancellationToken::new() };
     let handler = Arc::new(RequestTracker { handler, asked: asked.clone() });
-    let connection =
-        Connection { stream, peer, guard, handler, ending, tasks: TaskTracker::new(), unauthenticated_slot: None };
+    let connection = Connection {
+        stream,
+        peer,
+        authenticator,
+        handler,
+        ending,
+        tasks: TaskTracker::new(),
+        unauthenticated_slot: None,
+    };
     let never_asked = async {
         tokio::time::sleep(FIRST_REQUEST_TIMEOUT).await;
         if asked.load(Ordering::Relaxed) {

@@ -13,8 +13,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio_util::sync::CancellationToken;
 
-/// Maximum unauthenticated connections per address: enough for 2,000 agents behind one address to connect within
-/// [`HANDSHAKE_TIMEOUT`](super::accept), at 1 ms of CPU each. At about 10 KB each, 20 MB.
+/// The maximum number of unauthenticated connections per address. It lets 2,000 agents behind one address connect
+/// within [`HANDSHAKE_TIMEOUT`](super::accept), at 1 ms of CPU each. At about 10 KB per connection, they take 20 MB.
 const PER_ADDRESS: usize = 2048;
 /// Maximum unauthenticated connections in total: 40 MB.
 const MAX: usize = 4096;
@@ -31,7 +31,7 @@ pub struct UnauthenticatedConnections {
 #[derive(Debug, Default)]
 struct Inner {
     last: u64,
-    /// By age.
+    /// The cancellation token of each connection, oldest first.
     present: BTreeMap<u64, CancellationToken>,
     addresses: HashMap<IpAddr, Address>,
 }
@@ -71,7 +71,7 @@ impl UnauthenticatedConnections {
         if inner.present.len() >= MAX
             && let Some((_, oldest)) = inner.present.pop_first()
         {
-            // The evicted connection closes itself when it sees this.
+            // The evicted connection closes itself when its token is cancelled.
             oldest.cancel();
         }
         inner.last += 1;

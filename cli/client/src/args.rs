@@ -36,8 +36,8 @@ impl Namespace {
     }
 }
 
-/// Lets every command take `-n` and `-A`, so that a script or an alias can always pass them. As in kubectl, they have no effect
-/// on what belongs to the whole fleet.
+/// Lets every command take `-n` and `-A`, so that a script or an alias can always pass them. As in kubectl, the two
+/// options have no effect on objects that have no namespace.
 #[must_use]
 pub fn accept_namespaces(command: Command) -> Command {
     if command.has_subcommands() {
@@ -45,17 +45,22 @@ pub fn accept_namespaces(command: Command) -> Command {
     }
     let has =
         |short, long| command.get_arguments().any(|it| it.get_short() == Some(short) || it.get_long() == Some(long));
-    // -A would be misleading on a command that works in one namespace, and `kubectl` passes its arguments on.
+    // Skip a command that has its own -n, where -A would be misleading; hidden commands; and `kubectl`, which passes
+    // its arguments on.
     if (has('n', "namespace") && command.get_name() != "search")
         || command.is_hide_set()
         || command.get_name() == "kubectl"
     {
         return command;
     }
-    let namespace = (!has('n', "namespace")).then(|| Arg::new("any_namespace").short('n').long("namespace"));
-    let all = Arg::new("any_namespaces").short('A').long("all-namespaces").action(ArgAction::SetTrue);
-    let all = (!has('A', "all-namespaces")).then_some(all);
-    command.args(namespace.into_iter().chain(all).map(|option| option.hide(true)))
+    let mut missing = Vec::new();
+    if !has('n', "namespace") {
+        missing.push(Arg::new("any_namespace").short('n').long("namespace"));
+    }
+    if !has('A', "all-namespaces") {
+        missing.push(Arg::new("any_namespaces").short('A').long("all-namespaces").action(ArgAction::SetTrue));
+    }
+    command.args(missing.into_iter().map(|option| option.hide(true)))
 }
 
 /// Parses a duration such as `90`, `90s`, `15m` or `1h` into seconds.
@@ -68,7 +73,7 @@ pub(crate) fn seconds(text: &str) -> Result<u64, String> {
     number.parse::<u64>().ok().filter(|n| *n > 0).and_then(|n| n.checked_mul(factor)).ok_or_else(wrong)
 }
 
-/// See [`seconds`].
+/// Parses a duration like [`seconds`], and refuses one of more than a hundred years.
 pub fn duration(text: &str) -> Result<Duration, String> {
     // A hundred years, so that computing a deadline cannot overflow.
     const MAX_SECONDS: u64 = 100 * 365 * 86_400;
@@ -112,7 +117,7 @@ pub fn join_token(text: &str) -> Result<String, Infallible> {
     })
 }
 
-/// `KEY=VALUE`. The value is not repeated in the error: it may be a secret.
+/// Parses `KEY=VALUE`. The error does not repeat the input, because the value may be a secret.
 pub(crate) fn pair(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
@@ -120,7 +125,7 @@ pub(crate) fn pair(text: &str) -> Result<(String, String), String> {
     }
 }
 
-/// An address to listen on. `[::]` stands for every address, so on a machine without IPv6 it becomes `0.0.0.0`.
+/// Parses an address to listen on. `[::]` means all addresses, so on a machine without IPv6 it becomes `0.0.0.0`.
 pub fn listen_address(text: &str) -> Result<SocketAddr, String> {
     let mut address: SocketAddr = text.parse().map_err(|_| "must be IP:PORT, such as 10.0.0.1:7462 or [::]:7462")?;
     if address.ip() == Ipv6Addr::UNSPECIFIED && TcpListener::bind((Ipv6Addr::UNSPECIFIED, 0)).is_err() {
@@ -129,7 +134,7 @@ pub fn listen_address(text: &str) -> Result<SocketAddr, String> {
     Ok(address)
 }
 
-/// `HOST:PORT`. An IPv6 address may lack its brackets, which a pod's `$(POD_IP):PORT` cannot supply.
+/// Parses `HOST:PORT`, and adds the brackets around a bare IPv6 address, since a pod's `$(POD_IP):PORT` has none.
 pub fn advertised_address(text: &str) -> Result<String, Infallible> {
     let bare = text.rsplit_once(':').filter(|(host, _)| host.parse::<Ipv6Addr>().is_ok());
     Ok(bare.map_or_else(|| text.to_owned(), |(host, port)| format!("[{host}]:{port}")))

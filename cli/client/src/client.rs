@@ -19,11 +19,12 @@ use http::header::{ACCEPT, CONTENT_TYPE, WARNING};
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use kube::client::Body;
 use kube::config::KubeConfigOptions;
-use kube::core::Status;
 use kube::{Client, Config};
 use secrecy::SecretString;
 use serde_json::Value;
 use thiserror::Error;
+
+use crate::status::Status;
 use tokio::time::Instant;
 use tower::BoxError;
 
@@ -52,7 +53,7 @@ pub(crate) const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io";
 #[derive(Debug, Error)]
 pub enum Failure {
     /// The hub returned an error status.
-    #[error("{}", refusal(.0))]
+    #[error("{0}")]
     Refused(Box<Status>),
     #[error("{what}: {why}; is it running? To use another hub: fluvial kubeconfig --set-server URL")]
     Unreachable { what: String, why: String },
@@ -63,7 +64,7 @@ pub enum Failure {
 }
 
 impl Failure {
-    /// The HTTP status of a refusal.
+    /// The HTTP status code, if the hub refused the request.
     #[must_use]
     pub fn code(&self) -> Option<u16> {
         match self {
@@ -91,25 +92,7 @@ pub(crate) fn is_forbidden(error: &anyhow::Error) -> bool {
     error.downcast_ref::<Failure>().and_then(Failure::code) == Some(403)
 }
 
-/// Formats the hub's error. Multiple field errors get a line each.
-fn refusal(status: &Status) -> String {
-    let causes = status.details.as_ref().map(|details| details.causes.as_slice()).unwrap_or_default();
-    let fields: Vec<_> = causes.iter().filter(|cause| !cause.field.is_empty()).collect();
-    if let (Some(details), Some(name)) = (&status.details, fields.iter().find(|cause| cause.field == "metadata.name"))
-        && fields.len() == 1
-        && name.message.starts_with("invalid value")
-    {
-        return format!("the name of the {}: {}", details.kind, name.message);
-    }
-    if fields.len() < 2 {
-        return status.message.clone();
-    }
-    let head = status.message.split_once(" is invalid: ").map_or("the object", |(head, _)| head);
-    let lines: Vec<String> = fields.iter().map(|cause| format!("\n  {}: {}", cause.field, cause.message)).collect();
-    format!("{head} is invalid:{}", lines.concat())
-}
-
-/// The kubeconfig to use: the one named, else the user's.
+/// The path of the kubeconfig to use: `named` if given, otherwise the default one in the `home` directory.
 fn settings(named: Option<PathBuf>, home: Option<PathBuf>) -> Result<PathBuf> {
     match named.or_else(|| home.map(|home| home.join(DEFAULT_KUBECONFIG))) {
         Some(path) if path.exists() => Ok(path),
@@ -129,7 +112,7 @@ pub fn kubeconfig(named: Option<PathBuf>) -> Result<PathBuf> {
     settings(named, std::env::var_os("HOME").map(PathBuf::from))
 }
 
-/// Connects to the hub that the kubeconfig names or, if that does not answer, to another of its fleet.
+/// Connects to the hub that the kubeconfig names or, if that hub does not answer, to another hub of its fleet.
 ///
 /// # Errors
 /// If there is none, or it cannot be used.
@@ -137,16 +120,22 @@ pub async fn connect(named: Option<PathBuf>) -> Result<Client> {
     connect_to(named, None).await
 }
 
-/// Like [`connect`], but only to `server`, if that is given.
+/// Like [`connect`]. If `server` is given, connects only to that hub and does not fail over.
 ///
 /// # Errors
 /// Also if the server is not a hub: a Kubernetes API server would accept most of our calls, deletions included.
 pub async fn connect_to(named: Option<PathBuf>, server: Option<&str>) -> Result<Client> {
-    Ok(connect_with_hubs(named, server).await?.0)
+    Ok(connect_with_hubs(named, server).await?.client)
 }
 
-/// Like [`connect_to`]; also returns what the client knows of the hubs.
-pub(crate) async fn connect_with_hubs(named: Option<PathBuf>, server: Option<&str>) -> Result<(Client, Failover)> {
+/// An API client, and the failover state that chooses the hub for each of its requests.
+pub(crate) struct Connection {
+    pub client: Client,
+    pub hubs: Failover,
+}
+
+/// Like [`connect_to`], but also returns the failover state, which lists the known hubs.
+pub(crate) async fn connect_with_hubs(named: Option<PathBuf>, server: Option<&str>) -> Result<Connection> {
     let path = kubeconfig(named)?;
     let shown = || format!("reading {}", path.display());
     let file = fluvial_kube::read_kubeconfig(&path).with_context(shown)?;
@@ -157,7 +146,7 @@ pub(crate) async fn connect_with_hubs(named: Option<PathBuf>, server: Option<&st
     server.parse::<http::Uri>().with_context(|| format!("\"{server}\" is not a URL"))?;
     let hubs = Failover::new(config, hubs).map_err(|error| anyhow!(error)).context("setting up the connection")?;
     let client = hubs.client();
-    // The hub's clock decides whether a certificate has expired, so it is tried in any case.
+    // Try the certificate even if it has expired by this machine's clock, because only the hub's clock counts.
     let version = match (get(&client, "/version", JSON).await, expiry) {
         (Err(_), Some(Expiry { is_past: true, problem, advice })) => bail!("{problem}: {advice}"),
         (Ok(version), Some(Expiry { problem, advice, .. })) => {
@@ -174,7 +163,7 @@ pub(crate) async fn connect_with_hubs(named: Option<PathBuf>, server: Option<&st
             version["gitVersion"]
         );
     }
-    Ok((client, hubs))
+    Ok(Connection { client, hubs })
 }
 
 /// The root cause of an error.
@@ -211,8 +200,8 @@ async fn send(client: &Client, request: Request<Vec<u8>>) -> Result<Response<Bod
 /// Parses an error response, which may not be a `Status` if it comes from a proxy.
 fn read_status(code: StatusCode, text: &[u8]) -> Status {
     match serde_json::from_slice::<Status>(text) {
-        Ok(status) if !status.message.is_empty() => status.with_code(code.as_u16()),
-        _ => Status::failure(&format!("the hub answered {code}"), "").with_code(code.as_u16()),
+        Ok(status) if !status.message.is_empty() => Status { code: code.as_u16(), ..status },
+        _ => Status { code: code.as_u16(), message: format!("the hub answered {code}"), ..Status::default() },
     }
 }
 
@@ -222,7 +211,7 @@ pub(crate) async fn collect(path: &str, answer: Response<Body>) -> Result<Vec<u8
     body.map(Into::into).map_err(|error| Failure::Answer { path: path.to_owned(), source: error.into() })
 }
 
-/// One call: its body with a media type, and the media type to accept.
+/// One request to the API. `content` is the body with its media type, and `accept` is the media type of the response.
 #[derive(Debug, Clone)]
 pub struct Call<'a> {
     pub method: Method,
@@ -236,13 +225,17 @@ impl Call<'_> {
         let mut request = Request::builder().method(self.method.clone()).uri(self.path).header(ACCEPT, self.accept);
         let mut body = Vec::new();
         if let Some((media, bytes)) = &self.content {
-            // The hub stops reading such a body, so its refusal would often look like a broken connection.
+            // The hub stops reading an oversized body, so its refusal would often look like a broken connection. Refuse
+            // the request here instead.
             if media.ends_with("json") && bytes.len() > MAX_BODY {
                 let message =
                     format!("the request has {} bytes, more than the limit of {MAX_BODY} bytes (1.5 MiB)", bytes.len());
-                return Err(Failure::Refused(Box::new(
-                    Status::failure(&message, "RequestEntityTooLarge").with_code(413),
-                )));
+                return Err(Failure::Refused(Box::new(Status {
+                    code: 413,
+                    reason: "RequestEntityTooLarge".to_owned(),
+                    message,
+                    ..Status::default()
+                })));
             }
             request = request.header(CONTENT_TYPE, *media);
             body.clone_from(bytes);
@@ -254,7 +247,7 @@ impl Call<'_> {
     fn pause(&self, failure: &Failure, attempt: u32) -> Option<Duration> {
         let Failure::Refused(status) = failure else { return None };
         let again = matches!(status.code, 429 | 503) || (self.method == Method::GET && status.code == 504);
-        let retry_after = status.details.as_ref().map_or(0, |details| u64::from(details.retry_after_seconds));
+        let retry_after = status.details.retry_after_seconds;
         let pause = BACKOFF.delay_after(attempt).max(Duration::from_secs(retry_after));
         again.then(|| pause.min(MAX_PAUSE))
     }
@@ -299,7 +292,8 @@ pub async fn get(client: &Client, path: &str, accept: &'static str) -> Result<Va
     serde_json::from_slice(&text).map_err(|error| Failure::Answer { path: path.to_owned(), source: error.into() })
 }
 
-/// Sends JSON of a media type, prints the hub's warnings, and reads JSON.
+/// Sends a request with an optional JSON body, given with its media type. Prints the hub's warnings, and returns the
+/// JSON response.
 ///
 /// # Errors
 /// See [`Failure`].
@@ -346,7 +340,8 @@ pub async fn post(client: &Client, path: &str, body: &Value) -> Result<String> {
 /// The query parameter that makes the hub refuse an operation whose dataset, Storage or repository does not exist.
 pub(crate) const REQUIRE_REFERENCES: (&str, &str) = ("requireReferences", "true");
 
-/// The query parameter with which a team reads its own places, and lists in its own namespaces.
+/// The query parameter that limits a read to what the user may see: the places that are granted to the user's team, and
+/// the objects in its namespaces.
 pub(crate) const VISIBLE: (&str, &str) = ("visible", "true");
 
 /// A path with a query string.
@@ -399,7 +394,10 @@ mod tests {
     #[test]
     fn multiple_field_errors_get_a_line_each() {
         let cause = |field: &str, message: &str| json!({ "field": field, "message": message });
-        let status = |causes: Value| json!({ "code": 422, "message": "Storage.fluvial.io \"s\" is invalid: all of it", "details": { "causes": causes } });
+        let status = |causes: Value| {
+            let details = json!({ "kind": "Storage", "group": "fluvial.io", "name": "s", "causes": causes });
+            json!({ "code": 422, "message": "Storage.fluvial.io \"s\" is invalid: all of it", "details": details })
+        };
         let one = refused(status(json!([cause("spec.uri", "no")])));
         assert_eq!(one.to_string(), "Storage.fluvial.io \"s\" is invalid: all of it");
         let two = refused(status(json!([cause("spec.uri", "no"), cause("spec.cluster", "none")])));

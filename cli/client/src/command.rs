@@ -138,7 +138,7 @@ impl Command {
         }
     }
 
-    /// Whether such a command is a dry run, after which that fleet must be gone.
+    /// Whether a command that may start a local fleet is a dry run, which must not leave that fleet running.
     #[must_use]
     pub const fn is_dry_run(&self) -> bool {
         match self {

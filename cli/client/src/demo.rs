@@ -138,7 +138,7 @@ async fn place_cache(client: &Client) -> Result<String> {
         ..PlacementSpec::default()
     };
     retry::create(|| placement::create(client, NAMESPACE, PLACEMENT, spec.clone())).await?;
-    let (_, locations) = placement::filled(client, NAMESPACE, PLACEMENT, DATA_LIMIT).await?;
+    let locations = placement::filled(client, NAMESPACE, PLACEMENT, DATA_LIMIT).await?.locations;
     let held = |location: &CacheLocation| {
         let status = location.status.clone().unwrap_or_default();
         let media = status.nodes.iter().flat_map(|node| &node.media);
@@ -160,7 +160,7 @@ async fn move_to_cloud(client: &Client) -> Result<String> {
     Ok(format!("{route}, {rate:.1} MB/s, verified at the target"))
 }
 
-/// The home in the cloud, which must be of the dataset's own version.
+/// The dataset's copy in the cloud Storage. Fails unless that copy has the dataset's current version.
 async fn home(client: &Client) -> Result<Home> {
     let dataset = objects::get::<Dataset>(client, NAMESPACE, DATASET).await?.context("the dataset is gone")?;
     let DatasetStatus { root, homes, .. } = dataset.status.unwrap_or_default();

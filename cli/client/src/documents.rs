@@ -14,8 +14,23 @@ use serde_json::{Value, json};
 /// The input size limit: far above the hub's limit per object, to allow files with many objects.
 const MAX_INPUT: u64 = 64 * 1024 * 1024;
 
+/// An object from a manifest, with its position in the input.
+#[derive(Debug, Clone)]
+pub struct Loaded {
+    /// The position for error messages, such as `app.yaml, document 2`.
+    pub at: String,
+    pub body: Value,
+}
+
+/// A YAML document that cannot be parsed.
+struct InvalidYaml {
+    /// The position of the document in its file, counted from 0.
+    index: usize,
+    error: serde_yaml_ng::Error,
+}
+
 /// The objects in a file, in stdin (`-`) or in the manifests of a directory, each with its position for errors.
-pub fn load(path: &Path) -> Result<Vec<(String, Value)>> {
+pub fn load(path: &Path) -> Result<Vec<Loaded>> {
     if !path.is_dir() {
         return documents(&path.display().to_string(), &read(path)?);
     }
@@ -46,11 +61,14 @@ fn read(file: &Path) -> Result<String> {
     decode(bytes).with_context(shown)
 }
 
-/// The text of UTF-8, or of UTF-16 with a byte order mark, as PowerShell writes it.
+/// Decodes UTF-8, or UTF-16 with a byte order mark, which PowerShell writes.
 fn decode(bytes: Vec<u8>) -> Result<String> {
     let wide = |unit: fn([u8; 2]) -> u16| {
         let (units, rest) = bytes.as_chunks::<2>();
-        String::from_utf16(&units.iter().copied().map(unit).collect::<Vec<_>>()).ok().filter(|_| rest.is_empty())
+        if !rest.is_empty() {
+            return None;
+        }
+        String::from_utf16(&units.iter().copied().map(unit).collect::<Vec<_>>()).ok()
     };
     let text = match bytes[..] {
         [0xff, 0xfe, ..] => wide(u16::from_le_bytes),
@@ -58,11 +76,12 @@ fn decode(bytes: Vec<u8>) -> Result<String> {
         _ => String::from_utf8(bytes).ok(),
     };
     let text = text.context("it is neither UTF-8 nor UTF-16 with a byte order mark: save it as UTF-8")?;
-    // Files that were joined have a mark at the start of each part.
+    // Concatenated files may have a byte order mark at the start of each part.
     Ok(text.split_inclusive('\n').map(|line| line.trim_start_matches('\u{feff}')).collect())
 }
 
-/// Warns of repeated keys, and fails if one shows that an object would be lost.
+/// Warns of repeated keys. Fails if a repeated key shows that two objects lack a `---` between them, since one would be
+/// lost.
 fn check_duplicates(file: &str, text: &str) -> Result<()> {
     for duplicates::Duplicate { key, line, begins_object } in duplicates::find(text) {
         let found = format!("{file}: duplicate key \"{}\", line {line}", crate::output::plain(&key));
@@ -75,49 +94,56 @@ fn check_duplicates(file: &str, text: &str) -> Result<()> {
 }
 
 /// The objects in a text. Lists are split into their items, and empty documents are skipped.
-fn documents(file: &str, text: &str) -> Result<Vec<(String, Value)>> {
+fn documents(file: &str, text: &str) -> Result<Vec<Loaded>> {
     let at = |position: usize| format!("{file}, document {}", position + 1);
     // JSON first: a YAML parser refuses surrogate pairs and concatenated objects.
     let as_json: Result<Vec<Value>, _> = serde_json::Deserializer::from_str(text).into_iter().collect();
     let values = match as_json.or_else(|_| yaml_documents(text)) {
         Ok(values) => values,
-        Err((n, error)) if is_too_deep(&error) => {
-            bail!("{}: it is nested deeper than the maximum of {MAX_OBJECT_DEPTH} levels", at(n))
+        Err(InvalidYaml { index, error }) if is_too_deep(&error) => {
+            bail!("{}: it is nested deeper than the maximum of {MAX_OBJECT_DEPTH} levels", at(index))
         }
-        Err((n, error)) => return Err(error).context(at(n)),
+        Err(InvalidYaml { index, error }) => return Err(error).context(at(index)),
     };
     check_duplicates(file, text)?;
     let mut found = Vec::new();
     for (position, value) in values.into_iter().enumerate().filter(|(_, value)| !value.is_null()) {
         let Some(kind) = value["kind"].as_str().and_then(|kind| kind.strip_suffix("List")) else {
-            found.push((at(position), value));
+            found.push(Loaded { at: at(position), body: value });
             continue;
         };
         let Some(items) = value["items"].as_array() else { bail!("{}: a List without items", at(position)) };
         for (n, mut item) in items.iter().cloned().enumerate() {
             // The items of a `DatasetList` need not repeat their kind.
-            if let Some(fields) = item.as_object_mut().filter(|_| !kind.is_empty()) {
+            if !kind.is_empty()
+                && let Some(fields) = item.as_object_mut()
+            {
                 fields.entry("apiVersion").or_insert_with(|| value["apiVersion"].clone());
                 fields.entry("kind").or_insert_with(|| json!(kind));
             }
-            found.push((format!("{}, item {}", at(position), n + 1), item));
+            found.push(Loaded { at: format!("{}, item {}", at(position), n + 1), body: item });
         }
     }
-    found.iter_mut().for_each(|(_, object)| scalars::convert(object));
+    found.iter_mut().for_each(|object| scalars::convert(&mut object.body));
     Ok(found)
 }
 
 /// The documents of a YAML text, or the first error with the index of its document.
-fn yaml_documents(text: &str) -> Result<Vec<Value>, (usize, serde_yaml_ng::Error)> {
-    let parse = |text: &str| -> Result<Vec<Value>, _> {
+fn yaml_documents(text: &str) -> Result<Vec<Value>, InvalidYaml> {
+    let parse = |text: &str| -> Result<Vec<Value>, InvalidYaml> {
         let documents = serde_yaml_ng::Deserializer::from_str(text).enumerate();
-        documents.map(|(n, document)| Value::deserialize(document).map(merged).map_err(|error| (n, error))).collect()
+        documents
+            .map(|(index, document)| {
+                Value::deserialize(document).map(merged).map_err(|error| InvalidYaml { index, error })
+            })
+            .collect()
     };
-    // Many open brackets take minutes to parse, unless they are in a string. The text before them shows which it is.
+    // The parser takes minutes on very many unclosed brackets, unless they are inside a string. So first parse growing
+    // prefixes of the text, which fail quickly if the nesting is too deep.
     let mut open = MAX_OPEN;
     while let Some(end) = bracket_beyond(text.as_bytes(), open) {
         match parse(&text[..end]) {
-            Err((n, error)) if is_too_deep(&error) => return Err((n, error)),
+            Err(invalid) if is_too_deep(&invalid.error) => return Err(invalid),
             _ => open *= 2,
         }
     }
@@ -157,7 +183,7 @@ mod tests {
     fn documents_are_split_numbered_and_lists_taken_apart() {
         let text = "---\na: 1\n---\n# nothing\n---\nkind: List\nitems: [{b: 2}, {c: 3}]\n";
         let found = documents("f", text).unwrap();
-        let shown: Vec<(&str, Value)> = found.iter().map(|(at, value)| (at.as_str(), value.clone())).collect();
+        let shown: Vec<(&str, Value)> = found.iter().map(|it| (it.at.as_str(), it.body.clone())).collect();
         assert_eq!(
             shown,
             [
@@ -166,7 +192,7 @@ mod tests {
                 ("f, document 3, item 2", json!({ "c": 3 })),
             ]
         );
-        assert_eq!(documents("f", "{\"a\": [1, null]}").unwrap()[0].1, json!({ "a": [1, null] }));
+        assert_eq!(documents("f", "{\"a\": [1, null]}").unwrap()[0].body, json!({ "a": [1, null] }));
         assert!(format!("{:#}", documents("f", "a: 1\n---\n: : [").unwrap_err()).starts_with("f, document 2: "));
     }
 
@@ -178,7 +204,7 @@ mod tests {
             assert_eq!(error.to_string(), "f, document 2: it is nested deeper than the maximum of 120 levels");
         }
         let brackets = "[".repeat(2000);
-        assert_eq!(documents("f", &format!("a: '{brackets}'")).unwrap()[0].1, json!({ "a": brackets }));
+        assert_eq!(documents("f", &format!("a: '{brackets}'")).unwrap()[0].body, json!({ "a": brackets }));
     }
 
     #[test]
@@ -192,7 +218,7 @@ mod tests {
             ),
             ("{apiVersion: v1, kind: SecretList, items: [{}]}", json!([{ "apiVersion": "v1", "kind": "Secret" }])),
         ] {
-            let found: Value = documents("f", text).unwrap().into_iter().map(|(_, value)| value).collect();
+            let found: Value = documents("f", text).unwrap().into_iter().map(|it| it.body).collect();
             assert_eq!(found, expected, "{text}");
         }
     }
@@ -203,7 +229,7 @@ mod tests {
         for (name, text) in [("b.json", "{\"b\": 1}"), ("a.yaml", "a: 1"), ("README.md", ": [")] {
             std::fs::write(folder.path().join(name), text).unwrap();
         }
-        let found: Value = load(folder.path()).unwrap().into_iter().map(|(_, value)| value).collect();
+        let found: Value = load(folder.path()).unwrap().into_iter().map(|it| it.body).collect();
         assert_eq!(found, json!([{ "a": 1 }, { "b": 1 }]));
     }
 }

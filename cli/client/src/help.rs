@@ -1,4 +1,4 @@
-//! What `--help` has beyond each command's own text: groups and examples. Also the tips for unknown commands.
+//! Adds groups of commands and examples to `--help`, and tips to the errors for unknown commands and options.
 
 use std::ffi::OsString;
 use std::fmt::Write as _;
@@ -17,12 +17,12 @@ const GROUPS: [(&str, &str); 6] = [
     ("Any object, and tools", "get describe apply edit label delete watch kubectl completion"),
 ];
 
-/// One example a line. A command with subcommands shows the first few of theirs.
+/// The examples, one on each line. A command with subcommands shows the first few examples of its subcommands.
 const EXAMPLES: &str = include_str!("help/examples.txt");
 const MAX_EXAMPLES: usize = 5;
 const WIDTH: usize = 80;
 
-/// Words from other tools, and what may be meant.
+/// Command names from other tools, each with the Fluvial commands that the user may mean.
 const SYNONYMS: [(&str, &[&str]); 16] = [
     ("ls list", &["list", "dataset ls", "dataset list"]),
     ("cp copy upload download pull push", &["cp", "dataset cp", "sync"]),
@@ -42,7 +42,7 @@ const SYNONYMS: [(&str, &[&str]); 16] = [
     ("find", &["search"]),
 ];
 
-/// Options from other tools, the option that may be meant, and how it is used.
+/// Option names from other tools, each with the Fluvial option that the user may mean and a hint on its use.
 const OPTION_SYNONYMS: [(&str, &str, &str); 6] = [
     ("every daily nightly cron at", "schedule", "--schedule '0 2 * * *', for each night at two"),
     ("fix", "repair", "--repair"),
@@ -77,7 +77,7 @@ fn with_examples(command: Command, parent: &str, lines: &[&str]) -> Command {
     if own.is_empty() || command.get_after_help().is_some() { command } else { command.after_help(examples(&own)) }
 }
 
-/// The section with these examples. Long ones are continued as in a shell, so that they can be pasted.
+/// Formats the Examples section. Long lines are continued with a backslash, so that they can be pasted into a shell.
 pub(crate) fn examples(lines: &[&str]) -> String {
     let mut text = format!("{HEADING}Examples:{HEADING:#}");
     for line in lines.iter().take(MAX_EXAMPLES) {
@@ -91,7 +91,8 @@ pub(crate) fn examples(lines: &[&str]) -> String {
     text
 }
 
-/// Improves the error for an unknown command or argument, for which the parser only compares spellings, also with hidden commands.
+/// Adds tips to the error for an unknown command or argument. The parser's own suggestions are based only on spelling,
+/// and may name hidden commands.
 pub fn with_tips(mut error: Error, root: &Command, words: &[OsString]) -> Error {
     let unknown =
         [ContextKind::InvalidSubcommand, ContextKind::InvalidArg].into_iter().find_map(|kind| error.get(kind));
@@ -104,7 +105,9 @@ pub fn with_tips(mut error: Error, root: &Command, words: &[OsString]) -> Error 
         }
     }
     if error.get(ContextKind::InvalidSubcommand).is_none() {
-        if let Some(tip) = meant_argument(parent, &word).filter(|_| error.kind() == ErrorKind::UnknownArgument) {
+        if error.kind() == ErrorKind::UnknownArgument
+            && let Some(tip) = meant_argument(parent, &word)
+        {
             error.remove(ContextKind::SuggestedArg);
             error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
         }
@@ -133,15 +136,19 @@ fn meant_argument(command: &Command, word: &str) -> Option<String> {
     OPTION_SYNONYMS.iter().find(is_meant).map(|(.., usage)| format!("try {usage}"))
 }
 
-/// The commands that `word` may stand for after `path`: a synonym there, or else a command somewhere else.
+/// The commands that the user may mean by `word` after the command `path`: its synonyms under `path` or, failing that,
+/// a command named `word` elsewhere.
 fn meant(root: &Command, path: &str, word: &str) -> Vec<String> {
     let exists =
         |line: &String| line == "--version" || line.split(' ').try_fold(root, Command::find_subcommand).is_some();
     let synonyms = SYNONYMS.iter().filter(|(words, _)| words.split(' ').any(|it| it == word)).flat_map(|(_, it)| *it);
     let mut found: Vec<String> = synonyms.map(|line| format!("{path}{line}")).filter(exists).collect();
     if found.is_empty() {
-        let nouns = root.get_subcommands().filter(|_| path.is_empty());
-        found.extend(nouns.map(|noun| format!("{} {word}", noun.get_name())).chain([word.to_owned()]).filter(exists));
+        if path.is_empty() {
+            found.extend(root.get_subcommands().map(|noun| format!("{} {word}", noun.get_name())));
+        }
+        found.push(word.to_owned());
+        found.retain(exists);
     }
     found
 }

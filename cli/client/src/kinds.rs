@@ -35,7 +35,7 @@ impl Kinds {
         let mut lists = vec![client::get(client, "/api/v1", JSON).await?];
         let groups = client::get(client, "/apis", JSON).await?;
         for group in texts(&groups, "/groups", "/preferredVersion/groupVersion") {
-            // The hub has no CustomResourceDefinitions, only a list of them for Terraform.
+            // Skip this group: the hub has no real CustomResourceDefinitions, and lists some only for Terraform.
             if !group.starts_with("apiextensions.k8s.io/") {
                 lists.push(client::get(client, &format!("/apis/{group}"), JSON).await?);
             }
@@ -104,9 +104,9 @@ impl Kind {
     /// The API path of the collection, in one namespace or in all.
     pub(crate) fn collection(&self, namespace: Option<&str>) -> Result<String> {
         let root = if self.group.is_empty() { "/api".to_owned() } else { format!("/apis/{}", self.group) };
-        let space = match namespace.filter(|_| self.namespaced) {
-            Some(namespace) => format!("/namespaces/{}", in_path("namespace", namespace)?),
-            None => String::new(),
+        let space = match namespace {
+            Some(namespace) if self.namespaced => format!("/namespaces/{}", in_path("namespace", namespace)?),
+            _ => String::new(),
         };
         Ok(format!("{root}/{}{space}/{}", self.version, self.plural))
     }

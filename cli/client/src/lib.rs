@@ -5,8 +5,8 @@
 //!
 //! Deliberately absent: the hub, agent and model crates, so that changing them does not recompile this one.
 
-/// Shadows the standard macro in this crate: warnings and progress quote file names and messages that others have chosen.
-/// It also does not panic if the reader has gone.
+/// Replaces the standard macro in this crate. It escapes control characters, because warnings and progress lines quote
+/// untrusted file names and messages. It also does not panic if stderr is closed.
 macro_rules! eprintln {
     ($($argument:tt)+) => {{
         let line = fluvial_base::text::plain_lines(&format!($($argument)+)) + "\n";
@@ -28,6 +28,7 @@ pub mod nouns;
 pub mod objects;
 pub mod output;
 pub mod signals;
+pub mod status;
 mod wait;
 
 pub use self::command::Command;

@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::client::{self, Failure};
 use crate::output;
 
-/// The next bytes of a body; none at its end.
+/// Reads the next chunk of a response body; `None` at its end.
 pub(crate) async fn chunk(body: &mut Body, url: &str) -> Result<Option<Vec<u8>>, Failure> {
     loop {
         let frame = tokio::time::timeout(client::RESPONSE_TIMEOUT, body.frame()).await.map_err(|_| Failure::Silent)?;
@@ -20,7 +20,8 @@ pub(crate) async fn chunk(body: &mut Body, url: &str) -> Result<Option<Vec<u8>>,
     }
 }
 
-/// Prints what `show` makes of each line of JSON. The hub ends a response that it cannot finish with `{"error": …}`.
+/// Reads a response of JSON lines, and prints the text that `show` returns for each. If the hub cannot finish the
+/// response, its last line is `{"error": …}`, which becomes an error here.
 pub(crate) async fn print(
     mut body: Body,
     url: &str,

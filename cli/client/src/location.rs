@@ -9,7 +9,7 @@ use fluvial_kinds::kinds::dataset::reference::split_reference;
 use fluvial_kinds::names::NameRule;
 use fluvial_kinds::uri::{Uri, redacted};
 
-/// Whether an argument is a folder or a URI. No name has these characters, so a name always stays a name.
+/// Whether an argument is a folder or a URI. A valid name has no slash or colon, so it is never taken for a location.
 pub(crate) fn is_location(text: &str) -> bool {
     let name = split_reference(text).0;
     name.contains(['/', ':']) || matches!(name, "." | "..")
@@ -29,7 +29,7 @@ pub(crate) fn parse(text: &str) -> Result<Uri> {
     Ok(Uri::parse(&format!("file://{}", real.to_str().context("the folder's path is not UTF-8")?))?)
 }
 
-/// Refuses what looks like a URI or an rclone remote, unless a folder has that name.
+/// Refuses text that looks like a mistyped URI or an rclone remote, unless a local folder has that name.
 pub(crate) fn refuse_mistyped(text: &str) -> Result<()> {
     let (first, rest) = text.split_at(text.find([':', '/']).unwrap_or(text.len()));
     if first.is_empty() || Path::new(text).exists() {
@@ -62,7 +62,7 @@ pub(crate) fn require_source(text: &str, uri: &Uri) -> Result<()> {
     Ok(())
 }
 
-/// An absolute path without links, of which the last parts need not exist.
+/// Makes a path absolute and resolves its symbolic links. Its last components need not exist.
 fn real_path(path: &Path) -> std::io::Result<PathBuf> {
     let mut real = PathBuf::new();
     for part in std::path::absolute(path)?.components() {
@@ -76,7 +76,8 @@ fn real_path(path: &Path) -> std::io::Result<PathBuf> {
     Ok(real)
 }
 
-/// The path from `outer` to `inner`, if that is the same location or lies inside it. Servers are not compared.
+/// The relative path from `outer` to `inner`, if `inner` is the same location or lies inside it. Endpoints are not
+/// compared.
 pub(crate) fn path_within(outer: &str, inner: &Uri) -> Option<String> {
     let outer = parse(outer).ok()?;
     let (Some(above), Some(below)) = (Place::new(&outer.to_string(), ""), Place::new(&inner.to_string(), "")) else {
@@ -87,7 +88,7 @@ pub(crate) fn path_within(outer: &str, inner: &Uri) -> Option<String> {
         .then(|| below.path[above.path.len()..].trim_start_matches('/').to_owned())
 }
 
-/// The location above, and the last part of the path. A bucket has none.
+/// Splits a location into its parent and its last component. `None` for a bucket, and for a folder directly below `/`.
 pub(crate) fn parent(uri: &Uri) -> Option<(Uri, String)> {
     let (above, last) = uri.path().rsplit_once('/')?;
     let above = Uri::parse(&format!("{}://{}{above}", uri.scheme(), uri.authority())).ok()?;
@@ -95,7 +96,7 @@ pub(crate) fn parent(uri: &Uri) -> Option<(Uri, String)> {
     (!last.is_empty() && !is_top_of_machine).then(|| (above, last.to_owned()))
 }
 
-/// Names for a new object at a location, the best first.
+/// Candidate names for a new dataset or Storage at a location, the best first.
 pub(crate) fn names(uri: &Uri) -> impl Iterator<Item = String> + use<> {
     const STEM: usize = 40;
     let last = uri.path().rsplit('/').chain([uri.authority()]).find_map(|part| NameRule::Dns1035Label.closest(part));

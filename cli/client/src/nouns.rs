@@ -42,16 +42,24 @@ pub(crate) fn resource(noun: &str) -> Option<&'static str> {
     NOUNS.iter().find(|(name, _)| *name == noun).map(|(_, resource)| *resource)
 }
 
-/// The summary of a verb, and the arguments of its example.
-fn describe(verb: &str, noun: &str) -> (String, &'static str) {
-    match verb {
+/// The help text of a verb under one noun.
+struct VerbHelp {
+    /// The one-line summary.
+    about: String,
+    /// The arguments of the example, with a leading space.
+    arguments: &'static str,
+}
+
+fn describe(verb: &str, noun: &str) -> VerbHelp {
+    let (about, arguments) = match verb {
         "list" => (format!("List the {noun}s"), ""),
         "get" => (format!("Show one {noun}, or all"), " NAME -o yaml"),
         "describe" => (format!("Show a {noun} in detail, with its events"), " NAME"),
         "edit" => (format!("Edit a {noun} in $EDITOR"), " NAME"),
         "label" => (format!("Set or remove labels of a {noun}"), " NAME team=vision"),
         _ => (format!("Delete a {noun}"), " NAME --wait"),
-    }
+    };
+    VerbHelp { about, arguments }
 }
 
 /// Gives each noun the verbs that it does not implement itself.
@@ -67,7 +75,7 @@ pub fn add_verbs(mut root: Command) -> Command {
             // Only the hub writes join tokens.
             let applies = noun != "token" || !matches!(verb, "edit" | "label");
             if applies && root.find_subcommand(noun).is_some_and(|noun| noun.find_subcommand(verb).is_none()) {
-                let (about, arguments) = describe(verb, noun.trim_end_matches('s'));
+                let VerbHelp { about, arguments } = describe(verb, noun.trim_end_matches('s'));
                 let example = help::examples(&[&format!("fluvial {noun} {verb}{arguments}")]);
                 let command = generic
                     .clone()

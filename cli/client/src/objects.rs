@@ -30,7 +30,7 @@ pub fn path(info: &KindInfo, namespace: &str, name: Option<&str>) -> String {
     format!("{root}/{}{space}/{}{name}", info.version, info.plural)
 }
 
-/// Decodes an object from the hub. A state of a newer release gets a warning.
+/// Decodes an object from the hub. A state that only a newer release knows causes a warning, not an error.
 ///
 /// # Errors
 /// If anything else does not match the kind.
@@ -50,7 +50,8 @@ pub(crate) fn decode_answer<T: DeserializeOwned + JsonSchema>(answer: &Value) ->
     Ok(read)
 }
 
-/// Commands poll and list, so each value is named only once.
+/// Warns of values that this release does not know. Each value is reported once, even if a command polls or lists many
+/// objects.
 fn warn_once(subject: &str, unknown: &[Unknown]) {
     static NAMED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     for unknown in unknown {
@@ -80,7 +81,8 @@ pub async fn list<R: Resource>(client: &Client, namespace: &str) -> Result<Vec<R
     list_at(client, &path(&R::INFO, namespace, None)).await
 }
 
-/// The clusters, Storages or repositories that the user may see. A team sees a few fields of those that it is granted.
+/// Lists the clusters, Storages or repositories that the user may see. A team sees only those granted to it, and only
+/// some of their fields.
 pub(crate) async fn list_visible<R: Resource>(client: &Client) -> Result<Vec<R>> {
     list_at(client, &client::with_query(&path(&R::INFO, "", None), [client::VISIBLE])).await
 }
@@ -148,7 +150,7 @@ pub async fn require<R: Resource>(client: &Client, namespace: &str, name: &str) 
     bail!("there is no {} \"{name}\"{place}{others}", R::INFO.singular)
 }
 
-/// Fails if an object is known not to exist. A user who may not read it passes.
+/// Fails if an object is known not to exist. Succeeds if the user may not read the object.
 pub(crate) async fn check_exists<R: Resource>(client: &Client, namespace: &str, name: &str) -> Result<()> {
     match require::<R>(client, namespace, name).await {
         Err(error) if !client::is_forbidden(&error) => Err(error),

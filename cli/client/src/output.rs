@@ -105,7 +105,7 @@ impl CreateOutput {
     }
 }
 
-/// `dataset.data.fluid.io`, as `kubectl` writes kinds.
+/// A kind's name as `kubectl` writes it, such as `dataset.data.fluid.io`.
 fn kind_name(info: &KindInfo) -> String {
     if info.group.is_empty() { info.singular.to_owned() } else { format!("{}.{}", info.singular, info.group) }
 }
@@ -138,7 +138,8 @@ pub(crate) fn yaml(value: &Value) -> Result<String> {
 fn mark_ambiguous(value: &Value, marker: &str) -> Value {
     let mark = |text: &str| match text {
         _ if is_ambiguous(text) => format!("{marker}{text}{marker}"),
-        // Escapes count only in double quotes, which the library uses for a string with a NUL.
+        // YAML escapes work only in double quotes. Append a NUL, which makes the library use them, and is removed
+        // later.
         _ if text.contains(|c: char| !c.is_ascii() && is_control(c)) => format!("{text}\0{marker}"),
         _ => text.to_owned(),
     };

@@ -20,7 +20,7 @@ use crate::{objects, output};
 /// Short waits print nothing, and long ones at most one line in this time.
 const LINE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The error of a wait for an object whose settings are probably wrong.
+/// An error that means that an object's settings are probably wrong, so that waiting longer will not help.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct Unusable(pub String);
@@ -55,12 +55,13 @@ impl WaitReason {
 
 /// The pause between two polls of an object, which a change of the object ends early.
 ///
-/// The watch is only a hint. Without the right to it, or after it has broken, every pause has its full length.
+/// Changes are noticed through a watch, which is only an optimization. If the user may not watch, or the watch breaks,
+/// every pause has its full length.
 #[derive(Default)]
 pub(crate) struct Pause(Option<BoxStream<'static, ()>>);
 
 impl Pause {
-    /// Watches for changes after `object`, which was read from `path`. Only the first call counts.
+    /// Starts to watch for changes to `object`, which was read from `path`. Later calls do nothing.
     pub(crate) fn watch(&mut self, client: &Client, path: &str, object: &Value) {
         let version = object["metadata"]["resourceVersion"].as_str();
         let (None, Some((all, name)), Some(version)) = (&self.0, path.rsplit_once('/'), version) else { return };
@@ -86,7 +87,8 @@ impl Pause {
     }
 }
 
-/// Awaits `work`. Ctrl-C ends only the wait, with an error that says how to see the object: `object` is `KIND NAME`.
+/// Awaits `work`. Ctrl-C ends only the wait, with an error that tells the user to describe `object`, which is
+/// `KIND NAME`.
 pub(crate) async fn interruptible<T>(object: &str, work: impl Future<Output = Result<T>>) -> Result<T> {
     tokio::select! {
         done = work => done,

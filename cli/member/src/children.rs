@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 use clap::Args;
-use fluvial_member_agent::{mounts, processes};
+use fluvial_member_agent::machine::{mounts, processes};
 
 /// The process that serves one mount, for the agent of this data directory.
 #[derive(Debug, Args)]

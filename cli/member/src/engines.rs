@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use fluvial_member_agent::engines::{Config, Installation};
+use fluvial_member_agent::machine::engines::{Config, Installation};
 use fluvial_model::engines::{ENGINES, Template};
 
 use fluvial_client::documents;
@@ -40,7 +40,7 @@ fn installations(text: &str) -> Result<Vec<(String, Installation)>> {
         bail!("there is no such file, and the built-in engines are {}", names.join(", "));
     }
     let documents = documents::load(Path::new(text))?;
-    let templates: Vec<_> = documents.iter().filter_map(|(_, object)| Template::read(object)).collect();
+    let templates: Vec<_> = documents.iter().filter_map(|object| Template::read(&object.body)).collect();
     ensure!(!templates.is_empty(), "it has no ThinRuntimeProfile or CacheRuntimeClass");
     let install = |(name, template): (String, Template)| {
         let has_commands = template.components.values().all(|command| !command.arguments.is_empty());
@@ -50,7 +50,7 @@ fn installations(text: &str) -> Result<Vec<(String, Installation)>> {
     templates.into_iter().map(install).collect()
 }
 
-/// The absolute path of a program or directory, which is searched in `$PATH` if it has no slash.
+/// The absolute path of an engine's program or directory. A name without a slash is searched in `$PATH`.
 fn locate(program: &str, engine: &str) -> Result<String> {
     let path = if program.contains('/') { ".".into() } else { std::env::var_os("PATH").unwrap_or_default() };
     let found = std::env::split_paths(&path).map(|directory| directory.join(program)).find(|found| found.exists());

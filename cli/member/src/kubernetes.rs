@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::{Result, bail};
 use clap::{ArgAction, Args, ValueEnum};
-use fluvial_member_agent::platform::kubernetes::{ApiServer, Platform};
+use fluvial_member_agent::machine::platform::kubernetes::{ApiServer, Platform};
 use fluvial_operator::chart_settings::ChartSettings;
 use fluvial_operator::{Service, engines, webhook};
 

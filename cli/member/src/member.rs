@@ -20,8 +20,8 @@ use clap::{Args, Subcommand};
 use fluvial_client::args::duration;
 use fluvial_client::output;
 use fluvial_client::signals::shutdown_signal;
-use fluvial_member_agent::join::{Registration, register};
-use fluvial_member_agent::platform::host::TierConfig;
+use fluvial_member_agent::machine::platform::host::TierConfig;
+use fluvial_member_agent::network::join::{Registration, register};
 use fluvial_member_agent::{Agent, AgentConfig, JoinConfig, MemoryLimit, UplinkState};
 use futures::future::LocalBoxFuture;
 use secrecy::SecretString;
@@ -147,7 +147,7 @@ pub(super) fn socket(text: &str) -> Result<PathBuf, String> {
 }
 
 pub(super) fn hub_address(text: &str) -> Result<String, String> {
-    fluvial_member_agent::connect::address(text).map_err(|error| error.to_string())
+    fluvial_member_agent::network::connect::address(text).map_err(|error| error.to_string())
 }
 
 fn amount(text: &str) -> Result<u64, String> {
@@ -160,7 +160,7 @@ pub(super) fn memory(text: &str) -> Result<MemoryLimit, String> {
 }
 
 fn user(text: &str) -> Result<(u32, u32), String> {
-    fluvial_member_agent::processes::user(text).map_err(|error| error.to_string())
+    fluvial_member_agent::machine::processes::user(text).map_err(|error| error.to_string())
 }
 
 pub fn run(
@@ -216,7 +216,8 @@ async fn dispatch(kubeconfig: Option<PathBuf>, command: Command, build_sbom: ima
             let (labels, staging_bytes) = (node_labels.into_iter().collect(), Some(staging));
             let kubernetes = kubernetes.platform()?;
             if let Some(platform) = &kubernetes {
-                // It may wait days for approval, and the first process of a container has no default signal handlers.
+                // Joining may wait days for approval. Listen for signals meanwhile, because the first process of a
+                // container has no default handlers.
                 tokio::select! {
                     identified = Box::pin(platform.identify(&data_dir)) => identified?,
                     () = shutdown_signal()? => return Ok(()),
@@ -283,7 +284,7 @@ pub(super) async fn serve(config: AgentConfig) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use fluvial_member_agent::platform::host::Watermarks;
+    use fluvial_member_agent::machine::platform::host::Watermarks;
 
     use super::*;
 

@@ -1,8 +1,8 @@
 //! `fluvial multicluster`: a client of both the hub and a management cluster. It is MultiKueue's external dispatcher
 //! (`dispatcher`), and exchanges ClusterProfiles (`profiles`).
 //!
-//! It keeps no state, and outlasts outages of either side. It connects to the hub anew for each pass, so a renewed
-//! kubeconfig needs no restart.
+//! The command keeps no state, and survives outages of the hub and of the management cluster. It connects to the hub
+//! anew for each pass, so a renewed kubeconfig needs no restart.
 
 mod dispatcher;
 mod profiles;

@@ -11,12 +11,13 @@ use fluvial_client::client::{self, MERGE_PATCH};
 use fluvial_client::kinds::in_path;
 use fluvial_client::signals::shutdown_signal;
 use fluvial_client::{objects, output};
-use fluvial_member_agent::engines::Launcher;
-use fluvial_member_agent::join::{Joins, PodConfig, join_as_pod};
-use fluvial_member_agent::platform::host::TierConfig;
-use fluvial_member_agent::relay::Claims;
+use fluvial_member_agent::machine::engines::Launcher;
+use fluvial_member_agent::machine::platform::host::TierConfig;
+use fluvial_member_agent::network::join::{Joins, PodConfig, join_as_pod};
+use fluvial_member_agent::peers::relay::Claims;
 use fluvial_member_agent::run::Downloaded;
-use fluvial_member_agent::{Agent, AgentConfig, JoinConfig, MemoryLimit, locate};
+use fluvial_member_agent::state::locate;
+use fluvial_member_agent::{Agent, AgentConfig, JoinConfig, MemoryLimit};
 use fluvial_model::kinds::Cluster;
 use fluvial_model::resource::Resource as _;
 use fluvial_mount::device::{FS_TYPE, mounted_at};
@@ -162,7 +163,7 @@ async fn list(kubeconfig: Option<PathBuf>, cluster: Option<String>, form: output
     let client = client::connect(kubeconfig).await?;
     let found = match cluster {
         Some(name) => {
-            // This names the clusters that exist, if it does not.
+            // If the cluster does not exist, this fails with an error that lists those that do.
             objects::require::<Cluster>(&client, "", &name).await?;
             json!([client::get(&client, &objects::path(&Cluster::INFO, "", Some(&name)), client::JSON).await?])
         }
@@ -208,7 +209,7 @@ async fn remove(kubeconfig: Option<PathBuf>, cluster: &str, node: &str) -> Resul
     ))
 }
 
-/// Joins as a pod. Returns `false` if stopped first.
+/// Joins the cluster as a pod. Returns `false` if `stop` resolves first.
 async fn joins(pod: &PodConfig, stop: impl Future<Output = ()>) -> Result<bool> {
     tokio::select! {
         joined = join_as_pod(pod) => joined.map(|()| true).map_err(Into::into),
@@ -237,7 +238,7 @@ async fn run_sidecar(pod: PodConfig, folder: &Path, fs_group: Option<u32>, confi
     Ok(shown.and(hidden)?)
 }
 
-/// Runs the init container: downloads the dataset, and says what the directory has then.
+/// Runs the init container: downloads the dataset, and prints how many files arrived and how they were verified.
 async fn run_download(pod: PodConfig, folder: &Path, paths: &[String]) -> Result<()> {
     let parse = |path: &String| {
         let parts: Vec<&str> = path.split('/').filter(|part| !["", "."].contains(part)).collect();

@@ -1,4 +1,4 @@
-//! `fluvial demo`: runs the whole path, ① to ⑧, on real data in one process.
+//! `fluvial demo`: takes real data through all of Fluvial in one process (steps ① to ⑧ of `docs/architecture.md`).
 //!
 //! It starts three hubs and two clusters ("onprem" with a directory as storage, "cloud" with a loopback S3 endpoint),
 //! creates a dataset from a real directory, caches it, migrates it to the other cloud, runs three catalog queries and
@@ -35,7 +35,7 @@ pub(crate) struct Arguments {
 
 pub(crate) async fn run(arguments: Arguments) -> Result<()> {
     let named = arguments.source.as_deref().map(named_source).transpose()?;
-    let (data_dir, temporary) = output_directory(arguments.data_dir)?;
+    let OutputDirectory { path: data_dir, temporary } = output_directory(arguments.data_dir)?;
     if arguments.keep {
         sample_fleet(&data_dir).await?;
         // The running fleet needs its folder.
@@ -57,7 +57,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<()> {
     outcome
 }
 
-/// Runs the script. If that fails or is interrupted, it stops the fleet itself.
+/// Runs the script that builds the sample fleet. If the script fails or is interrupted, it stops the fleet itself.
 async fn sample_fleet(data_dir: &Path) -> Result<()> {
     let mut shell = tokio::process::Command::new("sh");
     shell.args(["-c", include_str!("demo/sample-fleet.sh"), "sample-fleet"]);
@@ -95,17 +95,23 @@ fn own_files(folder: &Path) -> Result<PathBuf> {
     folder.canonicalize().with_context(making)
 }
 
-/// Where to write, and the guard that removes it.
-fn output_directory(named: Option<PathBuf>) -> Result<(PathBuf, Option<tempfile::TempDir>)> {
+/// The directory that receives all files of the demo.
+struct OutputDirectory {
+    path: PathBuf,
+    /// Removes the directory when dropped. `None` if the user named the directory.
+    temporary: Option<tempfile::TempDir>,
+}
+
+fn output_directory(named: Option<PathBuf>) -> Result<OutputDirectory> {
     let Some(named) = named else {
         let temporary = tempfile::Builder::new().prefix("fluvial-demo-").tempdir().context("making a folder")?;
-        return Ok((temporary.path().to_owned(), Some(temporary)));
+        return Ok(OutputDirectory { path: temporary.path().to_owned(), temporary: Some(temporary) });
     };
     let making = || format!("making --data-dir {}", named.display());
     std::fs::create_dir_all(&named).with_context(making)?;
     let found = named.canonicalize().with_context(making)?;
     ensure!(found.read_dir().with_context(making)?.next().is_none(), "--data-dir {}: must be empty", found.display());
-    Ok((found, None))
+    Ok(OutputDirectory { path: found, temporary: None })
 }
 
 async fn perform(source: &Path, data_dir: &Path) -> Result<()> {

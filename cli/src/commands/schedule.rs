@@ -8,7 +8,7 @@ use fluvial_client::args::Namespace;
 use fluvial_client::kinds::in_path;
 use fluvial_client::{client, objects, output};
 use fluvial_model::kinds::{CacheLocation, ClusterChoice, Dataset};
-use fluvial_model::ranking::{self, Candidate, Inputs};
+use fluvial_model::routing::ranking::{self, Candidate, Inputs};
 use fluvial_model::selector::LabelSelector;
 
 #[derive(Debug, Subcommand)]

@@ -31,10 +31,11 @@ const PID_FILE: &str = "up.pid";
 const LOG_FILE: &str = "up.log";
 /// The default data directory, relative to the home directory.
 const DEFAULT_DATA_DIR: &str = ".local/share/fluvial";
-/// Longer than the deadlines of the background process, so that its own error is the one shown.
+/// How long to wait for the background process. It is longer than that process's own timeouts, so that its more
+/// specific error is shown.
 const START_TIMEOUT: Duration = Duration::from_secs(600);
 const STOP_TIMEOUT: Duration = Duration::from_secs(120);
-/// How long an interrupted command may take to say what it leaves, or to remove it.
+/// How long an interrupted command gets to clean up, or to report what it leaves behind.
 const CLEAN_UP_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -119,9 +120,9 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         () = &mut stop => return Ok(()),
     };
     let lock = lock_pid_file(&data_dir).with_context(|| format!("writing {}", data_dir.join(PID_FILE).display()))?;
-    // Held until the process exits, so that ports and stores are free when `down` returns.
+    // Hold the lock until the process exits, so that ports and stores are free when `down` returns.
     std::mem::forget(lock);
-    // A script that supervises its own fleet leaves the home directory alone.
+    // Do not touch the default kubeconfig for a script that runs a fleet in the foreground, in its own data directory.
     let make_default = !arguments.temporary && (is_default || background || std::io::stdout().is_terminal());
     let _link = make_default.then(|| DefaultKubeconfig::link(federation.kubeconfig()));
     let ready = json!({
@@ -166,7 +167,7 @@ struct DefaultKubeconfig {
 }
 
 impl DefaultKubeconfig {
-    /// None if there is another default, or if the home directory cannot be written.
+    /// Creates the link. `None` if another default kubeconfig exists, or if the home directory cannot be written.
     fn link(target: PathBuf) -> Option<Self> {
         let link = in_home(client::DEFAULT_KUBECONFIG).ok()?;
         // A fleet that was killed leaves its link behind.
@@ -187,7 +188,8 @@ impl Drop for DefaultKubeconfig {
     }
 }
 
-/// Call this after the hubs have started, which proves that no other process uses the directory.
+/// Writes and locks the pid file. Call this after the hubs have started, which proves that no other process uses the
+/// directory.
 fn lock_pid_file(data_dir: &Path) -> Result<File> {
     let mut file = tempfile::NamedTempFile::new_in(data_dir)?;
     writeln!(file, "{}", std::process::id())?;
@@ -195,7 +197,7 @@ fn lock_pid_file(data_dir: &Path) -> Result<File> {
     Ok(file.persist(data_dir.join(PID_FILE))?)
 }
 
-/// The process that runs the fleet in a directory.
+/// The id of the process that runs the fleet in a directory, if it is running.
 fn running(data_dir: &Path) -> Result<Option<Pid>> {
     let path = data_dir.join(PID_FILE);
     let reading = || format!("reading {}", path.display());
@@ -217,8 +219,8 @@ fn this_program() -> Result<Command> {
     Ok(Command::new(std::env::current_exe().context("finding this program")?))
 }
 
-/// Runs a command on the default fleet, which is started first unless it runs or another one is configured. After a dry run it is
-/// stopped again, and gone if it was new.
+/// Runs a command on the configured fleet or, if there is none, on the default local fleet, which is started if needed.
+/// A fleet that was started for a dry run is stopped afterwards, and deleted if it was new.
 pub(crate) async fn with_local_fleet<F: Future<Output = Result<()>>>(
     is_dry_run: bool,
     run: impl FnOnce(Option<PathBuf>) -> F,
@@ -250,7 +252,8 @@ pub(crate) async fn with_local_fleet<F: Future<Output = Result<()>>>(
     if !is_dry_run {
         eprintln!("started a local fleet in {}; `fluvial down` stops it", data_dir.display());
     }
-    // Since the start has listened for signals, they no longer end this process by themselves.
+    // Starting the fleet installed signal handlers, so SIGINT and SIGTERM no longer end this process unless they are
+    // handled here.
     let mut work = std::pin::pin!(run(Some(data_dir.join("kubeconfig"))));
     let outcome = tokio::select! {
         outcome = &mut work => outcome,

@@ -35,6 +35,11 @@ fluvial dataset cp photos@v1: ./out
 grep -x 4 out/4.jpg
 fluvial dataset cp photos@v2: ./out --force
 grep -x six out/4.jpg
+mkdir unrelated
+echo mine >unrelated/4.jpg
+fluvial dataset cp photos@v2: ./unrelated --force
+grep -x mine unrelated/4.jpg
+grep -x six unrelated/photos/4.jpg
 
 # The fleet starts again by itself, and has none of the keys of the command that started it.
 fluvial down
@@ -62,3 +67,4 @@ test ! -e disk/photos/4.jpg
 refused 'has no copy in Storage "disk"' fluvial dataset remove-copy photos --from disk
 
 fluvial load photos --wait --timeout 60s
+fluvial load photos@v1 --wait --timeout 60s

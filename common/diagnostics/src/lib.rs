@@ -1,4 +1,4 @@
-//! What commands, hubs and agents tell of themselves: the state of their [`machine`], and the [`traces`] of operations.
+//! Diagnostics that commands, hubs and agents report: the state of their [`machine`], and the [`traces`] of operations.
 
 pub mod machine;
 pub mod traces;

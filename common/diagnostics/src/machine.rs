@@ -6,10 +6,10 @@ use std::time::Duration;
 use fluvial_base::health::{Disk, Machine, Mounts};
 use jiff::Timestamp;
 
-/// A hung disk must not hang the question about it.
+/// The time limit for measuring a disk, so that a hung disk does not hang the diagnosis.
 const DISK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The space on the file system of `path`; `None` if it does not answer.
+/// The disk space of the file system that holds `path`, or `None` if the file system does not answer.
 pub async fn disk(path: &Path) -> Option<Disk> {
     let owned = path.to_owned();
     let found = tokio::task::spawn_blocking(move || nix::sys::statvfs::statvfs(&owned));
@@ -20,7 +20,8 @@ pub async fn disk(path: &Path) -> Option<Disk> {
     Some(Disk { path: path.display().to_string(), available_bytes, size_bytes, available_inodes, inodes })
 }
 
-/// The machine of this process, with the disks of `directories`. One that `serves_mounts` needs FUSE.
+/// Measures this machine and the disks that hold `directories`. If `serves_mounts` is true, the result includes its
+/// support for FUSE mounts.
 pub async fn measure(name: &str, directories: &[PathBuf], serves_mounts: bool) -> Machine {
     let mut disks = Vec::new();
     for directory in directories {

@@ -1,7 +1,7 @@
 //! OpenTelemetry traces of operations, sent as OTLP over HTTP with JSON and configured by the standard variables.
 //!
-//! An operation's uid is its trace id, and also gives the ids of the command's span and the operation's. So commands, hubs
-//! and agents pass no context, and a trace outlives restarts and elections.
+//! An operation's uid is its trace id, and also determines the ids of the command's span and the operation's span.
+//! Commands, hubs and agents therefore pass no trace context, and a trace survives restarts and elections.
 //!
 //! Invariants: no work waits for the collector; spans beyond the queue's bound are dropped.
 
@@ -15,7 +15,8 @@ use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName};
 use serde_json::{Value, json};
 use tokio::sync::{mpsc, oneshot};
 
-/// Set by a command that traces the operation: when it created it. The operation's span is then below the command's.
+/// The annotation in which a tracing command records when it created the operation. The operation's span then becomes a
+/// child of the command's span.
 pub const TRACED_SINCE: &str = "fluvial.io/traced-since";
 
 const QUEUE: usize = 2048;
@@ -39,12 +40,15 @@ static CREATED: Mutex<Vec<Trace>> = Mutex::new(Vec::new());
 pub struct Trace(u128);
 
 impl Trace {
-    /// `None` if tracing is off, or `uid` is not a UUID.
+    /// The trace of the operation with this uid. Returns `None` if tracing is off or `uid` is not a UUID.
     #[must_use]
     pub fn of(uid: &str) -> Option<Self> {
         SPANS.get()?;
         let digits = uid.replace('-', "");
-        u128::from_str_radix(&digits, 16).ok().filter(|_| digits.len() == 32).map(Self)
+        if digits.len() != 32 {
+            return None;
+        }
+        u128::from_str_radix(&digits, 16).ok().map(Self)
     }
 
     #[must_use]
@@ -57,7 +61,7 @@ impl Trace {
         (self.0 >> 64) as u64
     }
 
-    /// A span that starts now, below the operation's.
+    /// Starts a span as a child of the operation's span.
     #[must_use]
     pub fn span(self, name: &str) -> Span {
         let (id, parent) = (rand::random(), Some(self.operation_span()));
@@ -126,7 +130,10 @@ pub fn start(service: &str) -> Result<(), String> {
     let url = variable("EXPORTER_OTLP_TRACES_ENDPOINT").or_else(|| variable("EXPORTER_OTLP_ENDPOINT").map(below));
     let is_off = variable("SDK_DISABLED").is_some_and(|value| value.eq_ignore_ascii_case("true"))
         || variable("TRACES_EXPORTER").is_some_and(|value| value == "none");
-    let Some(url) = url.filter(|_| !is_off) else { return Ok(()) };
+    if is_off {
+        return Ok(());
+    }
+    let Some(url) = url else { return Ok(()) };
     if setting("PROTOCOL").is_some_and(|protocol| protocol == "grpc") {
         return Err("OTEL_EXPORTER_OTLP_PROTOCOL is grpc: use the collector's HTTP port, usually 4318".to_owned());
     }
@@ -180,7 +187,9 @@ async fn export(request: reqwest::RequestBuilder, resource: Value, mut queue: mp
             let scopes = json!([{ "scope": { "name": "fluvial" }, "spans": spans }]);
             let body = json!({ "resourceSpans": [{ "resource": resource, "scopeSpans": scopes }] });
             let outcome = send(&request, &body.to_string()).await;
-            if let Some(why) = outcome.as_ref().err().filter(|_| !is_failing) {
+            if let Err(why) = &outcome
+                && !is_failing
+            {
                 tracing::warn!(why, "spans are dropped until the trace collector takes them again");
             }
             is_failing = outcome.is_err();
@@ -191,7 +200,7 @@ async fn export(request: reqwest::RequestBuilder, resource: Value, mut queue: mp
     }
 }
 
-/// Retries what the OTLP specification calls retryable.
+/// Sends spans to the collector, and retries the failures that the OTLP specification calls retryable.
 async fn send(request: &reqwest::RequestBuilder, body: &str) -> Result<(), String> {
     let mut delays = RETRY_DELAYS.iter();
     loop {
@@ -201,6 +210,9 @@ async fn send(request: &reqwest::RequestBuilder, body: &str) -> Result<(), Strin
             Ok(status) => (format!("it answered {status}"), matches!(status.as_u16(), 429 | 502..=504)),
             Err(error) => (chain(&error.without_url()), true),
         };
-        tokio::time::sleep(*delays.next().filter(|_| may_pass).ok_or(why)?).await;
+        match delays.next() {
+            Some(delay) if may_pass => tokio::time::sleep(*delay).await,
+            _ => return Err(why),
+        }
     }
 }

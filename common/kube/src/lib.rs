@@ -58,7 +58,7 @@ pub fn choose_proxy(config: &mut Config) {
     if named.as_ref() == Some(&proxy) && !uses_proxy(&config.cluster_url, &exceptions) {
         return;
     }
-    // `proxy:3128` means HTTP.
+    // A proxy address without a scheme, such as `proxy:3128`, means HTTP.
     let complete = if proxy.scheme().is_none() { format!("http://{proxy}").parse().ok() } else { None };
     config.proxy_url = Some(complete.unwrap_or(proxy));
 }

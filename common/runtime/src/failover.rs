@@ -1,7 +1,8 @@
-//! Reads from the first of several places that delivers.
+//! Failover for reads: tries several places in order, and uses the first that delivers.
 //!
-//! The next place is tried as soon as one fails, and beside it if it takes longer than usual, so that a slow place is not cut
-//! off. A place that has not delivered what another did is tried last for a while.
+//! The next place is tried as soon as one fails. If a place is only slower than usual, the next one is tried in
+//! parallel, so that the slow read can still finish. A place that failed to deliver what another place delivered is
+//! tried last for a while.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -11,24 +12,24 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
-/// How long a place may take before the next one is tried as well, unless it has been slow lately.
+/// How long to wait for a place before also trying the next one. A place that has recently been slow gets longer.
 pub const PATIENCE: Duration = Duration::from_secs(3);
 const MAX_PATIENCE: Duration = Duration::from_secs(30);
-/// The same for a place that has failed.
+/// How long to wait for a place that has failed before, until the next one is also tried.
 const RETRY_PATIENCE: Duration = Duration::from_secs(1);
 /// How long a slow answer is remembered.
 const SLOW_FOR: Duration = Duration::from_secs(60);
-/// How long a place is tried last: after its failure, and at most.
+/// How long a failed place is tried last. The pause doubles with each retry, up to the maximum.
 const FIRST_PAUSE: Duration = Duration::from_secs(5);
 const MAX_PAUSE: Duration = Duration::from_secs(60);
 
-/// What earlier reads have shown of a place.
+/// The health of a place, as earlier reads have shown it.
 #[derive(Debug, Default)]
 pub struct Health(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// If it has failed: when it gets another chance, and the pause that ends then.
+    /// Set if the place has failed: when it may be tried in its normal turn again, and the length of the current pause.
     outage: Option<(Instant, Duration)>,
     /// The slowest recent answer: when it came, and how long it took.
     slowest: Option<(Instant, Duration)>,
@@ -45,13 +46,14 @@ impl Health {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether it has failed, and has not delivered since.
+    /// Whether the place has failed and has not delivered since.
     #[must_use]
     pub fn has_failed(&self) -> bool {
         self.state().outage.is_some()
     }
 
-    /// How long to wait for it, if it is to be tried in its turn. After a failure that is so for one read per pause.
+    /// How long to wait for this place, or `None` if it must be tried last. A failed place gets its normal turn for one
+    /// read after each pause.
     fn admit(&self) -> Option<Duration> {
         let (mut state, now) = (self.state(), Instant::now());
         match state.outage {
@@ -73,7 +75,7 @@ impl Health {
         }
     }
 
-    /// Returns whether this begins an outage.
+    /// Records a failure of the place. Returns whether the failure begins a new outage.
     fn record_failure(&self) -> bool {
         let mut state = self.state();
         let is_new = state.outage.is_none();
@@ -88,18 +90,19 @@ struct Attempt<F> {
     future: Pin<Box<F>>,
 }
 
-/// Removes the place to try next, and says how long to wait for it.
+/// Removes the next place to try from `untried`, and returns its index and how long to wait for it.
 fn take_next(places: &[&Health], untried: &mut Vec<usize>) -> Option<(usize, Duration)> {
     let admitted = untried.iter().enumerate().find_map(|(at, place)| Some((at, places[*place].admit()?)));
     let (at, patience) = admitted.unwrap_or((0, RETRY_PATIENCE));
     (at < untried.len()).then(|| (untried.remove(at), patience))
 }
 
-/// Calls `attempt` with indices of `places`, which are in order of preference, until one succeeds. The others are then dropped.
-/// `on_outage` is called when a place is marked unhealthy, with its error, or with none if it was only slow.
+/// Calls `attempt` with the indexes of `places`, which are in order of preference, until one attempt succeeds. The
+/// other attempts are then dropped. `on_outage` is called when a place is marked unhealthy, with its error, or with
+/// `None` if it was only slow.
 ///
 /// # Errors
-/// Those of all places, in their order.
+/// If all places fail: their errors, in the order of `places`.
 pub async fn first_success<T, E, F: Future<Output = Result<T, E>>>(
     places: &[&Health],
     attempt: impl Fn(usize) -> F,

@@ -47,7 +47,7 @@ pub const fn none_is_shipped() -> bool {
 }
 
 /// Tells the simulation, if any, that the agent of `cluster` has acknowledged this assignment to a hub.
-#[cfg_attr(not(debug_assertions), allow(unused_variables, reason = "nobody looks"))]
+#[cfg_attr(not(debug_assertions), allow(unused_variables, reason = "only a simulation uses the arguments"))]
 pub fn acknowledged(cluster: &str, id: &str, generation: u64) {
     #[cfg(debug_assertions)]
     simulation::with(|simulation| simulation.acknowledged(cluster, id, generation));

@@ -19,7 +19,7 @@ impl PendingCalls {
         CALLS.scope(self.0.clone(), future)
     }
 
-    /// Waits until all have ended. Returns false if some are still running after `timeout`.
+    /// Waits until all tracked calls have ended. Returns false if some are still running after `timeout`.
     pub async fn wait(&self, timeout: Duration) -> bool {
         self.0.close();
         tokio::time::timeout(timeout, self.0.wait()).await.is_ok()

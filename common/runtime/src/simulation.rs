@@ -46,7 +46,7 @@ pub enum Bug {
     /// A report is acknowledged although the store did not answer.
     ReportTakenForStored,
     /// A reconnecting agent misses the changes made while it was offline.
-    FeedSkipsAbsence,
+    FeedSkipsOfflineChanges,
 }
 
 impl Bug {
@@ -65,7 +65,7 @@ impl Bug {
         Self::InstallUnannounced,
         Self::AcknowledgeBeforeLedger,
         Self::ReportTakenForStored,
-        Self::FeedSkipsAbsence,
+        Self::FeedSkipsOfflineChanges,
     ];
 }
 
@@ -145,7 +145,7 @@ pub fn begin(simulation: Rc<dyn Simulation>) {
     CURRENT.with(|current| *current.borrow_mut() = Some(simulation));
 }
 
-/// Asks the simulation of this thread, if there is one.
+/// Calls `ask` with this thread's simulation, if there is one.
 pub fn with<T>(ask: impl FnOnce(&dyn Simulation) -> T) -> Option<T> {
     let simulation = CURRENT.with(|current| current.borrow().clone());
     simulation.map(|simulation| ask(&*simulation))

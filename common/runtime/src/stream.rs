@@ -7,10 +7,10 @@ use std::net::SocketAddr;
 
 use tokio::net::{TcpListener, TcpStream};
 
-/// A connection's bytes.
+/// The byte stream of a connection.
 #[cfg(not(debug_assertions))]
 pub type Stream = TcpStream;
-/// A connection's bytes.
+/// The byte stream of a connection.
 #[cfg(debug_assertions)]
 pub type Stream = Box<dyn crate::simulation::Bytes>;
 

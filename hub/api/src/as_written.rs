@@ -1,10 +1,12 @@
-//! ① Shows values as a manifest has written them: defaults such as `readOnly: false`, and quantities such as `10Ti`.
+//! ① Shows an object's values the way its manifest wrote them: explicit defaults such as `readOnly: false`, and
+//! quantities such as `10Ti`.
 //!
-//! Objects are stored without the former and with numbers for the latter, so a tool that compares its manifest with the
-//! object would always find a difference. Client-side apply keeps its manifest in an annotation. A server-side apply keeps
-//! what was lost of it in its entry of `managedFields`. Both survive the controllers' writes.
+//! Objects are stored without default values and with quantities as numbers, so a tool that compares its manifest with
+//! the object would always find a difference. Client-side apply keeps its manifest in an annotation. For a server-side
+//! apply, the hub keeps the values that storing has lost in the manager's entry of `managedFields`. Both records
+//! survive the controllers' writes.
 //!
-//! Invariant: the object that is shown decodes to the same value as the stored one.
+//! Invariant: the object that is shown decodes to the same value as the stored object.
 
 use fluvial_kinds::kinds::embedded::Quantity;
 use fluvial_kinds::meta::LAST_APPLIED;
@@ -13,11 +15,11 @@ use serde_json::{Map, Value};
 
 use super::body::drop_nulls;
 
-/// The key of what was lost, in an entry of `managedFields`. Clients never see it.
+/// The key in an entry of `managedFields` that holds the values that storing has lost. Clients never see this key.
 pub(super) const KEY: &str = "asWritten";
 
-/// The parts of a manifest that the stored object lacks or writes differently; null if there are none. A list keeps its
-/// positions.
+/// The parts of a manifest that the stored object lacks or spells differently, or null if there are none. In a list,
+/// unaffected items become null, so that the other items keep their positions.
 pub(super) fn lost(manifest: &Value, stored: &Value) -> Value {
     match (manifest, stored) {
         (Value::Object(fields), Value::Object(_) | Value::Null) if !fields.is_empty() => {
@@ -34,7 +36,7 @@ pub(super) fn lost(manifest: &Value, stored: &Value) -> Value {
     }
 }
 
-/// Whether a value stands for the stored number, as `1` does for `1.0` and `1Ki` for `1024`.
+/// Whether `written` is another spelling of the stored number, as `1` is of `1.0` and `1Ki` is of `1024`.
 fn is_other_spelling(written: &Value, stored: &Value) -> bool {
     match (written, stored) {
         (Value::String(text), Value::Number(number)) => {
@@ -45,18 +47,22 @@ fn is_other_spelling(written: &Value, stored: &Value) -> bool {
     }
 }
 
-/// Takes what was lost out of an object's `managedFields`.
+/// Removes the values under [`KEY`] from an object's `managedFields`, and returns them.
 pub(super) fn hide(object: &mut Value) -> Vec<Value> {
     let entries = object.pointer_mut("/metadata/managedFields").and_then(Value::as_array_mut);
     entries.into_iter().flatten().filter_map(|entry| entry.as_object_mut()?.remove(KEY)).collect()
 }
 
-/// Puts the values of its manifests into an object.
+/// Writes the manifests' own spellings and explicit defaults back into an object. A manifest is ignored if it would
+/// change what the object decodes to.
 pub(super) fn restore(kind: &Kind, object: &mut Value) {
     let last_applied = object["metadata"]["annotations"][LAST_APPLIED].as_str();
     let mut manifests = Vec::from_iter(last_applied.and_then(|text| serde_json::from_str::<Value>(text).ok()));
     manifests.extend(hide(object));
-    for mut manifest in manifests.into_iter().filter(|_| !kind.info.secret) {
+    if kind.info.secret {
+        return;
+    }
+    for mut manifest in manifests {
         let Some(fields) = manifest.as_object_mut() else { continue };
         fields.remove("status");
         if let Some(Value::Object(metadata)) = fields.get_mut("metadata") {

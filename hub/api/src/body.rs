@@ -26,12 +26,12 @@ use super::patch::depth;
 
 /// Timeout for receiving a body.
 pub const BODY_TIMEOUT: Duration = Duration::from_secs(30);
-/// Bodies up to this size are read immediately; larger ones are rare and need a permit.
+/// Bodies up to this size are read immediately. Larger bodies are rare and need a permit.
 const SMALL: usize = 64 * 1024;
 /// Maximum large bodies received concurrently: 24 MiB in total.
 const MAX_CONCURRENT_BODIES: usize = 16;
-/// Maximum large bodies processed concurrently: one, because it occupies a shared thread. A list of numbers grows
-/// 16-fold when parsed and is held three times during decoding: about 75 MB.
+/// Maximum large bodies processed concurrently: one, because decoding occupies a shared thread and much memory. A list
+/// of numbers grows 16-fold when parsed and is held three times during decoding: about 75 MB.
 const MAX_CONCURRENT_LARGE_BODIES: usize = 1;
 /// How long a large body waits for a permit.
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -40,7 +40,7 @@ static RECEIVED: LazyLock<Arc<Semaphore>> = LazyLock::new(|| Arc::new(Semaphore:
 static LARGE_BODY_PERMITS: LazyLock<Arc<Semaphore>> =
     LazyLock::new(|| Arc::new(Semaphore::new(MAX_CONCURRENT_LARGE_BODIES)));
 
-/// A complete body. A large one holds its permit until dropped.
+/// A complete request body. A large body holds its permit until it is dropped.
 #[derive(Debug)]
 pub struct Received {
     bytes: Bytes,
@@ -183,7 +183,7 @@ pub fn decode(kind: &Kind, name: &str, mut value: Value, validation: FieldValida
             Some(_) => return Err(bad(format!("{field} must be a string"))),
         }
     }
-    // `metadata.managedFields` is the hub's own, and mirrors the other fields a few levels deeper.
+    // `metadata` is exempt, because the hub's `managedFields` in it mirror the other fields a few levels deeper.
     if fields.iter().any(|(name, field)| name != "metadata" && depth(field) > MAX_OBJECT_DEPTH) {
         return Err(bad(format!("the object is nested deeper than the maximum of {MAX_OBJECT_DEPTH} levels")));
     }
@@ -236,14 +236,14 @@ fn refused(kind: &Kind, name: &str, error: DecodeError) -> ApiError {
     if problem.starts_with("unknown variant") {
         return ApiError::invalid(subject, &path, problem);
     }
-    // Serde echoes the unexpected value.
+    // Serde's message quotes the unexpected value, which must not be shown for a Secret.
     let problem = if kind.info.secret { "the value has the wrong type" } else { problem.as_str() };
     let kind = kind.info.kind;
     ApiError::BadRequest(format!("the body cannot be handled as a {kind}: {path}: {problem}"))
 }
 
-/// Finds a list that Serde accepted as a struct's positional fields, which no client intends. The kinds' types reject
-/// this themselves, except flattened ones.
+/// Returns the path of a list that Serde accepted as a struct's positional fields, which no client intends. The kinds'
+/// types reject such a list themselves, unless they are flattened.
 fn list_for_object(given: &Value, read: &Value) -> Option<String> {
     // Build the path while the recursion returns, since usually none is needed.
     let under = |step: String, rest: String| match rest.chars().next() {
@@ -276,7 +276,7 @@ pub(super) fn drop_nulls(value: &mut Value) {
     }
 }
 
-/// Moves `stringData` into `data` and checks that the rest of it is base64.
+/// Checks that a Secret's `data` is base64, moves `stringData` into it, and sets the default `type`.
 fn fold_secret(name: &str, kind: &Kind, object: &mut Value) -> Result<(), ApiError> {
     let Value::Object(fields) = object else { return Ok(()) };
     let plain = fields.remove("stringData");

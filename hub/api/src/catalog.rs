@@ -1,25 +1,25 @@
 //! ② Catalog queries: resource-limited, read-only SQL over the tables of `fluvial_kinds::catalog`.
 //!
-//! Reading order: [`guard`] opens a connection restricted to the public tables, with SQLite's limits set; this file
-//! takes one from the [`pool`] and limits time, rows and bytes; [`output`] encodes the result. [`files`] computes the tables
-//! that come from manifests. The dialect is in `fluvial_hub_sql`.
+//! Reading order: [`restricted`] opens a connection restricted to the public tables, with SQLite's limits set; this
+//! file takes a connection from the [`pool`] and limits time, rows and bytes; [`output`] encodes the result. [`files`]
+//! computes the tables that come from manifests. The dialect is in `fluvial_hub_sql`.
 //!
 //! Invariants: a statement reads only public columns of rows that its caller may list ([`row_filter`]) and ends by its
 //! deadline; at most [`Limits::connections`] run at once and none queues longer than [`Limits::wait`]; sorts and
 //! intermediate results spill to temporary files, so memory is bounded by a few megabytes plus the result.
 //!
-//! A user never has the last connection: see [`QueryEngine::for_user`].
+//! No single user can occupy all connections: see [`QueryEngine::for_user`].
 //!
 //! Deliberately absent: writes (done by the store) and freshness (the caller makes a linearizable read first).
 
 mod comparison;
 mod files;
-mod guard;
 mod hints;
 mod outages;
 mod output;
 mod pool;
 mod query;
+mod restricted;
 pub mod row_filter;
 
 use std::collections::HashMap;
@@ -38,15 +38,16 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use self::comparison::Fingerprint;
 pub use self::files::{FileIndex, run_indexer};
-use self::guard::{GuardedConnection, Scope};
-pub use self::outages::Outage;
 use self::outages::Outages;
+pub use self::outages::PendingOutage;
 use self::pool::Pool;
 pub use self::query::{CatalogSource, Failure, Format, Limits, QueryError};
 use self::query::{Deadline, lock};
+use self::restricted::{RestrictedConnection, Scope};
 pub use self::row_filter::RowFilter;
 
-/// How long a statement waits behind those of its own user: longer than two rounds of the slowest.
+/// How long a statement waits behind other statements of the same user: longer than two statements that run to their
+/// time limit.
 const OWN_WAIT: Duration = Duration::from_secs(11);
 /// Clients of every release send statements that rely on SQLite's rules.
 const DEFAULT_RULES: Rules = Rules::Sqlite;
@@ -66,9 +67,9 @@ pub struct QueryEngine {
     files: Option<Arc<FileIndex>>,
     limits: Limits,
     permits: Arc<Semaphore>,
-    /// The permits of each user who has a statement running or waiting.
+    /// A semaphore for each user who has a statement running or waiting, which limits the user's connections.
     users: Arc<Mutex<HashMap<String, Weak<Semaphore>>>>,
-    /// Those of the user that this handle is for.
+    /// The semaphore of the user that this handle was made for, if any.
     own_permits: Option<Arc<Semaphore>>,
     user: String,
     idle: Arc<Pool>,
@@ -93,7 +94,8 @@ impl QueryEngine {
         }
     }
 
-    /// The same engine for a user's statements. Together they leave one connection to others, and further ones wait in order.
+    /// A handle to this engine for one user's statements. The user may occupy all connections but one; further
+    /// statements wait in order.
     #[must_use]
     pub fn for_user(&self, name: &str) -> Self {
         let mut users = lock(&self.users);
@@ -108,7 +110,7 @@ impl QueryEngine {
         self.limits.connections.saturating_sub(1).max(1)
     }
 
-    /// An engine over the same data, with limits and connections of its own.
+    /// An engine over the same data, with its own limits and connections.
     #[must_use]
     pub fn with_limits(&self, limits: Limits) -> Self {
         Self { files: self.files.clone(), ..Self::open(Arc::clone(&self.source), limits) }
@@ -120,7 +122,7 @@ impl QueryEngine {
         Self { files: Some(files), ..self }
     }
 
-    /// Whether the file index has every current version.
+    /// Whether the current version of every dataset is in the file index.
     pub async fn is_file_index_ready(&self) -> bool {
         let Some(files) = self.files.clone() else { return false };
         fluvial_runtime::spawn_blocking(move || files.is_ready()).await.unwrap_or(false)
@@ -130,7 +132,7 @@ impl QueryEngine {
     ///
     /// # Errors
     /// If the catalog cannot be read.
-    pub async fn pending_outages(&self) -> Result<Vec<Outage>, QueryError> {
+    pub async fn pending_outages(&self) -> Result<Vec<PendingOutage>, QueryError> {
         let (outages, source) = (Arc::clone(&self.outages), Arc::clone(&self.source));
         fluvial_runtime::spawn_blocking(move || outages.pending(&*source)).await.map_err(|_| QueryError::Ended)?
     }
@@ -151,31 +153,29 @@ impl QueryEngine {
     /// # Errors
     /// See [`QueryError`].
     pub async fn query(&self, sql: &str, format: Format, row_filter: &RowFilter) -> Result<Answer, QueryError> {
-        let limits = self.limits;
-        self.run(self.translator(sql, DEFAULT_RULES), row_filter, Arc::default(), move |statement, translation| {
-            collect(statement, translation, format, &limits, |_| {})
-        })
-        .await
+        self.query_with(DEFAULT_RULES, sql, format, row_filter).await
     }
 
-    /// Like [`Self::query`], but a statement that does not choose its rules gets PostgreSQL's.
+    /// Like [`Self::query`], but a statement that does not choose its own rules is run under `rules`.
     ///
     /// # Errors
     /// See [`QueryError`].
-    pub async fn query_as_postgres(
+    pub async fn query_with(
         &self,
+        rules: Rules,
         sql: &str,
         format: Format,
         row_filter: &RowFilter,
     ) -> Result<Answer, QueryError> {
         let limits = self.limits;
-        self.run(self.translator(sql, Rules::Postgres), row_filter, Arc::default(), move |statement, translation| {
+        self.run(self.translator(sql, rules), row_filter, Arc::default(), move |statement, translation| {
             collect(statement, translation, format, &limits, |_| {})
         })
         .await
     }
 
-    /// Like [`Self::query`], with a warning if the statement does not choose its rules and they change its rows.
+    /// Like [`Self::query`], but also returns a warning if the statement does not choose its rules and PostgreSQL's
+    /// rules would give other rows than the default rules.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -198,7 +198,8 @@ impl QueryEngine {
         let Some(given) = given else { return Ok((answer, None)) };
         let warning = match self.fingerprint(sql, Rules::Postgres, row_filter).await {
             Ok(other) if other == given => None,
-            // Rows that change from one run to the next say nothing about the rules.
+            // If a second run under the default rules differs too, the data is changing, and the difference says
+            // nothing about the rules.
             Ok(_) if self.fingerprint(sql, DEFAULT_RULES, row_filter).await.is_ok_and(|again| again != given) => None,
             other => Some(comparison::warning(other.as_ref().err())),
         };
@@ -227,7 +228,7 @@ impl QueryEngine {
         self.run(self.translator(sql, DEFAULT_RULES), row_filter, cancelled, |statement, _| read(statement)).await
     }
 
-    /// Like [`Self::read`], for a statement that its session has translated.
+    /// Like [`Self::read`], for a statement that the caller has already translated.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -276,7 +277,7 @@ impl QueryEngine {
                 Scope { generation: source.generation(), row_filter, is_inlined, outages: outages.pending(&*source)? };
             let connection = match idle.take(&scope) {
                 Some(connection) => connection,
-                None => GuardedConnection::open(&source.path(), &limits, &scope, files)?,
+                None => RestrictedConnection::open(&source.path(), &limits, &scope, files)?,
             };
             connection.begin(Deadline { time: Instant::now() + limits.time, cancelled });
             let mut is_explain = false;
@@ -294,7 +295,8 @@ impl QueryEngine {
                 result,
                 Ok(_) | Err(QueryError::Refused { .. } | QueryError::Limit { .. } | QueryError::Sql { .. })
             );
-            // EXPLAIN shows the secret names of a filtered connection's views, and so might an error.
+            // Do not reuse a connection whose views' secret names may have been revealed. EXPLAIN shows them, and so
+            // might an error.
             let has_shown_names = scope.has_own_views() && (is_explain || result.is_err());
             if is_sound && !has_shown_names {
                 idle.put(scope, connection);
@@ -310,7 +312,7 @@ async fn acquire(permits: &Arc<Semaphore>, running: usize, wait: Duration) -> Re
     permit.ok().and_then(Result::ok).ok_or(QueryError::Busy { running, waited: wait })
 }
 
-fn select<'a>(connection: &'a GuardedConnection, translation: &Translation) -> Result<Statement<'a>, Failure> {
+fn select<'a>(connection: &'a RestrictedConnection, translation: &Translation) -> Result<Statement<'a>, Failure> {
     let statement = connection.prepare(translation)?;
     if statement.column_count() == 0 {
         return Err(Failure::Query(QueryError::Refused { what: "it is not a SELECT".into() }));

@@ -41,7 +41,7 @@ impl Continuation {
     /// Decodes a token.
     ///
     /// # Errors
-    /// 400 unless this hub cluster issued it for this collection.
+    /// 400 unless a hub of this fleet issued the token for this collection.
     pub fn open(text: &str, vault: &Vault, prefix: &str) -> Result<Self, ApiError> {
         let refused = || {
             ApiError::BadRequest(

@@ -25,8 +25,8 @@ struct Total {
     bytes: u64,
 }
 
-/// One line for each Storage with copies that belong to a namespace, a Storage or a cluster. Call it before the
-/// deletion.
+/// One warning for each Storage that keeps copies which belong to the named namespace, Storage or cluster. Call this
+/// before the deletion.
 pub(super) async fn within(state: &ApiState, info: &KindInfo, name: &str) -> Vec<String> {
     if ![Namespace::INFO.kind, Storage::INFO.kind, Cluster::INFO.kind].contains(&info.kind) {
         return Vec::new();
@@ -48,7 +48,7 @@ pub(super) async fn within(state: &ApiState, info: &KindInfo, name: &str) -> Vec
     }
 }
 
-/// What breaks for the datasets that were cut over to a mirror in a Storage or a cluster.
+/// A warning if the named Storage or cluster holds a mirror that a cutover has made a dataset's source.
 async fn cut_over(state: &ApiState, info: &KindInfo, name: &str) -> Result<Option<String>, ApiError> {
     #[derive(Deserialize)]
     struct Mirror {
@@ -81,7 +81,7 @@ async fn cut_over(state: &ApiState, info: &KindInfo, name: &str) -> Result<Optio
 }
 
 async fn totals(state: &ApiState, column: &str, name: &str) -> Result<Vec<Total>, ApiError> {
-    // After this read the catalog has everything that was acknowledged.
+    // A linearizable read makes sure that the catalog has every acknowledged write.
     state.objects.store.get("/registry", fluvial_raft::Consistency::Linearizable).await?;
     let sql = format!(
         "select h.storage as storage, s.cluster as cluster, s.uri as uri, count(*) as copies, sum(h.bytes) as bytes \

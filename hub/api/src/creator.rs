@@ -9,15 +9,16 @@ use fluvial_kinds::resource::{KindInfo, Scope};
 use http::Extensions;
 use serde_json::Value;
 
-/// Names the caller in a new object.
+/// Records the caller as the creator of a new object.
 pub(super) fn record(info: &KindInfo, extensions: &Extensions, object: &mut Value) {
-    // On Kubernetes' own kinds, tools such as Terraform take an annotation that they did not set for drift.
+    // Only Fluvial's kinds are annotated. On Kubernetes' own kinds, tools such as Terraform report an annotation that
+    // they did not set as drift.
     let is_recorded = info.scope == Scope::Namespaced && [DATA_GROUP, FLUVIAL_GROUP].contains(&info.group);
-    let caller = extensions.get::<Caller>().and_then(Caller::user_info).filter(|_| is_recorded);
+    let caller = if is_recorded { extensions.get::<Caller>().and_then(Caller::user_info) } else { None };
     annotate(object, CREATOR, caller.map(|who| who.user));
 }
 
-/// Carries what is recorded of the creator over to an updated object.
+/// Copies the annotations about the creator from the stored object to its update.
 pub(super) fn keep(old: &Value, new: &mut Value) {
     for key in OF_CREATOR {
         annotate(new, key, old["metadata"]["annotations"][key].as_str());

@@ -1,6 +1,7 @@
 //! ① CustomResourceDefinitions: an empty list, since the hub's kinds are built in.
 //!
-//! Terraform's provider lists them before it plans any manifest, and fails on a server that does not know the resource.
+//! Terraform's provider lists CustomResourceDefinitions before it plans any manifest, and fails on a server that does
+//! not know the resource.
 
 use serde_json::{Value, json};
 

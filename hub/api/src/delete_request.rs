@@ -131,10 +131,10 @@ pub async fn delete(
     Ok(response)
 }
 
-/// `DELETE` of a collection: everything that is selected.
+/// `DELETE` of a collection: deletes every object that the selectors match.
 ///
 /// # Errors
-/// The first error of [`delete_object`]; what was deleted before it stays deleted.
+/// The first error of [`delete_object`]. The objects that were deleted before the error stay deleted.
 pub async fn delete_collection(
     state: &ApiState,
     target: &Target,

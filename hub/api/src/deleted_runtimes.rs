@@ -1,6 +1,7 @@
 //! ① The runtimes that were just deleted with their Datasets.
 //!
-//! `kubectl delete -f` deletes a manifest's Dataset and then its runtime, and would fail if it found that gone.
+//! `kubectl delete -f` deletes a manifest's Dataset and then its runtime, and would fail if the runtime were already
+//! gone.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -8,12 +9,13 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// For this long, the first request to delete such a runtime succeeds.
+/// For this long after a runtime was deleted with its Dataset, the first request to delete the runtime still succeeds.
 const LIFETIME: Duration = Duration::from_secs(300);
-/// Beyond this many, the oldest is forgotten.
+/// The maximum number of remembered runtimes. Beyond it, the oldest is forgotten.
 const MAX_REMEMBERED: usize = 4096;
 
-/// Their store keys, oldest first. Only the hub that deleted them knows.
+/// The store keys of the recently deleted runtimes, oldest first. They are kept in memory, so only the hub that deleted
+/// a runtime knows it.
 #[derive(Debug, Clone, Default)]
 pub struct DeletedRuntimes(Arc<Mutex<VecDeque<(String, Instant)>>>);
 
@@ -25,7 +27,7 @@ impl DeletedRuntimes {
         known.drain(..excess);
     }
 
-    /// Whether this is one of them. It is then forgotten.
+    /// Whether the runtime at `key` was recently deleted with its Dataset. The runtime is forgotten afterwards.
     pub(super) fn take(&self, key: &str) -> bool {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let position = known.iter().rposition(|(known, _)| known == key);

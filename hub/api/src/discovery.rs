@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::definitions;
 
-/// Each group and its version, in the order of the table, the core group left out.
+/// Each API group except the core group, with its version, in the order of the table of kinds.
 #[must_use]
 pub fn groups() -> Vec<(&'static str, &'static str)> {
     let mut groups: Vec<(&str, &str)> = Vec::new();
@@ -38,7 +38,7 @@ pub fn verbs(info: &KindInfo) -> &'static [&'static str] {
 /// `/version`
 #[must_use]
 pub fn version() -> Value {
-    // What API behaviour a Kubernetes client may expect, and which Fluvial this is.
+    // The Kubernetes version tells clients what API behaviour to expect. The build metadata has Fluvial's version.
     json!({
         "major": "1", "minor": "34",
         "gitVersion": format!("v1.34.0+fluvial.{}", env!("CARGO_PKG_VERSION")),
@@ -87,10 +87,14 @@ pub fn resource_list(group: &str, version: &str) -> Option<Value> {
     for Kind { info, scale, .. } in kinds_of(group, version) {
         group_version = Some(info.api_version());
         let namespaced = info.scope == Scope::Namespaced;
-        // `kubectl get all` shows what users run. `kubectl delete all` must spare limits and hooks.
+        // The category `all` has the workloads, which `kubectl get all` shows. Quotas and hooks are left out so that
+        // `kubectl delete all` spares them.
         let is_workload =
             namespaced && info.writers == Writers::Users && info.status && !matches!(info.kind, "Quota" | "SourceHook");
-        let categories: Vec<&str> = info.categories.iter().copied().chain(is_workload.then_some("all")).collect();
+        let mut categories: Vec<&str> = info.categories.to_vec();
+        if is_workload {
+            categories.push("all");
+        }
         resources.push(json!({
             "name": info.plural, "singularName": info.singular, "namespaced": namespaced, "kind": info.kind,
             "verbs": verbs(info), "shortNames": info.short_names, "categories": categories,

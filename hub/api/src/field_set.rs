@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// Anything deeper is one field, so that an object with its field sets stays within the JSON parser's depth limit.
+/// Values nested deeper than this count as a single field, so that an object with its field sets stays within the JSON
+/// parser's depth limit.
 const MAX_DEPTH: usize = 32;
 
 /// A tree of keys of the form `f:NAME`. A leaf stands for the field with all that is below it.
@@ -37,7 +38,8 @@ impl FieldSet {
         Some(Self(old_keys.chain(added).filter_map(below).collect())).filter(|set| !set.is_empty())
     }
 
-    /// Drops what Kubernetes' libraries write besides names: `.` for an object itself, and the items of lists.
+    /// Keeps only the keys that name fields. Kubernetes' libraries also write `.` for an object itself, and keys for
+    /// the items of lists.
     pub(super) fn normalize(&mut self) {
         self.0.retain(|key, _| key.starts_with("f:"));
         self.0.values_mut().for_each(Self::normalize);
@@ -75,7 +77,7 @@ impl FieldSet {
         Some(format!(".{}{}", name(key), below.first().unwrap_or_default()))
     }
 
-    /// Removes these fields, and the objects that this leaves empty.
+    /// Removes these fields from `object`, along with any nested object that becomes empty.
     pub(super) fn remove_from(&self, object: &mut Value) {
         let Some(fields) = object.as_object_mut() else { return };
         for (key, below) in &self.0 {

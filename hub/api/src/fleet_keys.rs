@@ -1,4 +1,5 @@
-//! ① The Secrets of Storages and repositories: who reaches them, and when one that was moved may be deleted.
+//! ① The Secrets that hold the keys of Storages and repositories: who may access them, and the check that a Secret is
+//! unused before it is deleted.
 
 use fluvial_base::store::{ASSIGNMENTS, KeyValue};
 use fluvial_hub_core::access::Verb;
@@ -17,8 +18,9 @@ use serde_json::Value;
 
 use super::checks::allowed;
 
-/// Whoever may write Storages or repositories has the same rights to single Secrets of the system namespace as to those of
-/// `default`, for which their roles were written. That adds no power: a Storage can name any Secret.
+/// Whether to allow a request for a single Secret in the system namespace that the roles deny. A caller who may write
+/// Storages or repositories has the same rights there as in the namespace `default`, for which their roles were
+/// written. This adds no power, because a Storage can name any Secret.
 pub(super) fn allows(extensions: &Extensions, target: &Target, verb: Verb) -> bool {
     let may = |verb, KindInfo { group, plural: resource, .. }, namespace: &str, name: &str| {
         allowed(extensions, verb, ActionTarget::Resource { group, resource, subresource: "", namespace, name }, None)
@@ -32,8 +34,8 @@ pub(super) fn allows(extensions: &Extensions, target: &Target, verb: Verb) -> bo
         && may(verb, Secret::INFO, DEFAULT_NAMESPACE, target.name.as_deref().unwrap_or_default())
 }
 
-/// Whether a value names a Secret, as namespace and name, anywhere below a field with "secret" in its name. That finds the
-/// references of embedded Kubernetes types too. A reference without a namespace counts for any.
+/// Whether `value` refers to `secret`, a namespace and a name, anywhere below a field with "secret" in its name. This
+/// also finds the references in embedded Kubernetes types. A reference without a namespace matches every namespace.
 fn names(value: &Value, secret: (&str, &str), is_reference: bool) -> bool {
     match value {
         Value::String(text) => is_reference && text == secret.1,
@@ -61,7 +63,8 @@ async fn is_named(objects: &Objects, prefix: &str, part: &str, secret: (&str, &s
 /// The check for a deletion with `requireUnused`.
 ///
 /// # Errors
-/// 422 if a spec names the Secret; 409 if only assignments or cutovers do, which follow the specs.
+/// 422 if a spec names the Secret. 409 if only an assignment or a cutover still names it; these catch up with the specs
+/// later.
 pub(super) async fn require_unused(objects: &Objects, namespace: &str, name: &str) -> Result<(), ApiError> {
     let (subject, secret) = (Subject::new(&Secret::INFO, name), (namespace, name));
     for info in KINDS.iter().map(|kind| &kind.info).filter(|info| !info.group.is_empty()) {

@@ -1,4 +1,4 @@
-//! ① A flow needs the rights of its steps, which the hub creates in the caller's place.
+//! ① The author of a flow needs the rights to create its steps, because the hub creates them on the author's behalf.
 
 use fluvial_hub_core::access::Verb;
 use fluvial_hub_core::admission::is;
@@ -12,7 +12,8 @@ use serde_json::Value;
 
 use super::checks::allowed;
 
-/// Checks that whoever creates a flow, or makes it run more, may create the operation of each step.
+/// Checks that a caller who creates or changes a flow may create the operation of each step. An update that only stops
+/// the flow needs no such right.
 ///
 /// # Errors
 /// 403 naming the first kind that the caller may not create.
@@ -39,8 +40,8 @@ pub(super) fn check(
 
 /// Whether an update does no more than pause, suspend or cancel.
 fn only_stops(mut old: DataFlowSpec, mut new: DataFlowSpec) -> bool {
-    old.pause |= new.pause;
-    old.cancel |= new.cancel;
-    old.trigger.get_or_insert_default().suspend |= new.trigger.get_or_insert_default().suspend;
+    old.common.pause |= new.common.pause;
+    old.common.cancel |= new.common.cancel;
+    old.common.trigger.get_or_insert_default().suspend |= new.common.trigger.get_or_insert_default().suspend;
     old == new
 }

@@ -8,10 +8,10 @@ use fluvial_kinds::kinds::{AccessGrant, Dataset};
 use fluvial_kinds::resource::{KindInfo, Resource as _};
 use serde_json::Value;
 
-/// Clients limit the size of headers.
+/// The maximum number of missing grants that a warning lists, because clients limit the size of headers.
 const MAX_NEEDS: usize = 10;
 
-/// The grants but `open`, as a watch has seen them.
+/// A cache of all AccessGrants except `open`, and whether `open` exists.
 #[derive(Debug)]
 pub(super) struct OtherGrants {
     grants: Grants,
@@ -33,7 +33,8 @@ impl OtherGrants {
         }
     }
 
-    /// The warnings for a user's write that was admitted.
+    /// The warnings for a user's admitted write: what only `open` allows or, without `open`, that the namespace of a
+    /// new dataset has no cluster.
     pub(super) fn warnings(&self, info: &KindInfo, object: &Value, old: Option<&Value>) -> Vec<String> {
         let (grants, namespace) = (&self.grants, stored::meta(object, "namespace"));
         let lacks_cluster = is::<Dataset>(info) && old.is_none() && !grants.has_cluster(namespace);

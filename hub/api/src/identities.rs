@@ -1,8 +1,8 @@
-//! ① Refuses an object that asks for the agents' cloud identity without a grant, and makes that grant for the administrator of
-//! `fluvial up`.
+//! ① Refuses an object that asks for the agents' cloud identity without an IdentityGrant. For the administrator of
+//! `fluvial up`, the hub creates the grant instead.
 //!
-//! Only what a write adds is checked, so an object whose grant was withdrawn can still be edited and cancelled. Passing here
-//! lends nothing: the hub decides again for every assignment and read.
+//! Only what a write adds is checked, so an object whose grant was withdrawn can still be edited and cancelled. Passing
+//! this check does not lend the identity: the hub decides again for every assignment and read.
 
 use std::collections::BTreeMap;
 
@@ -28,10 +28,10 @@ use serde_json::Value;
 use super::state::ApiState;
 use super::trust::is_administrator;
 
-/// How a reference in a flow's step begins.
+/// The start of a `${…}` reference in a flow's step.
 const REFERENCE: &str = "${";
 
-/// A location that an object names, with its options by their native names.
+/// A location that an object names. The options are translated to Fluvial's own option names.
 #[derive(PartialEq)]
 struct Wanted {
     borrower: Borrower,
@@ -39,7 +39,7 @@ struct Wanted {
     options: BTreeMap<String, String>,
     secrets: BTreeMap<String, ()>,
     access: Access,
-    /// The uid of the dataset, if it is one of its sources.
+    /// If the location is a source of a dataset, the uid of that dataset.
     source_of: Option<String>,
 }
 
@@ -79,7 +79,8 @@ impl Wanted {
     }
 }
 
-/// Checks an object that replaces `old`, if any. Returns the write of its own grant, if it gets one.
+/// Checks that grants cover the locations for which `object` newly asks for an identity. `old` is the object that it
+/// replaces, if any. If the hub creates a grant for the object, returns the write of that grant.
 ///
 /// # Errors
 /// 422 for options that no grant can allow; 403 with the command that makes the missing grant.
@@ -95,13 +96,14 @@ pub(super) async fn admit(
     }
     let subject = || Subject::new(info, stored::meta(object, "name"));
     let mut all = wanted(state, info, object).await?;
-    let before = match old.filter(|_| !all.is_empty()) {
-        Some(old) => wanted(state, info, old).await.unwrap_or_default(),
-        None => Vec::new(),
+    let before = match old {
+        Some(old) if !all.is_empty() => wanted(state, info, old).await.unwrap_or_default(),
+        _ => Vec::new(),
     };
     for new in all.iter().filter(|it| !before.contains(it)) {
         let Some(why) = lending::misuse(&new.uri, &new.options, new.secrets.keys()) else { continue };
-        // To an external engine, `credentials` may mean something else.
+        // For a Dataset this may be only a warning, because `credentials` may mean something else to an external
+        // engine.
         if !is::<Dataset>(info) || lending::is_agent(&new.options) {
             return Err(ApiError::invalid(subject(), "spec", why));
         }
@@ -136,7 +138,8 @@ pub(super) async fn admit(
     Ok(Some(Op::Put { key: grant.key(), value: state.objects.encode(&grant)? }))
 }
 
-/// The members of `fluvial up`, if the caller could lend their identity by hand.
+/// The clusters of `fluvial up`, which have a local identity. Empty unless the caller is an administrator, who could
+/// create the grant manually.
 async fn local_clusters(state: &ApiState, extensions: &Extensions) -> Result<Vec<String>, ApiError> {
     if !is_administrator(extensions) {
         return Ok(Vec::new());
@@ -155,7 +158,7 @@ fn own_grant(info: &KindInfo, object: &Value, clusters: Vec<String>, locations: 
     grant
 }
 
-/// Whether the option occurs anywhere in a value. It spares most writes from being decoded again.
+/// Whether the option `credentials` occurs anywhere in a value. This quick test saves decoding most objects again.
 fn mentions_option(value: &Value) -> bool {
     match value {
         Value::Object(fields) => fields.contains_key(lending::OPTION) || fields.values().any(mentions_option),
@@ -184,10 +187,13 @@ async fn wanted(state: &ApiState, info: &KindInfo, object: &Value) -> Result<Vec
     } else if is::<DataMigrate>(info) || is::<DataFlow>(info) {
         let steps =
             spec["steps"].as_array().into_iter().flatten().filter(|step| step["kind"] == DataMigrate::INFO.kind);
-        let specs: Vec<&Value> =
-            steps.map(|step| &step["spec"]).chain(is::<DataMigrate>(info).then_some(spec)).collect();
+        let mut specs: Vec<&Value> = steps.map(|step| &step["spec"]).collect();
+        if is::<DataMigrate>(info) {
+            specs.push(spec);
+        }
         for spec in specs {
-            // A step's other fields may hold references where the type has no strings.
+            // Decode only `from` and `to`: a step's other fields may hold `${…}` references where the type expects no
+            // string.
             let ends = serde_json::json!({ "from": spec["from"], "to": spec["to"] });
             let Ok(spec) = DataMigrateSpec::deserialize(&ends) else { continue };
             let migrate = Box::new(DataMigrate::new(stored::meta(object, "namespace"), "", spec));
@@ -203,7 +209,7 @@ fn external_ends(migrate: &DataMigrate) -> Result<Vec<Wanted>, &'static str> {
     let (dataset, mut found) = (migrate.dataset().unwrap_or_default().1, Vec::new());
     for (end, access) in [(&migrate.spec.from, Access::Read), (&migrate.spec.to, Access::Write)] {
         let Some(end) = end.external_storage.as_ref().map(|end| end.normalized()) else { continue };
-        // A reference may stand for anything below the last directory that is written out.
+        // A `${…}` reference may expand to anything, so the location is the last directory before the first reference.
         let fixed = end.uri.split_once(REFERENCE).map(|(start, _)| start.rsplit_once('/').unwrap_or_default().0);
         let is_open = lending::restricted(&end.options).values().any(|value| value.contains(REFERENCE));
         match Uri::parse(fixed.unwrap_or(&end.uri)) {
@@ -220,7 +226,8 @@ fn external_ends(migrate: &DataMigrate) -> Result<Vec<Wanted>, &'static str> {
     Ok(found)
 }
 
-/// The source of the dataset that an import writes into. After a cutover, the Storage lends the identity.
+/// The dataset's source that an import writes into. `None` after a cutover, when the Storage lends the identity
+/// instead.
 async fn import_target(state: &ApiState, migrate: &DataMigrate) -> Result<Option<Wanted>, ApiError> {
     let Some(into) = &migrate.spec.to.dataset else { return Ok(None) };
     let found =

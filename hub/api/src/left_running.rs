@@ -1,4 +1,5 @@
-//! ① Names the work that goes on after its creator was revoked or deleted. It is the namespace's, so nothing stops it.
+//! ① Warns about the work that keeps running after its creator was revoked or deleted. The work belongs to its
+//! namespace, so nothing stops it automatically.
 
 use axum::response::Response;
 use fluvial_base::store::KeyValue;
@@ -17,18 +18,19 @@ use serde_json::Value;
 use super::checks::allowed;
 use super::write::warn;
 
-/// Clients limit the number of headers.
+/// The maximum number of objects that get a warning each, because clients limit the number of headers.
 const MAX_NAMED: usize = 20;
 
 fn is_running(info: &KindInfo, object: &Value) -> bool {
     let (spec, is_operation) = (&object["spec"], OPERATIONS.iter().any(|it| it.kind == info.kind));
-    // A schedule shows the phase of its last run.
+    // A schedule shows the phase of its last run, so a final phase does not mean that it has ended.
     let recurs = matches!(spec["policy"].as_str(), Some("Cron" | "OnEvent"));
     let has_ended = OperationPhase::deserialize(&object["status"]["phase"]).is_ok_and(OperationPhase::is_final);
     !stored::is_deleting(object) && spec["cancel"] != true && (!is_operation || recurs || !has_ended)
 }
 
-/// Adds a warning for each operation, schedule, mount, rule and hook of `user`. Those that the caller may not list are only counted.
+/// Adds a warning for each operation, schedule, mount, rule and hook that `user` created and that still runs. Objects
+/// that the caller may not list are only counted.
 pub async fn warn_of_work(objects: &Objects, extensions: &Extensions, user: &str, response: &mut Response) {
     let (mut lines, mut unnamed) = (Vec::new(), 0);
     let others = [DatasetMount::INFO, CopyRule::INFO, SourceHook::INFO];
@@ -49,7 +51,7 @@ pub async fn warn_of_work(objects: &Objects, extensions: &Extensions, user: &str
                 }
             }
         };
-        // The revocation has succeeded, and must not look as if it had not.
+        // Only warn if the listing fails: the revocation has succeeded, and must not appear to have failed.
         if let Err(error) = visit_all(&*objects.store, &info.prefix(), Consistency::Stale, pages).await {
             lines.push(format!("the user's {} could not be listed: {error}", info.plural));
         }

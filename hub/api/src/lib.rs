@@ -124,7 +124,7 @@ async fn ready(State(state): State<ApiState>, request: Request) -> Response {
         None => return "ok".into_response(),
     };
     let mut response = ApiError::Unavailable { message, retry_after_seconds: 1 }.into_response();
-    // With this header, kubectl retries ten times before it shows the reason.
+    // Remove `Retry-After`, with which kubectl would retry ten times before it shows the reason.
     response.headers_mut().remove(RETRY_AFTER);
     response
 }

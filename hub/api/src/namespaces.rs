@@ -84,7 +84,7 @@ impl Namespaces {
         self.with_cache(|known| !known.quotas.contains_key(name)).unwrap_or_default()
     }
 
-    /// What a user's write relies on that its namespace is not granted.
+    /// Warnings about what a user's write relies on without its namespace being granted it.
     pub(super) fn grant_warnings(&self, info: &KindInfo, object: &Value, old: Option<&Value>) -> Vec<String> {
         self.with_cache(|known| known.grants.warnings(info, object, old)).unwrap_or_default()
     }
@@ -113,7 +113,8 @@ impl Namespaces {
         *self.known.write().unwrap_or_else(PoisonError::into_inner) = Some(known);
         loop {
             let events = select_all(watches.iter_mut().map(|watch| Box::pin(watch.next()))).await.0?;
-            // The first that is ready wins, so a busy one must not stay in front.
+            // `select_all` prefers the first watch that is ready, so rotate the list to keep a busy watch from starving
+            // the others.
             watches.rotate_left(1);
             if let Some(known) = self.known.write().unwrap_or_else(PoisonError::into_inner).as_mut() {
                 events.iter().for_each(|event| known.apply(&event.key, event.previous.is_some(), event.value.as_ref()));

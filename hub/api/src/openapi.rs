@@ -1,5 +1,6 @@
-//! ① OpenAPI v3, one document for each group and version, from the table of kinds: `kubectl explain` shows it, and it
-//! tells `kubectl` that the hub validates fields. Version 2 has the same schemas, for Terraform.
+//! ① OpenAPI v3, with one document for each group and version, built from the table of kinds. `kubectl explain` shows
+//! these documents, and they tell `kubectl` that the hub validates fields. OpenAPI v2 has the same schemas, for
+//! Terraform.
 
 use std::sync::LazyLock;
 
@@ -66,7 +67,7 @@ pub fn version_2() -> &'static str {
         for kind in KINDS {
             let mut schema = schema(kind);
             downgrade(&mut schema);
-            // Terraform's provider looks it up by this name.
+            // Terraform's provider looks up the schema of `metadata` by Kubernetes' name for it.
             let metadata = std::mem::replace(
                 &mut schema["properties"]["metadata"],
                 json!({ "$ref": format!("#/definitions/{METADATA}") }),
@@ -83,13 +84,14 @@ pub fn version_2() -> &'static str {
 /// Kubernetes' name for the schema of `metadata`.
 const METADATA: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
 
-/// Removes what version 2 cannot express.
+/// Removes what OpenAPI v2 cannot express from a schema.
 fn downgrade(schema: &mut Value) {
     let Value::Object(fields) = schema else { return };
     for keyword in ["nullable", "oneOf", "anyOf", "allOf", "default"] {
         fields.remove(keyword);
     }
-    // Terraform's provider takes the type of an object that may have other fields from the manifest.
+    // If an object may have undeclared fields, drop its declared fields too. Terraform's provider then takes the
+    // object's type from the manifest.
     if fields.get("additionalProperties").is_some_and(Value::is_boolean)
         || fields.get("x-kubernetes-preserve-unknown-fields") == Some(&Value::Bool(true))
     {
@@ -99,10 +101,10 @@ fn downgrade(schema: &mut Value) {
     children(fields).into_iter().for_each(downgrade);
 }
 
-/// The media type with which `kubectl` requests version 2 before sending a `List`. It skips validation where it finds
-/// no schema.
+/// The media type with which `kubectl` requests OpenAPI v2 before sending a `List`. `kubectl` skips validation where it
+/// finds no schema.
 pub const VERSION_2_MESSAGE: &str = "application/com.github.proto-openapi.spec.v2@v1.0+protobuf";
-/// The response's content type, since `@` is illegal in a media type.
+/// The content type of the response. It differs from the requested type because `@` is illegal in a media type.
 pub const VERSION_2_ANSWER: &str = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf";
 
 /// The first fields of gnostic's `openapi.v2.Document`.
@@ -122,14 +124,14 @@ struct Info {
     version: String,
 }
 
-/// Version 2 as a protobuf message, which has no schemas.
+/// OpenAPI v2 as a protobuf message, without any schemas.
 #[must_use]
 pub fn version_2_message() -> Vec<u8> {
     let info = Info { title: "Fluvial".to_owned(), version: env!("CARGO_PKG_VERSION").to_owned() };
     Document { swagger: "2.0".to_owned(), info: Some(info) }.encode_to_vec()
 }
 
-/// `io.fluvial.v1alpha1.Storage`
+/// The name of a kind's schema, such as `io.fluvial.v1alpha1.Storage`.
 fn schema_name(info: &KindInfo) -> String {
     if info.group.is_empty() {
         return format!("io.k8s.api.core.{}.{}", info.version, info.kind);

@@ -22,7 +22,7 @@ pub enum VersionMatch {
     Exact,
 }
 
-/// A request's query parameters. Unknown ones are ignored, as in Kubernetes.
+/// A request's query parameters. Unknown parameters are ignored, as in Kubernetes.
 #[derive(Debug, Clone, Default)]
 pub struct Options {
     values: BTreeMap<String, String>,
@@ -32,7 +32,7 @@ impl Options {
     /// Reads a query string. A repeated parameter keeps its first value.
     ///
     /// # Errors
-    /// If it is not form-encoded UTF-8.
+    /// If the query string is not form-encoded UTF-8.
     pub fn parse(query: Option<&str>) -> Result<Self, ApiError> {
         let uri = format!("/?{}", query.unwrap_or_default());
         let uri: http::Uri = uri.parse().map_err(|_| ApiError::BadRequest("the query string is malformed".into()))?;
@@ -45,7 +45,7 @@ impl Options {
         Ok(Self { values })
     }
 
-    /// The same parameters, for a list that is answered at once.
+    /// The same parameters without `limit` and `continue`, for a list that is returned in one page.
     #[must_use]
     pub fn without_paging(&self) -> Self {
         let mut values = self.values.clone();
@@ -78,7 +78,7 @@ impl Options {
     /// `limit`, or `None` (unlimited) if absent or 0.
     ///
     /// # Errors
-    /// If it is not a number.
+    /// If the value is not a number.
     pub fn limit(&self) -> Result<Option<usize>, ApiError> {
         Ok(self.number("limit")?.filter(|n| *n > 0).map(|n| usize::try_from(n).unwrap_or(usize::MAX)))
     }
@@ -86,7 +86,7 @@ impl Options {
     /// `resourceVersion`, if given.
     ///
     /// # Errors
-    /// If it is not one that this API hands out.
+    /// If the value is not a number, as this API's resource versions are.
     pub fn resource_version(&self) -> Result<Option<Revision>, ApiError> {
         Ok(self.number("resourceVersion")?.map(Revision))
     }
@@ -107,12 +107,12 @@ impl Options {
     /// `timeoutSeconds`, if given.
     ///
     /// # Errors
-    /// If it is not a number.
+    /// If the value is not a number.
     pub fn timeout(&self) -> Result<Option<Duration>, ApiError> {
         Ok(self.number("timeoutSeconds")?.filter(|n| *n > 0).map(Duration::from_secs))
     }
 
-    /// Whether nothing is to be written.
+    /// Whether the request is a dry run, which writes nothing.
     ///
     /// # Errors
     /// If `dryRun` is present and not `All`.

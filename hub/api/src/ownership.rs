@@ -1,11 +1,13 @@
 //! ① Field ownership for server-side apply: which manager set which fields of an object.
 //!
-//! Tracking starts with the first write that names its manager, as kubectl, Helm and Flux do. Objects that programs create
-//! by the million carry no owners. Invariants: an apply removes only fields that its manager alone applied before; it
-//! changes another manager's field only with `force`; repeating it changes nothing.
+//! Tracking starts with the first write that names its manager, as kubectl, Helm and Flux do. Objects that programs
+//! create by the million thus carry no `managedFields`.
 //!
-//! Deliberately absent: owners of the status, of finalizers and of owner references. An apply only adds to the last
-//! two.
+//! Invariants: an apply removes a field only if its manager had applied that field before and no other manager owns it;
+//! an apply changes another manager's field only with `force`; repeating an apply changes nothing.
+//!
+//! Deliberately absent: ownership of the status, of finalizers and of owner references. An apply can only add
+//! finalizers and owner references.
 
 use fluvial_hub_core::status::ApiError;
 use fluvial_kinds::kinds::operation::AWAITS_REFERENCES;
@@ -24,7 +26,7 @@ use super::options::Options;
 pub(super) const MEDIA_TYPE: &str = "application/apply-patch+yaml";
 /// The longest name of a manager, as in Kubernetes.
 const MAX_NAME: usize = 128;
-/// Beyond this many managers, the fields of the earliest have no owner any more.
+/// The maximum number of managers per object. Beyond it, the earliest managers lose the ownership of their fields.
 const MAX_MANAGERS: usize = 32;
 /// The managers of `kubectl apply`, with and without `--server-side`.
 const KUBECTL: &str = "kubectl";
@@ -72,14 +74,15 @@ fn last_applied_field() -> FieldSet {
 #[derive(Debug)]
 pub(super) struct Manager {
     name: String,
-    /// Whether the request names it.
+    /// Whether the request names its manager in `fieldManager`.
     is_named: bool,
-    /// For an apply, its configuration and the fields of that.
+    /// For a server-side apply, the applied configuration and the set of its fields.
     applied: Option<(Value, FieldSet)>,
     force: bool,
 }
 
-/// The owners of a stored object. If it was applied client-side before they were tracked, its annotation tells them.
+/// The entries of a stored object's `managedFields`. If the object was applied client-side before tracking began, an
+/// entry is derived from its last-applied annotation.
 fn entries(object: &Value) -> Vec<Entry> {
     let mut entries = Vec::<Entry>::deserialize(&object["metadata"]["managedFields"]).unwrap_or_default();
     let annotation = last_applied_field();
@@ -95,7 +98,8 @@ fn entries(object: &Value) -> Vec<Entry> {
     entries
 }
 
-/// The owners that an update asks for. As in Kubernetes, `[{}]` clears them, and an empty or invalid list changes nothing.
+/// The `managedFields` that an update asks for, or `None` to keep the stored entries. As in Kubernetes, `[{}]` clears
+/// them, and an empty or invalid list changes nothing.
 fn edited(requested: &Value, before: &[Entry]) -> Option<Vec<Entry>> {
     if *requested == json!([{}]) {
         return Some(Vec::new());
@@ -122,7 +126,7 @@ fn ownable(object: &Value) -> Value {
             annotations.retain(|key, _| !OF_CREATOR.contains(&key.as_str()) && key != AWAITS_REFERENCES);
         }
     }
-    // A Secret stores these keys under `data`.
+    // A Secret stores the keys of `stringData` under `data`.
     if let Some(plain) = fields.remove("stringData") {
         json_patch::merge(fields.entry("data").or_insert(Value::Null), &plain);
     }
@@ -130,7 +134,8 @@ fn ownable(object: &Value) -> Value {
 }
 
 impl Manager {
-    /// The author of any write but an apply. As in Kubernetes, it defaults to the client's name.
+    /// The manager of any write other than an apply. As in Kubernetes, its name defaults to the client's name in
+    /// `User-Agent`.
     pub(super) fn updating(options: &Options, headers: &HeaderMap) -> Self {
         let named = options.text("fieldManager");
         let client = headers.get(USER_AGENT).and_then(|agent| agent.to_str().ok()?.split('/').next());
@@ -139,7 +144,7 @@ impl Manager {
         Self { name, is_named: named.is_some(), applied: None, force: true }
     }
 
-    /// The author of an apply.
+    /// The manager of a server-side apply.
     pub(super) fn applying(options: &Options, configuration: &Value) -> Result<Self, ApiError> {
         let name = options.text("fieldManager").filter(|name| name.len() <= MAX_NAME).ok_or_else(|| {
             ApiError::BadRequest(format!(
@@ -164,7 +169,8 @@ impl Manager {
         entry.manager == self.name && entry.operation == self.operation()
     }
 
-    /// Whether an apply replaces this entry: its own, and for `kubectl apply --server-side` that of a client-side apply.
+    /// Whether this apply replaces `entry`. An apply replaces its manager's own entry, and
+    /// `kubectl apply --server-side` also replaces the entry of a client-side apply.
     fn succeeds(&self, entry: &Entry) -> bool {
         self.applied.is_some() && (self.is(entry) || (self.name == KUBECTL && entry.applies_client_side()))
     }
@@ -180,8 +186,8 @@ impl Manager {
         }
     }
 
-    /// Sets the managed fields of `new`, which replaces `old` (null for a new object). `requested` is what the request has
-    /// for them.
+    /// Sets the `managedFields` of `new`, which replaces `old` (null for a new object). `requested` is the value of
+    /// `managedFields` in the request.
     ///
     /// # Errors
     /// The description of a conflict.
@@ -190,7 +196,9 @@ impl Manager {
             return Ok(());
         }
         let mut entries = entries(old);
-        if let Some(edited) = edited(requested, &entries).filter(|_| self.applied.is_none()) {
+        if self.applied.is_none()
+            && let Some(edited) = edited(requested, &entries)
+        {
             entries = edited;
         }
         entries.retain(|entry| self.is(entry) || !self.succeeds(entry));
@@ -217,7 +225,7 @@ impl Manager {
         match &self.applied {
             Some((configuration, applied)) => {
                 own.fields_v1.clone_from(applied);
-                // A Secret's values are kept nowhere but in its data.
+                // Never copy a Secret's values into `managedFields`.
                 own.as_written =
                     if new["kind"] == "Secret" { Value::Null } else { as_written::lost(configuration, &content) };
             }

@@ -1,7 +1,7 @@
 //! ① Merge patches, JSON patches, and strategic merge patches, which are merge patches with directives.
 //!
-//! Invariant: whatever a patch does, its result is no deeper and not much larger than a body may be: a patch of a few
-//! hundred bytes could otherwise double an object forty times.
+//! Invariant: a patch's result is no deeper and not much larger than a request body may be. Without this limit, a patch
+//! of a few hundred bytes could double an object's size forty times.
 
 use json_patch::PatchOperation;
 use serde_json::{Map, Value};
@@ -21,7 +21,7 @@ pub enum PatchKind {
     Merge,
     /// RFC 6902.
     Json,
-    /// Kubernetes' own, for its core kinds.
+    /// Kubernetes' strategic merge patch, for its built-in kinds.
     Strategic,
 }
 
@@ -124,7 +124,8 @@ fn size(value: &Value) -> usize {
     }
 }
 
-/// The lists that strategic patches merge instead of replacing, and the key of their items; none for plain items.
+/// The lists that strategic patches merge instead of replacing, each with the field that identifies its items. `None`
+/// means that the items are plain values.
 const MERGED_LISTS: &[(&str, Option<&str>)] = &[("finalizers", None), ("ownerReferences", Some("uid"))];
 
 fn merge_strategic(object: &mut Value, patch: &Value, field: &str) -> Result<(), PatchError> {

@@ -3,12 +3,13 @@
 //! Invariants: all pages of a list show one revision; a read without `resourceVersion` is linearizable.
 
 use axum::response::Response;
+use fluvial_base::reason::Reason;
 use fluvial_base::store::Revision;
 use fluvial_hub_core::objects::PAGE;
 use fluvial_hub_core::path::Target;
 use fluvial_hub_core::status::{ApiError, Subject, json_response};
 use fluvial_hub_core::stored;
-use fluvial_kinds::kinds::{Absence, Dataset};
+use fluvial_kinds::kinds::Dataset;
 use fluvial_kinds::readiness::{self, Server};
 use fluvial_kinds::resource::{Kind, Resource as _};
 use fluvial_raft::{Consistency, ListRequest, StoreError};
@@ -16,7 +17,7 @@ use http::{HeaderMap, StatusCode};
 use serde_json::{Value, json};
 
 use super::as_written;
-use super::catalog::Outage;
+use super::catalog::PendingOutage;
 use super::continuation::Continuation;
 use super::negotiate::{Shape, shape};
 use super::options::{Options, VersionMatch};
@@ -31,17 +32,20 @@ pub(super) fn shown(kind: &Kind, mut object: Value) -> Value {
     object
 }
 
-/// Gives the copies of datasets the outages of their Storages, which the planner writes into each status only later.
+/// Adds the outages of Storages to the copies in datasets' statuses. The planner writes an outage into each status only
+/// later.
 async fn add_outages(state: &ApiState, kind: &Kind, objects: &mut [Value]) {
     if kind.info.kind != Dataset::INFO.kind || objects.iter().all(|object| object["status"]["homes"].is_null()) {
         return;
     }
-    // If the catalog cannot be read, the stored status is the best that is known.
+    // If the catalog cannot be read, show the stored status unchanged.
     let outages = state.catalog.pending_outages().await.unwrap_or_default();
     let homes = objects.iter_mut().filter_map(|object| object.pointer_mut("/status/homes")?.as_array_mut());
     for home in homes.flatten().filter(|home| home["absence"].is_null()) {
-        if let Some(Outage { message, since, .. }) = outages.iter().find(|outage| home["storage"] == outage.storage) {
-            home["absence"] = json!({ "reason": Absence::UNREACHABLE, "message": message, "since": since });
+        if let Some(PendingOutage { message, since, .. }) =
+            outages.iter().find(|outage| home["storage"] == outage.storage)
+        {
+            home["absence"] = json!({ "reason": Reason::Unreachable, "message": message, "since": since });
         }
     }
 }
@@ -49,7 +53,7 @@ async fn add_outages(state: &ApiState, kind: &Kind, objects: &mut [Value]) {
 /// Renders one object in the requested representation.
 ///
 /// # Errors
-/// 406 if that is unsupported.
+/// 406 if the representation is unsupported.
 pub fn answer(
     state: &ApiState,
     target: &Target,
@@ -75,11 +79,11 @@ pub fn answer(
     })
 }
 
-/// Makes sure that this replica has seen `requested`.
+/// Makes sure that this replica has applied the revision `requested`.
 async fn at_least(state: &ApiState, requested: Revision) -> Result<(), ApiError> {
     let store = &state.objects.store;
     if store.revision() < requested {
-        // A linearizable read brings this replica up to everything acknowledged.
+        // A linearizable read makes this replica apply every acknowledged write.
         store.get("/registry", Consistency::Linearizable).await?;
     }
     let newest = store.revision();
@@ -176,7 +180,8 @@ pub(super) async fn answer_list(
     Ok(json_response(StatusCode::OK, &body))
 }
 
-/// Where a list begins: its revision, if one is fixed, its freshness and the key to begin after.
+/// Builds the store request for a list's first read: its fixed revision if any, its consistency, and the key to begin
+/// after.
 async fn start(state: &ApiState, prefix: &str, options: &Options, limited: bool) -> Result<ListRequest, ApiError> {
     let version = options.resource_version()?;
     let how = options.version_match()?;
@@ -213,7 +218,7 @@ async fn start(state: &ApiState, prefix: &str, options: &Options, limited: bool)
     Ok(request)
 }
 
-/// The objects of a collection that are selected, one page of them if a limit was given.
+/// Reads the objects of a collection that the selectors match. If the request has a `limit`, returns only one page.
 ///
 /// # Errors
 /// See [`list`].
@@ -249,6 +254,23 @@ pub async fn collect(state: &ApiState, target: &Target, options: &Options) -> Re
         }
         request.after = page.items.last().map(|kv| kv.key.clone());
     }
+}
+
+/// Like [`collect`], with the same selectors and `resourceVersion` options, but reads only the object with this name.
+pub(super) async fn select_by_name(
+    state: &ApiState,
+    target: &Target,
+    name: &str,
+    options: &Options,
+) -> Result<Option<Value>, ApiError> {
+    let selection = Selection::read(options, &target.kind.info)?;
+    let key = target.kind.info.key(target.namespace_text(), name);
+    // A key sorts before all longer keys that begin with it.
+    let request = ListRequest { limit: Some(1), ..start(state, &key, options, false).await? };
+    let page = state.objects.store.list(request).await?;
+    let Some(kv) = page.items.iter().find(|kv| kv.key == key) else { return Ok(None) };
+    let object = stored::decode(&state.objects, target.kind, kv, kv.mod_revision)?;
+    if selection.matches(&object) { Ok(Some(object)) } else { Ok(None) }
 }
 
 /// Reports compaction during a paged list as an expired continue token.

@@ -1,7 +1,9 @@
-//! ① Limits a restore to the snapshots of namespaces in which its creator may restore. Repositories are shared by all.
+//! ① Limits a restore to the snapshots of the namespaces in which its creator may create restores. The limit is needed
+//! because all namespaces share the repositories.
 //!
-//! Only an agent can tell whose snapshot an id names, and a flow fills in its steps later. So the namespaces are recorded in an
-//! annotation, which steps and runs inherit. Whoever may restore in all namespaces gets none.
+//! The API cannot check the snapshot itself: only an agent can tell which namespace a snapshot id belongs to, and a
+//! flow fills in its steps later. The allowed namespaces are therefore recorded in an annotation, which steps and runs
+//! inherit. A creator who may restore in all namespaces gets no annotation.
 //!
 //! Invariant: clients cannot set, change or remove the annotation.
 
@@ -20,15 +22,20 @@ use serde_json::Value;
 use super::checks::caller;
 use super::creator::annotate;
 
-/// Records the scope in a new restore, or in a flow that has one.
+/// Records the allowed namespaces in a new restore, or in a new flow that has a restore step.
 ///
 /// # Errors
 /// 403 if a `fromDataset` names a namespace in which the caller may not restore.
 pub(super) fn record(extensions: &Extensions, target: &Target, object: &mut Value) -> Result<(), ApiError> {
     let (info, kind, own) = (&DataRestore::INFO, target.kind.info.kind, target.namespace_text());
-    let steps = object["spec"]["steps"].as_array().filter(|_| kind == DataFlow::INFO.kind).into_iter().flatten();
-    let restores: Vec<&Value> =
-        steps.filter(|step| step["kind"] == info.kind).chain((kind == info.kind).then_some(&*object)).collect();
+    let restores: Vec<&Value> = if kind == DataFlow::INFO.kind {
+        let steps = object["spec"]["steps"].as_array().into_iter().flatten();
+        steps.filter(|step| step["kind"] == info.kind).collect()
+    } else if kind == info.kind {
+        vec![&*object]
+    } else {
+        Vec::new()
+    };
     if restores.is_empty() {
         return Ok(());
     }

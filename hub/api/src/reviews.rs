@@ -35,7 +35,7 @@ pub enum Review<'a> {
 }
 
 impl Review<'_> {
-    /// Group, plural name and kind.
+    /// The review's API group, plural name and kind.
     const fn names(self) -> (&'static str, &'static str, &'static str) {
         match self {
             Self::SelfAccess => (AUTHORIZATION_GROUP, "selfsubjectaccessreviews", "SelfSubjectAccessReview"),

@@ -16,10 +16,12 @@ pub(super) fn of(paths: Scale, object: &Value) -> Value {
     })
 }
 
-/// The object with the replica count and the preconditions of `scale`, and nothing else of it.
+/// Returns the object with the replica count and the preconditions from `scale`. All other fields of `scale` are
+/// ignored.
 pub(super) fn apply(paths: Scale, object: &Value, scale: &Value) -> Result<Value, ApiError> {
     // Go clients leave out a count of zero.
-    let replicas = scale.pointer("/spec/replicas").map_or(Some(0), Value::as_u64).filter(|_| scale["kind"] == "Scale");
+    let replicas =
+        if scale["kind"] == "Scale" { scale.pointer("/spec/replicas").map_or(Some(0), Value::as_u64) } else { None };
     let replicas = replicas.ok_or_else(|| {
         ApiError::BadRequest("expected a Scale whose spec.replicas is a whole number of at least 0".into())
     })?;

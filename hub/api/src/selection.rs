@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::options::Options;
 
-/// The fields that every kind can be selected by. One that an object lacks is empty.
+/// The fields that every kind can be selected by. A field that an object lacks counts as empty.
 const FIELDS: &[&str] = &["metadata.name", "metadata.namespace", "status.phase", "status.state"];
 /// Additional selectable fields of Events.
 const EVENT_FIELDS: &[&str] = &[
@@ -81,7 +81,10 @@ impl Selection {
         let equal =
             |pointer: &str| self.fields.iter().find(|t| t.equal && t.pointer == pointer).map(|t| t.value.as_str());
         let namespaced = target.kind.info.scope == fluvial_kinds::resource::Scope::Namespaced;
-        let namespace = target.namespace.as_deref().or_else(|| equal("/metadata/namespace").filter(|_| namespaced));
+        let namespace = match target.namespace.as_deref() {
+            None if namespaced => equal("/metadata/namespace"),
+            in_path => in_path,
+        };
         match (namespace, equal("/metadata/name")) {
             (None, Some(name)) if !namespaced => target.kind.info.key("", name),
             (Some(namespace), Some(name)) => target.kind.info.key(namespace, name),
@@ -112,7 +115,7 @@ fn parse_fields(text: &str, info: &KindInfo) -> Result<Vec<FieldTerm>, ApiError>
             };
             let field = field.trim();
             if !(FIELDS.contains(&field) || is_event && EVENT_FIELDS.contains(&field)) {
-                let known: Vec<&str> = FIELDS.iter().chain(EVENT_FIELDS.iter().filter(|_| is_event)).copied().collect();
+                let known = if is_event { [FIELDS, EVENT_FIELDS].concat() } else { FIELDS.to_vec() };
                 return Err(ApiError::BadRequest(format!(
                     "field label not supported: \"{}\"; {} can be selected by {}",
                     printable(field),

@@ -1,8 +1,8 @@
 //! ① Mounts of one shared dataset, for users who may not mount the other datasets of its namespace.
 //!
-//! RBAC cannot limit `create` by a field of the object. So a rule on `datasetmounts` with the resource name
-//! `dataset:NAME`, which no mount can have, stands for the caller's own read-only mounts of that dataset. They are
-//! named `NAME-SUFFIX`.
+//! RBAC cannot limit `create` by a field of the object. A share therefore uses a rule on `datasetmounts` with the
+//! resource name `dataset:NAME`, which no real mount can have. That rule stands for the caller's own read-only mounts
+//! of the dataset, which must be named `NAME-SUFFIX`.
 
 use axum::body::Body;
 use fluvial_hub_core::access::{Verb, authorize};
@@ -20,7 +20,8 @@ use serde_json::{Value, json};
 use super::checks::caller;
 use super::{body, negotiate};
 
-/// For a request that ordinary rules deny: the body to use, if a share allows the request.
+/// Checks whether a share allows a request that the ordinary rules deny. If so, returns the body with which to process
+/// the request.
 pub(super) async fn admit(
     objects: &Objects,
     parts: &Parts,
@@ -31,7 +32,10 @@ pub(super) async fn admit(
     let (info, namespace) = (&DatasetMount::INFO, target.namespace_text());
     let (caller, rights) = caller(&parts.extensions);
     let is_mount = target.kind.info.kind == info.kind && target.part == Part::Whole;
-    let Some(UserInfo { user, groups }) = caller.user_info().filter(|_| is_mount) else { return Ok(None) };
+    if !is_mount {
+        return Ok(None);
+    }
+    let Some(UserInfo { user, groups }) = caller.user_info() else { return Ok(None) };
     let shared_dataset = |mount: &str| {
         let (dataset, _) = mount.rsplit_once('-')?;
         let name = &format!("dataset:{dataset}");
@@ -48,9 +52,9 @@ pub(super) async fn admit(
             }
             let dataset = objects.get::<Dataset>(namespace, &spec.dataset, Consistency::Linearizable).await?;
             let Some(dataset) = dataset else { return Ok(None) };
-            // Only what was checked is passed on: no finalizers, no other owners.
+            // Build a new mount from the checked fields only, so that the guest cannot set finalizers or other owners.
             let mut mount = DatasetMount::new(namespace, &metadata.name, spec);
-            // A later dataset of this name is not shared.
+            // The mount is deleted with the dataset, because a later dataset of the same name is not shared.
             mount.metadata.owner_references = vec![dataset.object.as_owner()];
             mount.metadata.annotations.insert(MOUNTED_BY.to_owned(), user.to_owned());
             mount.metadata.annotations.insert(MOUNTED_BY_GROUPS.to_owned(), json!(groups).to_string());

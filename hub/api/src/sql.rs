@@ -4,6 +4,7 @@ use axum::body::Body;
 use axum::response::Response;
 use fluvial_base::causes::chain;
 use fluvial_hub_core::status::{ApiError, json_response};
+use fluvial_hub_sql::dialect::Rules;
 use http::HeaderValue;
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
@@ -50,19 +51,19 @@ pub async fn query(
     row_filter: &RowFilter,
 ) -> Result<Response, ApiError> {
     let value = body::parse(&bytes, BodyFormat::of(&content_type(&request.headers))?, false)?;
-    // A large body has a permit, which must not be held while the statement waits.
+    // Release a large body's permit before the statement waits for a connection.
     drop(bytes);
     let question: QueryRequest = serde_json::from_value(value)
         .map_err(|error| ApiError::BadRequest(format!("the body is not a valid query: {error}")))?;
     if question.consistency == Freshness::Linearizable {
-        // Once this read is answered, everything acknowledged before has been applied here.
+        // A linearizable read makes sure that this replica has applied every acknowledged write.
         state.objects.store.get("/registry", fluvial_raft::Consistency::Linearizable).await?;
     }
     let catalog = state.catalog.for_user(user);
-    // These are not fields of the body, which earlier hubs would refuse.
+    // These options are query parameters, because earlier hubs would refuse unknown fields in the body.
     let is_asked = |option| request.uri.query().unwrap_or_default().split('&').any(|pair| pair == option);
     let (answer, warning) = if is_asked("rules=postgresql") {
-        (catalog.query_as_postgres(&question.sql, question.format, row_filter).await?, None)
+        (catalog.query_with(Rules::Postgres, &question.sql, question.format, row_filter).await?, None)
     } else if is_asked("compare=true") {
         catalog.query_and_compare(&question.sql, question.format, row_filter).await?
     } else {

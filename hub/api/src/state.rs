@@ -18,8 +18,9 @@ use super::namespaces::Namespaces;
 use super::watches::Watches;
 use crate::catalog::QueryEngine;
 
-/// Returns the warnings for an object that replaces another, if any, or refuses it because no engine can serve the
-/// dataset. The planner provides it, since this crate does not know the engines.
+/// Checks that an engine can serve the dataset after a write of an object, given the object that it replaces, if any.
+/// Returns warnings, or refuses the write. The planner provides this function, since this crate does not know the
+/// engines.
 pub type RuntimeCheck = for<'a> fn(
     &'a Objects,
     &'a KindInfo,
@@ -27,12 +28,12 @@ pub type RuntimeCheck = for<'a> fn(
     Option<&'a Value>,
 ) -> BoxFuture<'a, Result<Vec<String>, AdmissionError>>;
 
-/// The extension of a request that arrives before the hub has loaded its access rules and revocations.
+/// The extension that marks a request that arrives before the hub has loaded its access rules and revocations.
 #[derive(Debug, Clone, Copy)]
 pub struct Starting;
 
 impl Starting {
-    /// The answer to all such requests but probes.
+    /// The error message for requests that are refused while the hub starts. Probes are not refused.
     pub const MESSAGE: &'static str = "this hub is starting: try again";
 }
 

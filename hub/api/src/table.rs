@@ -33,7 +33,8 @@ impl Include {
     }
 }
 
-/// Writes the sizes of a table for reading, if the client prints cells as they come. `fluvial` formats numbers itself.
+/// Formats the byte counts in a table as human-readable sizes, for clients that print cells unchanged. `fluvial`
+/// formats numbers itself.
 pub fn format_sizes(table: &mut Value, headers: &HeaderMap) {
     let client = headers.get(USER_AGENT).and_then(|agent| agent.to_str().ok()).unwrap_or_default();
     if !["kubectl", "k9s"].iter().any(|name| client.starts_with(name)) {
@@ -55,14 +56,14 @@ pub fn format_sizes(table: &mut Value, headers: &HeaderMap) {
     }
 }
 
-/// A `Table` of objects. `list_metadata` is the list's, or empty.
+/// A `Table` of objects. `list_metadata` is the metadata of the list that they come from, or empty.
 #[must_use]
 pub fn table(info: &KindInfo, objects: &[Value], list_metadata: &Value, include: Include, now: Timestamp) -> Value {
     let columns = || std::iter::once(&NAME).chain(info.columns);
     let definitions: Vec<Value> = columns()
         .map(|column| {
             let format = if column.name == "Name" { "name" } else { "" };
-            // Ages are shown as text, ready to read.
+            // A date is sent as a formatted age, so its column has the type `string`.
             let kind = if column.kind == "date" { "string" } else { column.kind };
             json!({ "name": column.name, "type": kind, "format": format, "priority": column.priority, "description": describe(column) })
         })

@@ -1,8 +1,9 @@
-//! ① Records which objects are an administrator's. Those need no AccessGrant, and no IdentityGrant for their programs.
+//! ① Marks the objects that an administrator wrote as trusted. Trusted objects need no AccessGrant, and their programs
+//! need no IdentityGrant.
 //!
-//! An object stops being an administrator's when anybody else changes its places.
-//! What a job or a flow runs cannot be changed, so its creator decides. An engine also takes its options from the Dataset and
-//! from Secrets, so a runtime stops being an administrator's when anybody else writes one of the three.
+//! An object loses the mark when anybody else changes the places that it uses. What a job or a flow runs cannot be
+//! changed, so only its creator matters. An engine also takes options from the Dataset and from Secrets, so a runtime
+//! loses the mark when anybody else changes the runtime, its Dataset or one of those Secrets.
 
 use fluvial_base::store::{Compare, Op, Txn};
 use fluvial_hub_core::access::Verb;
@@ -25,7 +26,7 @@ use super::creator::annotate;
 /// The fields of a Dataset that say what an engine mounts, and how.
 const ENGINE_INPUTS: [&str; 4] = ["mounts", "sharedOptions", "sharedEncryptOptions", "accessModes"];
 
-/// Whether the caller may lend identities.
+/// Whether the caller is an administrator, which means that they may create IdentityGrants.
 pub fn is_administrator(extensions: &Extensions) -> bool {
     let KindInfo { group, plural: resource, .. } = IdentityGrant::INFO;
     let grants = ActionTarget::Resource { group, resource, subresource: "", namespace: "", name: "" };
@@ -36,7 +37,7 @@ fn is_runtime(info: &KindInfo) -> bool {
     info.kind.ends_with("Runtime")
 }
 
-/// Marks an object that replaces `old`, if any.
+/// Sets or withdraws the trusted mark of an object that is being written. `old` is the object that it replaces, if any.
 pub(super) fn record(info: &KindInfo, extensions: &Extensions, object: &mut Value, old: Option<&Value>) {
     match old {
         None => {
@@ -52,7 +53,8 @@ pub(super) fn record(info: &KindInfo, extensions: &Extensions, object: &mut Valu
     }
 }
 
-/// Adds to the write of a Dataset or a Secret that of each administrator's runtime whose engine it would reconfigure.
+/// When a non-administrator's write of a Dataset or a Secret would reconfigure the engine of a trusted runtime, adds a
+/// write to `txn` that withdraws the runtime's mark.
 ///
 /// # Errors
 /// If the store does not answer.
@@ -70,7 +72,7 @@ pub async fn withdraw(
         return Ok(());
     }
     let (namespace, name) = (stored::meta(object, "namespace"), stored::meta(object, "name"));
-    // After this read, the replica has every runtime that was created before the request.
+    // A linearizable read makes sure that this replica has every runtime that was created before the request.
     objects.store.get(&info.key(namespace, name), Consistency::Linearizable).await?;
     for kind in KINDS.iter().filter(|kind| is_runtime(&kind.info)) {
         let runtimes = if is_dataset {

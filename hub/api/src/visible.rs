@@ -1,9 +1,12 @@
-//! ① Answers a read with `visible=true` that the caller's roles do not allow in full, with the part that is the caller's own.
+//! ① Answers a read with `visible=true` that the caller's roles do not allow in full. The response has only the part
+//! that belongs to the caller.
 //!
-//! A list over all namespaces shows those in which the caller may list. A team sees the clusters, Storages, repositories and
-//! AccessGrants of its namespaces, which are those whose datasets it may list.
+//! A list over all namespaces covers the namespaces in which the caller may list. A caller also sees the clusters,
+//! Storages, repositories and AccessGrants of their own namespaces, which are the namespaces whose datasets they may
+//! list.
 //!
-//! Invariant: of such a place, only the fields named here are shown. None has keys or tells of another team.
+//! Invariant: only the fields listed in this file are shown of those objects. None of these fields holds keys or
+//! reveals another team.
 
 use axum::response::Response;
 use fluvial_hub_core::access::Verb;
@@ -31,7 +34,7 @@ const REPOSITORY: &str = "spec/uri spec/cluster spec/retention status/listHandle
 const GRANT: &str = "spec/clusters spec/clusterSelector spec/storages spec/storageSelector spec/repositories \
                      spec/repositorySelector spec/folders spec/storagePaths";
 
-/// The namespaces in which the caller may list a kind. The empty name stands for all.
+/// The namespaces in which the caller may list a kind. An empty name stands for all namespaces.
 fn namespaces(extensions: &Extensions, info: &KindInfo) -> Vec<String> {
     let (caller, rights) = caller(extensions);
     let Some(who) = caller.user_info() else { return Vec::new() };
@@ -39,7 +42,7 @@ fn namespaces(extensions: &Extensions, info: &KindInfo) -> Vec<String> {
     reach.entries().filter(|(_, name)| name.is_empty()).map(|(namespace, _)| namespace.to_owned()).collect()
 }
 
-/// The answer, or `None` if nothing of the target can be the caller's.
+/// The response to the read, or `None` if the caller may see no part of the target.
 pub(super) async fn answer(
     state: &ApiState,
     target: &Target,
@@ -66,18 +69,20 @@ pub(super) async fn answer(
     }
     let grants = grants::load_all(&state.objects, fluvial_raft::Consistency::Linearizable).await?;
     let own = if own.contains(&String::new()) { grants.namespaces.keys().cloned().collect() } else { own };
-    let all = read::collect(state, target, options).await?.objects;
-    let is_asked = |object: &&Value| target.name.as_ref().is_none_or(|name| name == stored::meta(object, "name"));
-    listed.objects = all.iter().filter(is_asked).filter_map(|object| team_view(info, object, &grants, &own)).collect();
-    if target.name.is_none() {
-        return read::answer_list(state, target, options, &request.headers, listed).await.map(Some);
+    if let Some(name) = &target.name {
+        // A missing object is refused like another team's object, so that the response does not reveal which names
+        // exist.
+        let found = read::select_by_name(state, target, name, options).await?;
+        let Some(view) = found.and_then(|object| team_view(info, &object, &grants, &own)) else { return Ok(None) };
+        return read::answer(state, target, &request.headers, options, StatusCode::OK, &view).map(Some);
     }
-    // A place that does not exist is refused like another team's.
-    let found = listed.objects.first();
-    found.map(|object| read::answer(state, target, &request.headers, options, StatusCode::OK, object)).transpose()
+    let all = read::collect(state, target, options).await?.objects;
+    listed.objects = all.iter().filter_map(|object| team_view(info, object, &grants, &own)).collect();
+    read::answer_list(state, target, options, &request.headers, listed).await.map(Some)
 }
 
-/// What the teams of these namespaces see of a place or a grant, if it is theirs.
+/// The fields of a cluster, Storage, repository or AccessGrant that the teams of `namespaces` may see. `None` if none
+/// of these namespaces is granted the object.
 fn team_view(info: &KindInfo, object: &Value, grants: &Grants, namespaces: &[String]) -> Option<Value> {
     let name = stored::meta(object, "name");
     let (fields, is_granted): (&str, &dyn Fn(&str) -> bool) = if is::<Cluster>(info) {

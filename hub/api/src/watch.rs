@@ -1,8 +1,8 @@
 //! ① watch: streams the changes after a revision as JSON lines.
 //!
-//! Invariants: events arrive in revision order without gaps. A watcher that falls behind compaction gets one `ERROR`
-//! event with 410, and the stream ends; one that loses permission gets one with 403. The stream has no task and runs
-//! only when polled, so a slow reader slows only itself.
+//! Invariants: events arrive in revision order without gaps. A watcher that falls behind compaction gets an `ERROR`
+//! event with code 410, and a watcher that loses permission gets an `ERROR` event with code 403; the stream then ends.
+//! The stream has no task and runs only when polled, so a slow reader slows only itself.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -91,7 +91,7 @@ pub async fn watch(state: &ApiState, target: &Target, options: &Options, parts: 
     let from = match version {
         Some(version) if !initial_events => version,
         None if !initial_events && options.text("sendInitialEvents").is_some() => {
-            // A linearizable read brings this replica up to everything acknowledged.
+            // A linearizable read makes this replica apply every acknowledged write.
             state.objects.store.get("/registry", Consistency::Linearizable).await?;
             state.objects.store.revision()
         }
@@ -227,7 +227,7 @@ impl WatchState {
                     kv.as_ref().map(|kv| stored::decode(&self.state.objects, self.target.kind, kv, event.revision));
                 object.transpose().map(|object| object.map(|object| (self.selection.matches(&object), object)))
             };
-            // An object that leaves the selection is reported as deleted, one that enters it as added.
+            // An object that leaves the selection is reported as deleted, and an object that enters it as added.
             let shown = match (decode(&event.previous)?, decode(&event.value)?) {
                 (Some((true, _)), Some((true, new))) => Some(("MODIFIED", new)),
                 (_, Some((true, new))) => Some(("ADDED", new)),

@@ -12,7 +12,7 @@ const PER_USER: usize = 512;
 /// Maximum watches in total: 80 MB at about 10 KB each, excluding unread events.
 const MAX: usize = 8192;
 
-/// The watches of a hub by user.
+/// The number of open watches on this hub, by user.
 #[derive(Debug, Clone, Default)]
 pub struct Watches(Arc<Mutex<HashMap<String, usize>>>);
 

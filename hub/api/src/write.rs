@@ -1,7 +1,7 @@
 //! ① create, update, patch and server-side apply.
 //!
 //! A write is first computed from this replica's local state, which needs no quorum round trip. Only if that attempt
-//! fails or is a no-op is it recomputed from a linearizable read.
+//! fails or changes nothing is the write recomputed from a linearizable read.
 //!
 //! Invariants: every write is conditional on the state it was computed from; a conflict is returned only if the caller
 //! gave a `resourceVersion`, and otherwise retried a bounded number of times; no request is rejected on stale state
@@ -57,7 +57,7 @@ fn metadata(object: &mut Value) -> Result<&mut Map<String, Value>, ApiError> {
     metadata.ok_or_else(|| ApiError::BadRequest("metadata must be an object".into()))
 }
 
-/// `metadata.namespace` and `metadata.name` must not contradict the URL, and are filled in from it.
+/// Fills in `metadata.namespace` and `metadata.name` from the URL, and fails if the object contradicts the URL.
 fn match_url(target: &Target, object: &mut Value) -> Result<(), ApiError> {
     let pairs = [("namespace", target.namespace.clone()), ("name", target.name.clone())];
     let cluster_scoped = target.kind.info.scope == Scope::Cluster;
@@ -74,7 +74,8 @@ fn match_url(target: &Target, object: &mut Value) -> Result<(), ApiError> {
                     printable(given)
                 )));
             }
-            // Overlays add one to every object. As in Kubernetes, it is dropped.
+            // Overlays, as in Kustomize, add a namespace to every object. As in Kubernetes, it is dropped from a
+            // cluster-scoped object.
             None if field == "namespace" && cluster_scoped => drop(metadata.remove(field)),
             None => {}
         }
@@ -96,7 +97,7 @@ pub(super) fn warn(response: &mut Response, warnings: &[String]) {
     }
 }
 
-/// The body of a call, as an object of the kind.
+/// Decodes a request's body as an object of the target's kind.
 fn incoming(
     target: &Target,
     options: &Options,
@@ -131,7 +132,7 @@ pub async fn create(
     insert(state, target, options, parts, &Manager::updating(options, &parts.headers), wanted).await
 }
 
-/// Creates an object, retried if what it refers to changes.
+/// Creates an object. Retries if an object that it refers to changes meanwhile.
 async fn insert(
     state: &ApiState,
     target: &Target,
@@ -166,8 +167,10 @@ async fn insert(
             .map_err(|message| ApiError::Conflict { subject: subject.clone(), message })?;
         let key = info.key(target.namespace_text(), &name);
         let mut txn = Txn { compares: vec![Compare::Absent { key: key.clone() }], ops: Vec::new(), ..Txn::default() };
+        // The cache may be stale, and only a transaction finds that out. A retry or a dry run reads the namespace.
+        let uses_cache = round == 0 && !dry_run;
         let namespace = CachedNamespace {
-            active_at: state.namespaces.active_revision(target.namespace_text()).filter(|_| round == 0 && !dry_run),
+            active_at: if uses_cache { state.namespaces.active_revision(target.namespace_text()) } else { None },
             has_no_quota: state.namespaces.is_unlimited(target.namespace_text()),
         };
         let references = if options.flag("requireReferences")? { References::Required } else { References::Awaited };
@@ -265,7 +268,7 @@ fn suffix() -> String {
     (0..SUFFIX).map(|_| char::from(ALPHABET[random.random_range(0..ALPHABET.len())])).collect()
 }
 
-/// Kubernetes' clients read whole seconds.
+/// The current time in whole seconds, as Kubernetes' clients expect in metadata.
 pub(super) fn whole_seconds(state: &ApiState) -> String {
     seconds(state.clock.now())
 }
@@ -317,7 +320,7 @@ pub async fn patch(
     if media_type == ownership::MEDIA_TYPE {
         return Box::pin(apply(state, target, name, options, parts, bytes)).await;
     }
-    // As in Kubernetes, only its built-in kinds take strategic patches.
+    // As in Kubernetes, only the built-in kinds accept strategic patches.
     let built_in = matches!(target.kind.info.group, "" | RBAC_GROUP) || target.part == Part::Scale;
     let kind = PatchKind::of(&media_type).filter(|kind| built_in || *kind != PatchKind::Strategic);
     let kind = kind.ok_or_else(|| ApiError::UnsupportedMediaType {
@@ -351,7 +354,7 @@ fn patched(target: &Target, kind: PatchKind, object: &Value, patch: &Value) -> R
     }
 }
 
-/// Server-side apply. Creating the object this way also needs the permission to create it.
+/// Server-side apply. If the object does not exist, it is created, which also needs the permission `create`.
 async fn apply(
     state: &ApiState,
     target: &Target,
@@ -392,11 +395,11 @@ async fn apply(
     Err(too_busy(subject))
 }
 
-/// A computed update.
+/// An update that is ready to be stored.
 struct Computed {
     object: Value,
     warnings: Vec<String>,
-    /// The revision it was computed from.
+    /// The revision of the stored object that the update was computed from.
     revision: Revision,
     /// `None` if there is nothing to write.
     txn: Option<Txn>,

@@ -36,9 +36,9 @@ impl Caller {
 #[derive(Clone)]
 pub struct Bearer {
     pub proof: Proof,
-    /// Expiry time.
+    /// When the token expires.
     pub until: Timestamp,
-    /// What every response tells the caller about the token.
+    /// A warning about the token, which is added to every response.
     pub warning: Option<&'static str>,
 }
 
@@ -55,7 +55,7 @@ impl Bearer {
     /// Checks that the token is still valid.
     ///
     /// # Errors
-    /// 401 if it is not.
+    /// 401 if the token has expired or was revoked.
     pub fn check(&self, rights: &AuthorizationCache, now: Timestamp) -> Result<(), ApiError> {
         let refused = |message: String| Err(ApiError::TokenRefused { message });
         match &self.proof {
@@ -136,7 +136,7 @@ pub enum Denied {
 /// Authorizes `caller` for `verb` on `on`.
 ///
 /// # Errors
-/// If no rule allows it.
+/// If no rule allows the action.
 pub fn authorize(rights: &AuthorizationCache, caller: &Caller, verb: Verb, on: ActionTarget<'_>) -> Result<(), Denied> {
     let action = Action { verb: verb.as_str(), on };
     match (&caller.0, caller.user_info()) {

@@ -1,7 +1,8 @@
-//! ① Admission: [`admit`] decides whether an object may be written, and completes it.
+//! ① Admission: [`admit`] decides whether an object may be written, and fills in the fields that the hub sets.
 //!
-//! Every operation enters through it, whatever its [`Origin`]. The checks return preconditions that join the write's
-//! transaction, so a concurrent write cannot invalidate them. A new rule goes into `policy`, and then holds for all origins.
+//! Every operation passes through [`admit`], whatever its [`Origin`]. The checks return preconditions that join the
+//! write's transaction, so a concurrent write cannot invalidate them. Add a new rule to `policy`, where it applies to
+//! all origins.
 //!
 //! Deliberately absent: route requirements (checked by the planner) and a caller's rights ([`crate::access`]).
 
@@ -32,13 +33,13 @@ use crate::objects::{ObjectError, Objects};
 use crate::revocations::revoke_user;
 use crate::{quota, stored};
 
-/// Held by every namespace until its contents are gone.
+/// The finalizer that keeps a deleted namespace until its contents are gone.
 pub const NAMESPACE_FINALIZER: &str = "fluvial.io/namespace-contents";
 
-/// Admits `object`, which is new or replaces `old`, and adds what the hub records on it.
+/// Admits `object`, which is new or replaces `old`, and fills in the fields that the hub sets.
 ///
 /// # Errors
-/// Why it is refused, or a store error. See [`AdmissionError::is_final`].
+/// The reason for refusing the object, or a store error. See [`AdmissionError::is_final`].
 pub fn admit<'a>(
     objects: &'a Objects,
     kind: &'a Kind,
@@ -53,7 +54,7 @@ pub fn admit<'a>(
                 apply_defaults(&kind.info, object, old);
                 validate(kind, object, old)?;
             }
-            // The hub derives their specs from one that was validated.
+            // Runs and parts need no validation: the hub derives their specs from a spec that was validated.
             Origin::Run { .. } | Origin::Part { .. } => apply_defaults(&kind.info, object, old),
         }
         places::check(objects, &kind.info, object, old, origin).await?;
@@ -97,7 +98,7 @@ async fn admit_new(
         object["metadata"]["annotations"][AWAITS_REFERENCES] = json!("true");
     }
     admitted.compares.extend(active);
-    // A migration is counted as one, however many targets it has.
+    // A migration with several targets counts once against a quota, so its parts are not counted.
     if !cached.has_no_quota && !matches!(origin, Origin::Part { .. }) {
         let counted = quota::admit(objects, info, &namespace, stored::meta(object, "name")).await?;
         let (compares, ops) = counted.map_err(|message| AdmissionError::OverQuota { message })?;
@@ -135,7 +136,8 @@ async fn require_active(objects: &Objects, name: &str, cached: CachedNamespace) 
     Ok(Compare::UnchangedSince { key, revision: found.revision })
 }
 
-/// Looks up the datasets that an operation names, and compares them with those that it is `known` to be made for.
+/// Looks up the datasets that an operation names, and compares their uids with `known`, the uids that the operation is
+/// already bound to.
 ///
 /// # Errors
 /// A store error.
@@ -154,8 +156,8 @@ pub async fn bind(
     Ok(bound)
 }
 
-/// Adds the kind's finalizers and defaults. An object being deleted gets no finalizers, except that a namespace keeps
-/// its own until the hub has emptied it.
+/// Adds the kind's finalizers and defaults. An object that is being deleted gets no finalizers, except that a namespace
+/// keeps its finalizer until the hub has emptied the namespace.
 pub fn apply_defaults(info: &KindInfo, object: &mut Value, old: Option<&Value>) {
     let deleting = old.is_some_and(|old| old.pointer("/metadata/deletionTimestamp").is_some_and(Value::is_string));
     if is::<Namespace>(info) {
@@ -186,7 +188,7 @@ pub fn apply_defaults(info: &KindInfo, object: &mut Value, old: Option<&Value>) 
     }
 }
 
-/// Fills in what clients leave out of a binding.
+/// Fills in the defaults of a role binding's `roleRef` and `subjects`.
 fn apply_binding_defaults(object: &mut Value) {
     let Some(fields) = object.as_object_mut() else { return };
     let read = |fields: &serde_json::Map<String, Value>, name| fields.get(name).cloned().unwrap_or_default();
@@ -216,8 +218,9 @@ fn add_finalizer(object: &mut Value, finalizer: &str) {
     }
 }
 
-/// The additional writes for a deletion: deleting a user revokes their certificates, and deleting a dataset ends
-/// its share, grant, usage and runtimes, which would otherwise apply to a new dataset of that name until garbage collection.
+/// The additional writes for a deletion. Deleting a user revokes the user's certificates. Deleting a dataset also
+/// deletes its share, IdentityGrant, usage records and runtimes, which would otherwise apply to a new dataset of the
+/// same name until garbage collection.
 ///
 /// # Errors
 /// If the store is unavailable.
@@ -240,14 +243,19 @@ pub async fn deletion_side_effect(
     let is_owned =
         |binding: RoleBinding| matches!(&binding.metadata.owner_references[..], [owner] if owner.uid == meta("uid"));
     let mut ops = crate::usage::deletions(objects, meta("namespace"), meta("name")).await?;
-    ops.extend(binding.is_some_and(is_owned).then_some(Op::Delete { key }));
+    if binding.is_some_and(is_owned) {
+        ops.push(Op::Delete { key });
+    }
     let key = IdentityGrant::INFO.key("", &crate::owned_grants::name(info, meta("uid")));
-    ops.extend(objects.store.get(&key, Consistency::Stale).await?.map(|_| Op::Delete { key }));
+    if objects.store.get(&key, Consistency::Stale).await?.is_some() {
+        ops.push(Op::Delete { key });
+    }
     ops.extend(runtimes_of(objects, meta("namespace"), meta("name")).await?.into_iter().map(|key| Op::Delete { key }));
     Ok(ops)
 }
 
-/// The keys of the runtimes that are deleted with a Dataset. One with an owner or a finalizer has its own life cycle.
+/// The keys of the runtimes that are deleted with a Dataset. A runtime with an owner or a finalizer has its own life
+/// cycle and is left out.
 ///
 /// # Errors
 /// If the store is unavailable.

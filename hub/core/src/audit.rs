@@ -39,7 +39,7 @@ pub struct Origin {
     pub groups: Vec<String>,
     /// The impersonated identity, if any.
     pub acting: String,
-    /// `IP:PORT`.
+    /// The caller's address, as `IP:PORT`.
     pub address: String,
     /// The request id.
     pub request: String,
@@ -58,7 +58,7 @@ impl Origin {
         self.groups = identity.map(|identity| identity.groups().to_vec()).unwrap_or_default();
     }
 
-    /// The origin of a request. Only the hub's own tests have requests without one.
+    /// The origin that the server has put into a request's extensions. It is missing only in the hub's own tests.
     #[must_use]
     pub fn of(extensions: &http::Extensions) -> Self {
         extensions.get().cloned().unwrap_or_default()
@@ -114,7 +114,7 @@ fn fresh_request() -> String {
 pub struct AuditAction {
     pub verb: String,
     pub api_group: String,
-    /// With `/SUBRESOURCE` if there is one.
+    /// The resource, followed by `/SUBRESOURCE` if there is a subresource.
     pub resource: String,
     pub namespace: String,
     pub name: String,

@@ -16,7 +16,7 @@ pub struct SystemClock;
 
 impl Clock for SystemClock {
     fn now(&self) -> Timestamp {
-        // Whole microseconds: what clients parse and what sorts as text.
+        // Round to whole microseconds, a precision that clients can parse and that sorts as text.
         let now = Timestamp::now();
         Timestamp::from_microsecond(now.as_microsecond()).unwrap_or(now)
     }
@@ -38,7 +38,7 @@ pub fn fresh_uid() -> String {
     uuid::Uuid::new_v4().to_string()
 }
 
-/// A time as object metadata has it, in whole seconds.
+/// Formats a time for object metadata, which has whole seconds.
 pub fn seconds(now: Timestamp) -> String {
     Timestamp::from_second(now.as_second()).unwrap_or(now).to_string()
 }

@@ -11,9 +11,12 @@ use serde_json::Value;
 use crate::audit::{AuditAction, Origin};
 use crate::stored;
 
-/// One line for each copy of `object`, if it is a dataset.
+/// If `object` is a dataset, returns one line of text for each of its copies.
 pub fn describe_copies(info: &KindInfo, object: &Value) -> Vec<String> {
-    let homes = object.pointer("/status/homes").filter(|_| info.kind == Dataset::INFO.kind);
+    if info.kind != Dataset::INFO.kind {
+        return Vec::new();
+    }
+    let homes = object.pointer("/status/homes");
     let homes = homes.and_then(|homes| Vec::<Home>::deserialize(homes).ok()).unwrap_or_default();
     let line = |Home { uri, storage, cluster, bytes, .. }| {
         let (name, size) = (stored::meta(object, "name"), human_bytes(bytes));
@@ -22,7 +25,8 @@ pub fn describe_copies(info: &KindInfo, object: &Value) -> Vec<String> {
     homes.into_iter().map(line).collect()
 }
 
-/// The same for the audit trail, which also covers datasets that are deleted with their owner or namespace.
+/// The lines of [`describe_copies`] as audit entries. These also record the copies of a dataset that is deleted
+/// together with its owner or namespace.
 pub(crate) fn audit(info: &KindInfo, object: &Value, now: Timestamp) -> Vec<Entry> {
     let entry = |line: String| {
         let namespace = stored::meta(object, "namespace").to_owned();

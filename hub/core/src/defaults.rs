@@ -32,13 +32,13 @@ pub fn namespace(name: &str, clock: &dyn Clock) -> Namespace {
 pub async fn ensure_defaults(objects: &Objects, clock: &dyn Clock) -> Result<(), ApiError> {
     let namespace = namespace(DEFAULT_NAMESPACE, clock);
     let value = objects.encode(&namespace)?;
-    // A conflict means it already exists.
+    // A conflict means that the namespace already exists.
     objects.store.txn(Txn::create(namespace.key(), value)).await?;
     Ok(())
 }
 
-/// Creates missing default roles, bindings and the system namespace, and adds the rules that a newer hub version defines.
-/// Idempotent, and safe on several hubs concurrently: a conflict means another hub did it.
+/// Creates the missing default roles and bindings and the system namespace, and adds the rules that a newer hub version
+/// defines. Idempotent, and safe on several hubs concurrently: a conflict means that another hub made the same change.
 ///
 /// # Errors
 /// If the store is unavailable.

@@ -1,7 +1,7 @@
 //! ① Deletes an object, for the API and for the hub's own controllers.
 //!
-//! Invariants: an object with finalizers is marked for deletion and stays until they are removed; the default and system
-//! namespaces cannot be deleted; uid and resourceVersion preconditions hold atomically with the deletion.
+//! Invariants: an object with finalizers is marked for deletion and stays until they are removed; the default and
+//! system namespaces cannot be deleted; uid and resourceVersion preconditions hold atomically with the deletion.
 
 use fluvial_base::store::{Revision, Txn, TxnOutcome};
 use fluvial_kinds::kinds::Namespace;

@@ -1,7 +1,8 @@
 //! ① Garbage collection of dependents whose owners are gone, of the contents of terminating namespaces, and of expired
 //! user tokens.
 //!
-//! The leader runs it periodically. Concurrent runs are safe because every deletion is conditional on what was read.
+//! The leader collects garbage periodically. Concurrent runs are safe because every deletion is conditional on what was
+//! read.
 //!
 //! Invariant: a dependent is deleted only after a linearizable read shows each of its owners to be gone. Owners of
 //! unknown kinds count as alive. An object that cannot be deleted does not hold up the others.
@@ -30,9 +31,9 @@ const KEEP_EXPIRED_TOKENS: SignedDuration = SignedDuration::from_hours(30 * 24);
 /// Counts from one garbage collection pass.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Collected {
-    /// Dependents whose owners are gone, deleted or marked.
+    /// The number of dependents that were deleted, or marked for deletion, because their owners are gone.
     pub dependents: usize,
-    /// Namespaces that are gone.
+    /// The number of namespaces whose deletion was completed.
     pub namespaces: usize,
 }
 
@@ -69,8 +70,8 @@ fn read(objects: &Objects, kind: &'static Kind, kv: &KeyValue) -> Option<Found> 
     Some(Found { kind, meta: read.metadata })
 }
 
-/// Deletes dependents whose owners are all gone, orphans those whose owner was deleted with `Orphan`, and continues
-/// namespace deletions.
+/// Deletes dependents whose owners are all gone, orphans the dependents of an owner that was deleted with `Orphan`, and
+/// continues namespace deletions.
 ///
 /// # Errors
 /// If the store is unavailable. Progress is kept and the next call resumes.
@@ -97,9 +98,15 @@ pub async fn collect_garbage(objects: &Objects, clock: &dyn Clock) -> Result<Col
     // Keep only the uids referenced as owners: the store may hold millions of other objects.
     let asked: BTreeSet<String> = dependents.iter().flat_map(|found| owner_uids(&found.meta)).collect();
     let mut uids = BTreeSet::new();
-    for kind in KINDS.iter().filter(|_| !asked.is_empty()) {
-        visit(objects, kind, |_| true, |found| uids.extend(asked.contains(&found.meta.uid).then_some(found.meta.uid)))
-            .await?;
+    if !asked.is_empty() {
+        for kind in KINDS {
+            let keep_if_owner = |found: Found| {
+                if asked.contains(&found.meta.uid) {
+                    uids.insert(found.meta.uid);
+                }
+            };
+            visit(objects, kind, |_| true, keep_if_owner).await?;
+        }
     }
     for owner in &orphaning {
         let outcome = orphan(objects, owner, &dependents).await;
@@ -139,7 +146,8 @@ async fn delete_expired_tokens(objects: &Objects, now: Timestamp) -> Result<(), 
     Ok(())
 }
 
-/// Logs an error that concerns only the object at `key`, which the next pass tries again.
+/// Logs and ignores an error that concerns only the object at `key`; the next pass tries that object again. An
+/// unavailable store is still returned as an error.
 fn skip_failure<T: Default>(outcome: Result<T, ApiError>, key: &str) -> Result<T, ApiError> {
     match outcome {
         Ok(_) | Err(ApiError::Unavailable { .. } | ApiError::Timeout { .. }) => outcome,
@@ -150,7 +158,7 @@ fn skip_failure<T: Default>(outcome: Result<T, ApiError>, key: &str) -> Result<T
     }
 }
 
-/// Removes an owner from its dependents, and then lets it go.
+/// Removes the references to `owner` from its dependents, and then removes the owner's orphan finalizer.
 async fn orphan(objects: &Objects, owner: &Found, dependents: &[Found]) -> Result<(), ApiError> {
     let is_owner = |reference: &OwnerReference| reference.uid == owner.meta.uid;
     for dependent in dependents.iter().filter(|found| found.meta.owner_references.iter().any(is_owner)) {
@@ -159,7 +167,7 @@ async fn orphan(objects: &Objects, owner: &Found, dependents: &[Found]) -> Resul
     edit(objects, owner.kind, &owner.meta, |object| drop_finalizer(object, ORPHAN_FINALIZER)).await
 }
 
-/// Deletes a dependent if all its owners are gone. Returns whether it did.
+/// Deletes a dependent if all its owners are gone. Returns whether the dependent was deleted.
 async fn delete_if_ownerless(
     objects: &Objects,
     now: Timestamp,
@@ -179,12 +187,14 @@ async fn delete_if_ownerless(
     }
 }
 
-/// Whether an object may have owners or be in deletion. Searching its text is much faster than decoding it.
+/// Whether an object's JSON mentions owners or a deletion timestamp. Searching the text is much faster than decoding
+/// it.
 fn may_be_garbage(json: &str) -> bool {
     json.contains("ownerReferences") || json.contains("deletionTimestamp")
 }
 
-/// Visits the metadata of a kind's objects, one page at a time. Those whose text fails `filter` may be left out.
+/// Visits the metadata of a kind's objects, one page at a time. Objects whose JSON fails `filter` are skipped, except
+/// for Secrets, whose JSON is encrypted.
 async fn visit(
     objects: &Objects,
     kind: &'static Kind,
@@ -251,8 +261,8 @@ fn drop_finalizer(object: &mut Value, finalizer: &str) {
     retain(object, "finalizers", |held| held.as_str() != Some(finalizer));
 }
 
-/// Deletes up to `max` objects of a terminating namespace, and the namespace itself once empty. Returns whether it is
-/// gone.
+/// Deletes up to `max` objects of a terminating namespace, and the namespace itself once it is empty. Returns whether
+/// the namespace is gone.
 ///
 /// # Errors
 /// If the store is unavailable.
@@ -260,7 +270,8 @@ pub async fn empty_namespace(objects: &Objects, now: Timestamp, name: &str, max:
     let key = Namespace::INFO.key("", name);
     let namespaces = fluvial_kinds::kinds::find("", Namespace::INFO.plural);
     let Some(kind) = namespaces else { return Ok(false) };
-    // Read before the contents: a later create has the namespace's pre-deletion revision as a precondition, and fails.
+    // Read the namespace before its contents. Once it is terminating, nothing new can appear in it: a create is
+    // conditional on the namespace's earlier revision, and fails.
     let Some(held) = stored::get(objects, kind, &key, Consistency::Linearizable).await? else { return Ok(true) };
     if !stored::is_deleting(&held.object) {
         return Ok(false);
@@ -294,7 +305,7 @@ pub async fn empty_namespace(objects: &Objects, now: Timestamp, name: &str, max:
         is_cleaning_up |=
             left > left_before && [DataMigrate::INFO.kind, DataRestore::INFO.kind].contains(&kind.info.kind);
     }
-    // Grants go after the operations that need them to clean up.
+    // Withdraw the grants last, because operations need them to clean up.
     if left > 0 || !crate::namespaces::withdraw_grants(objects, name, held.revision).await? {
         return Ok(false);
     }

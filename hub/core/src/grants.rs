@@ -1,4 +1,4 @@
-//! ① Reads the AccessGrants from the store, and gives a fleet its first one.
+//! ① Reads the AccessGrants from the store, and creates a fleet's first AccessGrant.
 
 use fluvial_base::store::{Op, Txn};
 use fluvial_kinds::grants::{Grants, OPEN, SEEDED_KEY};
@@ -11,7 +11,7 @@ use crate::clock::{Clock, begin};
 use crate::objects::{Objects, visit_all};
 use crate::status::ApiError;
 
-/// What is allowed now. While `open` stands, this reads one key and has no other grant.
+/// Reads the grants in effect. While the AccessGrant `open` allows everything, only that grant is read and returned.
 ///
 /// # Errors
 /// If the store is unavailable.
@@ -25,7 +25,7 @@ pub fn load(objects: &Objects) -> BoxFuture<'_, Result<Grants, StoreError>> {
     })
 }
 
-/// Every grant, and all that they can select.
+/// Reads all AccessGrants, and the objects that their selectors can match.
 ///
 /// # Errors
 /// If the store is unavailable.
@@ -38,13 +38,14 @@ pub async fn load_all(objects: &Objects, mut consistency: Consistency) -> Result
             }
         })
         .await?;
-        // The replica has caught up.
+        // After the first read, this replica is as fresh as the caller asked for.
         consistency = Consistency::Stale;
     }
     Ok(grants)
 }
 
-/// Creates `open`, unless the fleet is to begin with separate teams. Only the first call in a fleet's life has an effect.
+/// Marks the grants as seeded and creates the AccessGrant `open`, unless `separate_teams` is set. Only the first call
+/// in a fleet's life has an effect.
 ///
 /// # Errors
 /// If the store is unavailable.
@@ -53,7 +54,7 @@ pub async fn seed(objects: &Objects, clock: &dyn Clock, separate_teams: bool) ->
     if !separate_teams {
         let mut open = AccessGrant::open();
         begin(&mut open.metadata, clock.now());
-        // First, so that no watcher sees the seed without it.
+        // Put `open` first, so that no watcher sees the seeded marker without it.
         txn.ops.insert(0, Op::Put { key: open.key(), value: objects.encode(&open)? });
     }
     objects.store.txn(txn).await?;

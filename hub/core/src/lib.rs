@@ -3,7 +3,8 @@
 //! Start with [`objects`] (typed reads and writes) and [`stored`] (the same for any kind, as JSON). A write passes
 //! [`access`], [`admission`] and [`quota`], and is recorded by [`audit`]. [`status`] has the errors that clients see.
 //!
-//! Deliberately absent: servers and decisions, so that a change to the model does not recompile this crate.
+//! Deliberately absent: servers and the model's decision functions, so that a change to a decision does not recompile
+//! this crate.
 
 pub mod access;
 pub mod admission;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A table from cluster name to the moment it was last heard from. Only authenticated clusters get into it.
+/// When each cluster was last heard from. Only authenticated clusters are recorded.
 #[derive(Debug, Default)]
 pub struct Liveness {
     last_heartbeat: Mutex<HashMap<String, Instant>>,
@@ -36,7 +36,7 @@ impl Liveness {
         self.table().get(cluster).map(Instant::elapsed)
     }
 
-    /// Every cluster heard from at most `age` ago, with how long ago.
+    /// The clusters that were heard from within `age`, each with the time since its last heartbeat.
     #[must_use]
     pub fn within(&self, age: Duration) -> Vec<(String, Duration)> {
         let entries = self.table();

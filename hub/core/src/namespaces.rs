@@ -1,4 +1,4 @@
-//! ① Keeps a namespace from inheriting anything from a deleted one of the same name.
+//! ① Keeps a new namespace from inheriting anything from a deleted namespace of the same name.
 
 use fluvial_base::incarnation::{DELETED_NAMESPACES, Incarnation};
 use fluvial_base::store::{Compare, Op, Revision, Txn, TxnOutcome};
@@ -8,7 +8,7 @@ use fluvial_raft::Consistency;
 
 use crate::objects::{ObjectError, Objects, Stored};
 
-/// The namespace that has this name now.
+/// The uid and creation time of the namespace that has this name now.
 ///
 /// # Errors
 /// If the store is unavailable.
@@ -17,19 +17,22 @@ pub async fn incarnation(objects: &Objects, name: &str) -> Result<Option<Incarna
     Ok(found.map(|meta| Incarnation { created: meta.creation_timestamp.unwrap_or_default(), uid: meta.uid }))
 }
 
-/// Records a deletion, so that the claims of a later namespace differ from this one's.
+/// The write that records a namespace's deletion, so that the claims of a later namespace with the same name can be
+/// told from those of the deleted namespace.
 pub(crate) fn tombstone(name: &str, uid: &str) -> Op {
     Op::Put { key: format!("{DELETED_NAMESPACES}{name}"), value: serde_json::json!(uid).to_string().into_bytes() }
 }
 
-/// For each grant that names a namespace: what it is called, and the write that takes the name out.
+/// For each grant that names the namespace, returns the grant's kind and name, and the transaction that removes the
+/// namespace from the grant.
 async fn withdrawals(objects: &Objects, name: &str) -> Result<Vec<(String, Txn)>, ObjectError> {
     let take_out = |names: &mut Vec<String>| names.extract_if(.., |it| it == name).count() > 0;
     let mut found = Vec::new();
     for Stored { object: mut grant, revision } in objects.list::<AccessGrant>(Consistency::Linearizable).await? {
         if take_out(&mut grant.spec.namespaces) {
             grant.metadata.generation += 1;
-            // `namespace allow` would add to an empty one, and bring its places back.
+            // Delete a grant that applies to no namespace any more. Otherwise `namespace allow` would reuse the grant
+            // and bring its old places back.
             let txn = if grant.spec.namespaces.is_empty() && grant.spec.namespace_selector.is_none() {
                 Txn::delete(grant.key(), revision)
             } else {
@@ -38,7 +41,8 @@ async fn withdrawals(objects: &Objects, name: &str) -> Result<Vec<(String, Txn)>
             found.push((format!("accessgrant {}", grant.metadata.name), txn));
         }
     }
-    // An empty IdentityGrant stays: it still marks its clusters as having an identity, which keeps users' programs away.
+    // An IdentityGrant without namespaces is kept: it still marks its clusters as having a cloud identity, which keeps
+    // users' programs off those clusters.
     for Stored { object: mut grant, revision } in objects.list::<IdentityGrant>(Consistency::Stale).await? {
         if take_out(&mut grant.spec.namespaces) {
             grant.metadata.generation += 1;
@@ -49,7 +53,8 @@ async fn withdrawals(objects: &Objects, name: &str) -> Result<Vec<(String, Txn)>
     Ok(found)
 }
 
-/// Takes a terminating namespace, as of `revision`, out of all grants. Returns false after a conflict.
+/// Removes a terminating namespace from all grants, provided that the namespace is unchanged since `revision`. Returns
+/// false after a conflict.
 pub(crate) async fn withdraw_grants(objects: &Objects, name: &str, revision: Revision) -> Result<bool, ObjectError> {
     for (_, mut txn) in withdrawals(objects, name).await? {
         txn.compares.push(Compare::UnchangedSince { key: Namespace::INFO.key("", name), revision });
@@ -60,7 +65,8 @@ pub(crate) async fn withdraw_grants(objects: &Objects, name: &str, revision: Rev
     Ok(true)
 }
 
-/// What the deletion of a namespace does to grants, and leaves in repositories.
+/// The warnings for deleting a namespace: the grants that it is removed from, and the repositories that keep its
+/// snapshots.
 ///
 /// # Errors
 /// If the store is unavailable.

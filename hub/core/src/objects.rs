@@ -3,7 +3,8 @@
 //! Invariants: `resourceVersion` is never stored but taken from the value's revision; the vault encrypts Secrets on
 //! write and decrypts them on read; every write is conditional on the revision it was computed from.
 //!
-//! Nothing here is an `async fn`: its state would be part of every caller's, and each change would recompile them all.
+//! Nothing here is an `async fn`: its state would be part of every caller's future, and each change would recompile all
+//! callers.
 
 use std::sync::Arc;
 
@@ -115,7 +116,7 @@ impl Objects {
         })
     }
 
-    /// The transaction's outcome; callers read again on a conflict.
+    /// Submits a transaction. If the outcome is a conflict, the caller reads the objects again.
     ///
     /// # Errors
     /// If the store does not answer. The outcome may be unknown: see [`StoreError::UnknownOutcome`].
@@ -142,7 +143,7 @@ impl Objects {
     /// Decodes a stored value.
     ///
     /// # Errors
-    /// If it is not an object of this kind.
+    /// If the value is not an object of this kind.
     pub fn decode<R: Resource>(&self, kv: &KeyValue) -> Result<Stored<R>, ObjectError> {
         let key = || kv.key.clone();
         let mut object = if R::INFO.secret {
@@ -196,7 +197,7 @@ pub fn visit_all<'a>(
             let page = store.list(request.clone()).await?;
             request.after = page.items.last().map(|kv| kv.key.clone());
             request.revision = Some(page.revision);
-            // That revision has been applied here.
+            // This replica has applied the first page's revision, so later pages need no linearizable read.
             request.consistency = Consistency::Stale;
             visit(page.items);
             if !page.more {

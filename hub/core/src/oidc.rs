@@ -139,7 +139,8 @@ impl Providers {
         })
     }
 
-    /// The key that a token says it is signed with.
+    /// Finds the key that a token's header names. Fetches the provider's keys if that key is unknown or the cache is
+    /// old.
     async fn key(
         &self,
         provider: &IdentityProvider,
@@ -179,7 +180,8 @@ impl Providers {
     }
 }
 
-/// A token's header and the issuer that it claims, which serve only to select the keys that verify it.
+/// A token's header and the issuer that it claims. Both are unverified, and serve only to select the keys that verify
+/// the token.
 fn unverified(token: &str) -> Result<(Header, String), Problem> {
     if token.len() > MAX_TOKEN {
         return Err(Problem::Unknown);
@@ -192,7 +194,8 @@ fn unverified(token: &str) -> Result<(Header, String), Problem> {
     Ok((header, claimed.iss))
 }
 
-/// The claims of a token that `key` signed. Expiry and audience are validated with the other claims, using the hub's clock.
+/// The claims of a token that `key` signed. Expiry and audience are validated with the other claims, using the hub's
+/// clock.
 fn verified_claims(token: &str, key: &DecodingKey, alg: Algorithm) -> Result<Value, Problem> {
     if !signature::is_valid(token, key, alg) {
         return Err(Problem::Signature);
@@ -206,8 +209,9 @@ pub fn claimed_issuer(token: &str) -> Option<String> {
     unverified(token).ok().map(|(_, issuer)| issuer)
 }
 
-/// Verifies that `token` is for the hub, from a cluster of `trusted`, and of its agent's service account. Keys are not
-/// cached: clusters register once, and the callers are rate-limited.
+/// Verifies the service account token of an agent that registers its cluster. The token must be meant for the hub, be
+/// issued by a cluster that `trusted` matches, and belong to the expected service account. Keys are not cached, because
+/// clusters register only once and the callers are rate-limited.
 ///
 /// # Errors
 /// See [`Problem`].
@@ -239,13 +243,16 @@ fn find(set: &JwkSet, kid: Option<&str>, alg: Algorithm) -> Option<DecodingKey> 
     let mut usable = set.keys.iter().filter(usable);
     let key = match kid {
         Some(kid) => usable.find(|key| key.common.key_id.as_deref() == Some(kid)),
-        None => usable.next().filter(|_| usable.next().is_none()),
+        None => match (usable.next(), usable.next()) {
+            (Some(only), None) => Some(only),
+            _ => None,
+        },
     };
     DecodingKey::from_jwk(key?).ok()
 }
 
-/// Asks a provider for its keys: through the environment's proxy, and directly if that fails, so that an internal provider
-/// that `NO_PROXY` lacks locks nobody out.
+/// Fetches a provider's keys through the environment's proxy, and directly if that fails. The second attempt keeps
+/// users from being locked out when an internal provider is missing from `NO_PROXY`.
 async fn fetch(provider: &IdentityProvider) -> Result<JwkSet, String> {
     let has_proxy = ["HTTPS_PROXY", "https_proxy"].into_iter().filter_map(std::env::var_os).any(|it| !it.is_empty());
     let issuer = reqwest::Url::parse(&provider.spec.issuer);

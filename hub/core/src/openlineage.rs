@@ -1,4 +1,4 @@
-//! The HTTP client of an OpenLineage server.
+//! The HTTP client that sends events to an OpenLineage server.
 
 use std::time::Duration;
 
@@ -26,10 +26,10 @@ pub enum SendError {
 }
 
 impl LineageServer {
-    /// A URL without a path gets the standard one.
+    /// A client for the server at `url`. If the URL has no path, the standard path `/api/v1/lineage` is used.
     ///
     /// # Errors
-    /// If it is not an HTTP or HTTPS URL.
+    /// If `url` is not an HTTP or HTTPS URL.
     pub fn new(url: &str, api_key: Option<SecretString>) -> Result<Self, String> {
         let parsed = Url::parse(url).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
         let mut url = parsed.ok_or("must be a URL that begins with http:// or https://")?;

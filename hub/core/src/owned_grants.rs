@@ -1,6 +1,7 @@
-//! ① Ends the IdentityGrants that the hub made for single objects.
+//! ① Deletes the IdentityGrants that the hub created for single objects, once those objects are gone.
 //!
-//! They have no `ownerReferences`: whoever may delete the owner could orphan them.
+//! These grants have no `ownerReferences`, because anyone who may delete the owner could then orphan the grant and so
+//! keep it.
 
 use fluvial_base::store::Txn;
 use fluvial_kinds::kinds::{IdentityGrant, KINDS};
@@ -11,7 +12,7 @@ use crate::objects::Objects;
 use crate::status::ApiError;
 use crate::stored;
 
-/// The name of an object's own grant.
+/// The name of the IdentityGrant that the hub creates for the object with this uid.
 #[must_use]
 pub fn name(info: &KindInfo, uid: &str) -> String {
     format!("{}-{uid}", info.singular)
@@ -23,7 +24,8 @@ pub(crate) async fn collect_garbage(objects: &Objects) -> Result<(), ApiError> {
         let Some(owner) = &grant.object.spec.owner else { continue };
         let Some(kind) = KINDS.iter().find(|kind| kind.info.kind == owner.kind) else { continue };
         let key = kind.info.key(&owner.namespace, &owner.name);
-        // The grant was not written before its owner, so the replica that has the one has the other.
+        // A stale read is enough: a grant is never written before its owner, so a replica that has the grant has seen
+        // the owner.
         let found = stored::get(objects, kind, &key, Consistency::Stale).await?;
         if found.is_none_or(|found| stored::meta(&found.object, "uid") != owner.uid) {
             objects.store.txn(Txn::delete(grant.object.key(), grant.revision)).await?;

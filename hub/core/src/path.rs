@@ -33,10 +33,10 @@ impl Target {
         self.namespace.as_deref().unwrap_or_default()
     }
 
-    /// Where the replica counts are, if the target is the `/scale` subresource.
+    /// The paths of the replica counts in the object, if the target is the `/scale` subresource.
     #[must_use]
     pub fn scale(&self) -> Option<Scale> {
-        self.kind.scale.filter(|_| self.part == Part::Scale)
+        if self.part == Part::Scale { self.kind.scale } else { None }
     }
 
     /// The target as an RBAC resource.
@@ -73,7 +73,7 @@ impl Target {
 /// The path, split at `/` and percent-decoded, part by part.
 ///
 /// # Errors
-/// Bytes that are not UTF-8, NUL and control characters, empty parts.
+/// If a segment is empty, `.` or `..`, is not UTF-8, or contains a slash or a control character.
 pub fn segments(path: &str) -> Result<Vec<String>, ApiError> {
     let trimmed = path.strip_prefix('/').unwrap_or(path);
     let trimmed = trimmed.strip_suffix('/').unwrap_or(trimmed);

@@ -1,7 +1,7 @@
 //! ① Quotas: limits on a namespace's object counts and priorities. The planner charges costs and bytes.
 //!
-//! A counted create updates the quota's status in its own transaction, conditional on the revision it read. Of two
-//! concurrent creates the second retries, so together they never exceed the limit.
+//! Creating a counted object updates the quota's status in the same transaction, conditional on the quota's revision.
+//! If two creates are concurrent, the second retries, so together they never exceed the limit.
 //!
 //! Deliberately absent: deletions (the leader recounts periodically).
 
@@ -21,7 +21,7 @@ use crate::stored;
 
 /// Maximum quotas evaluated per namespace.
 const MAX_QUOTAS: usize = 100;
-/// Objects that are read at once in order to count them.
+/// The page size for counting objects.
 const PAGE: usize = 5_000;
 
 /// The preconditions and writes that count a new object, or a message that names the exhausted quota.
@@ -72,7 +72,8 @@ async fn admit_by(
     Ok(Ok((compares, ops)))
 }
 
-/// Why an operation may not have its priority. One that a write does not raise may stay.
+/// Returns why a quota forbids the operation's priority, if it does. A write that does not raise the priority is always
+/// allowed.
 pub(crate) async fn priority_refusal(
     objects: &Objects,
     operation: &Value,

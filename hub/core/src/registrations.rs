@@ -1,7 +1,8 @@
-//! ① Registers datasets from member clusters' API servers under free names, and deregisters them.
+//! ① Registers the Datasets of member clusters with the hub, each under a name that is still free, and deregisters
+//! them.
 //!
-//! Invariants: the registration record is written atomically with the dataset; a cluster never modifies a dataset it
-//! did not register, whatever its name; replicas of record survive deregistration.
+//! Invariants: the registration record is written atomically with the dataset; a cluster never modifies a dataset that
+//! it did not register, whatever its name; a dataset that has copies in Storages survives deregistration.
 //!
 //! Deliberately absent: caching decisions (`model::dataset_controller`).
 
@@ -108,7 +109,7 @@ impl Registrar<'_> {
         desired: &Dataset,
     ) -> Result<Option<RegistrationRecord>, ApiError> {
         let before = existing.clone();
-        // Each new generation triggers a rescan, so a change of runtimes must not bump it.
+        // Each new generation triggers a rescan, so a change of runtimes must not increase the generation.
         existing.spec.runtimes.clone_from(&desired.spec.runtimes);
         if existing.spec != desired.spec {
             existing.spec = desired.spec.clone();
@@ -138,7 +139,7 @@ impl Registrar<'_> {
         mut dataset: Dataset,
     ) -> Result<Option<RegistrationRecord>, ApiError> {
         dataset.metadata.annotations.insert(TRUSTED.to_owned(), "false".to_owned());
-        // First, so that a refused dataset leaves no namespace behind.
+        // Check the grants first, so that a refused dataset leaves no new namespace behind.
         self.check_places(&dataset, None).await?;
         let namespace = self.namespace(&registration.namespace).await?;
         let names = registration.names(self.cluster);
@@ -171,7 +172,7 @@ impl Registrar<'_> {
         Ok(matches!(done, TxnOutcome::Committed { .. }).then_some(registered))
     }
 
-    /// Checks that the dataset's namespace is granted this cluster, and the folders that it names.
+    /// Checks that the dataset's namespace is granted this cluster and the folders that the dataset names.
     async fn check_places(&self, dataset: &Dataset, old: Option<&Dataset>) -> Result<(), ApiError> {
         let object = dataset.to_value().map_err(no_json)?;
         let old = old.map(Dataset::to_value).transpose().map_err(no_json)?;
@@ -239,7 +240,7 @@ impl Registrar<'_> {
         Ok(gone)
     }
 
-    /// Deletes a registered Dataset, or detaches it from its cluster if it has homes.
+    /// Deletes a registered Dataset. If it has copies in Storages, it is only detached from its cluster.
     async fn deregister(&self, namespace: &str, registered: &RegistrationRecord) -> Result<(), ApiError> {
         let RegistrationRecord { name, uid } = registered;
         for _ in 0..MAX_ATTEMPTS {
@@ -280,7 +281,7 @@ fn no_json(error: serde_json::Error) -> ApiError {
     ApiError::BadRequest(error.to_string())
 }
 
-/// Validates an object; `old` is the one it would replace.
+/// Validates an object. `old` is the stored object that it would replace.
 fn valid<R: Resource>(object: &R, old: Option<&R>) -> Result<(), ApiError> {
     let json = object.to_value().map_err(no_json)?;
     let old = old.map(R::to_value).transpose().map_err(no_json)?;

@@ -33,9 +33,10 @@ pub const REVOCATIONS: &str = "/revocations/";
 pub const HUBS_BELOW: &str = "/revocations/hubs";
 /// Key prefix of retired CAs.
 const AUTHORITIES: &str = "/revocations/authority/";
-/// Key prefix of the date of an identity's latest certificate, in the form of the revocation that would cover it.
+/// Key prefix of the issue date of each identity's latest certificate. The date is stored as a [`Revocation`] that
+/// would cover the certificate.
 const LAST_ISSUED: &str = "/last-issued/";
-/// Maximum attempts to record that date. Each conflict means that another certificate was issued.
+/// Maximum attempts to record an issue date. Each conflict means that another certificate was issued.
 const MAX_ATTEMPTS: usize = 64;
 /// Delay before retrying after a store error.
 const RETRY: Duration = Duration::from_millis(500);
@@ -63,7 +64,7 @@ impl Revocation {
     /// Reads a stored value.
     ///
     /// # Errors
-    /// If it is not a valid revocation.
+    /// If the value is not a valid revocation.
     pub fn read(key: &str, value: &[u8]) -> Result<Self, RevocationError> {
         serde_json::from_slice(value).map_err(|source| RevocationError::Malformed { key: key.to_owned(), source })
     }
@@ -75,17 +76,17 @@ impl Revocation {
     }
 }
 
-/// A node's [`Revocation`], with the entry of `spec.revokedNodes` that asked for it. The same entry, applied again, must
-/// not revoke a node that has rejoined since.
+/// A node's [`Revocation`], with the time of the entry in `spec.revokedNodes` that asked for it. Storing that time
+/// keeps the same entry from revoking a node again after it has rejoined.
 #[derive(Debug, Clone, Copy, Deserialize)]
 pub struct NodeRevocation {
     pub before: Timestamp,
-    /// Absent if an earlier version wrote the revocation: it used the entry's time as `before`.
+    /// The time of the entry. Absent if an earlier version wrote the revocation, which used that time as `before`.
     pub requested: Option<Timestamp>,
 }
 
 impl NodeRevocation {
-    /// Whether a stored revocation was written for the entry with this time.
+    /// Whether the stored revocation `value` was written for the `spec.revokedNodes` entry with the time `requested`.
     #[must_use]
     pub fn fulfils(value: &[u8], requested: Timestamp) -> bool {
         serde_json::from_slice::<Self>(value).is_ok_and(|stored| stored.requested.unwrap_or(stored.before) == requested)
@@ -103,13 +104,13 @@ struct HubsBelow {
     below: u64,
 }
 
-/// The value that denies every hub whose number is below this one.
+/// The value to store at [`HUBS_BELOW`] in order to deny every hub whose id is less than `below`.
 #[must_use]
 pub fn hubs_below(below: u64) -> Vec<u8> {
     serde_json::json!({ "below": below }).to_string().into_bytes()
 }
 
-/// Where the revocation of an identity is kept.
+/// The store key of an identity's revocation.
 #[must_use]
 pub fn revocation_key(identity: &Identity) -> String {
     format!("{REVOCATIONS}{}", identity.path())
@@ -160,13 +161,13 @@ pub async fn record_issue(store: &dyn Store, identity: &Identity, date: Timestam
 /// The date for a new revocation.
 pub struct Cutoff {
     pub before: Timestamp,
-    /// The keys that the date depends on, with their revisions. A write that is conditional on them misses no certificate
-    /// that the identity gets meanwhile.
+    /// The keys that the date was computed from, with their revisions. Make the revocation conditional on them, so that
+    /// it cannot miss a certificate that is issued meanwhile.
     pub based_on: Vec<(String, Option<Revision>)>,
 }
 
-/// The date that covers all of an identity's certificates, and those of a cluster's nodes, even if this hub's clock is
-/// behind that of a hub that issued or revoked one.
+/// Computes a revocation date that covers all of an identity's certificates and, for a cluster, those of its nodes. The
+/// date is late enough even if this hub's clock is behind the clock of a hub that issued or revoked a certificate.
 pub async fn cutoff(store: &dyn Store, identity: &Identity, now: Timestamp) -> Result<Cutoff, StoreError> {
     let last_issued = format!("{LAST_ISSUED}{}", identity.path());
     let (mut before, mut based_on) = (now, Vec::new());
@@ -197,7 +198,7 @@ pub fn authority_revocation(pin: &str, at: Timestamp) -> (String, Vec<u8>) {
     (format!("{AUTHORITIES}{pin}"), Revocation { before: at }.to_bytes())
 }
 
-/// The identity of a revocation's key.
+/// The identity that a revocation's key names.
 fn identity_of(key: &str) -> Result<Identity, RevocationError> {
     let identity = match key.strip_prefix(REVOCATIONS).and_then(|path| path.split_once('/')) {
         Some(("cluster", path)) if path.contains("/node/") => path
@@ -213,7 +214,7 @@ fn identity_of(key: &str) -> Result<Identity, RevocationError> {
     identity.ok_or_else(|| RevocationError::Key { key: key.to_owned() })
 }
 
-/// What stored revocations deny.
+/// Builds the deny list from the stored revocations.
 fn deny_list(stored: &[KeyValue]) -> Denied {
     let mut denied = Denied::default();
     for kv in stored {
@@ -239,8 +240,8 @@ fn deny_list(stored: &[KeyValue]) -> Denied {
     denied
 }
 
-/// The revocations that concern the certificate of an agent or a node, by linearizable reads. The list in force on a
-/// hub that has just come back may be weeks old.
+/// Reads the revocations that concern the certificate of an agent or a node. The reads are linearizable, because the
+/// deny list of a hub that has just come back may be weeks old.
 pub async fn for_certificate(store: &dyn Store, leaf: &Verified) -> Result<Denied, StoreError> {
     let mut keys = keys_covering(&leaf.identity);
     keys.extend(leaf.authority.map(|pin| format!("{AUTHORITIES}{}", pin.to_hex())));
@@ -251,7 +252,7 @@ pub async fn for_certificate(store: &dyn Store, leaf: &Verified) -> Result<Denie
     Ok(deny_list(&stored))
 }
 
-/// Keeps a deny list equal to the store's, for as long as it is polled.
+/// Keeps the in-memory deny list in step with the revocations in the store.
 pub struct RevocationWatcher {
     store: Arc<dyn Store>,
     denied: Arc<DenyList>,
@@ -296,7 +297,7 @@ impl RevocationWatcher {
         let mut watch = self.store.watch(REVOCATIONS, at).await?;
         loop {
             watch.next().await?;
-            // Revocations are few and rare: reading all of them again is the simplest way not to miss one.
+            // Revocations are few and rare, so reloading all of them is the simplest way not to miss a change.
             self.load().await?;
         }
     }

@@ -1,7 +1,8 @@
 //! ① This replica's authorization cache: roles, bindings, users, tokens and identity providers.
 //!
 //! Requests consult only this cache, so authorization costs no round trip. A change takes effect on each hub as soon as
-//! that hub applies it. The hub that takes the write responds only then ([`AuthorizationCache::catch_up`]).
+//! that hub applies it. The hub that receives the write responds only once its own cache has the change
+//! ([`AuthorizationCache::catch_up`]).
 //!
 //! Invariants: nothing is granted before the first sync; undecodable objects grant nothing;
 //! [`AuthorizationCache::changed`] signals every change.
@@ -45,11 +46,11 @@ pub enum TokenProblem {
 #[derive(Debug, Default)]
 struct AuthCache {
     policy: Policy,
-    /// By name: uid and groups.
+    /// The uid and groups of each user, by name.
     users: HashMap<String, (String, Vec<String>)>,
-    /// By id.
+    /// The users' tokens, by id.
     tokens: HashMap<String, UserTokenSpec>,
-    /// By name.
+    /// The identity providers, by name.
     providers: HashMap<String, IdentityProvider>,
 }
 
@@ -83,7 +84,8 @@ pub struct AuthorizationCache {
     changed: watch::Sender<u64>,
     /// The cache has every change up to this revision.
     revision: watch::Sender<Revision>,
-    /// Asks for `revision` to be updated: watches do not wake for commits under other prefixes.
+    /// Asks the watching task to update `revision`. This is needed because watches do not wake for commits under other
+    /// prefixes.
     revision_wanted: Arc<Notify>,
 }
 
@@ -120,8 +122,10 @@ impl AuthorizationCache {
     pub fn provider(&self, issuer: &str) -> Option<IdentityProvider> {
         let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
         let mut of_issuer = known.providers.values().filter(|provider| provider.spec.issuer == issuer);
-        let found = of_issuer.next().cloned();
-        found.filter(|_| of_issuer.next().is_none())
+        match (of_issuer.next(), of_issuer.next()) {
+            (Some(only), None) => Some(only.clone()),
+            _ => None,
+        }
     }
 
     /// Whether the identity provider with this uid still exists.

@@ -1,6 +1,6 @@
-//! ① Ends the mounts that a share no longer allows.
+//! ① Deletes the mounts of shared datasets that their guests are no longer allowed to have.
 //!
-//! Invariant: the roles are read after the mounts, so a mount is never judged by rules that are older than itself.
+//! Invariant: the roles are read after the mounts, so a mount is never checked against roles that predate it.
 
 use fluvial_base::store::KeyValue;
 use fluvial_kinds::access::{Action, ActionTarget, Policy, SHARE_PREFIX, UserInfo};
@@ -15,7 +15,7 @@ use crate::status::ApiError;
 
 /// The annotation in which the hub records the guest who mounted a shared dataset.
 pub const MOUNTED_BY: &str = "fluvial.io/mounted-by";
-/// The guest's groups at that time, as a JSON array.
+/// The annotation with the groups that the guest had when mounting, as a JSON array.
 pub const MOUNTED_BY_GROUPS: &str = "fluvial.io/mounted-by-groups";
 
 /// Deletes each guest's mount that the guest could not create now.
@@ -62,7 +62,8 @@ async fn groups_of(objects: &Objects, user: &str, mount: &DatasetMount) -> Resul
     if let Some(recorded) = mount.metadata.annotations.get(MOUNTED_BY_GROUPS) {
         return Ok(serde_json::from_str(recorded).unwrap_or_default());
     }
-    // Earlier releases recorded none, so the guest may be in any group that has the share.
+    // Earlier releases did not record the groups, so assume that the guest is in every group that the dataset is shared
+    // with.
     let name = format!("{SHARE_PREFIX}{}", mount.spec.dataset);
     let binding = objects.get::<RoleBinding>(&mount.metadata.namespace, &name, Consistency::Stale).await?;
     let subjects = binding.into_iter().flat_map(|binding| binding.object.subjects);

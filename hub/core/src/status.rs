@@ -33,7 +33,7 @@ impl Subject {
         Self { group: info.group, kind: info.kind, plural: info.plural, name: name.to_owned() }
     }
 
-    /// `datasets.data.fluid.io`
+    /// The resource's name with its group, such as `datasets.data.fluid.io`.
     #[must_use]
     pub fn resource(&self) -> String {
         qualified(self.plural, self.group)
@@ -110,7 +110,7 @@ pub enum ApiError {
     FutureVersion { asked: u64, newest: u64 },
     #[error("{message}")]
     Internal { message: String },
-    /// With the reason that an agent or a storage gave.
+    /// An error with the reason that an agent or a storage backend gave.
     #[error("{message}")]
     Refused { code: StatusCode, reason: String, message: String },
 }
@@ -244,10 +244,14 @@ impl ApiError {
 fn cause(error: &FieldError) -> Value {
     let reason = match error.cause {
         Cause::Required => "FieldValueRequired",
-        Cause::NotFound => "FieldValueNotFound",
+        Cause::NotFound(_) => "FieldValueNotFound",
         Cause::Invalid => "FieldValueInvalid",
     };
-    json!({ "reason": reason, "message": error.message, "field": error.field })
+    let mut cause = json!({ "reason": reason, "message": error.message, "field": error.field });
+    if let Cause::NotFound(Some(missing)) = &error.cause {
+        cause["missing"] = json!(missing);
+    }
+    cause
 }
 
 /// A `Success` Status for a deletion that is done.

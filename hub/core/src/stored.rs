@@ -43,7 +43,8 @@ pub fn decode(objects: &Objects, kind: &Kind, kv: &KeyValue, revision: Revision)
     };
     let mut object: Value = if kind.info.secret {
         let plain = objects.vault.open(&kv.key, &kv.value).map_err(|error| match error {
-            // Current values are re-encrypted before a key is retired, so this one comes from history.
+            // Current values are re-encrypted before a key is retired, so this value must come from the store's
+            // history.
             VaultError::WrongKey { .. } => ApiError::Expired {
                 message: format!(
                     "{error}: if it was read from history, its encryption key has since been rotated; list again"

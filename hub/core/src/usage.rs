@@ -1,4 +1,5 @@
-//! ⑦ Stores the reads that agents report, and deletes them with their dataset.
+//! ⑦ Stores the usage records of datasets, which sum up the reads that agents report, and deletes the records with
+//! their dataset.
 
 use std::collections::BTreeMap;
 
@@ -16,15 +17,16 @@ use crate::objects::{Objects, PAGE, visit_all};
 use crate::status::{ApiError, Subject};
 use crate::stored::{MAX_ATTEMPTS, too_busy};
 
-/// Concurrent writes, which share the store's group commits.
+/// The number of concurrent writes. They share the store's group commits.
 const PARALLEL: usize = 16;
-/// Records that are deleted in the same transaction as their dataset. [`collect_garbage`] deletes any others.
+/// The maximum number of records that are deleted in the same transaction as their dataset. [`collect_garbage`] deletes
+/// the rest.
 const DELETED_AT_ONCE: usize = 100;
 
 /// Adds a cluster's batch to the records of its datasets. Reads of deleted datasets are dropped.
 ///
 /// # Errors
-/// If the store is unavailable. The batch can then be given again.
+/// If the store is unavailable. The batch can then safely be recorded again.
 pub fn record<'a>(objects: &'a Objects, cluster: &'a str, batch: &'a Batch) -> BoxFuture<'a, Result<(), ApiError>> {
     Box::pin(async move {
         let mut was_read = BTreeMap::<&DatasetKey, bool>::new();
@@ -81,14 +83,15 @@ async fn expires_when_idle(objects: &Objects, dataset: &ObjectMeta) -> Result<bo
     Ok(found)
 }
 
-/// The deletions that accompany that of a dataset.
+/// The operations that delete a dataset's usage records, for the transaction that deletes the dataset.
 pub(crate) async fn deletions(objects: &Objects, namespace: &str, name: &str) -> Result<Vec<Op>, StoreError> {
     let (prefix, limit) = (prefix_of(namespace, name), Some(DELETED_AT_ONCE));
     let request = ListRequest { prefix, limit, consistency: Consistency::Stale, ..ListRequest::default() };
     Ok(objects.store.list(request).await?.items.into_iter().map(|kv| Op::Delete { key: kv.key }).collect())
 }
 
-/// Deletes the records of datasets that are gone, and the readers of those that no longer ask for them.
+/// Deletes the usage records of datasets that are gone, and clears the list of readers of datasets that no longer
+/// record readers.
 pub(crate) async fn collect_garbage(objects: &Objects) -> Result<(), ApiError> {
     let mut request = ListRequest { prefix: PREFIX.to_owned(), limit: Some(PAGE), ..ListRequest::default() };
     loop {
@@ -96,7 +99,7 @@ pub(crate) async fn collect_garbage(objects: &Objects) -> Result<(), ApiError> {
         request.after = page.items.last().map(|kv| kv.key.clone());
         for KeyValue { key, value, mod_revision, .. } in page.items {
             let Some(mut usage) = Usage::from_bytes(&value) else { continue };
-            // A replica that has the record has seen the creation of its dataset.
+            // A stale read is enough: a replica that has the record has seen the creation of its dataset.
             let owner = match objects.get::<Dataset>(&usage.namespace, &usage.dataset, Consistency::Stale).await {
                 Err(error) if error.is_permanent() => continue,
                 found => found?.map(|stored| stored.object.metadata).filter(|dataset| dataset.uid == usage.uid),

@@ -1,10 +1,9 @@
 //! ② Encrypts Secrets before they reach the store, so that no log, catalog or snapshot holds plaintext.
 //!
 //! A stored value is exactly `{"fluvial.io/encrypted":base64(nonce ‖ ciphertext),"key":ID}`. XChaCha20-Poly1305 binds
-//! it to its store key and the data key's id, so a moved or altered value fails to decrypt. All hubs share the data
-//! key, in their data directories. During a rotation (`keys` in `hub/fleet`) both keys decrypt and the active one
-//! encrypts.
-//! Legacy values without a key id are tried with every key.
+//! the value to its store key and the data key's id, so a moved or altered value fails to decrypt. Every hub has the
+//! same data key in its data directory. During a rotation (`keys` in `hub/fleet`) both keys decrypt and the active key
+//! encrypts. Legacy values without a key id are tried with every key.
 //!
 //! Deliberately absent: key storage and rotation.
 
@@ -23,7 +22,7 @@ const KEY_FIELD: &str = "key";
 const NONCE_BYTES: usize = 24;
 /// The BLAKE3 key derivation context for key ids.
 const ID_CONTEXT: &str = "fluvial.io 2026-11-25 id of a data key";
-/// Digits of an id: enough to tell a handful of keys apart.
+/// The number of hex digits in a key id: enough to tell a handful of keys apart.
 const ID_DIGITS: usize = 16;
 
 /// Length of a data key in bytes.
@@ -124,7 +123,7 @@ impl Vault {
     /// Decrypts the value stored at `key`.
     ///
     /// # Errors
-    /// Unless `seal` produced it for this key with one of the vault's data keys.
+    /// If [`Vault::seal`] did not produce the value for this store key with one of the vault's data keys.
     pub fn open(&self, key: &str, stored: &[u8]) -> Result<Zeroizing<Vec<u8>>, VaultError> {
         let malformed = || VaultError::Malformed { key: key.to_owned() };
         let value: Value = serde_json::from_slice(stored).map_err(|_| malformed())?;

@@ -7,17 +7,17 @@ use fluvial_certs::SubjectAltName;
 use crate::error::RunError;
 use crate::peers::split_address;
 
-/// How a hub is reached besides the address that it advertises to the other hubs.
+/// The names under which a hub is reached, besides the address that it advertises to the other hubs.
 #[derive(Debug, Clone, Default)]
 pub struct HubNames {
-    /// Further host names and IP addresses for its certificate.
+    /// Further host names and IP addresses for the hub's certificate.
     pub hosts: Vec<String>,
-    /// What agents and clients are told to connect to, as `HOST:PORT`, in place of the hubs' own addresses.
+    /// The `HOST:PORT` addresses that agents and clients are told to connect to, instead of the hubs' own addresses.
     pub public_addresses: Vec<String>,
 }
 
 impl HubNames {
-    /// The subject alternative names for all of them.
+    /// The subject alternative names for all hosts and public addresses.
     #[must_use]
     pub fn for_certificate(&self) -> Vec<SubjectAltName> {
         let public = self.public_addresses.iter().filter_map(|address| Some(split_address(address)?.0));

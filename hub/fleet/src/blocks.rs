@@ -1,7 +1,7 @@
 //! The manifest block store: this hub's disk, falling back to other hubs on a miss.
 //!
-//! Agents push a version's blocks before reporting its root; `views` lists and compares trees from them;
-//! [`maintenance`] replicates them between hubs and garbage-collects them.
+//! Agents push a version's blocks before reporting its root. The hub's `views` list and compare trees from the blocks,
+//! and [`maintenance`] replicates blocks between hubs and garbage-collects them.
 
 mod directory;
 pub mod maintenance;
@@ -21,12 +21,12 @@ use crate::peers::Peers;
 /// Parses a block hash.
 ///
 /// # Errors
-/// If it is not 32 bytes long.
+/// If `bytes` is not 32 bytes long.
 pub fn block_hash(bytes: &[u8]) -> Result<BlockHash, BlockError> {
     bytes.try_into().map(BlockHash::from_bytes).map_err(|_| BlockError::Name { found: bytes.len() })
 }
 
-/// The blocks of one hub; clones share them.
+/// A handle to the blocks of one hub. Clones refer to the same blocks.
 #[derive(Debug, Clone)]
 pub struct Blocks {
     directory: Arc<Directory>,
@@ -100,7 +100,8 @@ impl Blocks {
         }
     }
 
-    /// Fetches any missing blocks of the subtree from other hubs and touches it. Returns whether it is complete.
+    /// Fetches the missing blocks of the subtree at `hash` from other hubs, and refreshes its blocks' mtimes so that a
+    /// sweep keeps them. Returns whether the subtree is complete.
     ///
     /// # Errors
     /// If the disk fails.
@@ -109,7 +110,8 @@ impl Blocks {
         self.blocking(hash, move |blocks| Ok(blocks.is_subtree_complete(hash, &get))).await
     }
 
-    /// Returns the blocks whose subtrees are not fully local, and touches the others.
+    /// Returns the blocks whose subtrees are not fully on this hub's disk. The other blocks' mtimes are refreshed, so
+    /// that a sweep keeps them.
     ///
     /// # Errors
     /// If the disk fails.
@@ -122,7 +124,8 @@ impl Blocks {
         .await
     }
 
-    /// Fetches the missing blocks of the stored roots, and deletes those that nothing needs. Returns the number deleted.
+    /// Fetches the missing blocks of the stored roots, and deletes the blocks that nothing needs. Returns the number
+    /// deleted.
     async fn sweep(&self, roots: sweep::Roots) -> Result<usize, BlockError> {
         let get = self.getter();
         self.blocking(BlockHash::of(b""), move |directory| {

@@ -13,7 +13,7 @@
 //! | `replica/` | with etcd, replaces `store/`: the catalog replicated from etcd |
 //! | `kubeconfigs` | the paths of the administrator's kubeconfigs that `fluvial hub run` renews |
 //! | `blocks/` | manifest blocks |
-//! | `files.db` | the index of the files in them; rebuilt if it is missing |
+//! | `files.db` | the index of the files in the manifests; rebuilt if it is missing |
 //!
 //! Invariant: secret files are readable only by their owner.
 
@@ -26,13 +26,13 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use fluvial_certs::{Authority, KeyPair, authority, files, keys};
 use fluvial_hub_core::vault::{DataKey, KEY_BYTES};
-use fluvial_model::rotation::SharedKey;
+use fluvial_model::fleet::rotation::SharedKey;
 use secrecy::{ExposeSecret as _, SecretString};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use zeroize::Zeroizing;
 
-/// The data directory's format version, in `hub.json`. Directories without one have the same layout.
+/// The data directory's format version, stored in `hub.json`. A directory without a version has the same layout.
 pub const FORMAT: u32 = 1;
 
 /// Why a data directory cannot be used.
@@ -106,7 +106,7 @@ pub struct EtcdOptions {
     /// The CA of the etcd members, in PEM.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca: Option<PathBuf>,
-    /// This hub's certificate and key: PEM. Both or none.
+    /// This hub's client certificate and key for etcd, in PEM. Both or neither must be set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate: Option<PathBuf>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -131,11 +131,11 @@ pub struct HubRecord {
     pub cluster_id: String,
     /// The listen address.
     pub listen: SocketAddr,
-    /// Where others reach it, `host:port`.
+    /// The `host:port` at which others reach the hub.
     pub advertise: String,
     /// Whether this hub bootstrapped the fleet.
     pub first: bool,
-    /// Whether it did so without the AccessGrant `open`.
+    /// Whether this hub bootstrapped the fleet without the AccessGrant `open`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub separate_teams: bool,
     /// The etcd that keeps the fleet's state, if it replaces the built-in Raft store.
@@ -229,7 +229,7 @@ impl DataDirectory {
     /// Creates the directory for a new hub.
     ///
     /// # Errors
-    /// If it already holds one or cannot be created.
+    /// If the directory already holds a hub or cannot be created.
     pub fn prepare(&self) -> Result<(), DataDirError> {
         if self.exists() {
             return Err(DataDirError::Taken { path: self.directory.clone() });
@@ -249,7 +249,7 @@ impl DataDirectory {
         }
         let text = files::read_public(&path)?;
         let failed = |source| DataDirError::Record { path: path.clone(), source };
-        // Its format first: a newer record may have other fields.
+        // Check the format first, because a newer record may have other fields.
         let format = serde_json::from_str::<Formatted<serde_json::Value>>(&text).map_err(failed)?.format;
         if format > FORMAT {
             return Err(DataDirError::Newer { path: self.directory.clone(), found: format });

@@ -15,10 +15,10 @@ pub const HUBS: &str = "/system/hubs/";
 pub struct AdmittedHub {
     pub id: u64,
     pub address: String,
-    /// The token it joined with, so that a retry gets the same id.
+    /// The id of the token that the hub joined with, so that a retried join gets the same hub id.
     #[serde(default)]
     pub token: String,
-    /// Whether it should be removed from the group.
+    /// Whether the hub should be removed from the Raft group.
     #[serde(default)]
     pub leaving: bool,
     /// A removal that has not begun by this time is cancelled.

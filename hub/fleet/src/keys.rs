@@ -1,9 +1,9 @@
 //! ① This hub's copy of the keys shared by all hubs: the fleet's CA and the Secret encryption key.
 //!
-//! Both can be rotated online, as decided by [`fluvial_model::rotation`]. The rotation record is stored at
-//! [`rotation_key`]. Private keys are never in the store: a hub fetches missing ones over its peer connections. Each
-//! hub watches the records ([`follower`]), saves the keys in its data directory, and reports which it holds and uses at
-//! [`key_report_key`]. The leader advances the rotation and re-encrypts Secrets ([`leader`]).
+//! Both keys can be rotated online, as decided by [`fluvial_model::fleet::rotation`]. The rotation record is stored at
+//! [`rotation_key`]. Private keys are never in the store: a hub fetches a missing key from another hub. Each hub
+//! watches the records ([`follower`]), saves the keys in its data directory, and reports at [`key_report_key`] which
+//! keys it holds and uses. The leader advances the rotation and re-encrypts Secrets ([`leader`]).
 //!
 //! Invariants: a key is on disk before it is used, and is deleted only after a linearizable read shows that no rotation
 //! needs it.
@@ -22,7 +22,7 @@ use fluvial_hub_core::clock::SharedClock;
 use fluvial_hub_core::objects::Objects;
 use fluvial_hub_core::status::ApiError;
 use fluvial_hub_core::vault::{DataKey, KEY_BYTES, Vault, key_id};
-use fluvial_model::rotation::{Rotation, SharedKey};
+use fluvial_model::fleet::rotation::{Rotation, SharedKey};
 use fluvial_model::store::{Revision, Txn, TxnOutcome};
 use fluvial_raft::{Consistency, StoreError};
 use secrecy::SecretString;
@@ -43,7 +43,7 @@ pub fn rotation_key(key: SharedKey) -> String {
     format!("{KEYS}{key}")
 }
 
-/// Store key of a hub's key report, as a JSON map from [`SharedKey`] to a `Holding`.
+/// Store key of a hub's key report, as a JSON map from [`SharedKey`] to a `HubKeyState`.
 #[must_use]
 pub fn key_report_key(hub: u64) -> String {
     format!("{KEY_REPORTS}{hub}")
@@ -84,7 +84,7 @@ pub struct Keys {
     trust: watch::Sender<Trust>,
     vault: Arc<Vault>,
     trust_domain: TrustDomain,
-    /// Held while keys on the disk change.
+    /// Held while the key files on disk are changed.
     disk_lock: Mutex<()>,
 }
 
@@ -177,8 +177,8 @@ impl Keys {
             SharedKey::Authority => {
                 let issuing = self.trust().issuing;
                 let next = Authority::generate(self.trust_domain.clone(), now).map_err(internal)?;
-                let word = issuing.cross_sign(&next, now).map_err(internal)?;
-                let certificates = format!("{}{word}{}", next.cert_pem(), issuing.cert_pem());
+                let cross_signed = issuing.cross_sign(&next, now).map_err(internal)?;
+                let certificates = format!("{}{cross_signed}{}", next.cert_pem(), issuing.cert_pem());
                 (next.spki_pin().to_hex(), next.key_pem(), certificates)
             }
             SharedKey::Secrets => {

@@ -1,8 +1,8 @@
 //! The hub's connections with agents and other hubs, and the files that it keeps beside its store.
 //!
-//! [`enrol`] admits machines, and [`keys`] rotates what they trust. [`sessions`] sends ④ assignments and receives
-//! ⑦ reports. [`peers`] reaches other hubs, which share manifests through [`blocks`]. [`data_dir`], [`snapshot`] and
-//! [`recovery`] keep and restore a hub's state.
+//! [`enrol`] admits agents, nodes and hubs, and [`keys`] rotates the fleet's CA and encryption key. [`sessions`] sends
+//! ④ assignments and receives ⑦ reports. [`peers`] reaches other hubs, which share manifests through [`blocks`].
+//! [`data_dir`], [`snapshot`] and [`recovery`] keep and restore a hub's state.
 //!
 //! Deliberately absent: the REST API and the planner, which run beside this crate and meet it only in the store.
 

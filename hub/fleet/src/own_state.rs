@@ -1,4 +1,4 @@
-//! What a hub says of itself, to `fluvial hub members`, `fluvial doctor` and the metrics.
+//! A hub's description of its own state and machine, for `fluvial hub members`, `fluvial doctor` and the metrics.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -13,8 +13,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_certs::{Identity, Reloadable, TrustDomain};
+use fluvial_model::fleet::rotation::SharedKey;
 use fluvial_model::manifest::BlockHash;
-use fluvial_model::rotation::SharedKey;
 use fluvial_proto::clients::HubServiceClient;
 use fluvial_proto::transport::Connector;
 use fluvial_proto::v1;
@@ -41,7 +41,7 @@ const STREAM_WINDOW: u32 = 4 * 1024 * 1024;
 const CONNECTION_WINDOW: u32 = 8 * 1024 * 1024;
 /// Timeout for short peer calls, such as fetching a block or locating a session.
 const SHORT: Duration = Duration::from_secs(5);
-/// A person waits for this call.
+/// Timeout for asking a hub for its state. It is short because a user is waiting for the answer.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The largest message between hubs outside consensus: a file chunk or block of 1 MiB and its frame.
 pub const MAX_MESSAGE: usize = 3 * 512 * 1024;
@@ -134,7 +134,7 @@ impl Dialler {
     /// Checks that hub `id` answers at `address`.
     ///
     /// # Errors
-    /// If it is unreachable or has another identity.
+    /// If the hub is unreachable or has another identity.
     pub async fn probe(&self, id: u64, address: &str) -> Result<(), DialError> {
         self.dial_hub(id, address).await.map(|_| ())
     }
@@ -205,7 +205,7 @@ impl Peers {
         self.own
     }
 
-    /// The addresses that were configured for agents and clients; empty if they use the hubs' own.
+    /// The addresses that were configured for agents and clients. Empty if they connect to the hubs' own addresses.
     #[must_use]
     pub fn public_addresses(&self) -> &[String] {
         &self.public_addresses
@@ -223,14 +223,14 @@ impl Peers {
     /// Asks another hub for its state.
     ///
     /// # Errors
-    /// If it does not answer in time, or is too old for the call.
+    /// If the hub does not answer in time, or is too old for the call.
     pub async fn describe(&self, hub: &Hub) -> Result<v1::HubState, Status> {
         let mut client = self.client(hub).map_err(|error| Status::unavailable(error.to_string()))?;
         let answer = tokio::time::timeout(DESCRIBE_TIMEOUT, client.describe(v1::DescribeRequest {})).await;
         Ok(answer.map_err(|_| Status::deadline_exceeded("the hub does not answer"))??.into_inner())
     }
 
-    /// Every hub, this one too.
+    /// All hubs of the fleet, including this hub.
     #[must_use]
     pub fn hubs(&self) -> Vec<Hub> {
         self.membership.hubs()
@@ -252,7 +252,7 @@ impl Peers {
         let channel = match channels.get(&key) {
             Some(channel) => channel.clone(),
             None => {
-                // One channel per hub: drop any to its previous address.
+                // Keep one channel per hub: drop any channel to the hub's previous address.
                 channels.retain(|(id, _), _| *id != hub.id);
                 let channel = self.dialler.channel(hub.id, &hub.address)?;
                 channels.insert(key, channel.clone());
@@ -262,7 +262,7 @@ impl Peers {
         Ok(HubServiceClient::new(channel).with_limit(MAX_MESSAGE))
     }
 
-    /// The bytes of a block, from the first hub that has it. They are checked by the caller.
+    /// Fetches a block from the first other hub that has it. The caller must verify its hash.
     pub async fn block(&self, hash: &BlockHash) -> Option<Bytes> {
         for hub in self.others() {
             let Ok(mut client) = self.client(&hub) else { continue };
@@ -277,7 +277,7 @@ impl Peers {
         None
     }
 
-    /// A key that all hubs share, from the first hub that has it. It is checked by the caller.
+    /// Fetches a shared key from the first other hub that has it. The caller must verify that it matches `id`.
     pub async fn key(&self, key: SharedKey, id: &str) -> Option<String> {
         for hub in self.others() {
             let Ok(mut client) = self.client(&hub) else { continue };
@@ -291,7 +291,8 @@ impl Peers {
         None
     }
 
-    /// Forwards a request to the agent of `cluster` through the hub that holds its session. `None` if no hub does.
+    /// Forwards a request to the agent of `cluster` through the hub that holds the agent's session. Returns `None` if
+    /// no hub holds it.
     ///
     /// # Errors
     /// If that hub got no reply from the agent.
@@ -302,7 +303,8 @@ impl Peers {
         timeout: Duration,
     ) -> Result<Option<v1::AskReply>, Status> {
         let hubs = self.others();
-        // A hub that is gone must not hold up a read. Other requests may be large, and must not be carried out twice.
+        // Send a read to all hubs at once, so that a hub that is down does not delay it. Other requests go to one hub
+        // at a time, because they may be large and must not be carried out twice.
         let is_read = matches!(ask.question, Some(Question::ReadFile(_) | Question::DescribeEndpoint(_)));
         let (at_once, mut hubs, mut calls) =
             (if is_read { hubs.len() } else { 1 }, hubs.into_iter(), FuturesUnordered::new());
@@ -327,7 +329,7 @@ impl Peers {
 
     /// Whether another hub has, or had a moment ago, a session of `cluster`.
     pub async fn session_elsewhere(&self, cluster: &str) -> bool {
-        // The peer hub answers an empty request itself.
+        // A hub answers an empty request itself, without asking the agent.
         matches!(self.ask_agent(cluster, &v1::Ask::default(), SHORT).await, Ok(Some(_)))
     }
 

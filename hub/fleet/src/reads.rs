@@ -16,8 +16,8 @@ use fluvial_hub_core::objects::Objects;
 use fluvial_hub_core::status::ApiError;
 use fluvial_model::kinds::{CacheLocation, Dataset};
 use fluvial_model::manifest::Root;
-use fluvial_model::reads::{self, Candidate, Client};
-use fluvial_model::report::CachePhase;
+use fluvial_model::protocol::report::CachePhase;
+use fluvial_model::routing::reads::{self, Candidate, Client};
 
 pub use self::fallbacks::fallbacks;
 pub use self::key::AccessKey;
@@ -30,7 +30,7 @@ pub use self::service::ReadCalls;
 /// The agents that can serve a version, best first.
 ///
 /// # Errors
-/// 403 if the namespace is granted none of them.
+/// 403 if the dataset's namespace is not granted any of the agents' clusters.
 pub async fn candidates(
     objects: &Objects,
     dataset: &Dataset,
@@ -49,5 +49,8 @@ pub async fn candidates(
     let clusters = clusters(objects, sources.iter().any(|source| need_identity(&source.endpoints))).await?;
     let (mut found, mut refusal) = (reads::candidates(&sources, &clusters, &caches, client), None);
     found.retain(|it| permit.confine(&it.cluster, &it.source.endpoints).map_err(|error| refusal = Some(error)).is_ok());
-    refusal.filter(|_| found.is_empty()).map_or(Ok(found), Err)
+    match refusal {
+        Some(refusal) if found.is_empty() => Err(refusal),
+        _ => Ok(found),
+    }
 }

@@ -1,8 +1,9 @@
 //! ④ The grace period after a restore: agents keep their data until the restored hub has caught up.
 //!
-//! A snapshot lags the agents: it lacks newer datasets and versions, and agents must not delete data because of that.
-//! While `/system/recovery` exists, the `Welcome` tells agents from an earlier epoch to leave their caches and mounts
-//! untouched. Meanwhile sources are rescanned, reports arrive, and users recreate objects made since the snapshot.
+//! A snapshot is older than the agents' state: it lacks newer datasets and versions, and agents must not delete data
+//! because of that. While `/system/recovery` exists, the `Welcome` tells agents from an earlier epoch to leave their
+//! caches and mounts untouched. Meanwhile sources are rescanned, reports arrive, and users recreate objects made since
+//! the snapshot.
 //!
 //! The period starts when the restored hub first leads, and ends after the configured duration or at an administrator's
 //! request. Agents then resync and drop whatever is no longer assigned.
@@ -31,7 +32,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub struct Recovery {
     /// Length of the grace period.
     pub settle_seconds: u64,
-    /// When it ends; not known before the restored hub has led.
+    /// When the grace period ends. Unset until the restored hub first becomes the leader.
     #[serde(default)]
     pub until: Option<Timestamp>,
 }
@@ -68,7 +69,7 @@ pub async fn in_progress(objects: &Objects) -> Result<Option<(Recovery, fluvial_
     Ok(Some((recovery, stored.mod_revision)))
 }
 
-/// Ends the recovery. Returns whether one was in progress.
+/// Ends the recovery. Returns whether a recovery was in progress.
 ///
 /// # Errors
 /// If the store is unavailable.
@@ -104,7 +105,7 @@ pub fn follow(objects: Objects, clock: SharedClock, recovering: watch::Sender<bo
     })
 }
 
-/// Whether a recovery is under way.
+/// On the leader, starts or ends the grace period when that is due. Returns whether the store still showed a recovery.
 async fn reconcile_once(objects: &Objects, clock: &SharedClock) -> Result<bool, StoreError> {
     let Some((recovery, revision)) = in_progress(objects).await? else { return Ok(false) };
     if !objects.store.leadership().borrow().is_self {

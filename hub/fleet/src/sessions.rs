@@ -2,8 +2,8 @@
 //!
 //! A session is one agent's stream. The agent identifies itself ([`agent_identity`]), receives missing and changed
 //! assignments ([`feed`], with Secrets watched by [`secrets`]) and its rate allocations ([`rates`]), and sends reports
-//! ([`reports`]). [`event_loop`] runs it; [`registry`] routes requests to this hub's sessions; [`hubs`] lets other hubs
-//! send them too.
+//! ([`reports`]). [`event_loop`] runs a session; [`registry`] routes requests to this hub's sessions; [`hubs`] accepts
+//! such requests from other hubs.
 //!
 //! Invariants: the certificate determines the cluster; only one agent instance per cluster is active; the send queue
 //! holds ids, so a slow agent costs no extra memory and gets the latest state; a report is acknowledged only once
@@ -59,14 +59,14 @@ pub use self::second_agent::second_agent_refused_at;
 pub use self::store_epoch::{EPOCH_KEY, epoch, epoch_at};
 use crate::blocks::{BlockError, block_hash};
 
-/// Messages buffered per agent; the rest are queued as ids. An assignment can be a megabyte, and an agent that does not
-/// read keeps the buffer full.
+/// The number of messages buffered per agent; further changes are queued as ids. The buffer is small because an
+/// assignment can be a megabyte, and an agent that does not read keeps the buffer full.
 const OUTBOUND: usize = 4;
 /// Maximum block hashes per request.
 const MAX_NAMES: usize = 1000;
 /// The next block of a push must come within this time.
 const NEXT_BLOCK: Duration = Duration::from_secs(30);
-/// Blocks of one push that wait for the disk together: 4 MiB at most.
+/// The maximum number of blocks of one push that are written concurrently: 4 MiB at most.
 const CONCURRENT_WRITES: usize = 16;
 
 #[allow(clippy::boxed_local, reason = "the value arrives boxed from a channel")]
@@ -179,7 +179,7 @@ impl AgentService for Sessions {
         let verified = request.extensions().get::<Peer>().and_then(|peer| peer.verified.as_ref());
         let authority = verified.and_then(|verified| verified.authority);
         let (outbound, messages) = mpsc::channel(OUTBOUND);
-        // The reply starts at once: an agent may wait for it before it sends `Hello`.
+        // Start the response stream at once, because an agent may wait for it before sending `Hello`.
         let session = event_loop::Session::new(self.context.clone(), cluster, authority, outbound, self.ending.clone());
         self.tasks.spawn(session.run(request.into_inner()));
         Ok(Response::new(Box::pin(ReceiverStream::new(messages).map(unboxed))))
@@ -209,7 +209,8 @@ impl AgentService for Sessions {
             }
             let Some(block) = next else { return Ok(Response::new(v1::PutBlocksResponse { stored })) };
             let hash = block_hash(&block.hash).map_err(|error| block_status(&error))?;
-            // It begins at once, so that a push that is cut off keeps what has arrived.
+            // Start the write at once in its own task, so that the blocks already received are kept if the push is cut
+            // off.
             let store = self.context.blocks.clone();
             let write = self.tasks.spawn(async move { store.put(hash, block.data).await });
             writes.push(async move { write.await.unwrap_or(Err(BlockError::Stopped { hash })) });

@@ -5,27 +5,28 @@ use std::sync::atomic::Ordering;
 
 use fluvial_hub_core::audit::{AuditAction, Origin};
 use fluvial_hub_core::objects::ObjectError;
-use fluvial_model::desired::{Work, assignment_key};
-use fluvial_model::lending;
 use fluvial_model::meta::ObjectMeta;
-use fluvial_model::report::report_key;
+use fluvial_model::protocol::desired::{Work, assignment_key};
+use fluvial_model::protocol::report::report_key;
 use fluvial_model::resource::Resource;
 use fluvial_model::store::{Compare, Op, Revision, Txn, TxnOutcome};
+use fluvial_model::tenancy::lending;
 use fluvial_raft::StoreError;
 use tracing::debug;
 
 use super::context::PlannerContext;
 use super::informer::{self, InformerCache, Revisioned};
 
-/// Assignments that one step of an operation removes, each with its report, so that the step fits into a transaction of
-/// any store. Their removal queues the owner again for the rest.
+/// The maximum number of assignments, each with its report, that one step of an operation removes, so that the step
+/// fits into a transaction of any store. Removing them queues their owner again, which then removes the rest.
 pub(super) const UNASSIGN_BATCH: usize = 50;
 
 /// A transaction builder.
 #[derive(Default)]
 pub(super) struct Change {
     pub(super) txn: Txn,
-    /// The keys that already have a precondition: ten thousand for a dataset in as many clusters.
+    /// The keys that already have a precondition. This is a set because a dataset in ten thousand clusters has as many
+    /// keys.
     compared: HashSet<String>,
 }
 
@@ -97,7 +98,8 @@ impl Change {
         self.put_work(cluster, work, known.map(|at| at.revision))
     }
 
-    /// Makes `desired` the only work of `owner`: see [`InformerCache::work_of`]. It is limited by the grants of `object`.
+    /// Makes `desired` the only work of `owner` (see [`InformerCache::work_of`]). Each piece of work is first
+    /// restricted to what the grants allow `object`.
     pub(super) fn set_work(
         &mut self,
         informer: &InformerCache,
@@ -119,7 +121,7 @@ impl Change {
         Ok(())
     }
 
-    /// Writes an assignment over the one that was written at `revision`, if there is one.
+    /// Writes an assignment. `revision` is that of the assignment that it replaces, or `None` for a new assignment.
     pub(super) fn put_work(
         &mut self,
         cluster: &str,
@@ -176,7 +178,8 @@ pub(super) async fn committed(context: &PlannerContext, txn: Txn) -> Result<Opti
             debug!(key, "the plan conflicted with a concurrent write");
             Ok(None)
         }
-        // If it committed, the watch delivers it; otherwise no event queues its object again.
+        // If the write committed, the watch delivers it. If not, no event would queue its object again, so ask for a
+        // resync.
         Err(ObjectError::Store { source: StoreError::UnknownOutcome { reason }, key }) => {
             debug!(key, reason, "the outcome of the plan's write is unknown");
             context.needs_resync.store(true, Ordering::Relaxed);

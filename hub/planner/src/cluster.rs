@@ -1,8 +1,9 @@
 //! ⑧ Reconciles a cluster's liveness state and its removal.
 //!
-//! Removal has a deadline. The cluster's work is unassigned first, so its agent can clean up while still authorized.
-//! Once nothing is cached there or the deadline passes, one transaction deletes the object and revokes its
-//! certificates. If the deadline has passed with assignments left, a revocation also comes before their removal, which may fail.
+//! Removal has a deadline. The cluster's work is unassigned first, so that its agent can clean up while still
+//! authorized. Once nothing is cached there or the deadline passes, one transaction deletes the Cluster object and
+//! revokes its certificates. If assignments are left at the deadline, the certificates are also revoked before those
+//! assignments are removed, because that removal may fail.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -12,11 +13,11 @@ use fluvial_hub_core::audit::AuditAction;
 use fluvial_hub_core::objects::ObjectError;
 use fluvial_hub_core::registrations::Registrar;
 use fluvial_hub_core::revocations::{self, NodeRevocation, Revocation};
-use fluvial_model::desired::{DatasetKey, LeaveWork, Work};
+use fluvial_model::fleet::liveness;
 use fluvial_model::kinds::cluster::CLUSTER_FINALIZER;
 use fluvial_model::kinds::{Cluster, ClusterState};
-use fluvial_model::liveness;
-use fluvial_model::report::Report;
+use fluvial_model::protocol::desired::{DatasetKey, LeaveWork, Work};
+use fluvial_model::protocol::report::Report;
 use fluvial_model::resource::Resource;
 use fluvial_model::store::{Op, Revision};
 use fluvial_raft::Consistency;
@@ -32,14 +33,14 @@ use super::informer::{InformerCache, NamespacedName, QueueItem, Revisioned};
 /// How long a cluster that is being removed may take to clean up before it is cut off.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Age at which an otherwise unchanged `lastSeen` is refreshed. A fraction of the clusters is written each second, so
-/// it is never over a minute old.
+/// `lastSeen` is never more than a minute old.
 const LAST_SEEN_INTERVAL: Duration = Duration::from_secs(45);
 const LAST_SEEN_SPREAD: usize = 15;
 /// The platform name reported by agents that manage an API server.
 const KUBERNETES: &str = "kubernetes";
 /// Cluster statuses written per transaction, at about 1 KiB each.
 const STATUS_BATCH: usize = 100;
-/// The same for changes of state, which may each come with an Event. etcd takes 128 writes by default.
+/// Changes of state written per transaction. Each may come with an Event, and etcd allows 128 writes by default.
 const TRANSITION_BATCH: usize = 50;
 /// Attempts per batch; each retry drops the cluster that conflicted.
 const STATUS_ATTEMPTS: usize = 5;
@@ -59,9 +60,10 @@ pub(super) async fn update_liveness(
     for (name, cluster) in &informer.clusters {
         let Some(revision) = informer.cluster_revisions.get(name) else { continue };
         let (previous, silence) = (cluster.state(), context.liveness.time_since_heartbeat(name));
-        // Heartbeats are kept by name, so before its agent has reported they are those of an earlier Cluster.
+        // Heartbeats are recorded by name. Until this Cluster's agent has reported, any heartbeat belongs to an earlier
+        // Cluster of the same name.
         let has_agent = cluster.status.as_ref().is_some_and(|it| !it.instance.is_empty() || !it.platform.is_empty());
-        let silence = silence.filter(|_| has_agent || previous != ClusterState::Pending);
+        let silence = if has_agent || previous != ClusterState::Pending { silence } else { None };
         let leaving = cluster.metadata.deletion_timestamp.is_some();
         let state = if leaving { ClusterState::Leaving } else { liveness::state(previous, silence, leading) };
         let update = LivenessUpdate { cluster, revision: *revision, state, silence };
@@ -84,7 +86,8 @@ pub(super) async fn update_liveness(
             (outcome, [only]) => {
                 failures.isolate(context, QueueItem::Cluster(only.cluster.metadata.name.clone()), outcome).await?;
             }
-            // Clusters with thousands of nodes do not fit into one transaction together.
+            // Halve a batch that is too large: clusters with thousands of nodes do not fit into one transaction
+            // together.
             (Err(error), _) if error.is_permanent() => batches.extend(batch.chunks(batch.len().div_ceil(2))),
             (outcome, _) => outcome?,
         }
@@ -92,8 +95,8 @@ pub(super) async fn update_liveness(
     Ok(())
 }
 
-/// Writes the updates. A cluster that its agent updated concurrently is left to the next tick, so that it does not delay
-/// the others.
+/// Writes the updates. A cluster that its agent updated concurrently is left to the next tick, so that it does not
+/// delay the others.
 async fn write_batch(
     context: &PlannerContext,
     batch: &[LivenessUpdate<'_>],
@@ -116,7 +119,7 @@ struct LivenessUpdate<'a> {
 }
 
 impl LivenessUpdate<'_> {
-    /// What administrators are told of it: that the cluster is lost, or back.
+    /// The Event for administrators, if the update means that the cluster is lost or has come back.
     fn notice(&self) -> Option<Notice<'static>> {
         match (self.cluster.state(), self.state) {
             (ClusterState::Unreachable, ClusterState::Ready) => Some(Notice {
@@ -164,7 +167,7 @@ async fn write(
         let (cluster, from, to) =
             (&update.cluster.metadata.name, update.cluster.state().as_str(), update.state.as_str());
         match update.notice() {
-            // The return is a warning too: a log that shows the loss must show its end.
+            // A reconnection is logged as a warning too, so that a log that shows the loss also shows its end.
             Some(notice) => warn!(cluster, from, to, "{}", notice.message),
             None => info!(cluster, from, to, "cluster state"),
         }
@@ -235,7 +238,8 @@ pub(super) async fn reconcile(
     Ok(())
 }
 
-/// Adds the revocation of all certificates issued to `identity` so far. `encode` makes the stored value from its date.
+/// Adds the revocation of all certificates issued to `identity` so far. `encode` builds the stored value from the
+/// revocation's date.
 async fn revoke(
     context: &PlannerContext,
     change: &mut Change,
@@ -279,7 +283,8 @@ async fn revoke_nodes(context: &PlannerContext, cluster: &Cluster, revision: Rev
     Ok(())
 }
 
-/// Asks a cluster's agent to remove Fluvial's Kubernetes objects and external engines. Returns whether none remain.
+/// Asks a cluster's agent to remove Fluvial's Kubernetes objects and external engines. Returns whether all of them are
+/// gone.
 async fn has_left(context: &PlannerContext, informer: &InformerCache, cluster: &Cluster) -> Result<bool, ObjectError> {
     let status = cluster.status.clone().unwrap_or_default();
     let has_engines = status.engines.iter().any(|name| fluvial_model::engines::definition(name).is_some());

@@ -16,7 +16,7 @@ pub struct PlannerContext {
     pub clock: SharedClock,
     pub liveness: Arc<Liveness>,
     pub lineage_server: Option<LineageServer>,
-    /// Set when a write may have been lost. The next tick queues every object.
+    /// Set when a write may have been lost, so that the next tick queues every object.
     pub needs_resync: Arc<AtomicBool>,
 }
 

@@ -4,19 +4,20 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use fluvial_hub_core::clock::fresh_uid;
 use fluvial_hub_core::objects::{ObjectError, Stored};
-use fluvial_model::dataset_controller::{self, Inputs, JobInput, Plan};
-use fluvial_model::desired::Work;
+use fluvial_model::caching::placement::Decision;
+use fluvial_model::copies::overlaps::Registry;
+use fluvial_model::datasets::dataset_controller::{self, Inputs, JobInput, Plan};
+use fluvial_model::engines;
 use fluvial_model::kinds::{
     CacheLocation, DataProcess, Dataset, DatasetMount, DatasetMountStatus, DatasetStatus, Home, Placement,
 };
 use fluvial_model::meta::{Condition, OwnerReference};
-use fluvial_model::neighbours::Registry;
-use fluvial_model::placement::Decision;
-use fluvial_model::process::NO_DATASET;
-use fluvial_model::report::StoredReport;
+use fluvial_model::protocol::desired::Work;
+use fluvial_model::protocol::report::StoredReport;
+use fluvial_model::reason::Reason;
 use fluvial_model::resource::Resource;
 use fluvial_model::store::KeyValue;
-use fluvial_model::{engines, lending};
+use fluvial_model::tenancy::lending;
 use futures::stream::StreamExt as _;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
@@ -30,16 +31,16 @@ use super::{gather, protection, quotas, registry};
 
 /// Maximum CacheLocations written before yielding to other changes.
 const LOCATION_BATCH: usize = 1000;
-/// Datasets planned and written concurrently, sharing the store's group commits. Each may have ten thousand
-/// assignments.
+/// The number of datasets that are planned and written concurrently, sharing the store's group commits. Each dataset
+/// may have ten thousand assignments.
 const CONCURRENCY: usize = 32;
 
-/// What reconciling a dataset has come to.
+/// The result of reconciling a dataset.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Outcome {
-    /// Its status was written, so its next event is the planner's own.
+    /// The dataset's status was written, so the dataset's next watch event comes from the planner's own write.
     pub(super) was_written: bool,
-    /// It has more locations to write once the informer cache has caught up.
+    /// The dataset has more CacheLocations to write once the informer cache has caught up.
     pub(super) is_unfinished: bool,
 }
 
@@ -77,13 +78,14 @@ async fn reconcile_one<'a>(
     name: &'a DatasetName,
     stored: Option<KeyValue>,
 ) -> (&'a DatasetName, Result<Outcome, ObjectError>) {
-    // The other inputs come from the informer cache and must not be older. The pending event queues the dataset again.
+    // Skip a dataset that is newer than the informer cache, which provides the other inputs. The pending watch event
+    // queues the dataset again.
     if stored.as_ref().is_some_and(|kv| kv.mod_revision > informer.revision) {
         return (name, Ok(Outcome::default()));
     }
     let outcome = match stored.map(|kv| context.objects.decode::<Dataset>(&kv)) {
         Some(Ok(dataset)) => Box::pin(plan(context, informer, name, dataset)).await,
-        // Skip it: the informer cache has already logged the decode error.
+        // Skip an undecodable dataset. The informer cache has already logged the error.
         Some(Err(_)) => Ok(Outcome::default()),
         None => forget(context, informer, name).await.map(|()| Outcome::default()),
     };
@@ -98,9 +100,10 @@ async fn forget(context: &PlannerContext, informer: &InformerCache, name: &Datas
     retire_work(&mut change, informer, name, HashSet::new())?;
     retire_locations(&mut change, informer, name, &BTreeSet::new());
     for at in informer.mounts_of(name) {
-        let message = format!("{NO_DATASET} \"{}\" in namespace \"{}\"", name.name(), name.namespace());
+        let message = format!("there is no dataset \"{}\" in namespace \"{}\"", name.name(), name.namespace());
         let observed_generation = at.value.metadata.generation;
-        let status = DatasetMountStatus { observed_generation, message, ..Default::default() };
+        let status =
+            DatasetMountStatus { observed_generation, reason: Reason::DatasetNotFound, message, ..Default::default() };
         put_mount(context, &mut change, at, status)?;
     }
     put_runtimes(context, &mut change, informer, name, None);
@@ -155,7 +158,8 @@ async fn plan(
             let is_all = write_statuses(context, informer, name, next.cache_locations).await?;
             Ok(Outcome { was_written: has_news && is_committed, is_unfinished: !is_all })
         }
-        // The other clusters have their assignments.
+        // An assignment that cannot be stored does not keep the other clusters from getting theirs, so still write the
+        // locations.
         Err(error) if error.is_permanent() => {
             write_statuses(context, informer, name, next.cache_locations).await.and(Err(error))
         }
@@ -185,8 +189,8 @@ fn record_engine_exit(
 
 /// Writes the dataset's CacheLocations. Returns false if more remain.
 ///
-/// They are written after the assignments and in batches: a dataset in thousands of clusters has as many locations, and
-/// newer requests must not wait behind them.
+/// The locations are written after the assignments and in batches: a dataset in thousands of clusters has as many
+/// locations, and newer requests must not wait behind them.
 async fn write_statuses(
     context: &PlannerContext,
     informer: &InformerCache,
@@ -246,7 +250,8 @@ fn decide(
         .collect();
     let running = informer.migrations_of(name);
     let [migrations, syncs] = [true, false].map(|makes_new_copy| {
-        let chosen = running.iter().filter(|m| !m.spec.dry_run && m.spec.mode.makes_new_copy() == makes_new_copy);
+        let chosen =
+            running.iter().filter(|m| !m.spec.common.dry_run && m.spec.mode.makes_new_copy() == makes_new_copy);
         chosen.map(|m| m.metadata.name.clone()).collect::<Vec<_>>()
     });
     let active = running.iter().filter(|m| dataset_controller::hold::is_active(m));
@@ -295,7 +300,7 @@ fn put_runtimes(
         let mut status = cached.runtime.status(known.unwrap_or(&DatasetStatus::default()));
         let read = |status: &Value| Vec::<Condition>::deserialize(&status["conditions"]).unwrap_or_default();
         let mut conditions = read(&status);
-        // The earlier ones have the transition times.
+        // Start from the stored conditions, which have the transition times.
         conditions.extend(read(&cached.object["status"]).into_iter().filter(|it| it.kind != engines::CONDITION));
         let generation = cached.object["metadata"]["generation"].as_i64().unwrap_or_default();
         cached.runtime.readiness(dataset).record(&mut conditions, generation, context.clock.now());
@@ -322,7 +327,8 @@ fn put_mount(
     change.put(context, &object, Some(at.revision))
 }
 
-/// Unassigns the dataset's work that is not in `keep`, by cluster and id. A mount that still exists is paused instead.
+/// Unassigns the dataset's work whose cluster and id are not in `keep`. The work of a mount that still exists may be
+/// paused instead.
 fn retire_work<'a>(
     change: &mut Change,
     informer: &'a InformerCache,

@@ -20,8 +20,8 @@ pub(super) struct Notice<'a> {
     pub(super) is_warning: bool,
 }
 
-/// Adds an Event, which replaces the object's earlier one with this reason. The object owns it, so a schedule leaves no
-/// Events of old runs behind.
+/// Adds an Event about `object`, replacing the object's earlier Event with the same reason. The object owns the Event,
+/// so deleting a schedule's old runs also deletes their Events.
 pub(super) fn record(
     context: &PlannerContext,
     change: &mut Change,

@@ -1,9 +1,9 @@
-//! ③ Gathers what the expiry of a Placement depends on.
+//! ③ Gathers the inputs that decide when a Placement expires.
 
 use std::collections::BTreeSet;
 
 use fluvial_hub_core::objects::{ObjectError, visit_all};
-use fluvial_model::expiry::{self, Inputs};
+use fluvial_model::caching::expiry::{self, Inputs};
 use fluvial_model::kinds::{Placement, PlacementStatus};
 use fluvial_model::usage::{self, Usage};
 use fluvial_raft::Consistency;
@@ -12,10 +12,11 @@ use jiff::Timestamp;
 use super::context::PlannerContext;
 use super::informer::{DatasetName, InformerCache, NamespacedName};
 
-/// For more datasets than this, the usage of the whole namespace is listed.
+/// Up to this many datasets, each dataset's usage records are listed separately. Beyond it, those of the whole
+/// namespace are listed.
 const MAX_SINGLE_LISTS: usize = 64;
 
-/// See [`expiry::apply`].
+/// Gathers the inputs of [`expiry::apply`] and calls it. Returns when the expiry must be checked again.
 pub(super) async fn apply(
     context: &PlannerContext,
     informer: &InformerCache,
@@ -26,7 +27,7 @@ pub(super) async fn apply(
     let (now, clusters) = (context.clock.now(), &informer.clusters);
     let leading_since = informer.leading_since.and_then(|at| now.checked_sub(at.elapsed()).ok()).unwrap_or(now);
     let mut inputs = Inputs { placement, clusters, last_active: None, mount: None, leading_since, now };
-    // Any change of a cluster reconciles all Placements, so usage is read only when a timer has run out.
+    // Read usage records only when a timer has run out, because every change of a cluster reconciles all Placements.
     let timers = [
         informer.decisions.get(key).and_then(|decision| decision.requeue_at),
         placement.status.as_ref().and_then(|status| status.expires_at),

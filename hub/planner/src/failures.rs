@@ -1,7 +1,8 @@
 //! ③ Keeps an object that cannot be reconciled from stopping the planner.
 //!
-//! An unavailable store fails every object alike, and the planner starts again. A plan that is too large for the store
-//! would fail again after each start, so its object is reported and retried later while the others are planned.
+//! An unavailable store fails every object alike, and the planner then restarts. A plan that is too large for the store
+//! would fail again after each restart, so its object is reported and retried later, while the other objects are
+//! planned.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -20,7 +21,7 @@ use super::context::PlannerContext;
 use super::event::{self, Notice};
 use super::informer::{QueueItem, WorkQueue};
 
-/// Delay before a failed object is queued again. It is reported at most this often.
+/// Delay before a failed object is queued again. An object's failure is reported at most this often.
 const RETRY: Duration = Duration::from_secs(60);
 
 /// The objects whose reconcile failed, and when each is queued again.
@@ -30,10 +31,11 @@ pub(super) struct Failures {
 }
 
 impl Failures {
-    /// Takes the outcome of reconciling `item`, and reports an error that concerns only that object.
+    /// Handles the outcome of reconciling `item`. An error that concerns only that object is reported, and the object
+    /// is scheduled for a retry.
     ///
     /// # Errors
-    /// Any other error.
+    /// Any error that is not specific to the object, such as an unavailable store.
     pub(super) async fn isolate(
         &mut self,
         context: &PlannerContext,
@@ -62,7 +64,7 @@ impl Failures {
     }
 }
 
-/// Tells the object's users, if it still exists.
+/// Records the failure as an Event for the object's users, if the object still exists.
 async fn record_event(context: &PlannerContext, item: &QueueItem, error: &ObjectError) -> Result<(), ObjectError> {
     #[derive(serde::Deserialize)]
     struct Object {
@@ -79,7 +81,7 @@ async fn record_event(context: &PlannerContext, item: &QueueItem, error: &Object
             "the hub cannot store its plan: {source}; shorten the longest lists in it or in the objects that refer to \
              it, such as the paths of Placements"
         ),
-        // The cause may quote an object that these users cannot read.
+        // Do not show the cause, which may quote an object that these users cannot read.
         _ => "the hub cannot plan it; the log of the leading hub has the cause".to_owned(),
     };
     let object = OwnerReference {

@@ -16,12 +16,12 @@ pub(super) async fn read(
 ) -> Result<HashMap<String, KeyValue>, ObjectError> {
     let failed = |key: &str, source: StoreError| ObjectError::Store { key: key.to_owned(), source };
     let mut found = HashMap::new();
-    let (mut rest, mut are_neighbours) = (keys, true);
+    let (mut rest, mut are_adjacent) = (keys, true);
     while let Some((first, others)) = rest.split_first() {
         rest = others;
         let kv = objects.store.get(first, Consistency::Stale).await.map_err(|source| failed(first, source))?;
         found.extend(kv.map(|kv| (first.clone(), kv)));
-        if rest.is_empty() || !are_neighbours {
+        if rest.is_empty() || !are_adjacent {
             continue;
         }
         let request = ListRequest {
@@ -38,7 +38,7 @@ pub(super) async fn read(
         found.extend(
             page.items.into_iter().filter(|kv| rest.binary_search(&kv.key).is_ok()).map(|kv| (kv.key.clone(), kv)),
         );
-        are_neighbours = (found.len() - before) * 2 >= read;
+        are_adjacent = (found.len() - before) * 2 >= read;
         rest = upto.map_or(&[], |upto| &rest[rest.partition_point(|key| *key <= upto)..]);
     }
     Ok(found)

@@ -29,21 +29,21 @@ use std::sync::{Arc, Mutex};
 
 use fluvial_hub_core::defaults::DEFAULT_NAMESPACE;
 use fluvial_hub_core::objects::{ObjectError, Objects, Stored};
-use fluvial_model::desired::{Work, split_assignment_key};
+use fluvial_model::caching::placement::Decision;
+use fluvial_model::copies::overlaps::Registry;
 use fluvial_model::incarnation::DELETED_NAMESPACES;
 use fluvial_model::kinds::{
     BackupRepository, CacheLocation, Cluster, CopyRule, DataMigrate, Dataset, DatasetMount, IdentityGrant, Link,
     Namespace, Operation as _, Placement, Quota, Storage,
 };
-use fluvial_model::lending::{self, Loans};
-use fluvial_model::neighbours::Registry;
-use fluvial_model::placement::Decision;
-use fluvial_model::report::{Report, StoredReport, split_report_key};
+use fluvial_model::protocol::desired::{Work, split_assignment_key};
+use fluvial_model::protocol::report::{Report, StoredReport, split_report_key};
 use fluvial_model::resource::Resource;
 use fluvial_model::store::{EPOCH_KEY, Event, KeyValue, Revision};
+use fluvial_model::tenancy::lending::{self, Loans};
 use tracing::warn;
 
-pub(super) use self::datasets::Datasets;
+pub(super) use self::datasets::{Datasets, StorageUsage};
 pub(super) use self::entry::{NamespacedName, Revisioned};
 pub(super) use self::locations::Locations;
 pub(super) use self::names::DatasetName;
@@ -52,11 +52,12 @@ pub(super) use self::quotas::CacheShares;
 use self::quotas::Quotas;
 use self::rule_queue::RuleQueue;
 use self::rules::Rules;
+pub(super) use self::rules::Unmet;
 use self::runtimes::Runtimes;
 pub(super) use self::work::DatasetWorkIndex;
 pub(super) use self::work_queue::{QueueItem, WorkQueue};
 
-/// Work that a cluster has, and its latest report.
+/// Work that is assigned to a cluster, and its latest report.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Assignment<'a, W = Work, R = Report> {
     pub(super) cluster: &'a str,
@@ -68,9 +69,9 @@ pub(super) struct Assignment<'a, W = Work, R = Report> {
 macro_rules! assignments {
     ($informer:expr, $owner:expr, $variant:ident) => {
         $informer.work_of($owner).filter_map(|assignment| {
-            let fluvial_model::desired::Work::$variant(work) = assignment.work else { return None };
+            let fluvial_model::protocol::desired::Work::$variant(work) = assignment.work else { return None };
             let report = match assignment.report {
-                Some(fluvial_model::report::Report::$variant(report)) => Some(report),
+                Some(fluvial_model::protocol::report::Report::$variant(report)) => Some(report),
                 _ => None,
             };
             Some($crate::informer::Assignment { cluster: assignment.cluster, work, report })
@@ -79,7 +80,8 @@ macro_rules! assignments {
 }
 pub(super) use assignments;
 
-/// The owner of a repository's work. It is keyed by name, because the work must be found after the object was deleted.
+/// The owner key of a repository's work. It uses the name rather than the uid, because the work must still be found
+/// after the repository was deleted.
 pub(super) fn repository_owner(name: &str) -> String {
     format!("repository/{name}")
 }
@@ -91,12 +93,12 @@ fn owner_of(work: &Work) -> Option<String> {
     }
 }
 
-/// When a Placement's CacheLocations are read again.
+/// Schedules the reading of a Placement's CacheLocations, from which its readiness is derived.
 #[derive(Debug, Default)]
 pub(super) struct CacheCheck {
-    /// Its conditions come from a reading of them.
+    /// Whether the Placement's current conditions come from a reading of its CacheLocations.
     pub(super) is_judged: bool,
-    /// It is to be judged again.
+    /// Whether the CacheLocations must be read again.
     pub(super) is_wanted: bool,
     pub(super) not_before: Option<std::time::Instant>,
 }
@@ -107,7 +109,8 @@ pub(super) struct InformerCache {
     pub(super) revision: Revision,
     /// When this hub began to plan.
     pub(super) leading_since: Option<std::time::Instant>,
-    /// The fleet and its AccessGrants, without any neighbours.
+    /// The fleet's identity and its AccessGrants. The occupants of nearby places are left out; `registry::around` adds
+    /// them.
     pub(super) registry: Registry,
     have_grants_changed: bool,
     pub(super) datasets: Datasets,
@@ -116,9 +119,10 @@ pub(super) struct InformerCache {
     pub(super) placements: BTreeMap<NamespacedName, Revisioned<Placement>>,
     pub(super) quotas: Quotas,
     pub(super) rules: Rules,
-    /// Datasets are reconciled side by side, and each takes its slots in one step.
+    /// Behind a mutex because datasets are reconciled concurrently, and each takes its slots in one step.
     pub(super) rule_queue: Mutex<RuleQueue>,
-    /// Since when this hub has led and seen most Storages.
+    /// Since when this hub has been the leader without being cut off from most Storages. The delays of rules count from
+    /// this time at the earliest.
     pub(super) steady_since: Option<jiff::Timestamp>,
     /// The clusters whose state or labels have changed since the last tick.
     pub(super) changed_clusters: BTreeSet<String>,
@@ -129,22 +133,23 @@ pub(super) struct InformerCache {
     pub(super) storage_revisions: BTreeMap<String, Revision>,
     pub(super) clusters: BTreeMap<String, Cluster>,
     grants: BTreeMap<String, IdentityGrant>,
-    /// Where agents' identities are lent. It is attached to `clusters` too.
+    /// Which locations each cluster's cloud identity is lent for. Also attached to every cluster in `clusters`.
     pub(super) loans: Arc<Loans>,
     pub(super) links: BTreeMap<String, Link>,
     pub(super) cluster_revisions: BTreeMap<String, Revision>,
     /// The dataset controller's work: scans, caches, removals and mounts.
     pub(super) dataset_work: DatasetWorkIndex,
-    /// The work of operations, by cluster and id, …
+    /// The work of operations and repositories, by cluster and id.
     pub(super) assignments: BTreeMap<NamespacedName, Revisioned<Work>>,
-    /// … the keys of that work by [`owner_of`], …
+    /// The keys of `assignments`, by the work's [`owner_of`].
     work_by_owner: BTreeSet<(String, NamespacedName)>,
-    /// … and its report.
+    /// The reports on `assignments`, by cluster and id.
     pub(super) reports: BTreeMap<NamespacedName, StoredReport>,
     /// The latest decision for each Placement.
     pub(super) decisions: BTreeMap<NamespacedName, Decision>,
     pub(super) cache_checks: BTreeMap<NamespacedName, CacheCheck>,
-    /// The datasets that were deleted since the last tick, or whose locations have changed. Only the leader keeps them.
+    /// The datasets that were deleted, or whose CacheLocations changed, since the last tick. Only the leader fills this
+    /// set.
     changed_caches: BTreeSet<DatasetName>,
     pub(super) work_queue: WorkQueue,
 }
@@ -206,15 +211,7 @@ impl InformerCache {
         self.update_grants(key, Some(&kv.value));
         if let Some((cluster, id)) = split_assignment_key(key) {
             if let Some(value) = json(kv, Work::from_json) {
-                self.enqueue_work_owner(id);
-                self.work_queue.cluster(cluster);
-                if work::owner(id).is_some() {
-                    self.dataset_work.assign(cluster, id, &value, kv.mod_revision);
-                } else {
-                    let key = (cluster.to_owned(), id.to_owned());
-                    self.work_by_owner.extend(owner_of(&value).map(|owner| (owner, key.clone())));
-                    self.assignments.insert(key, Revisioned { value, revision: kv.mod_revision });
-                }
+                self.put_assignment(cluster, id, Revisioned { value, revision: kv.mod_revision });
             }
         } else if let Some((cluster, id)) = split_report_key(key) {
             if let Some(value) = json(kv, StoredReport::from_json) {
@@ -276,23 +273,7 @@ impl InformerCache {
             }
         } else if key.starts_with(&Storage::INFO.prefix()) {
             if let Some(at) = read::<Storage>(objects, kv) {
-                let name = at.value.metadata.name.clone();
-                if self.storages.get(&name).is_none_or(|old| old.spec != at.value.spec) {
-                    self.enqueue_for_storage();
-                } else {
-                    self.enqueue_for_storage_status(&at.value);
-                }
-                self.work_queue.storage(&name);
-                self.storage_revisions.insert(name.clone(), at.revision);
-                let may_lend = at.value.spec.options.contains_key(lending::OPTION);
-                if self
-                    .storages
-                    .insert(name, at.value)
-                    .is_some_and(|old| old.spec.options.contains_key(lending::OPTION))
-                    || may_lend
-                {
-                    self.refresh_loans();
-                }
+                self.put_storage(at);
             }
         } else if let Some(name) = key.strip_prefix(&IdentityGrant::INFO.prefix()) {
             self.grants.remove(name);
@@ -306,12 +287,42 @@ impl InformerCache {
         } else if key == EPOCH_KEY {
             self.registry.fleet.epoch = json(kv, |json| serde_json::from_slice(json)).unwrap_or_default();
         } else if key == Namespace::INFO.key("", DEFAULT_NAMESPACE) {
-            // It is made with the fleet, is never deleted, and outlasts a restore.
+            // The default namespace's uid identifies the fleet: that namespace is created with the fleet, is never
+            // deleted, and survives a restore.
             self.registry.fleet.id = read::<Namespace>(objects, kv).map(|at| at.value.metadata.uid).unwrap_or_default();
         } else if key.starts_with(&Link::INFO.prefix())
             && let Some(at) = read::<Link>(objects, kv)
         {
             self.links.insert(at.value.metadata.name.clone(), at.value);
+        }
+    }
+
+    fn put_assignment(&mut self, cluster: &str, id: &str, at: Revisioned<Work>) {
+        self.enqueue_work_owner(id);
+        self.work_queue.cluster(cluster);
+        if work::owner(id).is_some() {
+            self.dataset_work.assign(cluster, id, &at.value, at.revision);
+        } else {
+            let key = (cluster.to_owned(), id.to_owned());
+            self.work_by_owner.extend(owner_of(&at.value).map(|owner| (owner, key.clone())));
+            self.assignments.insert(key, at);
+        }
+    }
+
+    fn put_storage(&mut self, at: Revisioned<Storage>) {
+        let name = at.value.metadata.name.clone();
+        if self.storages.get(&name).is_none_or(|old| old.spec != at.value.spec) {
+            self.enqueue_for_storage();
+        } else {
+            self.enqueue_for_storage_status(&at.value);
+        }
+        self.work_queue.storage(&name);
+        self.storage_revisions.insert(name.clone(), at.revision);
+        let may_lend = |storage: &Storage| storage.spec.options.contains_key(lending::OPTION);
+        let affects_loans = may_lend(&at.value) || self.storages.get(&name).is_some_and(may_lend);
+        self.storages.insert(name, at.value);
+        if affects_loans {
+            self.refresh_loans();
         }
     }
 

@@ -1,9 +1,9 @@
 //! ③⑧ The planner: turns desired state and agent reports into assignments and status.
 //!
-//! Every hub keeps an informer cache ([`informer`]), a follower only to be ready ([`standby`]). The leader reconciles
-//! what changed: it gathers inputs from the cache and the catalog, decides with `fluvial-model`, and commits one
-//! transaction conditional on the revisions read. After a conflict, the conflicting write's watch event triggers a new
-//! plan. [`check_runtimes`] is the exception: every hub calls it while it admits a write.
+//! Every hub keeps an informer cache ([`informer`]); a follower does so only to be ready to take over ([`standby`]).
+//! The leader reconciles what changed: it gathers inputs from the cache and the catalog, decides with `fluvial-model`,
+//! and commits one transaction conditional on the revisions read. After a conflict, the conflicting write's watch event
+//! triggers a new plan. [`check_runtimes`] is the exception: every hub calls it while admitting a write.
 //!
 //! Invariants: all decisions are made by the model; leadership can be lost at any point because all state is in the
 //! store; a stale leader can write only what its preconditions allow; one object cannot stop the others ([`failures`]).
@@ -80,7 +80,7 @@ pub fn run(context: PlannerContext, cancel: CancellationToken) -> BoxFuture<'sta
     })
 }
 
-/// Stands by, and then plans until this hub no longer leads.
+/// Waits as a follower until this hub is elected, and then plans until it is no longer the leader.
 async fn one_term(context: &PlannerContext) -> Result<(), ObjectError> {
     let (term, informer, watch) = standby::until_elected(context).await?;
     info!(term, "planning begins");
@@ -117,7 +117,7 @@ async fn lead(context: &PlannerContext, mut informer: InformerCache, mut watch: 
             info!(datasets = std::mem::take(&mut backlog), took = ?leading.elapsed(), "all datasets were reconciled");
         }
         // Debounce for as long as the round took, so that at most half the time goes into plans that the next events
-        // make obsolete. The backlog does not count: waiting saves none of its work.
+        // make obsolete. Time spent on the backlog does not count, because waiting would save none of that work.
         let debounce_end = tokio::time::Instant::now() + started.elapsed().saturating_sub(on_backlog).min(MAX_DEBOUNCE);
         tokio::select! {
             biased;
@@ -240,7 +240,8 @@ async fn housekeeping(context: &PlannerContext) -> Infallible {
         if let Err(error) = quota::refresh(&context.objects).await {
             warn!(error = %chain(&error), "failed to refresh quota usage");
         }
-        // Spend about 1% of the time scanning. A single slow pass may only have waited for the store.
+        // Spend about 1% of the time scanning. Use the faster of the last two passes, because a single slow pass may
+        // only have waited for the store.
         let elapsed = started.elapsed();
         (pause, previous) = (GC_INTERVAL.max(elapsed.min(previous) * 100), elapsed);
     }

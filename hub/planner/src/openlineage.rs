@@ -1,5 +1,6 @@
-//! ⑧ An outbox of OpenLineage events. Each is stored with the step of its job and deleted once it is delivered, so it arrives
-//! at least once, whichever hub leads, and a server that is down holds up no job.
+//! ⑧ An outbox of OpenLineage events. Each event is stored in the same transaction as its job's status change, and
+//! deleted once it is delivered. An event therefore arrives at least once, whichever hub leads, and a server that is
+//! down holds up no job.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -7,9 +8,9 @@ use std::time::Duration;
 use fluvial_hub_core::openlineage::{LineageServer, SendError};
 use fluvial_model::backoff::Backoff;
 use fluvial_model::causes::chain;
+use fluvial_model::copies::versions::openlineage::event;
 use fluvial_model::kinds::DataProcess;
 use fluvial_model::store::Txn;
-use fluvial_model::versions::openlineage::event;
 use fluvial_raft::{Consistency, ListRequest};
 use tracing::warn;
 
@@ -17,25 +18,27 @@ use crate::apply::Change;
 use crate::context::PlannerContext;
 
 const PREFIX: &str = "/system/openlineage/";
-/// Bounds the outbox while the server is down.
+/// Undelivered events older than this are dropped, which bounds the outbox while the server is down.
 const MAX_AGE_MILLISECONDS: i64 = 24 * 3600 * 1000;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(60);
 
-/// Keys sort by time.
+/// The store key of an event. The keys sort by time.
 fn key(millisecond: i64, id: &str) -> String {
     format!("{PREFIX}{millisecond:016}-{id}")
 }
 
-/// Adds the event of a job's step, if it has one and a server is set.
+/// Adds the event for a job's change from `before` to `after`, if the change has an event and a server is configured.
 pub(crate) fn enqueue(context: &PlannerContext, change: &mut Change, before: &DataProcess, after: &DataProcess) {
     let now = context.clock.now();
-    if let Some(event) = context.lineage_server.as_ref().and_then(|_| event(before, after, now)) {
+    if context.lineage_server.is_some()
+        && let Some(event) = event(before, after, now)
+    {
         change.put_bytes(key(now.as_millisecond(), &after.metadata.uid), None, event.to_string().into_bytes());
     }
 }
 
-/// Empties the outbox for as long as this hub leads.
+/// Delivers the events in the outbox for as long as this hub leads.
 pub(crate) async fn deliver(context: &PlannerContext) -> Infallible {
     let Some(server) = &context.lineage_server else { return std::future::pending().await };
     let mut backoff = Backoff::new(POLL_INTERVAL, MAX_BACKOFF);

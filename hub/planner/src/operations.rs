@@ -1,6 +1,6 @@
 //! ③⑧ The kinds of operations. A kind is one file that implements [`Handler`], and one line in [`KINDS`].
 //!
-//! [`controller`] reconciles all of them alike, with [`schedule`], [`pause`] and [`queue`].
+//! [`controller`] reconciles all kinds in the same way, with [`schedule`], [`pause`] and [`queue`].
 
 mod allowance;
 mod backup;
@@ -77,12 +77,12 @@ impl Registration {
     }
 }
 
-/// What the informer cache needs to follow these kinds.
+/// The decoders with which the informer cache reads operations of these kinds.
 pub(super) fn decoders(kinds: &[Registration]) -> Vec<Decoder> {
     kinds.iter().map(|kind| Decoder { kind: kind.info.kind, prefix: kind.info.prefix(), decode: kind.decode }).collect()
 }
 
-/// Reconciles the operations in the work queue, and unassigns the work of deleted ones.
+/// Reconciles the operations in the work queue, and unassigns the work of deleted operations.
 pub(super) async fn reconcile(
     context: &PlannerContext,
     informer: &mut InformerCache,

@@ -1,7 +1,7 @@
 //! Splits a change that is too large for one transaction.
 //!
-//! A dataset in ten thousand clusters has as many assignments. A partial commit is harmless: a change to any of them
-//! reconciles them all, and the next plan writes what is missing.
+//! A dataset in ten thousand clusters has as many assignments. A partial commit is harmless: a change to any assignment
+//! reconciles the whole dataset, and the next plan writes what is missing.
 //!
 //! Invariants: every part carries the decision's preconditions. The first part writes the owner and the others are
 //! conditional on that write, so any newer decision aborts the remaining parts.
@@ -22,7 +22,8 @@ const PART_BYTES: usize = 512 * 1024;
 /// Parts committed concurrently, sharing the store's group commits.
 const CONCURRENCY: usize = 4;
 
-/// Splits `txn` into the write of `owner` (if any), the other parts, and their shared preconditions except the owner's.
+/// Splits `txn` into three results: the transaction that writes `owner` (empty if there is no such write), the other
+/// parts, and the preconditions that the parts share, without the owner's.
 fn split(txn: Txn, owner: &str) -> (Txn, Vec<Txn>, Vec<Compare>) {
     let written: HashSet<String> = txn.ops.iter().map(|op| op.key().to_owned()).collect();
     let (own, mut base): (Vec<_>, Vec<_>) =
@@ -109,7 +110,8 @@ impl Change {
         while let Some(outcome) = commits.next().await {
             match outcome {
                 Ok(revision) => is_complete &= revision.is_some(),
-                // The assignments of other clusters do not depend on the one that is too large.
+                // Continue with the other parts: the assignments of other clusters do not depend on an assignment that
+                // is too large.
                 Err(error) if error.is_permanent() => refused = Some(error),
                 Err(error) => return Err(error),
             }

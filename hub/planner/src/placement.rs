@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use fluvial_hub_core::objects::ObjectError;
+use fluvial_model::caching::placement::{Decision, Failover, health, place};
 use fluvial_model::kinds::placement::EXPIRED;
 use fluvial_model::kinds::{Dataset, Placement, PlacementStatus};
-use fluvial_model::placement::{Decision, Failover, health, place};
 use fluvial_model::resource::Resource as _;
-use fluvial_model::route;
+use fluvial_model::routing::route;
 use fluvial_raft::Consistency;
 
 use super::apply::Change;
@@ -19,7 +19,7 @@ use super::placement_health;
 
 /// Maximum reasons in the status: at about 80 bytes each, 20 KB in an object rewritten on every change.
 const REASONS: usize = 256;
-/// The datasets of a Placement that are read to find out which identities it needs.
+/// How many of a Placement's datasets are read to find out which cloud identities the Placement needs.
 const SAMPLE: usize = 32;
 
 pub(super) async fn reconcile(
@@ -43,12 +43,14 @@ pub(super) async fn reconcile(
     let eligible = granted().filter(|cluster| !refused.contains_key(&cluster.metadata.name));
     let mut decision = place(&placement.spec.clusters, eligible, &previous.clusters, failover);
     if decision.clusters.is_empty() && !refused.is_empty() {
-        // Its other datasets are still cached, and the locations of these say what is missing.
+        // No cluster has every identity, so place regardless. The datasets that need no identity are then still cached,
+        // and the CacheLocations of the others say what is missing.
         decision = place(&placement.spec.clusters, granted(), &previous.clusters, failover);
     } else {
         decision.reasons.extend(refused);
     }
-    // The clusters that it does not name may be another team's.
+    // Give reasons only for the clusters that the Placement names. The other refused clusters may belong to another
+    // team.
     let not_chosen =
         |name: Option<&str>| (name.unwrap_or("*").to_owned(), format!("not chosen: {}", scope.refusal(name)));
     decision.reasons.extend(named.iter().filter(|name| !is_granted(name)).map(|name| not_chosen(Some(name))));
@@ -74,11 +76,12 @@ pub(super) async fn reconcile(
         let notice = Notice { reason: EXPIRED, message, is_warning: false };
         event::record(context, &mut change, &key.0, placement.as_owner(), notice)?;
     }
-    // Caches are released only once the expiry is stored, which a concurrent renewal prevents.
+    // Release the caches only once the expiry is stored, because a concurrent renewal can still make that write fail.
     if status.expired_at.is_some() {
         let is_stored = placement.is_expired();
         let clusters = if is_stored { Vec::new() } else { previous.clusters.clone() };
-        decision = Decision { clusters, requeue_at: status.expired_at.filter(|_| !is_stored), ..Decision::default() };
+        let requeue_at = if is_stored { None } else { status.expired_at };
+        decision = Decision { clusters, requeue_at, ..Decision::default() };
     }
     if informer.decisions.get(key).is_none_or(|old| old.clusters != decision.clusters) {
         informer.work_queue.datasets(chosen.names());
@@ -90,14 +93,15 @@ pub(super) async fn reconcile(
         change.put(context, &placement, Some(at.revision))?;
         if !change.commit(context).await? {
             informer.cache_checks.remove(key);
-            // The conflicting write may have changed only labels, which queues nothing.
+            // Queue the Placement here: the conflicting write may have changed only labels, which would not queue it.
             informer.work_queue.placement(key.clone());
         }
     }
     Ok(())
 }
 
-/// If a Placement leaves the choice to the hub: the clusters that lack the identity for one of its datasets, with the reason.
+/// The clusters that lack the cloud identity for one of the Placement's datasets, each with the reason. Empty unless
+/// the Placement has a `count`, which leaves the choice of clusters to the hub.
 async fn without_identity(
     context: &PlannerContext,
     informer: &InformerCache,

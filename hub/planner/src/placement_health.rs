@@ -1,15 +1,16 @@
-//! ⑧ Judges a Placement by its CacheLocations.
+//! ⑧ Derives a Placement's readiness from its CacheLocations.
 //!
-//! A Placement may have a million of them. Those that the informer cache knows to hold the whole dataset are not read.
-//! The others are read again only after one has changed, and with pauses that keep this to a small share of the planner's time.
+//! A Placement may have a million locations. A location is not read if the informer cache knows that it holds the whole
+//! dataset. The other locations are read again only after a location has changed, and with pauses that limit the
+//! reading to a small share of the planner's time.
 
 use std::time::Instant;
 
 use fluvial_hub_core::objects::ObjectError;
+use fluvial_model::caching::placement::Decision;
+use fluvial_model::caching::placement::health::{self, Inputs};
 use fluvial_model::kinds::placement::EXPIRED;
 use fluvial_model::kinds::{CacheLocation, Placement, PlacementStatus};
-use fluvial_model::placement::Decision;
-use fluvial_model::placement::health::{self, Inputs};
 use fluvial_model::readiness::{Health, READY, Readiness};
 use fluvial_model::resource::Resource as _;
 
@@ -17,12 +18,12 @@ use super::context::PlannerContext;
 use super::gather;
 use super::informer::{DatasetName, InformerCache, Locations, NamespacedName};
 
-/// Locations read at a time. The reading ends with the first batch that has a problem.
+/// The number of locations that are read at a time. The reading stops at the first batch that has a problem.
 const BATCH: usize = 256;
 /// The pause after a reading, as a multiple of its duration.
 const PAUSE_FACTOR: u32 = 20;
 
-/// Datasets, each with a cluster.
+/// Pairs of a dataset and a cluster.
 type Caches<'a> = Box<dyn Iterator<Item = (&'a DatasetName, &'a String)> + Send + 'a>;
 
 /// Sets the conditions in a Placement's next status.
@@ -34,7 +35,7 @@ pub(super) async fn update(
     status: &mut PlacementStatus,
 ) -> Result<(), ObjectError> {
     let now = context.clock.now();
-    // The order in which `Readiness::record` leaves them.
+    // Sort the conditions as `Readiness::record` leaves them, so that an unchanged status compares equal.
     status.conditions.sort_by_key(|condition| condition.kind != EXPIRED);
     let is_missing = |name: &&String| !informer.datasets.contains(&format!("{}/{name}", key.0));
     let missing: Vec<&String> = placement.spec.datasets.names.iter().filter(is_missing).collect();
@@ -51,7 +52,7 @@ pub(super) async fn update(
         check.is_judged = false;
         obstacle
     } else if !is_unchanged {
-        // The locations do not follow this decision yet.
+        // The decision has changed, and the locations do not reflect it yet.
         (check.is_wanted, check.is_judged) = (true, false);
         Readiness::new(Health::Reconciling, "Filling", "its caches are being assigned")
     } else if check.is_judged && !check.is_wanted {
@@ -106,7 +107,7 @@ async fn first_problem(
         for ((dataset, cluster), key) in pairs.into_iter().zip(&keys) {
             let location = stored.get(key).map(|kv| context.objects.decode::<CacheLocation>(kv)).transpose()?;
             let status = location.and_then(|location| location.object.status);
-            problems.extend(health::cache_problem(placement, (dataset.name(), cluster.as_str()), status));
+            problems.extend(health::cache_problem(placement, dataset.name(), cluster.as_str(), status));
         }
         if let Some(problem) = problems.into_iter().min_by_key(|problem| problem.health != Health::Stalled) {
             return Ok(Some(problem));

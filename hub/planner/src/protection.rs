@@ -1,4 +1,4 @@
-//! ③⑧ Copy rules and drains: starts and cancels the operations that a dataset's protection asks for, and sums up each rule.
+//! ③⑧ Copy rules and drains: starts and cancels the operations that protect a dataset, and writes each rule's status.
 
 use std::sync::PoisonError;
 
@@ -6,20 +6,21 @@ use fluvial_hub_core::admission::Origin;
 use fluvial_hub_core::clock::begin;
 use fluvial_hub_core::objects::ObjectError;
 use fluvial_model::binding::DatasetUids;
+use fluvial_model::datasets::protection::{self, Actions, Inputs};
 use fluvial_model::kinds::{CopyRule, CopyRuleStatus, DataMigrate, Dataset, DatasetStatus, Operation as _};
-use fluvial_model::protection::{self, Actions, Inputs};
 use fluvial_model::readiness::{Health, Readiness};
 use fluvial_model::resource::{Kind, Resource as _};
 
 use super::apply::Change;
 use super::context::PlannerContext;
-use super::informer::{DatasetName, InformerCache, NamespacedName};
+use super::informer::{DatasetName, InformerCache, NamespacedName, Unmet};
 use super::operations::child;
 
 /// How many datasets the message of a rule names.
 const NAMED: usize = 3;
 
-/// Edits the dataset's next status, and adds the writes to operations that go with it.
+/// Updates the protection in the dataset's next status, and adds the matching starts and cancellations of operations to
+/// `change`.
 pub(super) async fn apply(
     context: &PlannerContext,
     informer: &InformerCache,
@@ -74,7 +75,7 @@ fn decide(
         clusters: &informer.clusters,
         grants: &informer.registry.grants,
         operations: &operations,
-        used_bytes: &|storage| informer.datasets.usage(storage).1.saturating_add(queue.promised(storage)),
+        used_bytes: &|storage| informer.datasets.usage(storage).bytes.saturating_add(queue.promised(storage)),
         protected: informer.rules.protected(),
         steady_since: informer.steady_since,
         now: context.clock.now(),
@@ -109,7 +110,7 @@ pub(super) async fn reconcile(
     let details: String = unmet.iter().map(|((_, name), why)| format!("; {}: {why}", name.name())).collect();
     let message = format!("{protected} of {datasets} datasets are protected{details}");
     let readiness = match (missing, unmet.first()) {
-        (_, Some(((false, _), _))) => Readiness::new(Health::Stalled, "NotMet", message),
+        (_, Some(((Unmet::NeedsUser, _), _))) => Readiness::new(Health::Stalled, "NotMet", message),
         (Some(name), _) => Readiness::new(Health::Reconciling, "NotFound", format!("no dataset {name}")),
         _ if datasets == 0 => Readiness::new(Health::Reconciling, "NoDatasets", "no dataset matches the selector"),
         (None, None) if protected == datasets => Readiness::new(Health::Ready, "Protected", message),

@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 
 use fluvial_hub_core::objects::ObjectError;
-use fluvial_model::dataset_controller::Plan;
+use fluvial_model::datasets::dataset_controller::Plan;
+use fluvial_model::datasets::quota::caches::{self, Inputs, Share, Shares};
 use fluvial_model::kinds::{Dataset, Quota, QuotaStatus};
-use fluvial_model::quota::caches::{self, Inputs, Share, Shares};
 
 use super::apply::Change;
 use super::context::PlannerContext;
 use super::informer::{CacheShares, DatasetName, InformerCache};
 
-/// Reserves the bytes of the caches in a dataset's plan, and limits those that do not fit.
+/// Reserves bytes for the caches in a dataset's plan, and limits the size of the caches that do not fit the quota.
 pub(super) fn limit_caches(informer: &InformerCache, name: &DatasetName, dataset: &Dataset, plan: &mut Plan) {
     let Some(limit) = informer.quotas.limit(name.namespace(), |spec| spec.cache_bytes) else { return };
     let assigned = informer.dataset_work.caches(&dataset.metadata);
@@ -31,7 +31,7 @@ pub(super) fn forget(informer: &InformerCache, name: &DatasetName) {
     }
 }
 
-/// The shares of a namespace begin as what its caches have reported.
+/// Runs `work` on a namespace's cache shares. On first use, the shares are initialized from the caches' reports.
 fn with_shares<T>(informer: &InformerCache, namespace: &str, work: impl FnOnce(&mut CacheShares) -> T) -> T {
     let reported = || {
         let (mut found, mut all) = (BTreeMap::<&str, Shares>::new(), CacheShares::default());
@@ -47,7 +47,8 @@ fn with_shares<T>(informer: &InformerCache, namespace: &str, work: impl FnOnce(&
     work(informer.quotas.caches().entry(namespace.to_owned()).or_insert_with(reported))
 }
 
-/// Offers freed bytes to the caches that lack some, and updates the statuses. A failed write is left to the next tick.
+/// Queues the datasets whose caches are short of bytes if any bytes were freed, and updates the status of Quotas. A
+/// failed write is left to the next tick.
 pub(super) async fn tick(context: &PlannerContext, informer: &mut InformerCache) -> Result<(), ObjectError> {
     informer.quotas.planned.retain(|uid, _| informer.operations.exists(uid));
     for shares in informer.quotas.caches().values_mut() {

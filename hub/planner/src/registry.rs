@@ -1,22 +1,23 @@
-//! ③ Gathers the neighbours of places that are about to be changed.
+//! ③ Gathers the sources, copies and repositories near a place that is about to be changed, so that the model can check
+//! for overlaps.
 //!
-//! That is too much work for every reconcile. A controller first decides without neighbours, and if the decision changes a place,
-//! decides again with them.
+//! That is too much work for every reconcile. A controller first decides without the nearby places. If that decision
+//! changes a place, the controller decides again with them.
 
 use std::collections::BTreeSet;
 
 use fluvial_hub_core::objects::ObjectError;
-use fluvial_model::backup;
+use fluvial_model::copies::overlaps::{self, Registry};
 use fluvial_model::kinds::dataset::SOURCE_IS_MIRROR;
 use fluvial_model::kinds::{Cluster, Dataset, DatasetStatus};
-use fluvial_model::neighbours::{self, Registry};
+use fluvial_model::operations::backup;
 use fluvial_model::place::{Place, StoreKind};
 use fluvial_raft::Consistency;
 
 use super::context::PlannerContext;
 use super::informer::InformerCache;
 
-/// The registry with the neighbours of these places. The server of a folder is its cluster.
+/// The registry, extended with everything that lies near `places`. For a folder, `Place::server` is its cluster.
 pub(super) async fn around(
     context: &PlannerContext,
     informer: &InformerCache,
@@ -27,9 +28,10 @@ pub(super) async fn around(
     let scopes: Vec<Place> = places.into_iter().flat_map(|place| in_each_scope(informer, place)).collect();
     let nested: BTreeSet<_> = scopes.iter().flat_map(|place| index.nested_with(place)).collect();
     for name in &nested {
-        // Only these need filters and keys, which the index does not have.
+        // Read these datasets in full: places with nested paths need their filters and keys, which the index does not
+        // have.
         if let Some(stored) = context.objects.get::<Dataset>(name.namespace(), name.name(), Consistency::Stale).await? {
-            registry.occupants.extend(neighbours::of_dataset(&stored.object, &informer.storages));
+            registry.occupants.extend(overlaps::of_dataset(&stored.object, &informer.storages));
         }
     }
     let loaded: BTreeSet<_> = nested.iter().map(|name| (name.namespace(), name.name())).collect();
@@ -40,7 +42,8 @@ pub(super) async fn around(
     Ok(registry)
 }
 
-/// Tells a dataset whose mirror its source is. That is looked up when its sources are first listed, and at each scan while it is so.
+/// Sets the condition that says that a dataset's source is a mirror of another dataset. The lookup runs at the first
+/// scan after a change of the spec, and at every scan while the condition is set.
 pub(super) async fn note_mirrored_source(
     context: &PlannerContext,
     informer: &InformerCache,
@@ -55,17 +58,18 @@ pub(super) async fn note_mirrored_source(
         return Ok(());
     }
     let mut nearby = Vec::new();
-    for place in neighbours::source_places(dataset, next) {
+    for place in overlaps::source_places(dataset, next) {
         for name in informer.datasets.places().copies_around(&place) {
             let stored = context.objects.get::<Dataset>(name.namespace(), name.name(), Consistency::Stale).await?;
             nearby.extend(stored.map(|stored| stored.object));
         }
     }
-    neighbours::note_mirrored_source(dataset, next, &nearby, context.clock.now());
+    overlaps::note_mirrored_source(dataset, next, &nearby, context.clock.now());
     Ok(())
 }
 
-/// A folder as each cluster on its machine would name it, and as a dataset does whose cluster is open.
+/// The names under which a place may be indexed. A folder appears once for each cluster on its machine, and once
+/// without a cluster, for datasets that name none.
 fn in_each_scope(informer: &InformerCache, place: Place) -> Vec<Place> {
     fn boot(cluster: &Cluster) -> Option<&str> {
         cluster.machine()?.split(' ').next()

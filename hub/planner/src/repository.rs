@@ -1,9 +1,9 @@
 //! ③⑧ Reconciles a BackupRepository: has an agent list, check or prune it, and follows the report.
 
 use fluvial_hub_core::objects::ObjectError;
-use fluvial_model::backup::repository;
-use fluvial_model::desired::Work;
 use fluvial_model::kinds::{BackupRepository, DataBackup};
+use fluvial_model::operations::backup::repository;
+use fluvial_model::protocol::desired::Work;
 
 use super::apply::Change;
 use super::context::PlannerContext;
@@ -30,7 +30,7 @@ pub(super) async fn reconcile(
             now: context.clock.now(),
         };
         let mut next = repository::step(&inputs);
-        let created = next.assignment.as_ref().filter(|(_, work)| work.guard.is_some());
+        let created = next.assignment.as_ref().filter(|(_, work)| work.preconditions.is_some());
         if let Some(place) = created.and_then(|(cluster, work)| work.endpoint.place(cluster)) {
             let registry = registry::around(context, informer, vec![place]).await?;
             next = repository::step(&repository::Inputs { registry: &registry, ..inputs });

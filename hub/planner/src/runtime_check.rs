@@ -1,6 +1,7 @@
 //! ① Checks a Dataset and its runtime against each other, whichever is written second.
 //!
-//! This check adds no preconditions: if the two are created at once, the Dataset's condition has the same reason.
+//! This check adds no preconditions. If both objects are created at once and the check misses a mismatch, the Dataset's
+//! condition reports the mismatch instead.
 
 use fluvial_hub_core::admission::{AdmissionError, is};
 use fluvial_hub_core::objects::Objects;
@@ -69,7 +70,8 @@ async fn mismatches(objects: &Objects, info: &KindInfo, object: &Value) -> Resul
 }
 
 async fn stored_runtimes(objects: &Objects, dataset: &Dataset) -> Result<Vec<Runtime>, AdmissionError> {
-    // Most datasets can get a warning at worst, which is not worth a round trip to the leader.
+    // A dataset whose mounts Fluvial supports can get a warning at worst, which is not worth a round trip to the
+    // leader.
     let is_readable = dataset.spec.unsupported_mount().is_none();
     let consistency = if is_readable { Consistency::Stale } else { Consistency::Linearizable };
     let (name, mut all) = (&dataset.metadata.name, Vec::new());

@@ -12,10 +12,12 @@ use super::operations;
 
 /// Events are applied in batches, because a wake-up for each would slow down the follower's writes.
 const BATCH_INTERVAL: Duration = Duration::from_millis(20);
-/// How long changed objects stay queued. The last leader may not have planned them, so its successor takes them first.
+/// How long a follower keeps changed objects queued. The last leader may not have planned them, so a new leader takes
+/// them first.
 const QUEUE_LIFETIME: Duration = Duration::from_secs(60);
 
-/// Returns once this hub leads, with its term, and a cache that has every write of earlier leaders.
+/// Follows the store until this hub becomes the leader. Returns the term, an informer cache that has every write of
+/// earlier leaders, and its watch.
 pub(super) async fn until_elected(context: &PlannerContext) -> Result<(u64, InformerCache, Watch), ObjectError> {
     let objects = &context.objects;
     let (mut informer, mut watch) = InformerCache::follow(objects, operations::decoders(operations::KINDS)).await?;
@@ -36,7 +38,7 @@ pub(super) async fn until_elected(context: &PlannerContext) -> Result<(u64, Info
     let linearizable = ListRequest { prefix: "/".to_owned(), limit: Some(1), ..ListRequest::default() };
     let latest = objects.store.list(linearizable).await.map_err(watching)?.revision;
     while watch.revision() < latest {
-        // A revision may have no events, and still advance the watch.
+        // Wait with a timeout, because a revision may advance the watch without producing an event.
         if let Ok(events) = tokio::time::timeout(Duration::from_secs(1), watch.next()).await {
             events.map_err(watching)?.iter().for_each(|event| informer.apply(objects, event));
         }

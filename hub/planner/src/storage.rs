@@ -1,4 +1,4 @@
-//! ⑧ Reconciles a Storage: how many homes and bytes it holds, and whether a drain has ended.
+//! ⑧ Reconciles a Storage's status: how many copies and bytes it holds, and whether a drain has ended.
 
 use fluvial_hub_core::objects::ObjectError;
 use fluvial_model::kinds::StorageStatus;
@@ -7,7 +7,7 @@ use fluvial_model::meta::{Condition, ConditionStatus, set_condition};
 
 use super::apply::Change;
 use super::context::PlannerContext;
-use super::informer::InformerCache;
+use super::informer::{InformerCache, StorageUsage};
 
 pub(super) async fn reconcile(
     context: &PlannerContext,
@@ -18,12 +18,12 @@ pub(super) async fn reconcile(
         return Ok(());
     };
     let previous = storage.status.clone().unwrap_or_default();
-    let (homes, used_bytes) = informer.datasets.usage(name);
+    let StorageUsage { homes, bytes: used_bytes } = informer.datasets.usage(name);
     let mut status = StorageStatus {
         observed_generation: storage.metadata.generation,
         used_bytes,
         homes,
-        site: fluvial_model::sites::of_storage(storage),
+        site: fluvial_model::routing::sites::of_storage(storage),
         ..previous.clone()
     };
     if storage.spec.draining {

@@ -1,13 +1,15 @@
-//! Translates PostgreSQL's `SELECT`, with SQLite's additions, for SQLite. All of it is pure.
+//! Translates PostgreSQL's `SELECT`, extended with SQLite's additions, into SQL for SQLite. The translation is pure.
 //!
-//! [`syntax`] parses with `sqlparser`, and [`command`] tells session commands from queries. One walk over the tree then
-//! gives each expression its type and its text: [`select`] and [`from`] resolve names, and [`expression`], [`operators`]
-//! and [`calls`] choose by type among the [`signatures`]. [`introspection`] has what tools ask of the system tables.
+//! [`syntax`] parses with `sqlparser`, and [`command`] separates session commands from queries. One walk over the
+//! syntax tree then gives each expression its type and its SQLite text: [`select`] and [`from`] resolve names, and
+//! [`expression`], [`operators`] and [`calls`] choose among the [`signatures`] by type. [`introspection`] handles the
+//! queries that tools send to the system tables.
 //!
 //! Where the two databases read the same text differently, [`mod@translate`] chooses whose [`Rules`] apply.
 //!
-//! Invariants: syntax that the walk does not know is an error, never passed on; a column that is compared with a value
-//! stays bare, so that its index is used; the result is checked by the authorizer like any other statement.
+//! Invariants: syntax that the translator does not know is an error, and is never passed on to SQLite; a column that is
+//! compared with a value is not wrapped in a function, so that its index is used; the authorizer checks the result like
+//! any other statement.
 
 mod calls;
 pub(crate) mod command;

@@ -1,6 +1,7 @@
 //! The functions and collations that translated statements need in SQLite.
 //!
-//! Invariant: each depends on its arguments alone and bounds its memory, since users can also call it directly.
+//! Invariant: each function depends only on its arguments and bounds its own memory, since users can also call it
+//! directly.
 
 mod aggregates;
 mod call;
@@ -19,15 +20,16 @@ use rusqlite::{Connection, ffi};
 use self::call::{Call, pure};
 pub use self::collations::TIME_COLLATION;
 
-/// What the names of the functions begin with, except those that SQLite defines.
+/// The prefix of the functions' names, except for the functions that SQLite itself specifies.
 pub const PREFIX: &str = "fv_";
 
 const LARGE_ARGUMENT_BYTES: usize = 4096;
 
-/// Adds them all to a connection. SQLite checks a deadline only after many calls, so those with a large argument ask `is_late`.
+/// Registers all functions and collations on a connection. SQLite checks the deadline only after many calls, so a call
+/// with a large argument checks `is_late` itself.
 ///
 /// # Errors
-/// If SQLite does not take one.
+/// If SQLite rejects a registration.
 pub fn register(
     connection: &Connection,
     is_late: &(impl Fn() -> bool + Clone + Send + 'static),

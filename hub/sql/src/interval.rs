@@ -35,7 +35,7 @@ pub(crate) fn unit(name: &str) -> Option<(&'static str, Interval)> {
     found.map(|(names, length)| (names[0], *length))
 }
 
-/// A number without its fraction, if that fits.
+/// Truncates a number to an integer. Returns `None` if the result does not fit.
 pub(crate) fn whole(number: f64) -> Option<i64> {
     (number.abs() < i64::MAX as f64).then_some(number as i64)
 }
@@ -45,7 +45,7 @@ impl Interval {
         Self { months, days, microseconds }
     }
 
-    /// Days of 24 hours, and the rest.
+    /// Converts microseconds to an interval of whole 24-hour days and the remaining time.
     pub fn of_microseconds(total: i64) -> Self {
         Self::new(0, (total / DAY) as i32, total % DAY)
     }
@@ -96,7 +96,8 @@ impl Interval {
         self.scale(|part| part * factor)
     }
 
-    /// Multiplies or divides each part. Fractions of months become days, and those of days become time.
+    /// Multiplies or divides each part of the interval. Fractions of months carry over into days, and fractions of days
+    /// into time.
     pub fn scale(self, apply: impl Fn(f64) -> f64) -> Option<Self> {
         let tidy = |number: f64| (number * 1e6).round_ties_even() / 1e6;
         let (months, days) = (apply(self.months.into()), apply(self.days.into()));
@@ -107,7 +108,7 @@ impl Interval {
         Some(Self::new(whole(months)?.try_into().ok()?, whole(days)?.try_into().ok()?, whole(time)?))
     }
 
-    /// The microseconds by which intervals compare: a month counts 30 days.
+    /// The interval's length in microseconds, by which intervals are compared. A month counts as 30 days.
     pub fn length(self) -> i128 {
         (i128::from(self.months) * 30 + i128::from(self.days)) * i128::from(DAY) + i128::from(self.microseconds)
     }

@@ -4,7 +4,7 @@
 //! catalog, or on PostgreSQL's [`system`] tables, which describe the catalog, with the help of [`functions`].
 //! [`values`] converts parameters and results.
 //!
-//! Deliberately absent: rights. The hub checks each statement after its translation.
+//! Deliberately absent: access control. The hub authorizes each statement after its translation.
 
 pub mod dialect;
 pub mod error;

@@ -35,7 +35,7 @@ pub struct TableWriter {
     table: &'static Table,
     part_bytes: usize,
     file: SerializedFileWriter<Vec<u8>>,
-    /// In `file` and `buffers`.
+    /// The number of rows in `file` and `buffers` together.
     rows: u64,
     buffers: Vec<Buffer>,
     buffered_bytes: usize,
@@ -53,7 +53,8 @@ fn field(column: &Column) -> Result<Arc<Type>> {
 }
 
 impl TableWriter {
-    /// A file is closed once it has `part_bytes`, and a row group once it takes as much memory.
+    /// Creates a writer for a table. A file is closed once it has `part_bytes` bytes, and a row group once it takes
+    /// that much memory.
     ///
     /// # Errors
     /// If Parquet does not accept the table's columns.
@@ -107,7 +108,7 @@ impl TableWriter {
         Ok(full)
     }
 
-    /// Returns the last file. That of an empty table has only the schema.
+    /// Returns the last file. For an empty table, that file has only the schema.
     ///
     /// # Errors
     /// If it cannot be encoded.

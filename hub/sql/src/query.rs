@@ -26,14 +26,14 @@ pub struct Query {
     pub translation: Translation,
     /// Set when nobody waits for the result any more.
     pub cancelled: Arc<AtomicBool>,
-    /// `None` asks only for the columns.
+    /// The values of the parameters. `None` asks only for the result's columns.
     pub(crate) parameters: Option<Vec<Value>>,
     pub(crate) limits: Limits,
 }
 
 #[derive(Debug, Default)]
 pub struct ResultSet {
-    /// Names and expected types.
+    /// The name and expected type of each column.
     pub(crate) columns: Vec<(String, Option<Type>)>,
     pub(crate) rows: Vec<Vec<Value>>,
     /// The memory that the rows take.
@@ -44,7 +44,8 @@ impl Query {
     /// Runs `statement`, which was prepared from [`Self::translation`].
     ///
     /// # Errors
-    /// The outer error is SQLite's, for the connection's owner to explain. The inner one is an exceeded limit.
+    /// The outer error comes from SQLite, and the connection's owner must interpret it. The inner error is an exceeded
+    /// limit.
     pub fn collect(&self, statement: &mut Statement<'_>) -> rusqlite::Result<Result<ResultSet>> {
         let mut result = ResultSet::default();
         for (at, column) in statement.columns().enumerate() {

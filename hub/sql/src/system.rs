@@ -14,11 +14,12 @@ use crate::error::{Result, SqlError, state};
 use crate::query::{Query, ResultSet};
 use crate::types::{TYPES, Type};
 
-/// Where PostgreSQL begins to number the objects of users.
+/// The first OID that PostgreSQL assigns to objects created by users.
 const FIRST_OID: u32 = 16_384;
 /// SQLite VM steps between deadline checks.
 const STEPS: i32 = 100;
-/// Names and descriptions are short, so no single step needs to take long.
+/// Tight SQLite limits, so that no single step of a query takes long. They suffice because the system tables hold only
+/// short names and descriptions.
 const LIMITS: &[(Limit, i32)] = &[
     (Limit::SQLITE_LIMIT_LENGTH, 16 * 1024),
     (Limit::SQLITE_LIMIT_COLUMN, 256),
@@ -29,7 +30,7 @@ const LIMITS: &[(Limit, i32)] = &[
     (Limit::SQLITE_LIMIT_ATTACHED, 0),
 ];
 
-/// Runs a query. It blocks.
+/// Runs a query on the system tables. The call blocks.
 pub(crate) fn run(query: &Query, context: &Context, settings: &[(&str, String)]) -> Result<ResultSet> {
     let result = open(context, settings).and_then(|mut database| {
         restrict(&mut database, query)?;

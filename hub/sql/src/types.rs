@@ -4,10 +4,11 @@ use fluvial_base::table::ColumnType;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Type {
-    /// Only the values tell.
+    /// The type is not known in advance, and is inferred from the values.
     Unknown,
     Boolean,
-    /// `integer`. Its sum divides as an integer, and that of `bigint` does not.
+    /// PostgreSQL's `integer`. It is kept apart from `bigint` because dividing its sum is an integer division, which is
+    /// not so for `bigint`.
     Small,
     Integer,
     /// An integer or a double that divides and rounds as `numeric` does, with its decimal places if they are known.
@@ -31,7 +32,7 @@ pub(crate) struct TypeInfo {
     pub array_oid: u32,
     pub name: &'static str,
     pub sql_name: &'static str,
-    /// Bytes of a value, or -1 if they vary.
+    /// The size of a value in bytes, or -1 if the size varies.
     pub length: i16,
     pub kind: Type,
 }
@@ -40,7 +41,7 @@ const fn info(oid: u32, array_oid: u32, name: &'static str, sql: &'static str, l
     TypeInfo { oid, array_oid, name, sql_name: sql, length, kind }
 }
 
-/// The types that parameters may have. The first of each kind stands for it.
+/// The PostgreSQL types that parameters may have. If several map to one [`Type`], the first one represents it.
 pub(crate) const TYPES: &[TypeInfo] = &[
     info(25, 1009, "text", "text", -1, Type::Text),
     info(16, 1000, "bool", "boolean", 1, Type::Boolean),
@@ -64,7 +65,7 @@ pub(crate) const TYPES: &[TypeInfo] = &[
 ];
 
 impl Type {
-    /// Of an array, that of its elements.
+    /// The `pg_type` row of this type. For an array, it is the row of the element type.
     pub fn info(self) -> &'static TypeInfo {
         match self {
             Self::Array(element) => element.info(),
@@ -82,7 +83,7 @@ impl Type {
         Some(if info.oid == oid { info.kind } else { Self::Array(&info.kind) })
     }
 
-    /// The type as an argument of an SQL function.
+    /// Encodes the type as a number, to pass it as an argument to a SQL function.
     pub fn code(self) -> i64 {
         match self {
             Self::Numeric(Some(places)) => -i64::from(places),
@@ -98,7 +99,7 @@ impl Type {
         }
     }
 
-    /// The type that a client is told: every number is a `bigint` or a `double precision`.
+    /// The type that is reported to a client. Every number is reported as `bigint` or `double precision`.
     pub fn sent(self) -> Self {
         match self {
             Self::Small | Self::Numeric(Some(0)) => Self::Integer,
@@ -120,7 +121,7 @@ impl Type {
         matches!(self, Self::Boolean | Self::Small | Self::Integer)
     }
 
-    /// Booleans count, because the catalog's flags are integers.
+    /// Whether this is a numeric type. Booleans count as numbers, because the catalog stores its flags as integers.
     pub fn is_number(self) -> bool {
         self.is_integer() || matches!(self, Self::Numeric(_) | Self::Real)
     }
@@ -150,7 +151,7 @@ impl Type {
         }
     }
 
-    /// The type to which PostgreSQL converts both.
+    /// The common type to which PostgreSQL converts values of both types.
     pub fn common(self, other: Self) -> Self {
         let first_of = |kinds: &[Self]| kinds.iter().copied().find(|kind| [self, other].contains(kind));
         match (self, other) {

@@ -15,7 +15,7 @@ use serde_json::{Value as Json, json};
 use crate::interval::{DAY, Interval, whole};
 use crate::types::{TYPES, Type, TypeInfo};
 
-/// Binary times count from 2000-01-01. In microseconds since 1970.
+/// PostgreSQL's binary times count from 2000-01-01. This is that date in microseconds since 1970.
 const EPOCH: i64 = 946_684_800_000_000;
 
 /// Parses a time. One without an offset is in UTC, as in SQLite.
@@ -23,12 +23,13 @@ pub(crate) fn time(text: &str) -> Option<Timestamp> {
     text.parse().ok().or_else(|| TimeZone::UTC.to_timestamp(text.parse::<DateTime>().ok()?).ok())
 }
 
-/// When the clocks of a zone show `local`. Where they are changed, PostgreSQL takes the later reading.
+/// Converts a local time in `zone` to an instant. If a clock change makes it ambiguous, the later instant is used, as
+/// in PostgreSQL.
 pub(crate) fn instant(local: DateTime, zone: &TimeZone) -> Option<Timestamp> {
     zone.to_ambiguous_timestamp(local).later().ok()
 }
 
-/// A reading of the clocks in `zone`, as a value of one of the three types of time.
+/// Converts a local time in `zone` to a value of the type `kind`: a date, or a timestamp with or without a zone.
 pub(crate) fn of_local(local: DateTime, kind: Type, zone: &TimeZone) -> Option<Value> {
     Some(Value::Text(match kind {
         Type::Date => local.date().to_string(),
@@ -39,7 +40,7 @@ pub(crate) fn of_local(local: DateTime, kind: Type, zone: &TimeZone) -> Option<V
 
 fn written_time(text: &str, kind: Type, zone: &TimeZone) -> Option<Value> {
     let mut text = text.replace(" UTC", "Z").replace('Z', "+00").replace(" +", "+").replace(" -", "-");
-    // JDBC gives a date an offset.
+    // JDBC appends a time zone offset to a date.
     if matches!(text.as_bytes().get(10), Some(b'+' | b'-')) {
         text.insert_str(10, " 00:00");
     }
@@ -108,7 +109,8 @@ pub(crate) fn to_text(value: &Value, kind: Type, zone: &TimeZone) -> Option<Stri
     })
 }
 
-/// Pads with zeros, where formatting would show the digits of the binary fraction.
+/// Formats a number with a fixed number of decimal places. It pads with zeros, where ordinary formatting would expose
+/// the digits of the binary approximation.
 pub(crate) fn fixed_point(number: f64, places: usize) -> String {
     let shortest = (number + 0.0).to_string();
     match shortest.split_once('.') {

@@ -17,7 +17,7 @@ use serde_json::json;
 use super::receiver::{Hooks, MAX_ATTEMPTS, read};
 use crate::status::{ApiError, json_response};
 
-/// The route.
+/// The route of CloudEvents.
 pub(crate) const ROUTE: &str = "/apis/fluvial.io/v1alpha1/namespaces/{namespace}/sourcehooks/{name}/events";
 
 pub(super) async fn record_events(

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use axum::body::{Body, Bytes};
 use fluvial_model::causes::chain;
+use fluvial_model::datasets::notification::ChangedObject;
 use fluvial_model::kinds::SourceHook;
 use fluvial_model::kinds::sourcehook::MIN_TOKEN_BYTES;
-use fluvial_model::notification::ChangedObject;
 use fluvial_model::resource::Resource as _;
 use fluvial_model::store::Txn;
 use fluvial_raft::Consistency;
@@ -27,7 +27,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum attempts for a write that conflicts.
 pub(super) const MAX_ATTEMPTS: usize = 16;
 
-/// A notification that is to be stored.
+/// A notification that waits in the queue to be stored.
 pub(super) struct Notice {
     pub(super) namespace: String,
     pub(super) changed: Vec<ChangedObject>,
@@ -49,7 +49,7 @@ pub(super) async fn read(body: Body) -> Result<Bytes, ApiError> {
 }
 
 impl Hooks {
-    /// The hook, if the caller has its token.
+    /// Returns the SourceHook if the caller presents its token.
     pub(super) async fn known_caller(
         &self,
         namespace: &str,
@@ -60,7 +60,7 @@ impl Hooks {
         let given = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok());
         let given = given.and_then(|text| text.strip_prefix("Bearer ")).map(str::trim);
         let unknown = || ApiError::BadToken;
-        // Ceph and Amazon SNS can be configured only with a URL.
+        // The token may also be in the query string, because Ceph and Amazon SNS can be configured only with a URL.
         let query = Options::parse(uri.query()).unwrap_or_default();
         let given = given.or_else(|| query.text("token")).ok_or_else(unknown)?;
         let hook: Option<Stored<SourceHook>> = self.objects.get(namespace, name, Consistency::Stale).await?;

@@ -12,7 +12,7 @@ use crate::clock::{SharedClock, begin};
 use crate::defaults::DEFAULT_NAMESPACE;
 use crate::objects::Objects;
 
-/// Elections share this many Event names, so that a flapping network cannot fill the store.
+/// The Events of elections reuse this many names, so that a flapping network cannot fill the store.
 const EVENTS: u64 = 32;
 
 pub(super) async fn report(store: HubStore, objects: Objects, clock: SharedClock) {
@@ -23,13 +23,15 @@ pub(super) async fn report(store: HubStore, objects: Objects, clock: SharedClock
             (now.leader, now.term, now.is_self)
         };
         let elected = leader.map(|leader| (leader, term));
-        // A single hub elects itself at every start.
+        // A fleet of one hub elects that hub at every start, which is not worth reporting.
         if elected != known && store.members().len() > 1 {
             match leader {
                 Some(leader) => tracing::info!(leader, term, "a leader was elected"),
                 None => tracing::info!(term, "no leader is known: writes wait for an election"),
             }
-            if let Some(leader) = leader.filter(|_| is_self) {
+            if let Some(leader) = leader
+                && is_self
+            {
                 let event = event(leader, term, clock.now());
                 let write = async {
                     let ops = vec![Op::Put { key: event.key(), value: objects.encode(&event)? }];

@@ -5,8 +5,8 @@
 //! and then one transaction revokes its certificates and deletes its record. The order matters because a store of two
 //! hubs needs both to remove one. A departing leader first transfers leadership, and its successor removes it.
 //!
-//! Invariant: a removal begins before its deadline or is cancelled, and only while a majority of the remaining voters
-//! answers.
+//! Invariant: the removal of a hub begins before its deadline or is cancelled. It begins only while a majority of the
+//! remaining voters answers.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -102,14 +102,15 @@ async fn reconcile_once(
         }
     }
     if leaves {
-        // Last, because joining hubs must become voters before this one leaves. Retried while there is no other voter.
+        // Hand over last, because joining hubs must become voters before this hub leaves. While there is no other
+        // voter, each round tries again.
         store.hand_over(HAND_OVER).await;
     }
     first_error.map_or(Ok(()), Err)
 }
 
-/// Whether a majority of the voters other than `leaving` answers. Without one, the change of membership would stop all
-/// writes halfway, and complete whenever the missing hubs came back.
+/// Whether a majority of the voters other than `leaving` answers. Without that majority, the membership change would
+/// stop halfway and block all writes until the missing hubs came back.
 async fn quorum_remains(own: u64, leaving: u64, store: &HubStore, dialler: &Dialler) -> bool {
     if store.registers_itself() {
         return true;
@@ -132,7 +133,7 @@ async fn cancel_removal(objects: &Objects, clock: &SharedClock, hub: &AdmittedHu
     let Some(stored) = objects.store.get(&key, Consistency::Linearizable).await? else { return Ok(()) };
     let corrupt = |_| StoreError::Corrupt { what: format!("the hub at {key}") };
     if serde_json::from_slice::<AdmittedHub>(&stored.value).map_err(corrupt)? != *hub {
-        // Requested again, with a new deadline.
+        // The removal was requested again, with a new deadline.
         return Ok(());
     }
     let stays = AdmittedHub { leaving: false, removal_deadline: None, ..hub.clone() };

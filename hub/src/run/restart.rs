@@ -36,7 +36,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Runs the hub of `config` until `stop`, calling `started` after each start.
 ///
 /// # Errors
-/// If it cannot start or fails fatally.
+/// If the hub cannot start or fails fatally.
 pub async fn run(
     config: impl Fn() -> HubConfig,
     stop: impl Future<Output = ()>,

@@ -40,11 +40,11 @@ pub struct InitOptions {
     pub trust_domain: TrustDomain,
     /// The etcd that keeps the fleet's state, if it replaces the built-in Raft store.
     pub etcd: Option<EtcdOptions>,
-    /// Begin without the AccessGrant `open`.
+    /// Start the fleet without the AccessGrant `open`, which grants everything to all namespaces.
     pub separate_teams: bool,
 }
 
-/// What was set up.
+/// The result of setting up the first hub.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InitReport {
     pub record: HubRecord,
@@ -106,23 +106,24 @@ async fn try_fill(objects: &Objects, record: &HubRecord, clock: &SharedClock) ->
         removal_deadline: None,
     };
     let own = serde_json::to_vec(&own).map_err(BootstrapError::Encode)?;
-    // Before another hub can join, which would create `open`.
+    // Seed the grants before another hub can join, because that hub would create the AccessGrant `open`.
     grants::seed(objects, &**clock, record.separate_teams).await.map_err(BootstrapError::Defaults)?;
-    // Written early, because other hubs can join as soon as the API serves.
-    // One transaction: if the counter exists, the first hub was already registered and may have left since.
+    // Register the first hub early, because other hubs can join as soon as the API serves. The record and the id
+    // counter are created in one transaction: if the counter exists, the first hub was already registered and may have
+    // left since.
     let mut first = Txn::create(NEXT_HUB_KEY, (FIRST_HUB + 1).to_string().into_bytes());
     first.ops.extend(Txn::create(hub_key(record.node_id), own).ops);
     objects.store.txn(first).await.map_err(BootstrapError::Store)?;
     ensure_roles(objects, &**clock).await.map_err(BootstrapError::Defaults)?;
-    // After the roles, because clients take the default namespace as the sign that the fleet is usable.
+    // The defaults follow the roles, because clients take the default namespace as the sign that the fleet is usable.
     ensure_defaults(objects, &**clock).await.map_err(BootstrapError::Defaults)?;
     // Written last: the epoch marks the bootstrap as complete.
     objects.store.txn(Txn::create(EPOCH_KEY, b"1".to_vec())).await.map_err(BootstrapError::Store)?;
     Ok(())
 }
 
-/// Writes the default roles, and `open` in a fleet that is older than grants, retrying until it succeeds.
-/// The first hub does this during bootstrap.
+/// Writes the default roles and, in a fleet that predates AccessGrants, the AccessGrant `open`. Retries until it
+/// succeeds. The first hub does this in [`bootstrap_store`] instead.
 pub(super) async fn write_default_roles(objects: Objects, clock: SharedClock) {
     while let Err(error) = grants::seed(&objects, &*clock, false).await.and(ensure_roles(&objects, &*clock).await) {
         tracing::debug!(error = &error as &dyn std::error::Error, "the default roles are not written yet");

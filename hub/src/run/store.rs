@@ -26,7 +26,7 @@ use crate::data_dir::{DataDirectory, EtcdOptions, HubRecord};
 use crate::error::RunError;
 use crate::peers::{Dialler, Hub as HubMember, Membership};
 
-/// A hub's store; clones share it.
+/// A hub's store. Clones refer to the same store.
 #[derive(Clone)]
 pub enum HubStore {
     Raft(RaftStore),
@@ -143,7 +143,8 @@ impl HubStore {
         }
     }
 
-    /// Lets a hub that has started without a majority read its own replica. With etcd, the state is not in the hub.
+    /// Lets a hub that has started without a majority read its own replica. Does nothing with etcd, where the hub does
+    /// not hold the state.
     pub fn read_unconfirmed(&self) {
         match self {
             Self::Raft(store) => store.read_unconfirmed(),

@@ -20,7 +20,7 @@ use crate::web::is_page;
 enum Rule {
     /// Anyone: the request carries its own credential.
     Anyone,
-    /// The member agents, each for its own cluster.
+    /// The agents of member clusters, each for its own cluster.
     Clusters,
     /// Cluster nodes other than the member agent.
     Nodes,
@@ -28,7 +28,7 @@ enum Rule {
     Hubs,
     /// Hubs, each only with its own id as the sender.
     HubsAsThemselves,
-    /// No caller: it is not served here.
+    /// No caller: hubs do not serve the method.
     Nobody,
 }
 
@@ -100,7 +100,7 @@ const fn has_access_rule(method: &str) -> bool {
     false
 }
 
-/// `==`, for constants.
+/// Compares two byte strings, because `==` is not available in a `const fn`.
 const fn is_same(one: &[u8], other: &[u8]) -> bool {
     if one.len() != other.len() {
         return false;

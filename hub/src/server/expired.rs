@@ -7,7 +7,7 @@ use fluvial_certs::Verified;
 use jiff::{SignedDuration, Timestamp};
 use thiserror::Error;
 
-/// The only methods open to an expired certificate. Their access rules and the deny list still apply.
+/// The only methods that accept an expired certificate. Their access rules and the deny list still apply.
 const RENEWALS: [&str; 2] = ["/fluvial.v1.AgentService/Renew", "/fluvial.v1.NodeService/RenewNode"];
 
 /// Why a request with an expired certificate is refused.

@@ -8,7 +8,7 @@ use axum::body::Body;
 use axum::http::{Request, Response, StatusCode, header};
 use axum::response::IntoResponse as _;
 use fluvial_certs::Identity;
-use fluvial_certs::listen::{self, Answer, Guard, Limits, Peer};
+use fluvial_certs::listen::{self, Answer, Authenticator, Limits, Peer};
 use hyper::body::Incoming;
 use jiff::Timestamp;
 use tower::ServiceExt as _;
@@ -35,13 +35,13 @@ const HUB_CONNECTION_WINDOW: u32 = 8 * 1024 * 1024;
 const AGENT_STREAMS: u32 = 16;
 const STREAMS: u32 = 256;
 
-/// A user who sends this header gets it back with the addresses of the fleet, separated by commas.
+/// If a user's request has this header, the response has it too, with the comma-separated addresses of the hubs.
 const HUBS_HEADER: &str = "fluvial-hubs";
 
-/// The hub's rules and services; clones share them.
+/// The hub's access rules and services, which all clones of the handler share.
 #[derive(Clone)]
 pub(super) struct RequestHandler {
-    pub(super) guard: Guard,
+    pub(super) authenticator: Authenticator,
     pub(super) services: Arc<Services>,
     pub(super) rights: AuthorizationCache,
     pub(super) providers: Arc<Providers>,
@@ -115,11 +115,12 @@ impl RequestHandler {
         let identity = verified.map(|v| &v.identity).or(bearer.as_ref().map(|(_, identity)| identity));
         origin.is(identity);
         let family = decide(request.uri().path(), request.headers(), identity).map_err(|denial| denied(&denial))?;
-        if let Some(Err(error)) = verified.map(|v| self.guard.denied.check(v)) {
+        if let Some(Err(error)) = verified.map(|v| self.authenticator.denied.check(v)) {
             return Err(refusal(family, StatusCode::FORBIDDEN, &error.to_string()).into());
         }
         // Most requests are unavailable until the caches have synced once.
-        let known = *self.guard.denied_changed.borrow() > 0 && (family == Family::Grpc || self.rights.are_known());
+        let known =
+            *self.authenticator.denied_changed.borrow() > 0 && (family == Family::Grpc || self.rights.are_known());
         if !known {
             if !precedes_deny_list(request.uri().path()) {
                 return Err(starting(family));
@@ -146,14 +147,15 @@ impl RequestHandler {
         Ok((router.clone(), request))
     }
 
-    /// The peer as this request sees it: one whose certificate has expired is authenticated for a renewal only.
+    /// Returns the peer to use for this request. A peer whose certificate has expired is authenticated only if the
+    /// request is a renewal.
     fn check_expiry(
         &self,
         peer: &Peer,
         origin: &mut Origin,
         request: &Request<Incoming>,
     ) -> Result<Peer, Box<Response<Body>>> {
-        // The clock of the handshake. It may have jumped since the connection was opened.
+        // Use the system clock, as the TLS handshake does. It may have jumped since the connection was opened.
         let now = Timestamp::now();
         let lapsed = peer.verified.as_ref().filter(|leaf| leaf.identity.has_grace_period() && leaf.not_after < now);
         let Some(leaf) = peer.expired.as_ref().or(lapsed) else { return Ok(peer.clone()) };
@@ -170,9 +172,10 @@ impl RequestHandler {
     async fn bearer(&self, request: &Request<Incoming>) -> Result<Option<(Bearer, Identity)>, Box<Response<Body>>> {
         let text = request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
         let token = text.and_then(|text| text.strip_prefix("Bearer ")).map(str::trim);
-        let Some(token) = token.filter(|_| takes_token(request.uri().path(), request.headers())) else {
+        let Some(token) = token else { return Ok(None) };
+        if !takes_token(request.uri().path(), request.headers()) {
             return Ok(None);
-        };
+        }
         if !self.rights.are_known() {
             return Err(starting(Family::Rest));
         }

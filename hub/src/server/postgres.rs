@@ -88,7 +88,7 @@ impl User for TokenUser {
 
     async fn query(&self, query: Query) -> Result<ResultSet> {
         let Backend { api, rights, .. } = &self.backend;
-        // Once this read is answered, everything acknowledged before has been applied here.
+        // A linearizable read makes sure that this hub has applied every acknowledged write before the query runs.
         let fresh = api.objects.store.get("/registry", Consistency::Linearizable).await;
         fresh.map_err(|error| SqlError::new(state::CANNOT_CONNECT_NOW, chain(&error)))?;
         let (translation, cancelled, filter) =

@@ -10,8 +10,8 @@ use crate::peers::Peers;
 pub struct Services {
     pub grpc: axum::Router,
     pub rest: axum::Router,
-    /// Counts the requests to both.
+    /// Counts the requests to both routers.
     pub requests: RequestMetrics,
-    /// Knows the addresses that clients may go on to.
+    /// Provides the addresses of the hubs that clients may fail over to.
     pub peers: Arc<Peers>,
 }

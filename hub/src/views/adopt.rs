@@ -1,7 +1,8 @@
-//! Adopts the copies in a Storage: its agent finds and checks them, page by page, and each enters the catalog with its dataset.
+//! Adopts the copies in a Storage. The Storage's agent finds and checks the copies, page by page, and the hub records
+//! each copy in its dataset, which it creates if necessary.
 //!
-//! Invariants: the caller needs the rights to create or update each dataset; a dataset passes admission like any other; a copy
-//! that is refused does not stop the rest.
+//! Invariants: the caller needs the right to create or update each dataset; a new dataset passes admission like any
+//! other; a refused copy does not stop the adoption of the other copies.
 
 use std::collections::BTreeMap;
 
@@ -9,17 +10,19 @@ use axum::Json;
 use axum::extract::{Path, RawQuery, State};
 use axum::http::Extensions;
 use fluvial_model::access::ActionTarget;
-use fluvial_model::adoption::{self, Adoption, Inputs};
 use fluvial_model::causes::chain;
-use fluvial_model::description::{FoundCopy, SurveyPage};
+use fluvial_model::copies::description::{FoundCopy, InventoryPage};
+use fluvial_model::copies::overlaps::{self, Occupant};
+use fluvial_model::datasets::adoption::{self, Adoption, Inputs};
 use fluvial_model::kinds::{self, BackupRepository, Cluster, Dataset, Namespace, Storage};
 use fluvial_model::meta::CREATOR;
-use fluvial_model::neighbours::{self, Occupant};
+use fluvial_model::operations::backup;
+use fluvial_model::protocol::features;
 use fluvial_model::resource::{KindInfo, Resource as _};
+use fluvial_model::routing::route;
 use fluvial_model::store::{Txn, TxnOutcome};
 use fluvial_model::uri::Uri;
-use fluvial_model::{backup, features, route};
-use fluvial_proto::v1::SurveyStorage;
+use fluvial_proto::v1::TakeInventory;
 use fluvial_proto::v1::ask::Question;
 use fluvial_raft::Consistency;
 use serde_json::{Value, json};
@@ -37,10 +40,11 @@ use crate::objects::{Objects, visit_all};
 use crate::reads::{clusters, lend, secrets};
 use crate::status::{ApiError, Subject};
 
-/// How often a copy is decided on, while its dataset changes.
+/// Maximum attempts to adopt one copy while other writers keep changing its dataset.
 const ATTEMPTS: usize = 8;
 
-/// `POST adopt?dryRun=&continue=`. The answer has the next copies, and a `continue` unless they are the last.
+/// `POST adopt?dryRun=&continue=`. The response has the next page of copies, and a `continue` token unless the page is
+/// the last.
 pub(super) async fn adopt(
     State(state): State<ViewsState>,
     Path(name): Path<String>,
@@ -60,7 +64,7 @@ pub(super) async fn adopt(
     let dry_run = options.dry_run()?;
     let clusters =
         clusters(&state.objects, false).await?.into_iter().map(|it| (it.metadata.name.clone(), it)).collect();
-    let page = Box::pin(survey(&state, &storage, &clusters, (&id, number), dry_run)).await?;
+    let page = Box::pin(inventory_page(&state, &storage, &clusters, (&id, number), dry_run)).await?;
     let storages = state.objects.list::<Storage>(Consistency::Stale).await?;
     let storages = storages.into_iter().map(|it| (it.object.metadata.name.clone(), it.object)).collect();
     let act = AuditAction::of_fleet("adopt", "storages", &name);
@@ -83,13 +87,14 @@ pub(super) async fn adopt(
     Ok(Json(json!({ "copies": copies, "continue": next })))
 }
 
-pub(super) async fn survey(
+/// Asks the Storage's agent for one page of the inventory `id`, which lists the copies that the Storage holds.
+pub(crate) async fn inventory_page(
     state: &ViewsState,
     storage: &Storage,
     clusters: &BTreeMap<String, Cluster>,
     (id, page): (&str, u32),
     dry_run: bool,
-) -> Result<SurveyPage, ApiError> {
+) -> Result<InventoryPage, ApiError> {
     let (cluster, meta) = (&storage.spec.cluster, &storage.metadata);
     let not_now = |message: String| ApiError::NotNow { message };
     let needed = [features::DESCRIPTIONS.to_owned()];
@@ -98,22 +103,24 @@ pub(super) async fn survey(
     }
     let uri = Uri::parse(&storage.spec.uri).map_err(|error| ApiError::Internal { message: error.to_string() })?;
     let endpoints = lend(&state.objects, cluster, &[route::storage_endpoint(storage, uri)]).await?;
-    let question = SurveyStorage {
+    let question = TakeInventory {
         endpoint: json!(endpoints[0]).to_string().into_bytes().into(),
         secrets: secrets(&state.objects, &endpoints).await?,
-        // A survey goes on only for the Storage and in the mode that it began with.
+        // The id includes the Storage's uid and `dry_run`, so that a `continue` token cannot resume an inventory of
+        // another Storage or in another mode.
         id: format!("{} {dry_run} {id}", meta.uid),
         page,
         dry_run,
     };
-    match ask(state, cluster, Question::SurveyStorage(question)).await {
+    match ask(state, cluster, Question::TakeInventory(question)).await {
         Ok(data) => serde_json::from_slice(&data).map_err(|error| ApiError::Internal { message: error.to_string() }),
         Err(AgentRequestError::NoAgent) => Err(not_now(format!("the agent of cluster \"{cluster}\" is not connected"))),
         Err(error) => Err(not_now(format!("storage \"{}\": {error}", meta.name))),
     }
 }
 
-/// The repositories, and the sources and copies whose paths lie above or below that of a copy that may be adopted.
+/// The places that an adopted copy could overlap: all backup repositories, and the sources and copies whose paths lie
+/// above or below one of `copies`.
 async fn occupants(
     objects: &Objects,
     storage: &Storage,
@@ -132,16 +139,16 @@ async fn occupants(
         |it: &Occupant| it.endpoint.place("").is_some_and(|own| places.iter().any(|place| place.is_nested_with(&own)));
     visit_all(&*objects.store, &Dataset::INFO.prefix(), Consistency::Linearizable, |page| {
         let datasets = page.iter().filter_map(|kv| objects.decode::<Dataset>(kv).ok());
-        found.extend(datasets.flat_map(|it| neighbours::of_dataset(&it.object, storages)).filter(is_near));
+        found.extend(datasets.flat_map(|it| overlaps::of_dataset(&it.object, storages)).filter(is_near));
     })
     .await?;
     Ok(found)
 }
 
-/// What the copies of one page share.
+/// The state for adopting the copies of one inventory page.
 struct Adopter<'a> {
     state: &'a ViewsState,
-    /// Its writes are audited as the caller's.
+    /// Records its writes in the audit log under the caller's name.
     objects: Objects,
     extensions: &'a Extensions,
     storage: &'a Storage,
@@ -181,7 +188,7 @@ impl Adopter<'_> {
             };
             if self.dry_run || matches!(self.objects.txn(txn).await?, TxnOutcome::Committed { .. }) {
                 let home = dataset.status.as_ref().and_then(|status| status.homes.last()).map(kinds::Home::id);
-                let places = neighbours::of_dataset(&dataset, &self.storages).into_iter();
+                let places = overlaps::of_dataset(&dataset, &self.storages).into_iter();
                 self.occupants.extend(places.filter(|it| Some(&it.copy) == home.as_ref()));
                 return Ok(adoption);
             }
@@ -209,7 +216,8 @@ impl Adopter<'_> {
             let namespace = defaults::namespace(name, clock.as_ref());
             self.objects.txn(Txn::create(namespace.key(), self.objects.encode(&namespace)?)).await?;
         }
-        // The dataset does not become an administrator's: a user may have chosen its sources.
+        // Even if the caller is an administrator, the dataset is not marked as trusted: a user may have chosen its
+        // sources.
         let is_administrator = crate::api::is_administrator(self.extensions);
         let origin = Origin::Request {
             references: References::Awaited,

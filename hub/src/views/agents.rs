@@ -1,7 +1,7 @@
 //! Sends requests to a cluster's agent, whichever hub it is connected to.
 
 use axum::body::Bytes;
-use fluvial_model::report::Problem;
+use fluvial_model::protocol::report::Problem;
 use fluvial_proto::v1::ask::Question;
 use fluvial_proto::v1::{Ask, AskReply};
 use thiserror::Error;
@@ -10,12 +10,12 @@ use tonic::{Code, Status};
 use super::state::ViewsState;
 use crate::sessions::AskError;
 
-/// Timeout through another hub: that hub's own timeout plus network time.
+/// The timeout of a request that goes through another hub: that hub's own timeout plus network time.
 const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(35);
 
 /// Why a request to an agent failed.
 #[derive(Debug, Error)]
-pub(super) enum AgentRequestError {
+pub(crate) enum AgentRequestError {
     #[error("no connected agent can read it")]
     NoAgent,
     #[error("the agent of cluster \"{cluster}\" could not read it: {}: {}", .problem.reason, .problem.message)]
@@ -25,7 +25,7 @@ pub(super) enum AgentRequestError {
 }
 
 /// Asks the agent of a cluster.
-pub(super) async fn ask(state: &ViewsState, cluster: &str, question: Question) -> Result<Bytes, AgentRequestError> {
+pub(crate) async fn ask(state: &ViewsState, cluster: &str, question: Question) -> Result<Bytes, AgentRequestError> {
     let failed = |status| AgentRequestError::Ask { cluster: cluster.to_owned(), status };
     let ask = Ask { id: 0, question: Some(question) };
     let reply: AskReply = match state.registry.ask(cluster, ask.clone()).await {

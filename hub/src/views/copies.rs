@@ -1,11 +1,11 @@
-//! A dataset's copies in Storages: marks them so that the planner has agents delete the files, or gives them to another
-//! dataset.
+//! Removes a dataset's copies from Storages, or gives the copies to another dataset. A removal only marks the copies;
+//! the planner then tells agents to delete the files.
 
 use axum::extract::{Path, RawQuery, State};
 use axum::http::{Extensions, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use fluvial_model::access::ActionTarget;
-use fluvial_model::copies::{self, Filter, Refusal};
+use fluvial_model::copies::homes::{self, Filter, Refusal};
 use fluvial_model::grants::Need;
 use fluvial_model::kinds::{Cluster, ClusterState, DATA_GROUP, Dataset};
 use fluvial_model::resource::Resource as _;
@@ -22,8 +22,9 @@ use crate::audit::{AuditAction, Origin};
 use crate::objects::Stored;
 use crate::status::ApiError;
 
-/// `DELETE datasets/NAME/copies?storage=&cluster=&check=&dryRun=`. Each copy leaves `status.homes` when its files are gone;
-/// `status.removal.refusal` says why they stay after all. With `check=true` the removal stops at `status.removal.approvedTime`.
+/// `DELETE datasets/NAME/copies?storage=&cluster=&check=&dryRun=`. Each copy leaves `status.homes` when its files are
+/// gone. If the removal is refused later, `status.removal.refusal` says why. With `check=true` the removal stops once
+/// it is approved, which `status.removal.approvedTime` shows.
 pub(super) async fn remove(
     State(state): State<ViewsState>,
     Path((namespace, name)): Path<(String, String)>,
@@ -35,10 +36,10 @@ pub(super) async fn remove(
     let refused = |message: String| ApiError::Conflict { subject: subject(&name), message };
     let found = state.objects.get::<Dataset>(&namespace, &name, Consistency::Linearizable).await?;
     let Stored { object: mut dataset, revision } = found.ok_or_else(|| ApiError::NotFound(subject(&name)))?;
-    let chosen = copies::remove(&mut dataset, filter, options.text("check") == Some("true"), state.issuer.clock.now())
+    let chosen = homes::remove(&mut dataset, filter, options.text("check") == Some("true"), state.issuer.clock.now())
         .map_err(|refusal| refused(refusal.to_string()))?;
     for home in &chosen {
-        // Otherwise the files would be deleted unexpectedly, whenever the cluster reconnects.
+        // Require a connected cluster. Otherwise the files would be deleted unexpectedly, whenever it reconnects.
         let cluster = state.objects.get::<Cluster>("", &home.cluster, Consistency::Stale).await?;
         if !matches!(cluster.map(|stored| stored.object.state()), Some(ClusterState::Ready | ClusterState::Suspect)) {
             return Err(refused(format!(
@@ -72,7 +73,7 @@ pub(super) async fn transfer(
     let Some(recipient) = options.text("to").filter(|to| !to.is_empty()) else {
         return Err(ApiError::BadRequest("`to` must name the dataset that receives the copies".to_owned()));
     };
-    // The files become readable through the recipient.
+    // The files become readable through the recipient, so the caller must be allowed to read them already.
     for (verb, subresource, name) in [(Verb::Get, "file", name.as_str()), (Verb::Update, "", recipient)] {
         let on = ActionTarget::Resource {
             group: DATA_GROUP,
@@ -93,8 +94,9 @@ pub(super) async fn transfer(
         let checked = fluvial_hub_core::grants::load(&state.objects).await?.check(&namespace, &needs);
         checked.map_err(|message| ApiError::Forbidden { subject: Some(subject(&name)), message })?;
     }
-    copies::transfer(&mut from.object, &mut to.object).map_err(|refusal| match refusal {
-        // A dataset's status names a migration for a moment after it has ended.
+    homes::transfer(&mut from.object, &mut to.object).map_err(|refusal| match refusal {
+        // The client should retry, because a dataset's status still names a migration for a moment after the migration
+        // has ended.
         Refusal::InUse(_) => ApiError::Unavailable { message: refusal.to_string(), retry_after_seconds: 1 },
         _ => ApiError::Conflict { subject: subject(&name), message: refusal.to_string() },
     })?;

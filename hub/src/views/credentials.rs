@@ -43,7 +43,7 @@ const LIFETIME_MAX: Duration = Duration::from_secs(365 * 86_400);
 struct CredentialRequest {
     /// A signing request in PEM, for a certificate.
     csr: Option<String>,
-    /// A bearer token.
+    /// Asks for a bearer token instead of a certificate.
     token: bool,
     ttl_seconds: Option<u64>,
 }

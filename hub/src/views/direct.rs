@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::{Path, Query, State};
 use axum::http::Extensions;
-use fluvial_model::reads::{Candidate, Client, ReadEndpoint};
+use fluvial_model::routing::reads::{Candidate, Client, ReadEndpoint};
 use fluvial_model::store::Txn;
 use fluvial_proto::v1::DescribeEndpoint;
 use fluvial_proto::v1::ask::Question;
@@ -26,9 +26,10 @@ use crate::status::ApiError;
 /// Default and maximum lifetime of a key, in seconds.
 const TTL: u64 = 3600;
 const MAX_TTL: u64 = 7 * 24 * 3600;
-/// How many of the best agents are asked for their endpoint.
+/// The maximum number of agents that are asked for their endpoint, best candidates first.
 const MAX_AGENTS: usize = 16;
-/// An agent that takes longer to answer is left out: in all, and after another has offered an endpoint.
+/// An agent is left out if it does not answer within this time, or within [`STRAGGLER_TIMEOUT`] after another agent has
+/// offered an endpoint.
 const ASK_TIMEOUT: Duration = Duration::from_secs(10);
 const STRAGGLER_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -70,7 +71,7 @@ pub(super) async fn create(
     let mut items = Vec::new();
     for (agent, endpoint) in agents.iter().zip(endpoints) {
         let Some(endpoint) = endpoint else { continue };
-        // Each agent learns the secret of its key, so they must not share one.
+        // Each agent learns the secret of its key, so no two agents may share a key.
         let key = AccessKey::new(&extensions, now, expires)?;
         expires = key.expires;
         entry.add(&format!("cluster/{}", agent.cluster));
@@ -99,13 +100,15 @@ pub(super) async fn create(
 /// The endpoint of each agent, if it answers in time and the reader can use it.
 async fn endpoints(state: &ViewsState, agents: &[Candidate], named: &str) -> Vec<Option<ReadEndpoint>> {
     let asked = agents.iter().map(|agent| async move {
-        // A user who names the cluster may have a tunnel to it.
+        // A loopback endpoint is usable from the agent's own machine, or by a user who names the cluster and may have a
+        // tunnel to it.
         endpoint(state, &agent.cluster).await.filter(|it| agent.local || agent.cluster == named || !it.is_loopback())
     });
     without_stragglers(asked.collect()).await
 }
 
-/// The answers in the order of their questions. Once there is one, the others are awaited only briefly.
+/// Awaits the questions concurrently and returns the answers in the same order. After the first answer, the others get
+/// only [`STRAGGLER_TIMEOUT`] to arrive.
 async fn without_stragglers<T>(questions: Vec<impl Future<Output = Option<T>>>) -> Vec<Option<T>> {
     let (mut asked, mut found) = (FuturesUnordered::new(), Vec::new());
     for (at, question) in questions.into_iter().enumerate() {
@@ -122,7 +125,8 @@ async fn without_stragglers<T>(questions: Vec<impl Future<Output = Option<T>>>) 
     found
 }
 
-/// `None` if the agent serves no reads, or is too old to support them.
+/// Asks a cluster's agent where it serves direct reads. Returns `None` if the agent serves none, is too old or does not
+/// answer.
 async fn endpoint(state: &ViewsState, cluster: &str) -> Option<ReadEndpoint> {
     serde_json::from_slice(&ask(state, cluster, Question::DescribeEndpoint(DescribeEndpoint {})).await.ok()?).ok()
 }

@@ -1,7 +1,8 @@
 //! Exports the catalog as Parquet to `_catalog/NAME` in a Storage, whose agent writes the files.
 //!
-//! Invariants: it holds only rows that its caller may query; no file is ever replaced; `_STARTED` claims the directory
-//! before any table is written, and `_SUCCESS` follows the last; it stops when its caller leaves or loses a right.
+//! Invariants: an export holds only rows that its caller may query; no file is ever replaced; `_STARTED` claims the
+//! directory before any table is written, and `_SUCCESS` follows the last table; an export stops when its caller
+//! disconnects or loses a right.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -15,15 +16,16 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse as _, Response};
 use fluvial_hub_sql::parquet::{Part, TableWriter};
 use fluvial_model::catalog::{TABLES, Table};
-use fluvial_model::cutover::CATALOG_DIRECTORY;
-use fluvial_model::desired::Endpoint;
+use fluvial_model::copies::cutover::CATALOG_DIRECTORY;
+use fluvial_model::copies::overlaps::{self, Target};
 use fluvial_model::kinds::{BackupRepository, Cluster, Dataset, Storage};
 use fluvial_model::manifest::RelativePath;
 use fluvial_model::names::printable;
-use fluvial_model::neighbours::{self, Target};
+use fluvial_model::operations::backup;
+use fluvial_model::protocol::desired::Endpoint;
 use fluvial_model::resource::Resource as _;
+use fluvial_model::routing::route;
 use fluvial_model::uri::Uri;
-use fluvial_model::{backup, route};
 use fluvial_raft::Consistency;
 use futures::{FutureExt as _, StreamExt as _};
 use jiff::Timestamp;
@@ -40,9 +42,9 @@ use crate::rights::AuthorizationCache;
 use crate::status::{ApiError, Subject};
 
 const PART_BYTES: usize = 16 * 1024 * 1024;
-/// The time for one table: enough for some billion files.
+/// The time limit for exporting one table: enough for a few billion files.
 const TABLE_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
-/// How often the response gets a space, which shows the client that the hub is still working.
+/// How often a space is written to the response, to show the client that the hub is still working.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 const MAX_NAME_BYTES: usize = 128;
 
@@ -72,7 +74,7 @@ struct Totals {
 
 struct Export {
     state: ViewsState,
-    /// Those of the request, which name its caller.
+    /// The extensions of the request, which identify the caller.
     extensions: Extensions,
     engine: QueryEngine,
     filter: RowFilter,
@@ -96,7 +98,8 @@ fn check_name(name: &str) -> Result<(), ApiError> {
     )))
 }
 
-/// `POST export`: `{"name", "allVersions"}`, answered with the summary, or with a Status if it fails after its start.
+/// `POST export` with `{"name", "allVersions"}`. The response is the summary, or a Status if the export fails after it
+/// has started.
 pub(super) async fn create(
     State(state): State<ViewsState>,
     Path(storage): Path<String>,
@@ -148,7 +151,8 @@ pub(super) async fn create(
     Ok(([(CONTENT_TYPE, "application/json")], Body::from_stream(chunks.map(Ok::<_, Infallible>))).into_response())
 }
 
-/// Refuses a directory that lies in a source, a copy or a repository, whose readers would get the catalog.
+/// Refuses an export directory inside a source, a copy or a repository, because their readers could then read the
+/// catalog.
 async fn check_place(state: &ViewsState, storage: &Storage, uri: Uri) -> Result<(), ApiError> {
     #[derive(Deserialize)]
     struct Row {
@@ -158,7 +162,7 @@ async fn check_place(state: &ViewsState, storage: &Storage, uri: Uri) -> Result<
     fn by_name<R: fluvial_model::resource::Resource>(all: Vec<crate::objects::Stored<R>>) -> BTreeMap<String, R> {
         all.into_iter().map(|stored| (stored.object.meta().name.clone(), stored.object)).collect()
     }
-    // Schemes and servers have several spellings, so this only narrows the search.
+    // Schemes and servers have several spellings, so the query only finds candidates. The overlap check below decides.
     let rest = format!("{}{}/", uri.authority(), uri.path()).replace('\'', "''");
     let is_above = format!("instr('{rest}', rtrim(substr(uri, instr(uri, '://') + 3), '/') || '/') = 1");
     let sql = format!(
@@ -172,14 +176,14 @@ async fn check_place(state: &ViewsState, storage: &Storage, uri: Uri) -> Result<
     let mut occupants: Vec<_> = repositories.iter().filter_map(|it| backup::occupant(&it.object)).collect();
     for Row { namespace, dataset } in serde_json::from_slice::<Vec<Row>>(&answer.bytes).map_err(internal)? {
         let found = objects.get::<Dataset>(&namespace, &dataset, Consistency::Stale).await?;
-        occupants.extend(found.iter().flat_map(|found| neighbours::of_dataset(&found.object, &storages)));
+        occupants.extend(found.iter().flat_map(|found| overlaps::of_dataset(&found.object, &storages)));
     }
     let endpoint = &route::storage_endpoint(storage, uri);
     let target =
         Target { endpoint, cluster: &storage.spec.cluster, dataset: ("-", ""), advice: "choose another Storage" };
     let refused =
         |message| ApiError::Conflict { subject: Subject::new(&Storage::INFO, &storage.metadata.name), message };
-    neighbours::guard(target, &occupants, &clusters).map(drop).map_err(refused)
+    overlaps::preconditions(target, &occupants, &clusters).map(drop).map_err(refused)
 }
 
 /// Checks that the caller may export to `storage` now, and returns the rows that they may see.
@@ -194,12 +198,12 @@ fn authorize(state: &ViewsState, extensions: &Extensions, storage: &str) -> Resu
 }
 
 impl Export {
-    /// Writes every table, then the summary, and returns that as JSON.
+    /// Writes every table and then the summary. Returns the summary as JSON.
     async fn run(&self, mut summary: Summary) -> Result<Bytes, ApiError> {
         for table in TABLES {
             let condition = match table.name {
                 "files" if summary.all_versions => " WHERE version > 0",
-                // It has rows only for a given pair of versions.
+                // This table has rows only in a query that names two versions.
                 "file_changes" => continue,
                 _ => "",
             };
@@ -210,7 +214,7 @@ impl Export {
         Ok(summary)
     }
 
-    /// Encodes one file while the previous one is uploaded.
+    /// Exports one table. The next Parquet file is encoded while the previous file is uploaded.
     async fn write_table(&self, table: &'static Table, condition: &str) -> Result<Totals, ApiError> {
         let columns: Vec<&str> = table.columns.iter().map(|column| column.name).collect();
         let sql = format!("SELECT {} FROM {}{condition}", columns.join(", "), table.name);

@@ -1,7 +1,8 @@
-//! Proxies a file, or a range of it, from an agent: one that caches the version, or else one that reaches its source.
+//! Proxies a file, or a range of it, from an agent that caches the version or else from an agent that reaches the
+//! source.
 //!
-//! The hub stores nothing and forwards one chunk at a time, from another agent or source if one fails. The last chunk of a whole
-//! file is sent only if the contents match the version's digest.
+//! The hub stores nothing and forwards one chunk at a time. If an agent or a source fails, the hub turns to the next.
+//! The last chunk of a whole file is sent only if the contents match the version's digest.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -13,10 +14,10 @@ use axum::response::{AppendHeaders, IntoResponse as _, Response};
 use fluvial_hub_core::access::Caller;
 use fluvial_model::kinds::{Cluster, Dataset};
 use fluvial_model::manifest::{Digest, File, Item, RelativePath, Root, links};
-use fluvial_model::reads::http::{Answer, etag};
-use fluvial_model::reads::{self, Candidate, Client, DatasetVersion};
-use fluvial_model::report::Problem;
-use fluvial_model::route::Source;
+use fluvial_model::reason::Reason;
+use fluvial_model::routing::reads::http::{Answer, etag};
+use fluvial_model::routing::reads::{self, Candidate, Client, DatasetVersion};
+use fluvial_model::routing::route::Source;
 use fluvial_proto::v1;
 use fluvial_proto::v1::ask::Question;
 use fluvial_raft::Consistency;
@@ -34,7 +35,7 @@ use super::tree;
 use crate::reads::{Permit, candidates, fallbacks, lend, resolve, secrets, sources};
 use crate::status::ApiError;
 
-/// Bytes asked for at a time.
+/// The number of bytes that one request to an agent asks for.
 const CHUNK: u32 = 1024 * 1024;
 
 #[derive(Deserialize)]
@@ -66,7 +67,7 @@ impl FileError {
     /// Whether the source no longer has the file, so that trying again is useless.
     fn is_change(&self) -> bool {
         match self {
-            Self::Agent(AgentRequestError::Problem { problem, .. }) => problem.reason == Problem::SOURCE_CHANGED,
+            Self::Agent(AgentRequestError::Problem { problem, .. }) => problem.reason == Reason::SourceChanged,
             Self::Short { .. } | Self::Changed => true,
             Self::Agent(_) | Self::Hub(_) | Self::Long => false,
         }
@@ -78,31 +79,31 @@ struct Supplier {
     cluster: String,
     source: Source,
     version: DatasetVersion,
-    /// Whether the agent may turn to the other sources by itself.
+    /// Whether the agent may fall back to the dataset's other sources without asking the hub.
     has_fallbacks: bool,
-    /// Made on first use: there may be thousands of suppliers.
+    /// The template of the requests to the agent. Built on first use, because there may be thousands of suppliers.
     request: OnceCell<v1::ReadFile>,
     health: Health,
 }
 
-/// A range that is being read.
+/// The state of a download of one byte range.
 struct Reading {
     permit: Permit,
     state: ViewsState,
     path: String,
     sources: Vec<Source>,
-    /// The best first.
+    /// The suppliers, in order of preference.
     suppliers: Vec<Supplier>,
     size: u64,
     left: Range<u64>,
-    /// A chunk has been read.
+    /// Whether at least one chunk has been read.
     continued: bool,
     /// Set if the range is a whole file whose digest is known.
     digest: Option<Digest>,
     hasher: blake3::Hasher,
 }
 
-/// `GET` and `HEAD file`. Only a body needs an agent.
+/// `GET` and `HEAD file`. The headers come from the manifest, so an agent is asked only if the response has a body.
 pub(super) async fn read(
     State(state): State<ViewsState>,
     Path((namespace, name)): Path<(String, String)>,
@@ -133,8 +134,8 @@ pub(super) async fn read(
     Ok((status, AppendHeaders(answer.headers(&file, &tag)), [("fluvial-root", root.to_string())], body).into_response())
 }
 
-/// The entry that a path leads to, and its path without links. Resolving takes a lookup for each component, so a regular file is
-/// looked for first.
+/// Follows the symbolic links in a path, and returns the resolved path and its entry. Resolving takes a lookup for each
+/// component, so the path is first looked up as it is.
 async fn follow(state: &ViewsState, root: Root, path: RelativePath) -> Result<(RelativePath, Item), ApiError> {
     match tree::look_up(state, root, &path).await {
         Ok(Item::Symlink { .. }) | Err(ApiError::NoSuchFile { .. } | ApiError::BadRequest(_)) => {}
@@ -156,7 +157,7 @@ async fn body(
     range: Range<u64>,
     (caller, preferred): (&Caller, &str),
 ) -> Result<Body, ApiError> {
-    let digest = file.digest.filter(|_| range == (0..file.size));
+    let digest = if range == (0..file.size) { file.digest } else { None };
     let client = Client { cluster: preferred, ..Client::default() };
     let sources = sources(&state.objects, dataset, root).await?;
     if sources.is_empty() {
@@ -166,18 +167,19 @@ async fn body(
     let (mut suppliers, mut clusters) = (Vec::new(), BTreeSet::new());
     for Candidate { cluster, source, is_lent, .. } in candidates(&state.objects, dataset, &permit, root, client).await?
     {
-        // Clusters without the identity come last. If there are no others, the refusal is the answer.
+        // Clusters that lack the cloud identity for the source come last. Keep one of them only if there is no other
+        // supplier, so that the client is told why the read is refused.
         if !is_lent && !suppliers.is_empty() {
             break;
         }
         let mut version = DatasetVersion::new(dataset, root, &source).read_by(dataset, caller.user_info());
-        // Prefer the digest to the mtime, unless the path may name a different file on that machine.
+        // Check the digest instead of the mtime, unless the path may name a different file on that cluster's machine.
         version.check_mtime &= digest.is_none() || !source.reached_by(&cluster);
         let has_fallbacks = sources.len() > 1 && clusters.insert(cluster.clone());
         let (request, health) = Default::default();
         suppliers.push(Supplier { cluster, source, version, has_fallbacks, request, health });
     }
-    // If an agent is gone, it is gone for all of its sources.
+    // Try each cluster once before any cluster is tried again: an agent that is down fails for all of its sources.
     suppliers.sort_by_key(|supplier| !supplier.has_fallbacks);
     let mut reading = Box::new(Reading {
         permit,
@@ -191,7 +193,7 @@ async fn body(
         digest,
         hasher: blake3::Hasher::new(),
     });
-    // Read the first chunk before responding, while a failure can still be the status.
+    // Read the first chunk before responding, so that a failure gets a proper error status.
     let first = reading.chunk().await?;
     let rest = futures::stream::try_unfold(reading, |mut reading| async move {
         if reading.left.is_empty() {
@@ -204,7 +206,7 @@ async fn body(
 }
 
 impl Reading {
-    /// The next bytes; at least one.
+    /// Reads the next chunk, which is never empty.
     async fn chunk(&mut self) -> Result<Bytes, ApiError> {
         let this = &*self;
         let health: Vec<&Health> = this.suppliers.iter().map(|supplier| &supplier.health).collect();
@@ -233,7 +235,7 @@ impl Reading {
         if data.len() > length as usize {
             return Err(FileError::Long);
         }
-        // Another source may have the right bytes of a file of one chunk.
+        // If the file fits into one chunk, check its digest here, so that another source is tried after a mismatch.
         if data.len() as u64 == self.size && self.digest.is_some_and(|digest| digest != Digest::of(&data)) {
             return Err(FileError::Changed);
         }
@@ -260,7 +262,7 @@ impl Reading {
         })
     }
 
-    /// The answer when all suppliers have failed, with these errors.
+    /// Chooses the error to return when all suppliers have failed. `errors` has one error for each supplier.
     fn failure(&self, errors: Vec<FileError>) -> ApiError {
         let (mut unchanged, mut first): (Vec<&Source>, _) = (self.sources.iter().collect(), None);
         for (at, (supplier, error)) in self.suppliers.iter().zip(errors).enumerate() {
@@ -268,7 +270,8 @@ impl Reading {
                 FileError::Hub(refusal) if at == 0 => return *refusal,
                 FileError::Agent(AgentRequestError::NoAgent) => {}
                 error => {
-                    // On another machine the path may name another file.
+                    // Only a cluster that reaches the source can tell that it changed: on another machine, the same
+                    // path may name another file.
                     if error.is_change() && supplier.source.reached_by(&supplier.cluster) {
                         unchanged.retain(|other| **other != supplier.source);
                     }

@@ -1,4 +1,5 @@
-//! What would stop if an AccessGrant were deleted. It reads every object that can need one.
+//! Reports what would stop working if an AccessGrant were deleted. The analysis reads every object that can need a
+//! grant.
 
 use axum::Json;
 use axum::extract::{Path, RawQuery, State};
@@ -6,11 +7,11 @@ use axum::http::Extensions;
 use fluvial_hub_core::grants::load_all;
 use fluvial_hub_core::stored::meta;
 use fluvial_model::access::ActionTarget;
-use fluvial_model::desired::ASSIGNMENTS;
-use fluvial_model::grant_impact::Survey;
 use fluvial_model::grants::{Need, is_exempt_value, names_places, option_path};
 use fluvial_model::kinds::{AccessGrant, BackupRepository, DATA_GROUP, KINDS, Storage};
+use fluvial_model::protocol::desired::ASSIGNMENTS;
 use fluvial_model::resource::Resource as _;
+use fluvial_model::tenancy::grant_impact::ImpactAnalysis;
 use fluvial_raft::Consistency;
 use serde_json::{Value, json};
 
@@ -21,11 +22,12 @@ use crate::api::options::Options;
 use crate::objects::{Objects, visit_all};
 use crate::status::{ApiError, Subject};
 
-/// The options that name a path, and are often kept in Secrets. No other Secret is opened.
+/// The mount options that name a path and are often kept in Secrets. The analysis decrypts Secrets only for these
+/// options.
 const SECRET_PATHS: [&str; 3] = ["metaurl", "bucket", "ca_file"];
 
-/// `GET accessgrants/NAME/impact?stale=`. A stale answer needs no majority.
-/// Objects are named only to a caller who may list the datasets of their namespace.
+/// `GET accessgrants/NAME/impact?stale=`. With `stale`, this hub answers from its own replica and needs no majority.
+/// The response names objects only in the namespaces whose datasets the caller may list.
 pub(super) async fn show(
     State(state): State<ViewsState>,
     Path(name): Path<String>,
@@ -40,17 +42,18 @@ pub(super) async fn show(
     }
     let storages = objects.list::<Storage>(Consistency::Stale).await?.into_iter().map(|it| it.object).collect();
     let repositories = objects.list::<BackupRepository>(Consistency::Stale).await?;
-    let mut survey = Survey::new(grants, &name, storages, repositories.into_iter().map(|it| it.object).collect());
+    let mut analysis =
+        ImpactAnalysis::new(grants, &name, storages, repositories.into_iter().map(|it| it.object).collect());
     for kind in KINDS {
         if names_places(kind.info.kind) {
-            add_objects(objects, kind.info.kind, &kind.info.prefix(), &mut survey).await?;
+            add_objects(objects, kind.info.kind, &kind.info.prefix(), &mut analysis).await?;
         }
     }
     visit_all(&*objects.store, ASSIGNMENTS, Consistency::Stale, |page| {
-        page.iter().for_each(|kv| survey.add_assignment(&kv.key));
+        page.iter().for_each(|kv| analysis.add_assignment(&kv.key));
     })
     .await?;
-    let mut items = survey.finish();
+    let mut items = analysis.finish();
     for item in &mut items {
         let namespace = &item.namespace;
         let on =
@@ -62,12 +65,17 @@ pub(super) async fn show(
     Ok(Json(json!({ "items": items })))
 }
 
-async fn add_objects(objects: &Objects, kind: &str, prefix: &str, survey: &mut Survey) -> Result<(), ApiError> {
+async fn add_objects(
+    objects: &Objects,
+    kind: &str,
+    prefix: &str,
+    analysis: &mut ImpactAnalysis,
+) -> Result<(), ApiError> {
     let mut in_secrets = Vec::new();
     visit_all(&*objects.store, prefix, Consistency::Stale, |page| {
         for kv in page {
             let object: Value = serde_json::from_slice(&kv.value).unwrap_or_default();
-            survey.add_object(kind, &object);
+            analysis.add_object(kind, &object);
             if !is_exempt_value(&object) {
                 in_secrets.extend(secret_paths(&object));
             }
@@ -77,13 +85,14 @@ async fn add_objects(objects: &Objects, kind: &str, prefix: &str, survey: &mut S
     for [namespace, name, option, secret, key] in in_secrets {
         let value = objects.secret_value(&namespace, &secret, &key).await?.unwrap_or_default();
         if let Some(path) = option_path(&option, value.trim()).filter(|path| path.starts_with('/')) {
-            survey.add(&namespace, kind, &name, Need::Folder { cluster: None, path: path.to_owned() });
+            analysis.add(&namespace, kind, &name, Need::Folder { cluster: None, path: path.to_owned() });
         }
     }
     Ok(())
 }
 
-/// For each of a dataset's [`SECRET_PATHS`]: its namespace and name, the option, the Secret and the key.
+/// Finds the options in [`SECRET_PATHS`] that a dataset takes from Secrets. Each result holds the dataset's namespace
+/// and name, the option's name, and the Secret's name and key.
 fn secret_paths(object: &Value) -> Vec<[String; 5]> {
     let of_mounts = object["spec"]["mounts"].as_array().into_iter().flatten().map(|mount| &mount["encryptOptions"]);
     let options = of_mounts.chain([&object["spec"]["sharedEncryptOptions"]]).filter_map(Value::as_array).flatten();

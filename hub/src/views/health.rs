@@ -1,10 +1,11 @@
-//! The machines of a cluster, as its agent and nodes measure them now.
+//! Reports the current state of a cluster's machines, as measured by its agent and nodes.
 
 use axum::Json;
 use axum::extract::{Path, State};
-use fluvial_model::features;
 use fluvial_model::health::Machine;
 use fluvial_model::kinds::Cluster;
+use fluvial_model::protocol::features;
+use fluvial_model::reason::Reason;
 use fluvial_model::resource::Resource as _;
 use fluvial_proto::v1::DescribeMachine;
 use fluvial_proto::v1::ask::Question;
@@ -17,8 +18,8 @@ use super::state::ViewsState;
 use crate::sessions::second_agent_refused_at;
 use crate::status::{ApiError, Subject};
 
-/// `GET health`. Without a `machine`, `problem` says why. `missingFeatures` are those of this hub that the agent lacks.
-/// `agentRefusedAt` is set while a second agent of the cluster is being refused.
+/// `GET health`. If the response has no `machine`, `problem` says why. `missingFeatures` lists the features that this
+/// hub supports and the agent lacks. `agentRefusedAt` is set while a second agent of the cluster is being refused.
 pub(super) async fn show(State(state): State<ViewsState>, Path(name): Path<String>) -> Result<Json<Value>, ApiError> {
     let found = state.objects.get::<Cluster>("", &name, Consistency::Stale).await?;
     let status = found.ok_or_else(|| ApiError::NotFound(Subject::new(&Cluster::INFO, &name)))?.object.status;
@@ -27,7 +28,7 @@ pub(super) async fn show(State(state): State<ViewsState>, Path(name): Path<Strin
     let machine = match ask(&state, &name, Question::DescribeMachine(DescribeMachine {})).await {
         Ok(data) => serde_json::from_slice::<Machine>(&data).map_err(|error| error.to_string()),
         Err(AgentRequestError::NoAgent) => Err("its agent is not connected".to_owned()),
-        Err(AgentRequestError::Problem { problem, .. }) if problem.reason == "Unsupported" => {
+        Err(AgentRequestError::Problem { problem, .. }) if problem.reason == Reason::Unsupported => {
             Err("its agent is too old to be checked".to_owned())
         }
         Err(error) => Err(error.to_string()),

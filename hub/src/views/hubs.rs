@@ -26,8 +26,8 @@ use crate::status::ApiError;
 /// How long a removal may take to begin, unless the request says otherwise.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// `GET hubs?details=true`. `changing` means that a change of voters is in progress. With details, each hub is asked for
-/// its state, version and machine; `lag` is how many revisions it is behind the most advanced one.
+/// `GET hubs?details=true`. `changing` means that a change of voters is in progress. With details, each hub is asked
+/// for its state, version and machine; `lag` is how many revisions it is behind the most advanced one.
 pub(super) async fn list(State(state): State<ViewsState>, RawQuery(query): RawQuery) -> Response {
     let leader = state.objects.store.confirmed_leadership().await.leader;
     let describe = |hub: &Hub| {
@@ -50,7 +50,7 @@ pub(super) async fn list(State(state): State<ViewsState>, RawQuery(query): RawQu
                     item["machine"] = json!(machine);
                     (if hub.is_ready { "Ready" } else { "NotReady" }, Some(hub.version), Some(newest - hub.revision))
                 }
-                // A hub refuses a call that it has no access rule for.
+                // An older hub has no access rule for this call, and therefore refuses it.
                 Err(status) if status.code() == Code::PermissionDenied => ("Unknown", Some("older".to_owned()), None),
                 Err(status) if status.message() == Starting::MESSAGE => ("NotReady", None, None),
                 Err(_) => ("Unreachable", None, None),
@@ -77,8 +77,8 @@ async fn ask(state: &ViewsState, hub: &Hub) -> Result<(v1::HubState, Option<Mach
     Ok((answer, machine.map(|machine| machine.received_at(Timestamp::now()))))
 }
 
-/// `DELETE hubs/ID?timeoutSeconds=`: the leader removes the hub from the fleet and revokes its certificates. It begins
-/// before the `deadline` in the answer, or never.
+/// `DELETE hubs/ID?timeoutSeconds=`: the leader removes the hub from the fleet and revokes its certificates. The
+/// removal is cancelled unless it begins before the `deadline` in the response.
 pub(super) async fn leave(
     State(state): State<ViewsState>,
     origin: Option<Extension<Origin>>,
@@ -97,7 +97,8 @@ pub(super) async fn leave(
     let stays = |other: u64| other != id && hubs.iter().any(|hub| hub.id == other && !hub.leaving);
     let votes = |other: u64| state.peers.hubs().iter().any(|hub| hub.id == other && hub.voter);
     if !hubs.iter().any(|hub| stays(hub.id) && votes(hub.id)) {
-        // A joined hub may never start. Deferring the removal until it does would surprise the operator.
+        // Refuse even if other hubs have joined: they may never start, and a removal that waited for them would
+        // surprise the operator.
         let joined: Vec<String> =
             hubs.iter().filter(|hub| stays(hub.id)).map(|hub| format!("hub {}", hub.id)).collect();
         let others = match joined.as_slice() {

@@ -4,8 +4,8 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse as _, Response};
 use fluvial_certs::listen::Peer;
+use fluvial_model::fleet::rotation::{Finish, SharedKey, Step};
 use fluvial_model::names::printable;
-use fluvial_model::rotation::{Finish, SharedKey, Step};
 use http::Extensions;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -56,15 +56,15 @@ pub(super) async fn show(State(state): State<ViewsState>) -> Result<Response, Ap
 }
 
 async fn described(state: &ViewsState, key: SharedKey) -> Result<Value, ApiError> {
-    let Some(survey) = leader::rotation_status(&state.objects, key, state.issuer.clock.now()).await? else {
+    let Some(progress) = leader::rotation_status(&state.objects, key, state.issuer.clock.now()).await? else {
         let id = state.issuer.keys.in_use(key).map_err(|error| internal(&error))?;
         return Ok(json!({ "phase": "Steady", "inUse": id }));
     };
-    let waiting = match survey.step {
+    let waiting = match progress.step {
         Step::Wait(reasons) => reasons,
         Step::Change(_) | Step::Finish => Vec::new(),
     };
-    let rotation = survey.rotation;
+    let rotation = progress.rotation;
     Ok(json!({
         "phase": rotation.phase, "inUse": rotation.in_use(), "former": rotation.former, "next": rotation.next,
         "began": rotation.began, "settlesAt": rotation.settles_at, "finish": rotation.finish, "waitingFor": waiting,
@@ -101,11 +101,15 @@ pub(super) async fn change(
             finish(&state, key, request.now, &extensions).await?;
             let when = if request.now { Finish::Now } else { Finish::WhenSettled };
             let asked = leader::request_finish(&objects, key, when).await;
-            asked.map_err(failed)?.then_some(()).ok_or_else(none)?;
+            if !asked.map_err(failed)? {
+                return Err(none());
+            }
         }
         Action::Undo => {
             let undone = leader::undo(&objects, key).await;
-            undone.map_err(failed)?.then_some(()).ok_or_else(none)?;
+            if !undone.map_err(failed)? {
+                return Err(none());
+            }
         }
     }
     Ok(axum::Json(described(&state, key).await?).into_response())

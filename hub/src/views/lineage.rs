@@ -1,12 +1,13 @@
-//! What made a version and what was made from it, as far as the datasets and jobs that the caller may get record it.
+//! Reports the lineage of a version: the jobs that made it, and what was made from it. The lineage uses only the
+//! datasets and jobs that the caller may get.
 
 use axum::Json;
 use axum::extract::{Path, Query, State};
 use axum::http::Extensions;
 use fluvial_model::access::ActionTarget;
+use fluvial_model::copies::versions::lineage::Graph;
 use fluvial_model::kinds::dataset::history::Lineage;
 use fluvial_model::resource::Resource;
-use fluvial_model::versions::lineage::Graph;
 use fluvial_raft::Consistency;
 
 use super::lookup::dataset;
@@ -31,7 +32,8 @@ pub(super) async fn show(
     Ok(Json(graph.lineage(&dataset.metadata.uid, version.map(|version| version.number))))
 }
 
-/// Visits the permitted objects of a namespace. Those without any of the `fields` are not even decoded.
+/// Visits the objects of a namespace that the caller may get. To save time, an object whose JSON contains none of the
+/// `fields` is skipped without being decoded.
 async fn visit<R: Resource>(
     objects: &Objects,
     caller: &Extensions,

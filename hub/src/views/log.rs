@@ -30,7 +30,7 @@ pub(super) struct LogQuery {
     follow: bool,
 }
 
-/// A log that is being read.
+/// The state of a download of one log.
 struct Reading {
     state: ViewsState,
     process: (String, String),
@@ -89,7 +89,7 @@ impl Reading {
     /// The next chunk; `None` at the end.
     async fn next(&mut self) -> Result<Option<Bytes>, AgentRequestError> {
         loop {
-            // Check before reading, so that output written just before the end is not missed.
+            // Check whether the process has ended before reading, so that its last output is not missed.
             let goes_on = self.follow && !self.has_ended().await;
             let question = ReadLog { operation: self.operation.clone(), offset: self.offset, length: CHUNK };
             let answer = ask(&self.state, &self.cluster, Question::ReadLog(question)).await?;

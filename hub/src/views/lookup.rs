@@ -1,4 +1,4 @@
-//! ① Resolves the dataset, version and path that a request names, and updates an object that is found by its name.
+//! ① Resolves the dataset, version and path that a request names.
 //!
 //! Invariant: knowing a root grants nothing. All datasets share one block store, so a root is resolved only through a
 //! dataset that has that version.
@@ -8,10 +8,8 @@ use fluvial_model::access::ActionTarget;
 use fluvial_model::kinds::{DATA_GROUP, Dataset};
 use fluvial_model::manifest::{RelativePath, Root};
 use fluvial_model::resource::Resource;
-use fluvial_model::store::{Txn, TxnOutcome};
 use fluvial_raft::Consistency;
 
-use super::state::ViewsState;
 use crate::access::Verb;
 use crate::api::allowed;
 use crate::objects::{Objects, visit_all};
@@ -27,7 +25,8 @@ pub(super) async fn dataset(objects: &Objects, namespace: &str, name: &str) -> R
     found.map(|stored| stored.object).ok_or_else(|| ApiError::NotFound(subject(name)))
 }
 
-/// One side of a diff: a version of the dataset, or of another in its namespace that the caller may compare too.
+/// Resolves one side of a diff. `asked` may name a version of the dataset, or the root of a version of another dataset
+/// in the same namespace that the caller may also compare.
 pub(super) async fn comparable_version(
     objects: &Objects,
     dataset: &Dataset,
@@ -58,31 +57,11 @@ pub(super) async fn comparable_version(
     if found { Ok(other) } else { own }
 }
 
-/// A path of a dataset; slashes at its ends do not matter, and empty is the dataset itself.
+/// Parses a path in a dataset. Leading and trailing slashes are ignored, and an empty path is the dataset's top
+/// directory.
 pub(super) fn path(text: Option<&str>) -> Result<RelativePath, ApiError> {
     match text.unwrap_or_default().trim_matches('/') {
         "" => Ok(RelativePath::root()),
         text => RelativePath::parse(text).map_err(|error| ApiError::BadRequest(format!("path: {error}"))),
     }
-}
-
-/// Applies `change`, which says whether it has changed anything. Returns whether that was stored; if not, the caller tries again later.
-pub(super) async fn update<R: Resource>(
-    state: &ViewsState,
-    (namespace, name): (&str, &str),
-    change: impl Fn(&mut R) -> bool,
-) -> Result<bool, ApiError> {
-    const ATTEMPTS: usize = 4;
-    for _ in 0..ATTEMPTS {
-        let Some(held) = state.objects.get::<R>(namespace, name, Consistency::Linearizable).await? else { break };
-        let mut object = Box::new(held.object);
-        if !change(&mut object) {
-            break;
-        }
-        let txn = Txn::replace(object.key(), held.revision, state.objects.encode(&*object)?);
-        if let TxnOutcome::Committed { .. } = state.objects.txn(txn).await? {
-            return Ok(true);
-        }
-    }
-    Ok(false)
 }

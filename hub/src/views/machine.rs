@@ -15,7 +15,7 @@ use crate::status::ApiError;
 pub(super) struct MachineQuery {
     /// Boot ID and mount namespace, as agents report them.
     machine: String,
-    /// Also lists clusters that are not Ready, whose mounts may still be there.
+    /// Also list the clusters that are not Ready, because their mounts may still exist on the machine.
     #[serde(default)]
     any_state: bool,
 }

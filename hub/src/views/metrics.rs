@@ -1,11 +1,11 @@
-//! `GET /metrics`: the state of this hub, and of the fleet as its catalog has it.
+//! `GET /metrics`: the state of this hub, and the state of the fleet according to this hub's catalog.
 //!
-//! Invariant: a scrape needs no quorum, so it is answered when it is needed most.
+//! Invariant: a scrape needs no quorum, so metrics are still served while the fleet has lost its majority.
 
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
 use fluvial_model::catalog::attention;
-use fluvial_model::metrics::{CONTENT_TYPE, Family, Scrape, families};
+use fluvial_model::fleet::metrics::{CONTENT_TYPE, Family, Scrape, families};
 use jiff::Timestamp;
 use serde_json::Value;
 
@@ -19,7 +19,7 @@ const FLEET: &[(Family, &str)] = &[
     (families::DATASET_BYTES, "select sum(total_bytes) as n from datasets"),
     (families::OPERATIONS, "select kind, phase, count(*) as n from operations group by kind, phase"),
     (families::SYNC_LAG, "select storage, max(lag_seconds) as n from syncs group by storage"),
-    // The phase of a cache is a text that agents report, hence the limit.
+    // Agents report the phase of a cache as free text, so the number of label values must be limited.
     (families::CACHES, "select phase, count(*) as n from cache_locations group by phase order by n desc limit 16"),
     (families::MOUNTS, "select phase, count(*) as n from mounts group by phase"),
     (families::CLUSTER_USED, "select name as member, used_bytes as n from clusters"),
@@ -31,7 +31,7 @@ const FLEET: &[(Family, &str)] = &[
     (families::TAGS_AT_RISK, "select sum(json_array_length(tags_at_risk)) as n from datasets where at_risk = 1"),
 ];
 
-/// Counts by kind of the operations that meet a condition.
+/// Metrics that count, for each kind, the operations that meet an SQL condition.
 const OPERATIONS: [(Family, &str); 3] = [
     (families::STUCK_OPERATIONS, attention::STUCK),
     (families::UNRESOLVED_FAILURES, attention::UNRESOLVED_FAILURE),
@@ -74,7 +74,7 @@ async fn own(state: &ViewsState, scrape: &mut Scrape) {
 }
 
 async fn fleet(catalog: &QueryEngine, scrape: &mut Scrape) -> Result<(), QueryError> {
-    // Only in a `case` does SQLite stop at the first false term.
+    // The condition goes into a `case`, because only there does SQLite stop evaluating at the first false term.
     let count = |condition| {
         format!("select kind, sum(case when {condition} then 1 else 0 end) as n from operations o group by kind")
     };

@@ -1,9 +1,9 @@
-//! The files that a dataset's scan or an operation names.
+//! Serves file reports: the files that a dataset's scan or an operation has listed, each with a reason.
 
 use axum::extract::{Path, State};
 use axum::response::Response;
-use fluvial_model::cutover::RESERVED;
-use fluvial_model::file_report::{self, Reason, ReportedFile, Summary};
+use fluvial_model::copies::cutover::RESERVED;
+use fluvial_model::file_report::{self, FileReason, ReportedFile, Summary};
 use fluvial_model::kinds::{DataMigrate, Dataset, Operation};
 use fluvial_model::resource::Resource;
 use fluvial_raft::Consistency;
@@ -40,29 +40,32 @@ async fn read<R: Resource>(state: &ViewsState, Path((namespace, name)): Name) ->
     found.map(|stored| stored.object).ok_or_else(|| ApiError::NotFound(Subject::new(&R::INFO, &name)))
 }
 
-/// The row for a path in a mirror that a cutover has left out of the dataset.
+/// The report row for a path that is in the copy, but that a cutover has left out of the dataset.
 fn excluded_row(path: &str) -> Value {
     let whose =
         if RESERVED.contains(&path) { "the name is reserved for Fluvial" } else { "somebody else put it there" };
-    json!(ReportedFile::new(path, Reason::Foreign, format!("in the copy, and left out of the dataset: {whose}")))
+    json!(ReportedFile::new(path, FileReason::Foreign, format!("in the copy, and left out of the dataset: {whose}")))
 }
 
-/// A row of a cutover's last pass, which does not know what has become of the files that Fluvial did not write.
+/// Corrects a report row of a cutover's last pass. That pass reports every file that Fluvial did not write as
+/// `Foreign`. If the cutover excluded the file, the row is dropped in favour of [`excluded_row`]. Otherwise the file is
+/// now part of the dataset, and the row becomes `Added`.
 fn after_cutover(mut row: Map<String, Value>, excluded: Option<&[String]>) -> Option<Map<String, Value>> {
-    let Some(excluded) = excluded.filter(|_| row.get("reason") == Some(&json!(Reason::Foreign))) else {
+    let Some(excluded) = excluded else { return Some(row) };
+    if row.get("reason") != Some(&json!(FileReason::Foreign)) {
         return Some(row);
-    };
+    }
     let path = std::path::Path::new(row.get("path")?.as_str()?);
     if excluded.iter().any(|excluded| path.starts_with(excluded)) {
         return None;
     }
-    row.insert("reason".to_owned(), json!(Reason::Added));
+    row.insert("reason".to_owned(), json!(FileReason::Added));
     row.insert("message".to_owned(), json!("written to the copy as the source, so it is in the dataset again"));
     Some(row)
 }
 
-/// One JSON object a line, with the `copy` that was checked if there is one. The last line is `{"error": …}` if the report
-/// cannot be read whole.
+/// Streams the reports as one JSON object per line. A row from the check of a copy has the copy's URI in `copy`. If a
+/// report cannot be read to its end, the last line is `{"error": …}`.
 async fn respond(
     state: &ViewsState,
     reports: Vec<(Option<String>, Option<Summary>)>,

@@ -32,7 +32,7 @@ fn may(request: &Request) -> Result<(), ApiError> {
     })?;
     let outcome = allowed(request.extensions(), verb, on, None);
     match on {
-        // Whoever may list two versions can compare them.
+        // The permission for `tree` also allows `diff`: a caller who may list two versions can compare them anyway.
         ActionTarget::Resource { group, resource, subresource: "diff", namespace, name } => {
             let tree = ActionTarget::Resource { group, resource, subresource: "tree", namespace, name };
             allowed(request.extensions(), verb, tree, None).or(outcome)
@@ -41,8 +41,13 @@ fn may(request: &Request) -> Result<(), ApiError> {
     }
 }
 
-/// The permission that a request requires.
+/// The permission that a request requires, or `None` if there is no such endpoint.
 fn required_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb, ActionTarget<'a>)> {
+    fleet_permission(method, segments).or_else(|| namespaced_permission(method, segments))
+}
+
+/// The permissions for the endpoints outside namespaces.
+fn fleet_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb, ActionTarget<'a>)> {
     let of_fleet = |resource, name| ActionTarget::Resource {
         group: FLUVIAL_GROUP,
         resource,
@@ -60,7 +65,7 @@ fn required_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Ver
     match (method, segments) {
         (&Method::POST, ["apis", FLUVIAL_GROUP, _, "tokens"]) => Some((Verb::Create, of_fleet("tokens", ""))),
         (&Method::GET | &Method::HEAD, ["apis", FLUVIAL_GROUP, _, "hubs"]) => Some((Verb::List, of_fleet("hubs", ""))),
-        // A snapshot contains everything, so this amounts to full access.
+        // A snapshot contains everything, so this permission amounts to full access.
         (
             &Method::POST,
             ["apis", FLUVIAL_GROUP, _, "hubs", "snapshot"] | ["apis", FLUVIAL_GROUP, _, "hubs", "snapshot", "saved"],
@@ -78,6 +83,27 @@ fn required_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Ver
                 ActionTarget::Resource { group: FLUVIAL_GROUP, resource: "users", subresource, namespace: "", name };
             Some((verb, on))
         }
+        // The impact names folders of all namespaces, so only a caller who may delete the grant may read it.
+        (&Method::GET | &Method::HEAD, ["apis", FLUVIAL_GROUP, _, "accessgrants", name, "impact"]) => {
+            Some((Verb::Delete, of_fleet("accessgrants", name)))
+        }
+        (&Method::GET | &Method::HEAD, ["metrics"]) => Some((Verb::Get, ActionTarget::Path("/metrics"))),
+        (&Method::GET | &Method::HEAD, ["apis", FLUVIAL_GROUP, _, "clusters", name, "health"]) => {
+            Some((Verb::Get, of_fleet("clusters", name)))
+        }
+        (&Method::POST, ["apis", FLUVIAL_GROUP, _, "storages", name, "adopt" | "check"]) => {
+            Some((Verb::Update, of_fleet("storages", name)))
+        }
+        (&Method::POST, ["apis", FLUVIAL_GROUP, _, "storages", name, "export"]) => {
+            Some((Verb::Create, export_to(name)))
+        }
+        _ => None,
+    }
+}
+
+/// The permissions for the endpoints of objects in a namespace.
+fn namespaced_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb, ActionTarget<'a>)> {
+    match (method, segments) {
         (
             &Method::GET | &Method::HEAD,
             [
@@ -125,7 +151,8 @@ fn required_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Ver
             let verb = if method.is_safe() { Verb::Get } else { Verb::Update };
             Some((verb, ActionTarget::Resource { group: DATA_GROUP, resource, subresource, namespace, name }))
         }
-        // A report names files. That of an operation may be of any dataset in its namespace.
+        // A report names files, so it needs the permission to list them. An operation's report may be about any dataset
+        // in its namespace, so it needs that permission for all of them.
         (
             &Method::GET | &Method::HEAD,
             ["apis", DATA_GROUP | FLUVIAL_GROUP, _, "namespaces", namespace, resource, name, "report"],
@@ -140,11 +167,6 @@ fn required_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Ver
             };
             Some((Verb::Get, on))
         }
-        // It names the folders of all namespaces.
-        (&Method::GET | &Method::HEAD, ["apis", FLUVIAL_GROUP, _, "accessgrants", name, "impact"]) => {
-            Some((Verb::Delete, of_fleet("accessgrants", name)))
-        }
-        (&Method::GET | &Method::HEAD, ["metrics"]) => Some((Verb::Get, ActionTarget::Path("/metrics"))),
         (
             &Method::GET | &Method::HEAD,
             ["apis", DATA_GROUP, _, "namespaces", namespace, "datasets", name, "clusters"],
@@ -153,26 +175,17 @@ fn required_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Ver
             Verb::Get,
             ActionTarget::Resource { group: DATA_GROUP, resource: "datasets", subresource: "file", namespace, name },
         )),
-        (&Method::GET | &Method::HEAD, ["apis", FLUVIAL_GROUP, _, "clusters", name, "health"]) => {
-            Some((Verb::Get, of_fleet("clusters", name)))
-        }
         (&Method::POST, ["apis", FLUVIAL_GROUP, _, "namespaces", namespace, resource @ "copyrules", _, "plan"]) => {
             Some((
                 Verb::Create,
                 ActionTarget::Resource { group: FLUVIAL_GROUP, resource, subresource: "", namespace, name: "" },
             ))
         }
-        (&Method::POST, ["apis", FLUVIAL_GROUP, _, "storages", name, "adopt" | "check"]) => {
-            Some((Verb::Update, of_fleet("storages", name)))
-        }
-        (&Method::POST, ["apis", FLUVIAL_GROUP, _, "storages", name, "export"]) => {
-            Some((Verb::Create, export_to(name)))
-        }
         _ => None,
     }
 }
 
-/// What an export of the catalog to the Storage `name` creates.
+/// The resource that a caller must be allowed to create in order to export the catalog to the Storage `name`.
 pub(super) fn export_to(name: &str) -> ActionTarget<'_> {
     ActionTarget::Resource { group: FLUVIAL_GROUP, resource: "storages", subresource: "export", namespace: "", name }
 }

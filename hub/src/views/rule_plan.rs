@@ -1,4 +1,4 @@
-//! What a CopyRule would do, and what that costs. Nothing is stored.
+//! Previews what a CopyRule would do and what it would cost. Nothing is stored.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -7,10 +7,10 @@ use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::Extensions;
 use fluvial_model::access::ActionTarget;
+use fluvial_model::datasets::protection::{self, Inputs};
 use fluvial_model::kinds::copyrule::{PlannedCopy, RulePlan};
 use fluvial_model::kinds::{CopyRule, DATA_GROUP, Dataset, Link, Storage};
 use fluvial_model::meta::TRUSTED;
-use fluvial_model::protection::{self, Inputs};
 use fluvial_model::resource::{Kind, Resource};
 use fluvial_raft::Consistency;
 use serde_json::Value;
@@ -23,7 +23,7 @@ use crate::objects::visit_all;
 use crate::reads::clusters;
 use crate::status::{ApiError, Subject};
 
-/// The datasets that a plan is made for.
+/// The maximum number of datasets that a preview plans. Further datasets are only counted.
 const MAX_ITEMS: usize = 1000;
 
 fn by_name<R: Resource>(objects: impl IntoIterator<Item = R>) -> BTreeMap<String, R> {
@@ -59,7 +59,9 @@ pub(super) async fn create(
         let all = page.iter().filter_map(|kv| Some(objects.decode::<Dataset>(kv).ok()?.object));
         for dataset in all.filter(|dataset| rule.spec.datasets.includes(&dataset.metadata)) {
             plan.datasets += 1;
-            selected.extend((selected.len() < MAX_ITEMS).then_some(dataset));
+            if selected.len() < MAX_ITEMS {
+                selected.push(dataset);
+            }
         }
     })
     .await?;

@@ -56,12 +56,12 @@ pub(super) async fn save(State(state): State<ViewsState>, body: Bytes) -> Result
     Ok(([(CONTENT_TYPE, MEDIA_TYPE)], Body::from_stream(ReceiverStream::new(chunks))).into_response())
 }
 
-/// `POST hubs/snapshot/saved`: `{"created": TIME, "revision": N}` of a snapshot's header. The client sends it, because the
-/// hub cannot know whether the bytes that it sent have reached a disk.
+/// `POST hubs/snapshot/saved`, with `{"created": TIME, "revision": N}` from a snapshot's header. The client sends this
+/// request, because the hub cannot know whether the snapshot has reached a disk.
 pub(super) async fn record(State(state): State<ViewsState>, body: Bytes) -> Result<Response, ApiError> {
     let mut saved: SavedSnapshot = serde_json::from_slice(&body)
         .map_err(|_| ApiError::BadRequest("expected {\"created\": TIME, \"revision\": NUMBER}".to_owned()))?;
-    // A time in the future would silence the alert until then.
+    // A time in the future would silence the alert about old snapshots until then.
     saved.created = saved.created.min(state.issuer.clock.now());
     let value = json!(saved);
     let put = Op::Put { key: hub_snapshots::KEY.to_owned(), value: value.to_string().into_bytes() };
@@ -86,7 +86,7 @@ pub(super) async fn recovery(State(state): State<ViewsState>) -> Result<Response
     Ok(axum::Json(json!({ "recovering": recovery.is_some(), "until": until })).into_response())
 }
 
-/// `DELETE hubs/recovery`: agents drop work that is no longer assigned.
+/// `DELETE hubs/recovery`: ends the recovery, so that agents drop the work that is no longer assigned to them.
 pub(super) async fn settle(State(state): State<ViewsState>) -> Result<Response, ApiError> {
     let was = recovery::end(&state.objects).await?;
     Ok(axum::Json(json!({ "recovering": false, "ended": was })).into_response())

@@ -1,7 +1,8 @@
-//! The sources of a writable dataset as they are now: changing them, and reading what no version has yet.
+//! Direct access to the live sources of a writable dataset: changing files, and reading files that no version has yet.
 //!
-//! Invariants: a change is acknowledged only after it is counted, so that a scan follows, and only if the dataset is then
-//! seen with the same source and without a write hold. Every later hold begins after the change, so its cutover copies it.
+//! Invariants: a change is acknowledged only after it is counted in the dataset's status, so that a scan follows. At
+//! that moment the dataset must still have the same source and no write hold. Any later hold therefore begins after the
+//! change, and its cutover copies the change.
 
 use std::time::Duration;
 
@@ -9,16 +10,18 @@ use axum::Json;
 use axum::body::{Body, Bytes, HttpBody as _};
 use axum::extract::{Path, Query, State};
 use axum::http::{Extensions, StatusCode};
-use fluvial_model::dataset_controller::rescan;
-use fluvial_model::dataset_controller::writes::{WriteAccess, access};
-use fluvial_model::desired::{DatasetKey, Endpoint};
+use fluvial_model::datasets::dataset_controller::rescan;
+use fluvial_model::datasets::dataset_controller::writes::{WriteAccess, access};
+use fluvial_model::datasets::writes::{
+    self, CHUNK_BYTES, CHUNKS_IN_FLIGHT, Call, Kind, Listed, Listing, NewFile, Sources,
+};
 use fluvial_model::kinds::{Cluster, Dataset, DatasetMount, DatasetStatus};
 use fluvial_model::manifest::RelativePath;
 use fluvial_model::names::printable;
+use fluvial_model::protocol::desired::{DatasetKey, Endpoint};
 use fluvial_model::resource::Resource as _;
-use fluvial_model::route;
+use fluvial_model::routing::route;
 use fluvial_model::store::{Txn, TxnOutcome};
-use fluvial_model::writes::{self, CHUNK_BYTES, CHUNKS_IN_FLIGHT, Call, Kind, Listed, Listing, NewFile, Sources};
 use fluvial_raft::Consistency;
 use futures::{StreamExt as _, TryStreamExt as _};
 use serde::Deserialize;
@@ -34,11 +37,12 @@ use crate::reads::Permit;
 use crate::status::ApiError;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How long a change that has met a hold waits for the outcome: longer than a cutover's default deadline.
+/// How long a change that runs into a write hold waits for the cutover to end. Longer than a cutover's default
+/// deadline.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(45);
 /// How long one request waits for a scan.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the body of a refused request is still read.
+/// How long the hub keeps reading and discarding the body of a refused request.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_ATTEMPTS: usize = 16;
 const MAX_READ_BYTES: u64 = 8 << 20;
@@ -67,10 +71,11 @@ pub(super) struct ReadQuery {
 pub(super) struct PutQuery {
     path: String,
     size: Option<u64>,
-    /// In octal.
+    /// The file's permission bits, in octal.
     mode: Option<String>,
     exclusive: bool,
-    /// For a file that comes in several requests: an id of the writer's choice, and whether another piece follows.
+    /// For a file that is sent in several requests: an id of the writer's choice. `more` says whether another request
+    /// follows.
     upload: Option<String>,
     offset: u64,
     more: bool,
@@ -127,7 +132,7 @@ fn switched() -> ApiError {
     refused(StatusCode::CONFLICT, "SourceSwitched", message)
 }
 
-/// Applies `change`, which says whether it has changed anything, and returns the dataset.
+/// Applies `change` to a dataset's status and returns the dataset. The result is stored only if `change` returns true.
 async fn update(
     state: &ViewsState,
     (namespace, name): (&str, &str),
@@ -174,7 +179,8 @@ impl Writable {
             retry_after_seconds: 1,
         })?;
         let found = objects.get::<Cluster>("", &cluster, Consistency::Stale).await?;
-        // The cluster that lists the sources may have the identity only to read them.
+        // The cluster that scans the sources may be unable to write to them, for example because its cloud identity is
+        // lent only for reading. Another cluster then stands in.
         let needs_identity = endpoint.identity.is_some();
         let confine = |cluster: &str| self.permit.confine(cluster, std::slice::from_ref(endpoint));
         if needs_identity || confine(&cluster).is_err() || !found.is_some_and(|found| writes::can_write(&found.object))
@@ -223,7 +229,7 @@ impl Writable {
         AuditAction { api_group: Dataset::INFO.group.to_owned(), namespace: meta.namespace.clone(), ..action }
     }
 
-    /// Makes a change, and answers with its number for [`scan`].
+    /// Makes a change to the source. The response has the change's number, which the client can pass to [`scan`].
     async fn change(
         self: Box<Self>,
         origin: Origin,
@@ -237,7 +243,7 @@ impl Writable {
             return Err(ApiError::TooManyRequests { message });
         }
         self.check_single_writer().await?;
-        // A caller who disconnects must not leave the change uncounted, or out of the audit log.
+        // Run in a separate task, so that the change is counted and audited even if the caller disconnects.
         let task = fluvial_runtime::spawn(Box::pin(async move {
             let action = self.audited(&call);
             let (code, outcome) = match remote.call(call, data).await {
@@ -245,7 +251,8 @@ impl Writable {
                 Err(unknown @ ApiError::Timeout { .. }) => (504, Err(unknown)),
                 Err(error) => return Err(error),
             };
-            // Merged with its like, so that a large upload does not push all other records out of the log.
+            // The audit buffer merges similar records, so that a large upload does not push all other records out of
+            // the log.
             self.state.audit.put(origin.entry(&action, code, self.state.issuer.clock.now()));
             let change = self.count(&remote.endpoint).await?;
             outcome.map(|()| change)
@@ -265,7 +272,7 @@ impl Writable {
             if !has_source(&now, source) {
                 return Err(switched());
             } else if !is_held(&now) {
-                return Ok(now.status.map_or(0, |status| status.source_changes));
+                return Ok(now.status.map_or(0, |status| status.scan.source_changes));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -292,7 +299,8 @@ pub(super) async fn list(
     Ok(Json(listing))
 }
 
-/// `GET source/file`: a range of the file that was listed with `tag`; less at its end.
+/// `GET source/file`: a range of the file that was listed with `tag`. The response is shorter if the file ends within
+/// the range.
 pub(super) async fn read(
     State(state): State<ViewsState>,
     Path(names): Names,
@@ -328,7 +336,8 @@ pub(super) async fn put(
             || ApiError::BadRequest(format!("mode is \"{}\"; it must be 0 to 777 in octal", printable(&text)));
         u32::from_str_radix(&text, 8).ok().filter(|mode| *mode <= 0o777).ok_or_else(invalid)
     };
-    let (size, mode) = (size.or(body.size_hint().exact().filter(|_| is_whole)), mode.map(parse).transpose()?);
+    let size = if is_whole { size.or(body.size_hint().exact()) } else { size };
+    let mode = mode.map(parse).transpose()?;
     let mut upload = Upload::at(upload, offset, NewFile { size, mode, exclusive });
     let (mut frames, mut used) = (body.into_data_stream(), None);
     let written = Box::pin(async {
@@ -338,17 +347,19 @@ pub(super) async fn put(
         if more {
             return remote.call(call, last).await.map(|_| Json(json!({})));
         }
-        // The body may have taken hours.
+        // Check the dataset again, because receiving the body may have taken hours.
         let writable = Writable::open(&state, &names).await?;
         let remote = writable.replaceable(&path).await?;
         writable.change(Origin::of(&extensions), remote, call, last).await
     })
     .await;
     if written.is_err() {
-        if let Some(remote) = used.filter(|_| offset == 0) {
+        if let Some(remote) = used
+            && offset == 0
+        {
             remote.abort(upload).await;
         }
-        // A client that is still sending would see a broken connection instead of the error.
+        // Drain the body. Otherwise a client that is still sending would see a broken connection instead of the error.
         let _ = tokio::time::timeout(DRAIN_TIMEOUT, async { while let Some(Ok(_)) = frames.next().await {} }).await;
     }
     written
@@ -364,7 +375,7 @@ pub(super) async fn abort(
     remote.call(Call::Abort { upload }, Bytes::new()).await.map(|_| Json(json!({})))
 }
 
-/// `DELETE source/file`: a file, a link or an empty directory.
+/// `DELETE source/file`: removes a file, a link or an empty directory.
 pub(super) async fn remove(
     State(state): State<ViewsState>,
     Path(names): Names,
@@ -376,7 +387,7 @@ pub(super) async fn remove(
     writable.change(Origin::of(&extensions), remote, Call::Remove, Bytes::new()).await
 }
 
-/// `PUT source/tree`: a directory and its parents.
+/// `PUT source/tree`: creates a directory and its parents.
 pub(super) async fn make_directory(
     State(state): State<ViewsState>,
     Path(names): Names,
@@ -391,7 +402,7 @@ pub(super) async fn make_directory(
     writable.change(Origin::of(&extensions), remote, Call::MakeDirectory, Bytes::new()).await
 }
 
-/// `POST source/rename`: replaces a file at `to`, and makes its directories.
+/// `POST source/rename`: moves a file to `to`, replacing any file there and creating missing directories.
 pub(super) async fn rename(
     State(state): State<ViewsState>,
     Path(names): Names,
@@ -408,7 +419,8 @@ pub(super) async fn rename(
     writable.change(Origin::of(&extensions), remote, Call::Rename { to: to.as_str().to_owned() }, Bytes::new()).await
 }
 
-/// `POST source/scan`: has the changes scanned now, and waits a little for a version that has `change`, by default the last.
+/// `POST source/scan`: requests an immediate scan, and waits up to [`SCAN_TIMEOUT`] for a version that includes the
+/// change with the number `change`. The default is the latest change.
 pub(super) async fn scan(
     State(state): State<ViewsState>,
     Path((namespace, name)): Names,
@@ -417,16 +429,16 @@ pub(super) async fn scan(
     let deadline = Instant::now() + SCAN_TIMEOUT;
     loop {
         let status = dataset(&state.objects, &namespace, &name).await?.status.map(Box::new).unwrap_or_default();
-        let change = (*change.get_or_insert(status.source_changes)).min(status.source_changes);
-        let done = status.listed_changes >= change;
+        let change = (*change.get_or_insert(status.scan.source_changes)).min(status.scan.source_changes);
+        let done = status.scan.listed_changes >= change;
         if done || Instant::now() >= deadline {
-            if let Some(why) = rescan::failure(&status).filter(|_| !done) {
+            if !done && let Some(why) = rescan::failure(&status) {
                 let message = format!("the files are written, but dataset \"{name}\" cannot be scanned: {why}");
                 return Err(ApiError::NotNow { message });
             }
             return Ok(Json(json!({ "done": done, "change": change, "version": status.version })));
         }
-        if status.listing_changes.is_none() {
+        if !status.scan.is_running() {
             update(&state, (&namespace, &name), rescan::expedite).await?;
         }
         tokio::time::sleep(POLL_INTERVAL).await;

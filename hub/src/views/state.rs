@@ -17,7 +17,8 @@ use crate::peers::Peers;
 use crate::sessions::{Registry, SessionContext};
 use crate::snapshot::save::Saver;
 
-/// Trees that are read at a time: each holds a thread of the blocking pool (512), and disks gain nothing from more.
+/// The maximum number of concurrent tree reads. Each holds one of the blocking pool's 512 threads, and disks gain
+/// nothing from more.
 const MAX_TREES: usize = 16;
 /// How long a tree read waits for a permit.
 pub(super) const TREE_PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -33,11 +34,11 @@ pub struct ViewsState {
     /// Where this hub is reached, `host:port`.
     pub advertise: String,
     pub saver: Arc<Saver>,
-    pub(super) metrics: Arc<MetricSources>,
+    pub(crate) metrics: Arc<MetricSources>,
     pub(super) permits: Arc<Semaphore>,
     pub(super) catalog: Arc<QueryEngine>,
     pub(super) audit: AuditBuffer,
-    /// One export of the catalog runs at a time.
+    /// Allows only one export of the catalog at a time.
     pub(super) exports: Arc<Semaphore>,
 }
 
@@ -75,6 +76,6 @@ pub struct MetricSources {
     pub started: Timestamp,
     pub own: OwnState,
     pub requests: RequestMetrics,
-    /// Not the API's engine: scrapes and users' queries do not wait for each other.
+    /// An engine separate from the API's, so that scrapes and users' queries do not wait for each other.
     pub catalog: QueryEngine,
 }

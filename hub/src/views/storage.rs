@@ -1,17 +1,18 @@
-//! Checks a Storage: an agent writes and deletes a small file there, or tries every call. What the Storage's own agent
-//! finds becomes its condition `Ready`.
+//! Checks a Storage: an agent writes and deletes a small file there or, in a full check, tries every kind of request.
+//! The result from the Storage's own agent becomes the Storage's condition `Ready`.
 
 use axum::Json;
 use axum::extract::{Path, Query, State};
 use fluvial_model::kinds::{Cluster, Storage};
-use fluvial_model::lending::{self, Access};
+use fluvial_model::protocol::features;
 use fluvial_model::readiness::{Health, Readiness};
-use fluvial_model::report::Problem;
+use fluvial_model::reason::Reason;
 use fluvial_model::resource::Resource as _;
+use fluvial_model::routing::route;
 use fluvial_model::storage_check::CheckReport;
 use fluvial_model::store::{Txn, TxnOutcome};
+use fluvial_model::tenancy::lending::{self, Access};
 use fluvial_model::uri::Uri;
-use fluvial_model::{features, route};
 use fluvial_proto::v1::CheckStorage;
 use fluvial_proto::v1::ask::Question;
 use fluvial_raft::Consistency;
@@ -24,22 +25,22 @@ use super::state::ViewsState;
 use crate::reads::{clusters, lend, need_identity, secrets};
 use crate::status::{ApiError, Subject};
 
-/// The reason of a Storage that no agent could try.
+/// The reason of the condition `Ready` if no agent could check the Storage.
 const NOT_CHECKED: &str = "NotChecked";
-/// The reason of a Storage in which a check has left a file.
-pub(super) const CANNOT_DELETE: &str = "CannotDelete";
+/// The reason of the condition `Ready` if a check could not delete its test file.
+pub(crate) const CANNOT_DELETE: &str = "CannotDelete";
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct CheckQuery {
-    /// Try every call.
+    /// Try every kind of request, not only a write and a delete.
     full: bool,
-    /// The cluster that checks, in place of the Storage's own.
+    /// The cluster that runs the check, instead of the Storage's own cluster.
     cluster: Option<String>,
 }
 
-/// `POST check`. `writable` is null if the agent could not make the check. `lentOn` names the clusters that lend their identity
-/// to the Storage, if it asks for one.
+/// `POST check`. `writable` is null if the agent could not run the check. If the Storage asks for an agent's cloud
+/// identity, `lentOn` names the clusters that lend it.
 pub(super) async fn check(
     State(state): State<ViewsState>,
     Path(name): Path<String>,
@@ -54,8 +55,8 @@ pub(super) async fn check(
     Ok(Json(answer))
 }
 
-/// Has the Storage's own agent check it, and records the result. Returns whether an agent has tried.
-pub(super) async fn check_own(state: &ViewsState, storage: &Storage) -> bool {
+/// Asks the Storage's own agent to check the Storage, and records the result. Returns whether the agent ran the check.
+pub(crate) async fn check_own(state: &ViewsState, storage: &Storage) -> bool {
     let cluster = &storage.spec.cluster;
     let found = match state.objects.get::<Cluster>("", cluster, Consistency::Stale).await {
         Ok(None) => Readiness::new(Health::Reconciling, "ClusterNotFound", format!("no cluster {cluster}")),
@@ -79,7 +80,8 @@ fn readiness(answer: &Value) -> Readiness {
     }
 }
 
-/// Stores the result, unless the Storage's spec has changed since it was read. If that fails, a later check does it.
+/// Stores the result in the condition `Ready`, unless the Storage's spec has changed since it was read. A failure to
+/// store is ignored, because a later check stores its own result.
 async fn record(state: &ViewsState, checked: &Storage, found: &Readiness) {
     const ATTEMPTS: usize = 4;
     let (objects, metadata) = (&state.objects, &checked.metadata);
@@ -139,9 +141,11 @@ async fn ask_agent(
             (Some(problem.is_none()), problem.unwrap_or_default())
         }
         // Older agents do not support the request.
-        Err(AgentRequestError::Problem { problem, .. }) if problem.reason == "Unsupported" => (None, problem.message),
+        Err(AgentRequestError::Problem { problem, .. }) if problem.reason == Reason::Unsupported => {
+            (None, problem.message)
+        }
         Err(AgentRequestError::Problem { problem, .. }) => {
-            cannot_delete = problem.reason == Problem::NOT_CLEANED_UP;
+            cannot_delete = problem.reason == Reason::NotCleanedUp;
             (Some(false), format!("{}: {}", problem.reason, problem.message))
         }
         Err(AgentRequestError::NoAgent) => (None, format!("the agent of cluster \"{cluster}\" is not connected")),

@@ -1,4 +1,4 @@
-//! Directories of a dataset's versions, and what differs between two versions.
+//! Lists the directories of a dataset's versions, and compares two versions.
 
 use std::convert::Infallible;
 use std::ops::ControlFlow;
@@ -45,7 +45,7 @@ pub(super) struct TreeQuery {
 pub(super) struct DiffQuery {
     from: String,
     to: Option<String>,
-    /// Show a removed and an added file with one digest as one line.
+    /// Show a removed file and an added file that have the same digest as one renamed file.
     #[serde(default)]
     renames: bool,
 }
@@ -87,14 +87,14 @@ pub(super) async fn reading<T: Send + 'static>(
     done.await.map_err(stopped)?.map_err(read_error)
 }
 
-/// What a version has at `path`.
+/// Looks up the entry at `path` in the version `root`.
 pub(super) async fn look_up(state: &ViewsState, root: Root, path: &RelativePath) -> Result<Item, ApiError> {
     let (get, owned) = (state.blocks.getter(), path.clone());
     let found = reading(state, move || lookup(root, &owned, &get)).await?;
     found.ok_or_else(|| ApiError::NoSuchFile { path: path.as_str().to_owned() })
 }
 
-/// `GET tree`: the entries of one directory, and after which name the next page begins.
+/// `GET tree`: one page of a directory's entries. `next` in the response is the `after` of the next page.
 pub(super) async fn list(
     State(state): State<ViewsState>,
     Path((namespace, name)): Path<(String, String)>,
@@ -105,8 +105,10 @@ pub(super) async fn list(
     let directory = path(query.path.as_deref())?;
     if query.stat {
         let mut item = look_up(&state, root, &directory).await?;
-        let top_mode = dataset.status.as_ref().and_then(|status| status.top_mode).filter(|_| directory.is_root());
-        if let (Item::Directory { mode, .. }, Some(top_mode)) = (&mut item, top_mode) {
+        let top_mode = dataset.status.as_ref().and_then(|status| status.top_mode);
+        if directory.is_root()
+            && let (Item::Directory { mode, .. }, Some(top_mode)) = (&mut item, top_mode)
+        {
             *mode = top_mode;
         }
         let items = [named(directory.name().unwrap_or_default(), &item)];
@@ -119,7 +121,7 @@ pub(super) async fn list(
     let mut found = reading(&state, move || list_tree(root, &place, after.as_deref(), limit + 1, &get)).await?;
     let more = found.len() > limit;
     found.truncate(limit);
-    let next = found.last().filter(|_| more).map(|last| last.name.clone());
+    let next = if more { found.last().map(|last| last.name.clone()) } else { None };
     let items: Vec<_> = found.iter().map(|listed| named(&listed.name, &listed.item)).collect();
     Ok(axum::Json(json!({ "root": root, "path": directory.as_str(), "items": items, "next": next })).into_response())
 }
@@ -173,7 +175,8 @@ pub(super) async fn diff(
     Ok(([("fluvial-compared", compared)], lines).into_response())
 }
 
-/// Streams the JSON lines that `work` sends from a blocking thread. Sending returns false once the client has disconnected.
+/// Streams the JSON lines that `work` sends from a blocking thread. Sending returns false once the client has
+/// disconnected.
 pub(super) async fn stream_lines(
     state: &ViewsState,
     work: impl FnOnce(&dyn Fn(Value) -> bool) + Send + 'static,
@@ -192,7 +195,8 @@ pub(super) async fn stream_lines(
     Ok(([(CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(lines)).into_response())
 }
 
-/// A version has the digests of all its files or of a few rewritten ones, so its first files tell.
+/// Whether a version records the digests of its files. A version has digests either for all files or only for a few
+/// rewritten files, so checking the first 1,000 is enough.
 fn has_digests(root: Root, get: &impl Fn(&fluvial_model::manifest::BlockHash) -> Option<Bytes>) -> bool {
     let files = walk(root, get).map_while(Result::ok).filter(|(_, entry)| matches!(entry, Entry::File(_)));
     files.take(1000).all(|(_, entry)| entry.digest().is_some())

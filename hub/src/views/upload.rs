@@ -1,16 +1,18 @@
-//! Has an agent change a dataset's source or a Storage. The hub keeps no state, and only a few chunks in memory.
+//! Writes to a dataset's source or to a Storage through an agent. The hub keeps no state between requests, and only a
+//! few chunks in memory.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
 use axum::body::{Body, BodyDataStream, Bytes};
 use axum::http::StatusCode;
-use fluvial_model::desired::{DatasetKey, Endpoint};
-use fluvial_model::features;
+use fluvial_model::datasets::writes::{CHUNK_BYTES, CHUNKS_IN_FLIGHT, Call, Listing, NewFile, Request};
 use fluvial_model::kinds::Cluster;
 use fluvial_model::manifest::RelativePath;
-use fluvial_model::report::Problem;
-use fluvial_model::writes::{BUSY, CHUNK_BYTES, CHUNKS_IN_FLIGHT, Call, Listing, NewFile, Request};
+use fluvial_model::protocol::desired::{DatasetKey, Endpoint};
+use fluvial_model::protocol::features;
+use fluvial_model::protocol::report::Problem;
+use fluvial_model::reason::Reason;
 use fluvial_proto::v1::SourceCall;
 use fluvial_proto::v1::ask::Question;
 use fluvial_raft::Consistency;
@@ -37,22 +39,22 @@ pub(super) struct Remote {
     secrets: HashMap<String, String>,
 }
 
-/// Where an upload stands.
+/// The progress of an upload.
 pub(super) struct Upload {
     id: String,
     offset: u64,
-    /// Until it has been sent.
+    /// The attributes of the new file. Taken when the call that begins the upload is built.
     new: Option<NewFile>,
 }
 
 impl Upload {
-    /// The piece that begins at `offset`. A file that comes in one piece needs no `id`.
+    /// Starts or continues an upload at `offset`. A file that is sent in one request needs no `id`.
     pub(super) fn at(id: Option<String>, offset: u64, new: NewFile) -> Self {
         let id = id.unwrap_or_else(|| format!("{:032x}", rand::random::<u128>()));
         Self { id, offset, new: (offset == 0).then_some(new) }
     }
 
-    /// The call that carries the next bytes.
+    /// Builds the call that writes `data`, and advances the offset.
     pub(super) fn next(&mut self, data: &[u8], commit: bool) -> Call {
         let offset = self.offset;
         self.offset = offset.saturating_add(data.len() as u64);
@@ -90,7 +92,7 @@ impl Remote {
         let found = state.objects.get::<Cluster>("", cluster, Consistency::Stale).await?;
         let needed = [features::DIRECT_WRITES.to_owned()];
         if let Some(why) = found.and_then(|found| features::cluster_too_old(&found.object, &needed)) {
-            return Err(refused(StatusCode::CONFLICT, features::AGENT_TOO_OLD, why));
+            return Err(refused(StatusCode::CONFLICT, Reason::AgentTooOld.as_str(), why));
         }
         let secrets = secrets(&state.objects, std::slice::from_ref(endpoint)).await?;
         let endpoint = lend(&state.objects, cluster, std::slice::from_ref(endpoint)).await?.remove(0);
@@ -110,13 +112,14 @@ impl Remote {
     }
 
     pub(super) async fn call(&self, call: Call, data: Bytes) -> Result<Listing, ApiError> {
-        // An older hub does not pass on a question that it does not know, and answers with nothing.
+        // An older hub does not forward a request that it does not know, and returns an empty reply.
         serde_json::from_slice(&self.ask(call, data).await?).map_err(|_| ApiError::NotNow {
             message: format!("cluster \"{}\" is connected to a hub that is too old to write; upgrade it", self.cluster),
         })
     }
 
-    /// Clients repeat what gets 429 or 503, so a call that `is_final` and may have had its effect gets 504.
+    /// Converts an agent's error to an API error. Clients retry after 429 and 503, so a call that commits a change
+    /// (`is_final`) gets 504 instead if it may have taken effect.
     fn explain(&self, error: AgentRequestError, is_final: bool) -> ApiError {
         let path = format!("{}/{}", self.endpoint.path, self.path.as_str());
         let about = |why: &str| format!("{:?} in cluster \"{}\": {why}", path.trim_matches('/'), self.cluster);
@@ -130,19 +133,20 @@ impl Remote {
             AgentRequestError::Ask { status, .. } => return unanswered(status.message()),
             AgentRequestError::Problem { problem, .. } => problem,
         };
-        let code = match reason.as_str() {
-            BUSY => return ApiError::TooManyRequests { message: about(&message) },
-            Problem::UNREACHABLE | "Timeout" => return unanswered(&message),
-            "NotFound" => StatusCode::NOT_FOUND,
-            "Invalid" => StatusCode::BAD_REQUEST,
-            "AccessDenied" => StatusCode::FORBIDDEN,
-            "NoSpace" => StatusCode::INSUFFICIENT_STORAGE,
+        let code = match reason {
+            Reason::Busy => return ApiError::TooManyRequests { message: about(&message) },
+            Reason::Unreachable | Reason::Timeout => return unanswered(&message),
+            Reason::NotFound => StatusCode::NOT_FOUND,
+            Reason::Invalid => StatusCode::BAD_REQUEST,
+            Reason::AccessDenied => StatusCode::FORBIDDEN,
+            Reason::NoSpace => StatusCode::INSUFFICIENT_STORAGE,
             _ => StatusCode::CONFLICT,
         };
-        refused(code, &reason, about(&message))
+        refused(code, reason.as_str(), about(&message))
     }
 
-    /// Streams a body to the agent, and returns its last chunk: a small file then takes a single call.
+    /// Streams all but the last chunk of a body to the agent, and returns the last chunk. The caller sends that chunk
+    /// with the commit, so a small file takes a single call.
     pub(super) async fn send_all_but_last(
         &self,
         upload: &mut Upload,
@@ -161,7 +165,7 @@ impl Remote {
             let mut frame = frame.map_err(|error| ApiError::BadRequest(format!("the body ended early: {error}")))?;
             while !frame.is_empty() {
                 if chunk.len() == CHUNK_BYTES {
-                    // Nothing may overtake the call that begins the upload.
+                    // Wait for the call that begins the upload, so that no later chunk overtakes it.
                     let window = if upload.new.is_some() { 1 } else { CHUNKS_IN_FLIGHT };
                     sent.push_back(self.call(upload.next(&chunk, false), std::mem::take(&mut chunk).into()));
                     if sent.len() >= window {
@@ -176,7 +180,7 @@ impl Remote {
         Ok(chunk.into())
     }
 
-    /// Discards an upload now. If this fails, the agent does so when it has been idle.
+    /// Discards an upload. If this fails, the agent discards the upload itself once it has been idle for a while.
     pub(super) async fn abort(&self, upload: Upload) {
         if let Err(error) = self.call(Call::Abort { upload: upload.id }, Bytes::new()).await {
             tracing::debug!(%error, "failed to abort an upload");

@@ -1,4 +1,5 @@
-//! A dataset's history: its versions, their tags, and rollbacks. They are in the status, which users cannot write themselves.
+//! A dataset's history: its versions, their tags, and rollbacks. These are stored in the dataset's status, which users
+//! cannot write directly.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,12 +7,12 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::{Path, Query, State};
 use axum::http::Extensions;
+use fluvial_model::copies::versions::requests::{self, Refusal, describe};
+use fluvial_model::copies::versions::start_history;
 use fluvial_model::kinds::dataset::history::{Version, VersionInfo};
 use fluvial_model::kinds::{DATA_GROUP, Dataset, DatasetMount};
 use fluvial_model::resource::Resource as _;
 use fluvial_model::store::{Txn, TxnOutcome};
-use fluvial_model::versions::requests::{self, Refusal, describe};
-use fluvial_model::versions::start_history;
 use fluvial_raft::Consistency;
 use jiff::Timestamp;
 use serde::Deserialize;
@@ -23,7 +24,8 @@ use crate::audit::{AuditAction, Origin};
 use crate::objects::Stored;
 use crate::status::ApiError;
 
-/// The planner writes the same object, as often as its caches report.
+/// Maximum attempts to store an edit. Conflicts are common, because the planner writes the dataset whenever one of its
+/// caches reports.
 const ATTEMPTS: u32 = 10;
 const RETRY_STEP: Duration = Duration::from_millis(20);
 
@@ -37,7 +39,7 @@ pub(super) struct VersionQuery {
 }
 
 impl VersionQuery {
-    /// The version that was asked for, if one was.
+    /// The version that the query names, if it names one.
     pub(super) fn resolve(&self, dataset: &Dataset) -> Result<Option<Version>, ApiError> {
         let Some(reference) = &self.version else { return Ok(None) };
         let found = dataset.status.clone().unwrap_or_default().resolve_at(reference, Timestamp::now()).cloned();
@@ -62,7 +64,7 @@ fn refused(name: &str, refusal: Refusal) -> ApiError {
     }
 }
 
-/// `GET versions`, oldest first. `keptBytes` has the space that earlier versions take in each Storage.
+/// `GET versions`, oldest first. `keptBytes` is the space that earlier versions take in each Storage.
 pub(super) async fn list(
     State(state): State<ViewsState>,
     Path((namespace, name)): Name,
@@ -135,7 +137,8 @@ pub(super) async fn release(
     update(&state, name, &caller, ("delete", "datasets/rollback"), &edit).await
 }
 
-/// Stores an edit with an audit record, and describes the version whose number it returns.
+/// Applies `edit` and stores the dataset with an audit record. `edit` returns the number of the version that the
+/// response describes.
 async fn update(
     state: &ViewsState,
     Path((namespace, name)): Name,

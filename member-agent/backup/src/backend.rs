@@ -70,7 +70,10 @@ impl Backend {
 
     /// Writes the latest draft to the repository.
     pub(crate) fn commit_draft(&self) -> RusticResult<Id> {
-        let (id, bytes) = self.draft().take().filter(|_| !self.stop.stopped()).ok_or_else(Stop::placeholder_error)?;
+        let (id, bytes) = self.draft().take().ok_or_else(Stop::placeholder_error)?;
+        if self.stop.stopped() {
+            return Err(Stop::placeholder_error());
+        }
         self.convert_error(self.files.write(located(FileType::Snapshot, &name_of(&id)), &[bytes]))?;
         Ok(id)
     }

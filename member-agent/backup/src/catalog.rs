@@ -1,11 +1,11 @@
-//! Writes and reads the files that a snapshot has beside the dataset's: its entry, digests and report.
+//! Writes and reads the metadata files that a snapshot holds beside the dataset's files: its entry, digests and report.
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, BufWriter, Seek as _, Write as _};
 use std::path::Path;
 use std::sync::Arc;
 
-use fluvial_base::file_report::{self, Reason, ReportedFile, Summary};
+use fluvial_base::file_report::{self, FileReason, ReportedFile, Summary};
 use fluvial_base::manifest::{Digest, ReadError, RelativePath, Root, Selection, walk};
 use fluvial_transfer::{BlockStore, TransferError};
 use rustic_core::repofile::SnapshotFile;
@@ -82,8 +82,8 @@ pub(crate) fn saved_report(
     repository.convert_error(OP, indexed.dump(&node, &mut File::create(&path).map_err(failed)?))?;
     let selection = Selection::new(paths);
     let chosen = |line: String| {
-        // A later release may have more reasons.
-        let row = serde_json::from_str(&line).unwrap_or_else(|_| ReportedFile::new("", Reason::Missing, &line));
+        // A row that cannot be parsed, such as one with a reason from a later release, is reported as a missing file.
+        let row = serde_json::from_str(&line).unwrap_or_else(|_| ReportedFile::new("", FileReason::Missing, &line));
         RelativePath::parse(&row.path).ok().is_none_or(|path| selection.intersects(&path)).then_some(row)
     };
     let lines = BufReader::new(File::open(&path).map_err(failed)?).lines();
@@ -92,7 +92,7 @@ pub(crate) fn saved_report(
     Ok(written.map_err(|error| TransferError::Build { why: fluvial_base::causes::chain(&error) })?.unwrap_or_default())
 }
 
-/// The digests of a snapshot, one after the other.
+/// Reads the file digests that are stored in a snapshot, in path order.
 pub(crate) struct SavedDigests {
     indexed: Arc<Indexed>,
     file: rustic_core::vfs::OpenFile,

@@ -30,19 +30,19 @@ const NAMESPACE_TAG: &str = "namespace:";
 /// A dataset's namespace and name.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Dataset {
-    /// Its namespace.
+    /// The dataset's namespace.
     pub namespace: String,
-    /// Its name.
+    /// The dataset's name.
     pub name: String,
 }
 
 impl Dataset {
-    /// Where its files are in a snapshot.
+    /// The directory of a snapshot that holds the dataset's files.
     pub(crate) fn files(&self) -> PathBuf {
         PathBuf::from(format!("/{}/{}", self.namespace, self.name))
     }
 
-    /// Where its entry is.
+    /// The directory of a snapshot that holds the dataset's metadata files.
     pub(crate) fn catalog(&self) -> PathBuf {
         PathBuf::from(format!("/{}/{}.fluvial", self.namespace, self.name))
     }
@@ -81,14 +81,14 @@ pub(crate) fn operation_tag(operation: &str) -> String {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Entry {
-    /// [`FORMAT`].
+    /// The version of this format, which is [`FORMAT`] when this release writes it.
     pub format: u32,
     /// The dataset.
     pub dataset: Dataset,
     /// The manifest root of the files with their digests.
     pub root: String,
-    /// Sums over the files.
+    /// The totals of the saved files, such as their number and size.
     pub totals: Totals,
-    /// The objects of the catalog, as the hub gave them.
+    /// The catalog objects that the hub sent to be saved with the data.
     pub catalog: serde_json::Value,
 }

@@ -25,10 +25,11 @@ pub enum BackupError {
         /// The location.
         backend: String,
     },
-    /// Sources that had files have none.
+    /// The sources are empty, although they are expected to have files.
     #[error("{}", fluvial_base::problem::UNEXPECTEDLY_EMPTY)]
     SourceEmpty,
-    /// Most of the listed files were gone when they were read. A retry would take what is left for the dataset.
+    /// Most of the listed files were gone when the backup read them. This is not retried, because a retry would save
+    /// the remainder as if it were the whole dataset.
     #[error(
         "{vanished} of {listed} files left the source during the backup, so no snapshot was written; if that is \
          intended, back up again"
@@ -44,7 +45,7 @@ pub enum BackupError {
     Version {
         /// The repository.
         backend: String,
-        /// Its format.
+        /// The repository's format version.
         version: u32,
     },
     /// Another process holds a conflicting lock.
@@ -70,7 +71,7 @@ pub enum BackupError {
     Damaged {
         /// The repository.
         backend: String,
-        /// What was found.
+        /// A description of the damage.
         what: String,
     },
     /// No snapshot matches.
@@ -78,7 +79,7 @@ pub enum BackupError {
     NoSnapshot {
         /// The repository.
         backend: String,
-        /// What was asked for.
+        /// The requested snapshot: an id prefix or `latest`.
         wanted: String,
     },
     /// Several snapshots match the id prefix.
@@ -86,10 +87,10 @@ pub enum BackupError {
     Ambiguous {
         /// The repository.
         backend: String,
-        /// What was asked for.
+        /// The requested id prefix.
         wanted: String,
     },
-    /// A path that a snapshot does not have.
+    /// A requested path does not exist in the snapshot.
     #[error("snapshot {snapshot}: there is no {path:?} in it")]
     NoPath {
         /// The snapshot.

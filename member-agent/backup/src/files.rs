@@ -48,7 +48,7 @@ impl Folder {
     }
 }
 
-/// The one file that is in no folder.
+/// The name of the repository's configuration file, the only file outside the folders.
 pub(crate) const CONFIG: &str = "config";
 
 /// A repository's files.
@@ -124,7 +124,7 @@ impl Files {
         }
     }
 
-    /// Names and sizes of the files of a folder. Unfinished ones are among them.
+    /// Lists the names and sizes of a folder's files, including unfinished ones.
     pub(crate) fn list(&self, folder: Folder) -> Result<Vec<(String, u64)>, TransferError> {
         let listed = match &self.at {
             At::Directory(root) => list_directory(&root.join(folder.name()), folder == Folder::Data)
@@ -137,7 +137,7 @@ impl Files {
         }
     }
 
-    /// A whole file.
+    /// Reads a whole file.
     pub(crate) fn read(&self, path: RepositoryPath<'_>) -> Result<Bytes, TransferError> {
         let path = path.text();
         match &self.at {
@@ -241,7 +241,7 @@ fn list_directory(directory: &Path, spread: bool) -> io::Result<Vec<(String, u64
             && let Ok(name) = entry.file_name().into_string()
         {
             match entry.metadata() {
-                // A lock that was released, or an unfinished file that was renamed.
+                // The file vanished during the listing: a lock was released, or an unfinished file was renamed.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 metadata => found.push((name, metadata?.len())),
             }

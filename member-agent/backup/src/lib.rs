@@ -4,8 +4,9 @@
 //! dataset's backends without a mount. [`restore()`] exposes a snapshot as a [`fluvial_transfer::backend::Reader`] and
 //! copies from it, so restores are resumed, verified and committed like any copy.
 //!
-//! Invariants: a snapshot has each listed file in one of its states, or names it in its report; everything it references
-//! is durable first; writers hold a restic lock, and deletion holds an exclusive one.
+//! Invariants: every listed file is either saved in one consistent state or named in the snapshot's report; everything
+//! that a snapshot references is durable before the snapshot; writers hold a restic lock, and deletion holds an
+//! exclusive one.
 //!
 //! Deliberately absent: scheduling (the hub), and local repository caches.
 

@@ -82,7 +82,7 @@ fn hostname() -> String {
     name.trim().to_owned()
 }
 
-/// How a lock is encrypted, as every file of the repository is.
+/// The cipher for lock files, which are encrypted like every other file of the repository.
 struct Cipher(Aes256CtrPoly1305Aes);
 
 impl Cipher {
@@ -171,7 +171,7 @@ impl Shared {
             }
             let sealed = match self.files.read(RepositoryPath::In(Folder::Locks, &name)) {
                 Ok(sealed) => sealed,
-                // Released since it was listed.
+                // The lock was released after it was listed.
                 Err(fluvial_transfer::TransferError::NotFound { .. }) => continue,
                 Err(error) => return Err(error.into()),
             };

@@ -39,7 +39,7 @@ impl Meter {
     }
 }
 
-/// Counts, for progress.
+/// The counts of files and bytes that make up a backup's progress.
 #[derive(Debug, Default)]
 pub(crate) struct Counts {
     pub(crate) files_done: AtomicU64,

@@ -1,21 +1,22 @@
-//! Settles which state of a listed entry is saved, and fetches its first part.
+//! Decides which state of a listed entry is saved, and fetches the first part of a file.
 //!
-//! The library takes a file's size and time before its contents, so a change must be noticed before it sees the file.
+//! `rustic_core` records a file's size and time before it reads the contents, so a change must be detected before the
+//! file is passed to the library.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use fluvial_base::causes::chain;
-use fluvial_base::file_report::Reason;
+use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::{DIRECTORY_MODE, Digest, Entry};
 use fluvial_transfer::TransferError;
 use fluvial_transfer::backend::Tag;
-use fluvial_transfer::listing::{Listed, OpenMount};
+use fluvial_transfer::records::listing::{Listed, OpenMount};
 use rustic_core::jiff;
 
 /// Bytes per backend request.
 pub(crate) const PART: u64 = 4 << 20;
-/// Attempts at the first part of a file that keeps changing.
+/// How many times the first part of a file is read if the file keeps changing.
 const ATTEMPTS: u32 = 12;
 
 /// A file in the parent snapshot.
@@ -29,7 +30,8 @@ pub(crate) struct ParentFile {
 }
 
 impl ParentFile {
-    /// Whether the row has these contents: by its digest if it has one, or else by its tag.
+    /// Whether the listed file `row` has the same contents as this file. They are compared by digest if the row has
+    /// one, and otherwise by tag.
     pub(crate) fn has_contents_of(&self, row: &Listed) -> bool {
         match row.entry.digest() {
             None => self.digest.is_some() && self.revision == revision(&row.tag),
@@ -48,19 +50,20 @@ pub(crate) fn revision(tag: &Tag) -> u64 {
     blake3::hash(tag.0.as_bytes()).as_bytes()[..7].iter().fold(1, |all, byte| (all << 8) | u64::from(*byte))
 }
 
-/// An entry on its way to the library.
+/// A listed entry that is being prepared for `rustic_core`.
 pub(crate) struct Prefetch {
     pub(crate) mount: OpenMount,
     pub(crate) row: Listed,
     pub(crate) parent: Option<ParentFile>,
-    /// The row lacks metadata, or is out of date.
+    /// Whether the entry must be looked up at the source, because its listed metadata is incomplete or outdated.
     pub(crate) needs_lookup: bool,
-    /// Only the listed state will do, as it is part of a version.
+    /// Whether the file must be saved exactly as it was listed, because it belongs to a fixed version.
     pub(crate) is_pinned: bool,
 }
 
 impl Prefetch {
-    /// Makes the row describe the state to save. Returns its first part, unless nothing needs to be read.
+    /// Updates the row to describe the state that will be saved. Returns the file's first part, or `None` if nothing
+    /// needs to be read.
     pub(crate) async fn run(&mut self) -> Result<Option<Bytes>, TransferError> {
         let mut outcome = self.attempt().await;
         for attempt in 1..ATTEMPTS {
@@ -87,7 +90,8 @@ impl Prefetch {
     async fn look_up(&mut self) -> Result<(), TransferError> {
         let (backend, path) = (&self.mount.backend, self.mount.below(&self.row.path));
         if self.row.entry.is_directory() {
-            // One without a tag is only implied by its contents.
+            // A directory without a tag exists only implicitly, through the files below it, so it has no mode to look
+            // up.
             if !self.row.tag.0.is_empty() {
                 let mode = backend.directory_mode(&path).await?.unwrap_or(DIRECTORY_MODE);
                 self.row.entry = Entry::Directory { mode };
@@ -118,15 +122,18 @@ pub(crate) async fn read_part(mount: &OpenMount, row: &Listed, offset: u64) -> R
     }
 }
 
-/// What the report says of an error that concerns only one file. Any other error is returned.
-pub(crate) fn file_problem(error: TransferError, is_pinned: bool) -> Result<(Reason, String), TransferError> {
+/// Converts an error that concerns only one file into the reason and message for the backup's report. Any other error
+/// is returned as an error.
+pub(crate) fn file_problem(error: TransferError, is_pinned: bool) -> Result<(FileReason, String), TransferError> {
     match (&error, error.unreadable_file()) {
         (_, Some(reason)) => Ok((reason, chain(&error))),
         _ if is_pinned => Err(error),
         (TransferError::Changed { .. }, _) => {
-            Ok((Reason::Changing, "it changed during every attempt to read it".into()))
+            Ok((FileReason::Changing, "it changed during every attempt to read it".into()))
         }
-        (TransferError::NotFound { .. }, _) => Ok((Reason::Vanished, "it left the source before it was read".into())),
+        (TransferError::NotFound { .. }, _) => {
+            Ok((FileReason::Vanished, "it left the source before it was read".into()))
+        }
         _ => Err(error),
     }
 }

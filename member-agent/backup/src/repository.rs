@@ -1,4 +1,4 @@
-//! One repository, opened: its snapshots, retention and check. Calls block.
+//! An open repository: listing its snapshots, applying retention and checking it. All calls block.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -29,7 +29,7 @@ use crate::tree::Indexed;
 const MAX_SNAPSHOTS: usize = 200;
 /// Maximum problems that a check reports.
 const MAX_PROBLEMS: usize = 20;
-/// How often a check is repeated after it lost the race in [`retry_if_index_in_use`].
+/// How many times [`retry_if_index_in_use`] repeats a check that has panicked.
 const CHECK_RETRIES: usize = 4;
 /// Initial data pack size, the same as restic's.
 const PACK: u64 = 16 << 20;
@@ -43,9 +43,10 @@ const COMPRESSION: i32 = 1;
 pub struct Target {
     /// The directory or prefix that is the repository.
     pub location: Location,
-    /// Its password.
+    /// The repository's password.
     pub password: SecretString,
-    /// The untrimmed text of the password's file. It is tried if the password is wrong, and never encrypts a new repository.
+    /// The untrimmed text of the password's file. It is tried if the password is wrong, and never encrypts a new
+    /// repository.
     pub untrimmed_password: Option<SecretString>,
 }
 
@@ -56,22 +57,22 @@ pub struct Retention {
     pub last: Option<u32>,
     /// Keep one snapshot for each of this many recent hours that have any.
     pub hourly: Option<u32>,
-    /// Days.
+    /// Keep one snapshot for each of this many recent days that have any.
     pub daily: Option<u32>,
-    /// Weeks.
+    /// Keep one snapshot for each of this many recent weeks that have any.
     pub weekly: Option<u32>,
-    /// Months.
+    /// Keep one snapshot for each of this many recent months that have any.
     pub monthly: Option<u32>,
-    /// Years.
+    /// Keep one snapshot for each of this many recent years that have any.
     pub yearly: Option<u32>,
     /// Keep all snapshots within this duration of the newest.
     pub within: Option<jiff::SignedDuration>,
 }
 
-/// A snapshot.
+/// A summary of one snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshot {
-    /// Its id, 64 hexadecimal digits.
+    /// The snapshot's id: 64 hexadecimal digits.
     pub id: String,
     /// The start time.
     pub time: Timestamp,
@@ -81,13 +82,13 @@ pub struct Snapshot {
     pub root: Option<String>,
     /// The backed-up paths.
     pub paths: Vec<String>,
-    /// The machine or federation that wrote it.
+    /// The machine or federation that wrote the snapshot.
     pub host: String,
     /// The number of files and symlinks; 0 if unknown.
     pub files: u64,
-    /// Their bytes.
+    /// The total size of the snapshot's files.
     pub bytes: u64,
-    /// Bytes that it added to the repository.
+    /// The bytes that the snapshot added to the repository.
     pub added_bytes: u64,
 }
 
@@ -226,7 +227,7 @@ impl Repository {
         Ok((all.iter().map(summarize).collect(), count))
     }
 
-    /// Makes a draft visible, and returns it with its final id.
+    /// Writes a draft snapshot to the repository, and returns it with its final id.
     pub(crate) fn commit(&self, mut draft: SnapshotFile) -> Result<SnapshotFile, BackupError> {
         let id = self.inner.save_snapshots(vec![draft.clone()]).and_then(|()| self.store.commit_draft());
         draft.id = self.convert_error("write the snapshot", id)?.into();
@@ -237,8 +238,9 @@ impl Repository {
         self.convert_error("list snapshots", self.inner.get_all_snapshots())
     }
 
-    /// Finds a snapshot by id prefix or `latest`: the dataset's newest or, if it has none, the newest that Fluvial did
-    /// not write. Under a name in `incarnations`, only that namespace's snapshots count.
+    /// Finds a snapshot by id prefix or by `latest`. `latest` is the dataset's newest snapshot or, if it has none, the
+    /// newest that Fluvial did not write. For a namespace name in `incarnations`, only the snapshots made by that
+    /// incarnation of the namespace count.
     ///
     /// # Errors
     /// [`BackupError::NoSnapshot`], [`BackupError::Ambiguous`].
@@ -278,8 +280,8 @@ impl Repository {
         }
     }
 
-    /// Applies retention to `only` that dataset, or else to each, and deletes unreferenced data. Snapshots that Fluvial
-    /// did not write are kept. Returns the number of snapshots removed.
+    /// Applies retention to the dataset `only`, or to every dataset if that is `None`, and deletes unreferenced data.
+    /// Snapshots that Fluvial did not write are kept. Returns the number of snapshots removed.
     ///
     /// # Errors
     /// [`BackupError::Locked`] if the repository is in use.
@@ -301,7 +303,7 @@ impl Repository {
         // The lock is exclusive, so unused packs can be deleted immediately.
         let mut options = PruneOptions::default();
         options.instant_delete = true;
-        // Planning fails if a snapshot that stays lacks data, so nothing is forgotten before it.
+        // Plan before deleting any snapshot, because planning fails if a remaining snapshot lacks data.
         options.ignore_snaps.clone_from(&forgotten);
         let plan = self.convert_error("plan pruning", self.inner.prune_plan(&options))?;
         if !forgotten.is_empty() {
@@ -346,8 +348,8 @@ impl Repository {
     }
 }
 
-/// Before it reads data, `rustic_core` 0.13 gives its tree loaders 100 ms to exit, and panics if a busy machine takes
-/// longer. A check changes nothing, so it can be repeated.
+/// Repeats a check that hit a race in `rustic_core` 0.13. Before reading data, the library gives its tree loaders 100
+/// ms to exit, and panics if a busy machine takes longer. A check changes nothing, so repeating it is safe.
 fn retry_if_index_in_use<T>(mut check: impl FnMut() -> T) -> T {
     for _ in 0..CHECK_RETRIES {
         match catch_unwind(AssertUnwindSafe(&mut check)) {
@@ -398,7 +400,7 @@ pub(crate) fn summarize(snapshot: &SnapshotFile) -> Snapshot {
     }
 }
 
-/// The entry of a snapshot, if it has one.
+/// Reads a snapshot's dataset metadata ([`Entry`]), if it has any.
 pub(crate) fn entry(
     indexed: &Indexed,
     snapshot: &SnapshotFile,
@@ -422,7 +424,8 @@ fn owns(namespace: &Incarnation, snapshot: &SnapshotFile) -> bool {
     namespace.owns(maker(&snapshot.tags).as_ref(), summarize(snapshot).time)
 }
 
-/// Splits the snapshots of one dataset name, so that a namespace's backups never displace those of an earlier one.
+/// Groups the snapshots of one dataset name by the namespace that made them. Retention applies to each group, so a
+/// recreated namespace's backups never displace those of the earlier namespace with that name.
 fn by_maker(snapshots: Vec<SnapshotFile>) -> Vec<Vec<SnapshotFile>> {
     let makers: BTreeSet<Incarnation> = snapshots.iter().filter_map(|snapshot| maker(&snapshot.tags)).collect();
     let mut groups: BTreeMap<_, Vec<SnapshotFile>> = BTreeMap::new();
@@ -432,10 +435,11 @@ fn by_maker(snapshots: Vec<SnapshotFile>) -> Vec<Vec<SnapshotFile>> {
     groups.into_values().collect()
 }
 
-/// The snapshots of one dataset that retention does not keep. An incomplete one never displaces a complete one.
+/// The snapshots of one dataset that retention does not keep. An incomplete snapshot never displaces a complete one.
 fn expired(keep: &KeepOptions, all: &[SnapshotFile]) -> rustic_core::RusticResult<Vec<SnapshotId>> {
     let complete: Vec<_> = all.iter().filter(|snapshot| !snapshot.tags.contains(INCOMPLETE_TAG)).cloned().collect();
-    // With one file that always fails, no snapshot is complete. A run in which all fail must not displace the rest.
+    // Also keep the snapshot with the most files since the last complete one. If one file always fails, no snapshot is
+    // complete, and a run in which every file fails must not displace the better ones.
     let last_complete = complete.iter().map(|snapshot| &snapshot.time).max();
     let since = all.iter().filter(|snapshot| Some(&snapshot.time) > last_complete);
     let fullest = since.max_by_key(|snapshot| (summarize(snapshot).files, snapshot.time.timestamp()));

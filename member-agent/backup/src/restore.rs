@@ -12,7 +12,7 @@ use fluvial_base::incarnation::Incarnation;
 use fluvial_base::manifest::{Digest, RelativePath, Root, Selection, TreeBuilder};
 use fluvial_transfer::backend::readonly::ReadOnly;
 use fluvial_transfer::copy::copy_between;
-use fluvial_transfer::listing::OpenMount;
+use fluvial_transfer::records::listing::OpenMount;
 use fluvial_transfer::{BlockStore, CopyContext, CopyJob, CopyReport, Location, SourceMount, TransferError};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -40,9 +40,11 @@ pub struct Restore {
     pub snapshot: String,
     /// The dataset whose newest snapshot is meant by `latest`.
     pub dataset: Dataset,
-    /// The namespaces whose snapshots may be restored; all if unset. Those of other programs belong to none, and always may.
+    /// The namespaces whose snapshots may be restored, or `None` for all. Snapshots written by other programs belong to
+    /// no namespace and may always be restored.
     pub namespaces: Option<Vec<String>>,
-    /// Those namespaces by name. The snapshots of others with these names are not restored.
+    /// The incarnation of each of those namespaces, by name. Snapshots made by another namespace of the same name are
+    /// not restored.
     pub incarnations: BTreeMap<String, Incarnation>,
     /// Files and directories to restore; everything if there are none.
     pub paths: Vec<RelativePath>,
@@ -57,7 +59,7 @@ pub struct Restore {
 /// What was restored.
 #[derive(Debug, Clone)]
 pub struct Restored {
-    /// From which snapshot.
+    /// The snapshot that was restored.
     pub snapshot: Snapshot,
     /// The snapshot's metadata, if Fluvial wrote it.
     pub entry: Option<Entry>,
@@ -65,7 +67,7 @@ pub struct Restored {
     pub copy: CopyReport,
     /// The mode of the top directory, if the snapshot records one.
     pub top_mode: Option<u32>,
-    /// What its backup could not save of the chosen paths. The rows are in the block store.
+    /// The files among the chosen paths that the backup could not save. The report's rows are in the block store.
     pub lacks: Summary,
 }
 
@@ -177,9 +179,10 @@ fn top(
     Ok(Top { tree, mode: node.meta.mode.map(mode_from_restic) })
 }
 
-/// The tree of the one `path` that restic backed up; for a file, the tree that holds it.
+/// Finds the tree of the single `path` in a snapshot that restic wrote. For a file, this is the tree that contains it.
 ///
-/// A snapshot records the absolute path, but its tree has only the components that were typed: a suffix, or none for `.`.
+/// A snapshot records the absolute path, but its tree has only the components given on restic's command line: a suffix
+/// of that path, or none for `.`.
 fn foreign_top(indexed: &crate::tree::Indexed, root: TreeId, path: &Path, backend: &str) -> Result<Top, BackupError> {
     let (mut top, mut tree, mut typed) = (Top { tree: root, mode: None }, root, PathBuf::new());
     for _ in path.components() {

@@ -4,11 +4,11 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
-use fluvial_base::file_report::{Reason, Summary};
+use fluvial_base::file_report::{FileReason, Summary};
 use fluvial_base::incarnation::Incarnation;
 use fluvial_base::manifest::{Root, Selection, Totals};
 use fluvial_transfer::backend::Detail;
-use fluvial_transfer::listing::{Listing, OpenMount};
+use fluvial_transfer::records::listing::{Listing, OpenMount};
 use fluvial_transfer::{Access, BlockStore, TransferError};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -26,23 +26,25 @@ use crate::repository::{Repository, Snapshot, Target, entry, summarize};
 use crate::source::{Backup, Entries, KnownFiles, Outcome, Pass, Source};
 use crate::tree::{Indexed, Walk, size_and_time};
 
-/// Passes over the listing, and so attempts at a file that changes after its first part was read.
+/// The maximum number of passes over the listing. Each pass retries the files that changed after their first part was
+/// read.
 const PASSES: u32 = 3;
 
 /// What to back up, and where.
 #[derive(Debug, Clone)]
 pub struct Save {
-    /// The operation id. If it already has a snapshot, that one is returned.
+    /// The operation id. If the operation has already written a snapshot, that snapshot is returned.
     pub id: String,
     /// The repository.
     pub repository: Target,
     /// The dataset.
     pub dataset: Dataset,
-    /// Its namespace; hubs of earlier releases name none.
+    /// The incarnation of the dataset's namespace. Hubs of earlier releases do not send it.
     pub incarnation: Option<Incarnation>,
-    /// Where its data are.
+    /// The sources from which the dataset's files are read.
     pub sources: Vec<OpenMount>,
-    /// The manifest that they must have, when they are a home. Its blocks are in the block store.
+    /// The manifest that the sources must match, if they are a copy of the dataset (a home). Its blocks are in the
+    /// block store.
     pub source_root: Option<Root>,
     /// The catalog objects to store with the data.
     pub catalog: serde_json::Value,
@@ -57,13 +59,13 @@ pub struct Save {
 pub struct Saved {
     /// The snapshot.
     pub snapshot: Snapshot,
-    /// The manifest root of its files, with digests; its blocks are in the block store.
+    /// The manifest root of the saved files, with digests. Its blocks are in the block store.
     pub root: Root,
-    /// Sums over its files.
+    /// The totals of the saved files, such as their number and size.
     pub totals: Totals,
     /// Bytes read; the rest was reused from the parent snapshot.
     pub bytes_read: u64,
-    /// The files that it lacks. The rows are in the block store.
+    /// The files that could not be saved. The report's rows are in the block store.
     pub files: Summary,
 }
 
@@ -138,7 +140,7 @@ fn run(
         stop: repository.stop.clone(),
     });
     let (mut draft, Outcome { built, report, .. }) = write_draft(&repository, indexed, &backup, blank)?;
-    check_vanished(&backup, report.count(Reason::Vanished), listed.files)?;
+    check_vanished(&backup, report.count(FileReason::Vanished), listed.files)?;
     if report.failed > 0 {
         draft.tags.add(INCOMPLETE_TAG.to_owned());
     }
@@ -149,7 +151,8 @@ fn run(
     Ok(Saved { snapshot, root: built.root, totals: built.totals, bytes_read, files: report })
 }
 
-/// Saves the files. Each further pass has the last draft for its parent, so it reads only what that lacks.
+/// Saves the files as a draft snapshot. Each further pass uses the previous draft as its parent, so it reads only the
+/// files that the previous draft lacks.
 fn write_draft(
     repository: &Repository,
     mut indexed: Arc<Indexed>,
@@ -176,7 +179,8 @@ fn write_draft(
         let draft = indexed.archive(&options, &source, blank.clone(), &[dataset.files()]);
         let draft = repository.convert_error("back up", draft)?;
         let summary = draft.summary.clone().unwrap_or_default();
-        // The library only logs a file that fails for reasons of its own.
+        // `rustic_core` only logs a file that fails inside the library, so compare the file counts to detect such a
+        // loss.
         let agrees = |it: &&Outcome| it.built.totals.files + it.catalog_files == summary.total_files_processed;
         let Some(outcome) = pass.outcome.get().filter(agrees) else {
             let message = "the files that were stored are not those that were read".to_owned();
@@ -194,7 +198,8 @@ fn write_draft(
     }
 }
 
-/// Files come and go in a source that is in use, but one that is unmounted or deleted must not become a snapshot.
+/// Fails if most of the listed files have vanished. Some files always come and go in a source that is in use, but a
+/// source that was unmounted or deleted must not be saved as a snapshot.
 fn check_vanished(backup: &Backup, vanished: u64, listed: u64) -> Result<(), BackupError> {
     if vanished > listed / 2 {
         return Err(BackupError::SourceVanished { vanished, listed });

@@ -30,7 +30,7 @@ pub(crate) struct SnapshotBackend {
 #[derive(Clone, Copy)]
 pub(crate) struct Top {
     pub(crate) tree: TreeId,
-    /// A snapshot's own root has none.
+    /// The directory's mode. The root of a snapshot has none.
     pub(crate) mode: Option<u32>,
 }
 
@@ -172,9 +172,9 @@ impl Source for SnapshotBackend {
         .await
     }
 
-    /// The listing has the modes of all other directories.
+    /// Returns only the top directory's mode, because the listing includes the modes of all other directories.
     async fn directory_mode(&self, path: &RelativePath) -> Result<Option<u32>, TransferError> {
-        Ok(self.inner.top.mode.filter(|_| path.is_root()))
+        Ok(if path.is_root() { self.inner.top.mode } else { None })
     }
 
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {

@@ -1,8 +1,8 @@
 //! A dataset as a `rustic_core` source: entries in path order, with readahead of contents.
 //!
-//! Files that the parent snapshot has are skipped. Others are hashed, and checked against the manifest's digest if it has
-//! one. The library leaves out a file whose reader fails. Memory: [`WINDOW_BYTES`] of prefetched first parts by their
-//! listed sizes, plus three parts of [`PART`] per library thread (one per CPU).
+//! Files that are unchanged in the parent snapshot are skipped. Others are hashed, and checked against the manifest's
+//! digest if it has one. The library leaves out a file whose reader fails. Memory use is [`WINDOW_BYTES`] of prefetched
+//! first parts, counted by their listed sizes, plus three parts of [`PART`] bytes per library thread (one per CPU).
 
 use std::collections::VecDeque;
 use std::io::{self, Read};
@@ -11,10 +11,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use bytes::{Buf as _, Bytes};
-use fluvial_base::file_report::{Reason, ReportedFile, Summary};
+use fluvial_base::file_report::{FileReason, ReportedFile, Summary};
 use fluvial_base::manifest::{Built, DIRECTORY_MODE, Digest, Entry, RelativePath};
 use fluvial_transfer::backend::{Detail, written_mode};
-use fluvial_transfer::listing::{Listed, Listing, OpenMount};
+use fluvial_transfer::records::listing::{Listed, Listing, OpenMount};
 use fluvial_transfer::{BlockStore, TransferError};
 use rustic_core::repofile::{Metadata, Node, NodeType};
 use rustic_core::{ReadSource, ReadSourceEntry, ReadSourceOpen, RusticResult, jiff};
@@ -41,13 +41,13 @@ const WINDOW_FILES: usize = 64;
 /// A path-ordered stream of previously known file metadata.
 pub(crate) type KnownFiles<T> = Peekable<Box<dyn Iterator<Item = Result<(RelativePath, T), BackupError>> + Send>>;
 
-/// What all passes of one backup work with.
+/// The state that all passes of one backup share.
 pub(crate) struct Backup {
     pub(crate) handle: Handle,
     pub(crate) mounts: Vec<OpenMount>,
-    /// What to save, and the report.
+    /// The listing of the entries to save, which also collects the report of failed files.
     pub(crate) listing: Listing,
-    /// The listing is that of a version, whose files must not change.
+    /// Whether the listing belongs to a fixed version, whose files must not change.
     pub(crate) is_pinned: bool,
     pub(crate) dataset: Dataset,
     /// The catalog objects.
@@ -83,7 +83,7 @@ pub(crate) struct Outcome {
     pub(crate) built: Built,
     pub(crate) report: Summary,
     pub(crate) catalog_files: u64,
-    /// A file changed after the library had begun with it. Only another pass can try it again.
+    /// Whether a file changed after the library had started reading it. Only another pass can retry that file.
     pub(crate) was_interrupted: bool,
 }
 
@@ -107,8 +107,8 @@ impl Pass {
         if tally.unrecorded.len() < BATCH { Ok(()) } else { self.saved.put(&std::mem::take(&mut tally.unrecorded)) }
     }
 
-    /// Reports an error that concerns only this path, and returns any other.
-    fn report(&self, path: &RelativePath, error: TransferError) -> Result<Reason, TransferError> {
+    /// Adds an error that concerns only this path to the backup's report. Any other error is returned.
+    fn report(&self, path: &RelativePath, error: TransferError) -> Result<FileReason, TransferError> {
         let (reason, message) = file_problem(error, self.backup.is_pinned)?;
         self.backup.listing.report(&ReportedFile::new(path, reason, message))?;
         Ok(reason)
@@ -172,16 +172,16 @@ impl ReadSource for Source {
     }
 }
 
-/// The entries: directories above the files, the files, the catalog entry.
+/// Iterates over a snapshot's entries: first the parent directories, then the dataset's files, then the metadata files.
 pub(crate) struct Entries {
     pass: Arc<Pass>,
     parent: Option<KnownFiles<ParentFile>>,
-    /// What the previous pass saved. It stays as it is.
+    /// The entries that the previous pass saved. This pass keeps them unchanged.
     earlier: Option<Listing>,
     began: jiff::Timestamp,
     page: VecDeque<Listed>,
     last: Option<RelativePath>,
-    /// Prefetches, with the bytes that each counts for in `ahead`.
+    /// The running prefetches, each with the bytes that it contributes to `ahead`.
     window: VecDeque<(u64, Task<Prefetched>)>,
     ahead: u64,
     state: State,
@@ -216,14 +216,15 @@ impl Entries {
         while !backup.stop.stopped() {
             match &mut self.state {
                 State::Top => {
-                    let mode = backup.handle.block_on(fluvial_transfer::listing::top_mode(&backup.mounts))?;
+                    let mode = backup.handle.block_on(fluvial_transfer::records::listing::top_mode(&backup.mounts))?;
                     self.state = State::Files;
                     return Ok(Some(directory(backup.dataset.files(), mode.unwrap_or(DIRECTORY_MODE))));
                 }
                 State::Files => {
                     self.fill()?;
                     let Some((ahead, task)) = self.window.pop_front() else {
-                        // The library looks one entry ahead: it begins with the last file only once it has this.
+                        // The library reads one entry ahead, and starts on the last file only after it has received
+                        // this directory.
                         self.state = State::Finishing;
                         return Ok(Some(directory(backup.dataset.catalog(), DIRECTORY_MODE)));
                     };
@@ -244,7 +245,7 @@ impl Entries {
         Ok(None)
     }
 
-    /// Fetches ahead until the window is full or everything is in it.
+    /// Starts prefetches until the window is full or no entries are left.
     fn fill(&mut self) -> Result<(), BackupError> {
         let Backup { listing, mounts, handle, is_pinned, .. } = &*self.pass.backup;
         while self.window.len() < WINDOW_FILES && self.ahead < WINDOW_BYTES {
@@ -263,8 +264,8 @@ impl Entries {
             let is_known = parent.is_some_and(is_known);
             if !row.entry.is_directory() {
                 match listing.reported(&row.path)? {
-                    Some(Reason::Unreadable | Reason::Archived) if !is_known => continue,
-                    Some(Reason::Unsupported) | None => {}
+                    Some(FileReason::Unreadable | FileReason::Archived) if !is_known => continue,
+                    Some(FileReason::Unsupported) | None => {}
                     Some(_) => listing.clear_report(&row.path)?,
                 }
             }
@@ -280,7 +281,7 @@ impl Entries {
         Ok(())
     }
 
-    /// The entry for the library; `None` if it is left out.
+    /// Converts a prefetched entry for the library. Returns `None` if the entry is left out of the snapshot.
     fn entry(&self, prefetched: Prefetched) -> Result<Option<ReadSourceEntry<Opened>>, BackupError> {
         let (Prefetch { mut row, parent, .. }, first) = prefetched;
         let first = match first {
@@ -290,7 +291,7 @@ impl Entries {
                 if !row.entry.is_directory() {
                     return Ok(None);
                 }
-                // Its mode is unknown, and rights never widen.
+                // The directory's mode is unknown, so use the most private one: a backup must never widen permissions.
                 row.entry = Entry::Directory { mode: 0o700 };
                 None
             }
@@ -304,10 +305,11 @@ impl Entries {
                 node(path, NodeType::from_link(Path::new(target)), Metadata { mode: Some(0o777), ..Default::default() })
             }
             Entry::File(file) => {
-                // A snapshot has no owners, so restic gives the file to root.
+                // Drop setuid and setgid: a snapshot has no owners, so restic would restore the file as root's.
                 file.mode = written_mode(file.mode);
                 let meta = Metadata {
-                    // The library reads a file unless its size, mtime and ctime are the parent's.
+                    // The library skips a file only if its size, mtime and ctime match the parent snapshot, so a new
+                    // ctime forces a read.
                     ctime: unchanged.map_or(Some(self.began), |parent| parent.ctime),
                     inode: revision(&row.tag),
                     ..file_metadata(file.size, file.mode, time_to_restic(file.mtime_ns))
@@ -354,7 +356,7 @@ fn node(path: PathBuf, kind: NodeType, meta: Metadata) -> ReadSourceEntry<Opened
     ReadSourceEntry { path, node, open: None }
 }
 
-/// A directory. Manifests have no times of directories, so it gets a constant one.
+/// Builds a directory entry. Manifests record no times for directories, so every directory gets the same constant time.
 fn directory(path: PathBuf, mode: u32) -> ReadSourceEntry<Opened> {
     let epoch = Some(jiff::Timestamp::UNIX_EPOCH);
     node(
@@ -381,7 +383,7 @@ impl ReadSourceOpen for Opened {
     }
 }
 
-/// A yielded file. If it is dropped unopened, the library found it unchanged.
+/// A file that was passed to the library. If the library drops it unopened, it found the file unchanged.
 pub(crate) struct Pending {
     pass: Arc<Pass>,
     row: Listed,
@@ -421,7 +423,7 @@ impl FileReader {
         Self { file, requested_bytes, parts: VecDeque::new(), part: Bytes::new(), hasher, done: false }
     }
 
-    /// The next part; empty at the end.
+    /// Reads the next part of the file. Returns no bytes at the end of the file.
     fn next(&mut self) -> Result<Bytes, TransferError> {
         let Pending { pass, row, first, .. } = &mut *self.file;
         let Backup { mounts, handle, meter, .. } = &*pass.backup;
@@ -458,11 +460,11 @@ impl FileReader {
         pass.record(row.clone(), Some(digest))
     }
 
-    /// Reports the file, or stops the backup if the error concerns more.
+    /// Adds the file to the backup's report, or stops the whole backup if the error concerns more than this file.
     fn fail(&self, error: TransferError) {
         let Pending { pass, row, .. } = &*self.file;
         match pass.report(&row.path, error) {
-            Ok(reason) => pass.tally().was_interrupted |= reason == Reason::Changing,
+            Ok(reason) => pass.tally().was_interrupted |= reason == FileReason::Changing,
             Err(error) => pass.backup.stop.fail(error.into()),
         }
     }

@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::BackupError;
 
-/// Shared by the reading and the writing side of one piece of work.
+/// The stop signal that the reading and the writing side of one operation share.
 #[derive(Clone)]
 pub(crate) struct Stop {
     cancel: CancellationToken,
@@ -30,7 +30,7 @@ impl Stop {
         self.cancel.is_cancelled() || self.first.lock().unwrap_or_else(PoisonError::into_inner).is_some()
     }
 
-    /// The reason, once everything has ended.
+    /// Takes the reason why the work stopped. Call this after all threads have ended.
     pub(crate) fn take(&self) -> Option<BackupError> {
         let first = self.first.lock().unwrap_or_else(PoisonError::into_inner).take();
         let cancelled =

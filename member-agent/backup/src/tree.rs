@@ -10,13 +10,13 @@ use rustic_core::{IndexedFullStatus, TreeId, jiff};
 
 use crate::BackupError;
 
-/// A repository with its index in memory: some 60 bytes for each blob, which has 1 MiB on average.
+/// A repository whose index is in memory. The index takes about 60 bytes per blob, and a blob holds 1 MiB on average.
 pub(crate) type Indexed = rustic_core::Repository<IndexedFullStatus>;
 
 /// Maps the Unix setuid, setgid and sticky bits to Go's, which restic stores.
 const SPECIAL: [(u32, u32); 3] = [(0o4000, 1 << 23), (0o2000, 1 << 22), (0o1000, 1 << 20)];
 
-/// A mode as restic writes it.
+/// Converts a Unix mode to restic's format.
 pub(crate) fn mode_to_restic(mode: u32) -> u32 {
     SPECIAL.iter().fold(mode & 0o777, |all, (unix, go)| if mode & unix == 0 { all } else { all | go })
 }
@@ -25,7 +25,7 @@ pub(crate) fn mode_from_restic(mode: u32) -> u32 {
     SPECIAL.iter().fold(mode & 0o777, |all, (unix, go)| if mode & go == 0 { all } else { all | unix })
 }
 
-/// Nanoseconds since the epoch as the library's time.
+/// Converts nanoseconds since the epoch to the library's time type.
 pub(crate) fn time_to_restic(nanoseconds: i64) -> Option<jiff::Timestamp> {
     jiff::Timestamp::from_nanosecond(nanoseconds.into()).ok()
 }
@@ -76,12 +76,14 @@ pub(crate) fn entry_of(
     }
 }
 
-/// Whether a node is restored: it is chosen, or is a directory above a chosen path, whose mode protects that path.
+/// Whether a node is restored. It must be selected, or be a directory above a selected path, because the directory's
+/// mode protects that path.
 pub(crate) fn is_restored(selection: &Selection, path: &RelativePath, node: &Node) -> bool {
     if node.is_dir() { selection.intersects(path) } else { selection.contains(path) }
 }
 
-/// Every chosen node below a tree, directories before their contents. One directory of each level is in memory.
+/// Iterates over the selected nodes below a tree, each directory before its contents. Only one directory per level is
+/// in memory.
 pub(crate) struct Walk {
     repository: Arc<Indexed>,
     selection: Selection,

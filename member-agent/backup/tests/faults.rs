@@ -72,7 +72,7 @@ async fn restic_locks_are_respected_and_stale_ones_removed() {
     assert!(error.to_string().contains(&restic.id().to_string()), "{error}");
     bench.save(&bench.path("source")).await.unwrap();
     assert_eq!(locks().len(), 1, "a backup takes a shared lock and removes it afterwards");
-    // Killed, it leaves its lock behind.
+    // A killed restic leaves its lock behind.
     restic.kill().unwrap();
     restic.wait().unwrap();
     bench.with_repository(move |repository| repository.prune(&retention, None)).await.unwrap();

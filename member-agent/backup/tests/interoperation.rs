@@ -42,7 +42,7 @@ async fn backup_is_restored_fully_or_partially() {
     for private in ["source", "source/deep"] {
         fs::set_permissions(bench.path(private), fs::Permissions::from_mode(0o700)).unwrap();
     }
-    // As an interrupted upload leaves it.
+    // An empty lock file, as an interrupted upload leaves behind.
     fs::create_dir_all(bench.path("repository/locks")).unwrap();
     fs::write(bench.path("repository/locks").join("0".repeat(64)), "").unwrap();
     let saved = bench.save(&bench.path("source")).await.unwrap();

@@ -152,7 +152,7 @@ async fn bad_files_are_reported_and_the_next_backup_reads_only_them() {
     });
     let saved = run(&bench, job.clone()).await.unwrap();
     assert_eq!(rows(&bench, &saved.files), ["Unreadable large", "Unreadable no-get", "Unreadable no-head"]);
-    // As after the agent was killed, and with the source gone meanwhile.
+    // Repeat the job as a restarted agent would, with the source gone in the meantime.
     let again = run(&bench, Save { id: job.id, ..bench.job(&bench.path("gone")) }).await.unwrap();
     assert_eq!(again, Saved { bytes_read: 0, ..saved.clone() });
 
@@ -179,7 +179,7 @@ fn closed_directory_costs_nothing_of_the_rest() {
         fs::remove_dir(bench.path("source/closed")).unwrap();
     };
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().on_thread_start(as_nobody).build().unwrap();
-    // The library's global threads, which other tests use too, must start before that.
+    // Start the library's global threads, which other tests share, before any thread drops its privileges.
     tokio::runtime::Runtime::new().unwrap().block_on(async {
         let bench = bench_with("f").await;
         bench.save(&bench.path("source")).await.unwrap();

@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 
 use fluvial_base::cache::{CachePhase, CacheReport, DatasetKey};
 use fluvial_base::manifest::{Digest, Entry, File, RelativePath, Root, TreeBuilder};
-use fluvial_transfer::listing::OpenMount;
+use fluvial_transfer::records::listing::OpenMount;
 use fluvial_transfer::{BlockStore, Location};
 use tempfile::TempDir;
 use tokio::sync::watch;
@@ -21,13 +21,13 @@ use crate::engine::{CacheRequest, Contents, Engine, EngineError, Loaded, OpenFil
 pub type Open = fn(directory: &Path, blocks: &BlockStore, quota_bytes: u64) -> Arc<dyn Engine>;
 
 const WORKS: &str = "failed to write a fixture file";
-/// More than any case needs.
+/// A quota that is larger than any test needs.
 const AMPLE: u64 = 1 << 30;
 
 /// A test fixture: a source directory, a block store and a directory for the engine.
 pub struct Bed {
     directory: TempDir,
-    /// Blocks of the versions.
+    /// The manifest blocks of the test's versions.
     pub blocks: BlockStore,
     open: Open,
 }
@@ -48,7 +48,7 @@ impl Bed {
         (self.open)(&self.engine_directory(), &self.blocks, quota_bytes)
     }
 
-    /// Where the engine lives.
+    /// The directory in which the engine keeps its state.
     #[must_use]
     pub fn engine_directory(&self) -> std::path::PathBuf {
         self.directory.path().join("engine")
@@ -68,7 +68,7 @@ impl Bed {
         fs::remove_file(self.directory.path().join("source").join(path)).expect(WORKS);
     }
 
-    /// The version that consists of these source files as they are.
+    /// Builds a version from the current contents of these source files.
     #[must_use]
     pub fn version(&self, paths: &[&str], digested: bool) -> Root {
         let mut builder = TreeBuilder::new(|_, bytes: Vec<u8>| self.blocks.put(&bytes).map(drop));
@@ -89,7 +89,7 @@ impl Bed {
         builder.finish().expect("failed to store the manifest blocks").root
     }
 
-    /// Asks for a version of the dataset of this name.
+    /// Builds a request to cache version `root` of the dataset called `name`.
     #[must_use]
     pub fn request(&self, name: &str, root: Root) -> CacheRequest {
         let uri = format!("file://{}", self.directory.path().join("source").display());

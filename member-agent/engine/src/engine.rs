@@ -14,36 +14,37 @@ use bytes::Bytes;
 use fluvial_base::cache::{CacheReport, DatasetKey, NodeUsage};
 use fluvial_base::manifest::{ReadError, RelativePath, Root};
 use fluvial_transfer::TransferError;
-use fluvial_transfer::listing::OpenMount;
+use fluvial_transfer::records::listing::OpenMount;
 use tokio::sync::watch;
 
 use crate::cached_file::CachedFile;
 
-/// Which version of which dataset to hold, and where its bytes are read.
+/// A request to cache one version of a dataset, with the sources to read it from.
 #[derive(Debug, Clone)]
 pub struct CacheRequest {
-    /// The dataset; its uid is its name in the engine.
+    /// The dataset. The engine identifies it by its uid.
     pub dataset: DatasetKey,
     /// The version. Its manifest blocks must be available locally.
     pub root: Root,
-    /// The roots of the version's other manifests, by which its files may be opened too.
+    /// The root hashes of other manifests of the same version. Files can be opened by these hashes too.
     pub aliases: Vec<Root>,
-    /// Where the bytes are.
+    /// The sources from which the files are read.
     pub sources: Vec<OpenMount>,
-    /// Whether files there may change although the version has digests. A digest is checked only when a file is complete,
-    /// which is too late for its readers.
+    /// Whether files at the sources may change even though the version has digests. The digests do not protect readers
+    /// then, because a digest is checked only once the whole file has been fetched.
     pub sources_may_change: bool,
     /// Where files with digests are read if `sources` fail or do not answer, in order of preference.
     pub fallbacks: Vec<Fallback>,
-    /// Files and directories to hold; everything if empty.
+    /// The files and directories to cache. If empty, the whole version is cached.
     pub paths: Vec<RelativePath>,
-    /// Never evict it.
+    /// Whether the dataset must never be evicted.
     pub pinned: bool,
-    /// [`Engine::load`] fetches nothing. Files are fetched when read, and evicted when space is needed.
+    /// If set, [`Engine::load`] fetches nothing. Files are fetched when they are read, and evicted when space is
+    /// needed.
     pub on_demand: bool,
 }
 
-/// Another place that has a version.
+/// Another place from which a version can be read if its sources fail.
 #[derive(Debug, Clone)]
 pub struct Fallback {
     /// As [`CacheRequest::sources`].
@@ -57,11 +58,11 @@ pub struct Fallback {
 pub struct PrefetchRequest {
     /// The dataset, by uid.
     pub uid: String,
-    /// Its version.
+    /// The root hash of the version.
     pub root: Root,
-    /// Files and directories; everything if empty.
+    /// The files and directories to prefetch. If empty, the whole version is prefetched.
     pub paths: Vec<RelativePath>,
-    /// Into the page cache, too.
+    /// Whether to load the files into the kernel's page cache too.
     pub page_cache: bool,
     /// An optional limit on the total size; files beyond it count as not fitting.
     pub most_bytes: Option<u64>,
@@ -90,9 +91,9 @@ pub struct PrefetchProgress {
 
 /// A file open for reading. It is not evicted while this value lives.
 pub struct OpenFile {
-    /// Bytes of the whole file.
+    /// The size of the whole file in bytes.
     pub size: u64,
-    /// Where its contents are.
+    /// How the file's contents are read.
     pub contents: Contents,
     /// Protects the file from eviction until dropped.
     pub lease: Option<Arc<dyn Any + Send + Sync>>,
@@ -129,10 +130,10 @@ pub trait Filling: Send + Sync {
 /// A file that is read from its source.
 #[async_trait]
 pub trait UncachedFile: Send + Sync {
-    /// `length` bytes from `offset`, fewer at the end of the file.
+    /// Reads `length` bytes from `offset`, or fewer at the end of the file.
     ///
     /// # Errors
-    /// When they cannot be fetched.
+    /// If the bytes cannot be fetched.
     async fn read(&self, offset: u64, length: u64) -> Result<Bytes, EngineError>;
 }
 
@@ -168,7 +169,7 @@ pub enum EngineError {
         #[source]
         source: Box<TransferError>,
     },
-    /// No source is mounted above a path of the version.
+    /// None of the dataset's sources covers a path of the version.
     #[error("load {dataset}: {path:?} is not under any source path that this cluster reaches")]
     NoSource {
         /// The dataset.
@@ -191,10 +192,10 @@ pub enum EngineError {
         dataset: String,
         /// The path.
         path: String,
-        /// How it differs.
+        /// How the file differs from the version.
         why: &'static str,
     },
-    /// The dataset holds another version now.
+    /// The cache now holds another version of the dataset.
     #[error("open {path:?}: version {root} was replaced")]
     Superseded {
         /// The version asked for.
@@ -247,7 +248,7 @@ pub enum EngineError {
         #[source]
         source: rusqlite::Error,
     },
-    /// The engine or the program is ending.
+    /// The engine or the whole program is shutting down.
     #[error("{op}: the engine is stopped")]
     Stopped {
         /// The operation that failed.
@@ -274,7 +275,7 @@ impl EngineError {
         }
     }
 
-    /// Whether the sources did not supply a file as its version has it.
+    /// Whether the error means that the sources could not supply a file with the contents that its version records.
     #[must_use]
     pub fn is_unreadable_source(&self) -> bool {
         matches!(
@@ -312,8 +313,9 @@ pub trait Engine: Send + Sync + 'static {
         self.prepare_versions(request, &[], &[]).await
     }
 
-    /// As [`Engine::prepare`], and holds `others` of the same dataset beside it. Versions share their equal files. A further
-    /// request for one root only adds aliases, and sources to fall back on. Prepared versions that are `mounted` stay too.
+    /// Like [`Engine::prepare`], but also holds the versions `others` of the same dataset. The versions share their
+    /// identical files. A second request for the same root only adds aliases and fallback sources. Versions that are
+    /// already prepared and listed in `mounted` are kept too.
     ///
     /// # Errors
     /// As [`Engine::prepare`].
@@ -358,13 +360,14 @@ pub trait Engine: Send + Sync + 'static {
     /// Writes the location table of the prepared version to an unnamed file, and marks the files in it as just opened.
     ///
     /// Each fully cached file has a record `\0\0PATH\0SIZE\0LOCATION`, in byte order of the paths. The location is an
-    /// absolute path that never has other contents, but is removed on eviction.
+    /// absolute path whose contents never change, but eviction removes the file.
     ///
     /// # Errors
     /// [`EngineError::Superseded`], [`EngineError::NotPrepared`], or if the table cannot be written.
     async fn locations(&self, uid: &str, root: Root) -> Result<File, EngineError>;
 
-    /// Where each of these files is, if it is fully cached. With `opened`, they count as just opened.
+    /// Returns the location of each of these files that is fully cached. If `opened` is true, also records that the
+    /// files were just opened.
     ///
     /// # Errors
     /// [`EngineError::Superseded`], [`EngineError::NotPrepared`], or if the engine cannot read its state.

@@ -66,6 +66,15 @@ use crate::engine::{CacheRequest, Engine, EngineError, Loaded, OpenFile, Prefetc
 /// The size of one readahead buffer for an uncached file.
 pub const PIECE_BYTES: u64 = uncached::PIECE;
 
+/// The bytes that a cache has fetched since startup.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FetchedBytes {
+    /// Bytes read from the datasets' sources.
+    pub source: u64,
+    /// Bytes received from other nodes of the cluster.
+    pub peer: u64,
+}
+
 /// Limits on data buffered in memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct InFlight {
@@ -78,7 +87,7 @@ pub struct InFlight {
 }
 
 impl Default for InFlight {
-    /// 64 MiB each.
+    /// The default limits allow 64 MiB for each kind of buffer.
     fn default() -> Self {
         Self { parts: 64, asked: 8, pieces: 16 }
     }
@@ -87,13 +96,13 @@ impl Default for InFlight {
 /// The node cache's configuration.
 #[derive(Clone)]
 pub struct NodeCacheConfig {
-    /// The file of the index.
+    /// The path of the SQLite index.
     pub index: PathBuf,
-    /// Fastest first.
+    /// The cache tiers, fastest first.
     pub tiers: Vec<Tier>,
-    /// The node, with zone and region, as reports name it; its media are filled in.
+    /// The node's name, zone and region, for usage reports. The engine fills in the media.
     pub node: NodeUsage,
-    /// Where the blocks of versions are.
+    /// The store of manifest blocks.
     pub blocks: BlockStore,
     /// The other nodes of the cluster, if caches are shared.
     pub peers: Option<Arc<dyn Peers>>,
@@ -169,12 +178,15 @@ impl NodeCache {
 
     /// Bytes fetched since startup, from sources and from peers.
     #[must_use]
-    pub fn fetched_bytes(&self) -> (u64, u64) {
+    pub fn fetched_bytes(&self) -> FetchedBytes {
         let fetch = &self.shared.fetch;
-        (fetch.source_bytes.load(Ordering::Relaxed), fetch.peer_bytes.load(Ordering::Relaxed))
+        FetchedBytes {
+            source: fetch.source_bytes.load(Ordering::Relaxed),
+            peer: fetch.peer_bytes.load(Ordering::Relaxed),
+        }
     }
 
-    /// Runs a call until the engine is stopped.
+    /// Runs a call, and cancels it if the engine is stopped.
     async fn unless_stopped<T>(
         &self,
         op: &'static str,

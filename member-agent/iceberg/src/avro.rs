@@ -1,5 +1,5 @@
-//! Avro files whose records can be edited. The header is kept byte for byte: readers need its field ids and logical types, which
-//! a schema loses when it is parsed and printed.
+//! Avro files whose records can be edited. The header is kept byte for byte: readers need its field ids and logical
+//! types, which a schema loses when it is parsed and printed.
 
 use apache_avro::reader::datum::GenericDatumReader;
 use apache_avro::types::Value;
@@ -14,7 +14,7 @@ const MARKER_BYTES: usize = 16;
 const RECORDS_PER_BLOCK: usize = 1000;
 
 pub(crate) struct AvroFile {
-    /// It ends with the marker that follows each block.
+    /// The file's header, which ends with the sync marker that also follows each block.
     header: Vec<u8>,
     schema: Schema,
     codec: Codec,
@@ -82,8 +82,8 @@ impl AvroFile {
     }
 }
 
-/// Reduces a schema to what decides the encoding, so that decimals and UUIDs pass as the bytes that they are. Partition columns
-/// may have names that Avro does not allow.
+/// Strips a schema down to what determines the binary encoding, so that decimals and UUIDs pass through as plain bytes.
+/// This also copes with partition columns whose names Avro does not allow.
 fn keep_layout(schema: &mut Json) {
     match schema {
         Json::Array(items) => items.iter_mut().for_each(keep_layout),
@@ -111,7 +111,7 @@ fn slot<'a>(record: &'a mut Value, name: &str) -> Option<&'a mut Value> {
     fields.iter_mut().find(|(own, _)| own == name).map(|(_, value)| value)
 }
 
-/// A field of a record, unless it is null.
+/// A field of a record, or `None` if it is missing or null.
 pub(crate) fn field<'a>(record: &'a mut Value, name: &str) -> Option<&'a mut Value> {
     let value = match slot(record, name)? {
         Value::Union(_, value) => &mut **value,
@@ -132,14 +132,14 @@ pub(crate) fn number(record: &mut Value, name: &str) -> Option<i64> {
     }
 }
 
-/// Replaces a field that has a value.
+/// Replaces the value of a field, unless the field is missing or null.
 pub(crate) fn set(record: &mut Value, name: &str, new: impl Into<Value>) {
     if let Some(value) = field(record, name) {
         *value = new.into();
     }
 }
 
-/// Makes an optional field null. In Iceberg that is the other branch of its union.
+/// Sets an optional field to null, by switching to the other branch of its Avro union.
 pub(crate) fn clear(record: &mut Value, name: &str) {
     if let Some(Value::Union(branch, value)) = slot(record, name)
         && **value != Value::Null

@@ -17,7 +17,8 @@ use crate::paths::Mapping;
 
 /// The field id of the column `file_path`.
 pub(crate) const PATH_FIELD: i64 = 2_147_483_546;
-/// Without the optional column `row`, which repeats the deleted values and which readers ignore.
+/// The Parquet schema of rewritten delete files. It omits the optional column `row`, which repeats the deleted values
+/// and which readers ignore.
 const SCHEMA: &str =
     "message table { required binary file_path (STRING) = 2147483546; required int64 pos = 2147483545; }";
 const BATCH_ROWS: usize = 8192;
@@ -25,9 +26,9 @@ const BATCH_ROWS: usize = 8192;
 /// The deleted positions of each data file.
 pub(crate) type Positions = BTreeMap<String, Vec<i64>>;
 
-/// Returns the new file, and its first and last path.
+/// Rewrites the paths in a position delete file. Returns the new file, and the first and last data file path in it.
 pub(crate) fn rewrite(data: Bytes, mapping: &Mapping<'_>) -> Parsed<(Vec<u8>, [String; 2])> {
-    // A row may outlive its data file, wherever that was.
+    // A row may outlive its data file, which may have been anywhere. A path that cannot be mapped is kept as it is.
     let moved = |uri: String| mapping.moved(&uri).unwrap_or(uri);
     if data.starts_with(avro::MAGIC) {
         let mut file = AvroFile::parse(&data)?;
@@ -54,7 +55,7 @@ pub(crate) fn rewrite(data: Bytes, mapping: &Mapping<'_>) -> Parsed<(Vec<u8>, [S
     Ok((write_parquet(&positions)?, bounds))
 }
 
-/// Calls `each` with the values of a column that are not null. A column that is missing has none.
+/// Calls `each` with every non-null value of a column. A missing column has no values.
 pub(crate) fn for_each_value<T: DataType>(
     file: &SerializedFileReader<Bytes>,
     column: &str,
@@ -92,7 +93,8 @@ pub(crate) fn read_parquet(data: Bytes) -> Parsed<Positions> {
 }
 
 pub(crate) fn write_parquet(positions: &Positions) -> Parsed<Vec<u8>> {
-    // Every release of Iceberg reads gzip. Readers skip row groups by their paths, which differ only at the end.
+    // Use gzip, which every release of Iceberg can read. Do not truncate the statistics: readers use them to skip
+    // row groups, and the paths differ only at the end.
     let properties = WriterProperties::builder()
         .set_compression(Compression::GZIP(GzipLevel::default()))
         .set_statistics_truncate_length(None);

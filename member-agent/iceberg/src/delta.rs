@@ -1,5 +1,5 @@
-//! Finds what keeps a Delta Lake table from moving: absolute paths, as a shallow clone has them, or a catalog that decides on its
-//! commits. Logs are not rewritten.
+//! Finds what prevents a Delta Lake table from being moved: absolute paths, as in a shallow clone, or commits that a
+//! catalog manages. Delta logs are not rewritten.
 
 use bytes::Bytes;
 use parquet::data_type::ByteArrayType;
@@ -14,23 +14,23 @@ const DATA: &str = "add.path";
 const VECTOR: &str = "add.deletionVector.pathOrInlineDv";
 const SIDECAR: &str = "sidecar.path";
 const FEATURES: &str = "protocol.readerFeatures.list.element";
-/// Not a column: stands for a commit that has a time of its own.
+/// A pseudo-column that marks a commit which records its own timestamp.
 const TIME: &str = "commitInfo.inCommitTimestamp";
 const BY_CATALOG: [&str; 2] = ["catalogManaged", "catalogOwned-preview"];
 
-/// What else a log shows.
+/// Facts about a Delta log that do not prevent a move.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DeltaLog {
-    /// Whether a commit's time is that of its file, which a bucket sets at the upload.
+    /// Whether a commit's time is the modification time of its file, which a bucket resets at the upload.
     pub uses_file_times: bool,
 }
 
 /// Reads a table's commits and checkpoints, which are at the paths `log`. `root` is the dataset's new URI.
 ///
 /// # Errors
-/// The first path that leads elsewhere, or a file that cannot be read.
+/// If a path in the log points outside the dataset, or a file cannot be read.
 pub fn check_delta(files: &dyn Files, log: &[String], root: &str) -> Result<DeltaLog, Error> {
-    // Whatever later checkpoints have is in the first, or in a commit.
+    // Read only the first checkpoint: everything in later checkpoints is also in the first one or in a commit.
     let version = |path: &str| split_name(path).1.split_once(".checkpoint.").map(|(version, _)| version.to_owned());
     let first = log.iter().filter_map(|path| version(path)).min();
     let mut unread: Vec<String> =
@@ -43,7 +43,8 @@ pub fn check_delta(files: &dyn Files, log: &[String], root: &str) -> Result<Delt
             is_managed |= column == FEATURES && BY_CATALOG.contains(&value);
             let has_scheme =
                 value.split_once(":/").is_some_and(|(scheme, _)| scheme.chars().all(|c| c.is_ascii_alphanumeric()));
-            // An inline vector is text in Z85, which has colons and slashes but no underscore.
+            // An inline deletion vector is Z85 text, which can contain colons and slashes like a path, but never an
+            // underscore.
             let is_absolute = (has_scheme || value.starts_with('/'))
                 && (column != VECTOR || value.contains('_') || value.ends_with(".bin"));
             if is_absolute && below(root, value).is_none() {

@@ -1,8 +1,8 @@
-//! The tree that holds the tables, and what can go wrong with one of them.
+//! Access to the files of the dataset that holds the tables, and the error for a table that cannot be relocated.
 
 use bytes::Bytes;
 
-/// The files of a dataset at its new place, by their paths below it. Calls may block.
+/// The files of a dataset at its new location, addressed by relative path. Calls may block.
 pub trait Files {
     fn exists(&self, path: &str) -> Result<bool, Error>;
 
@@ -11,7 +11,7 @@ pub trait Files {
     /// Writes a file whole and durably, with the permissions of the file `like`. A trial run does nothing here.
     fn write(&self, path: &str, like: &str, data: Bytes) -> Result<(), Error>;
 
-    /// Succeeds if there is no such file.
+    /// Removes a file. Succeeds if the file does not exist.
     fn remove(&self, path: &str) -> Result<(), Error>;
 }
 

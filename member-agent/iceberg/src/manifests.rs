@@ -1,5 +1,5 @@
-//! Rewrites what a snapshot names: its manifest list, the manifests, and their position deletes. Snapshots share these files, and
-//! each is written once.
+//! Rewrites the files that a snapshot refers to: its manifest list, the manifests, and their position delete files.
+//! Snapshots share these files, so each is written only once.
 
 use std::collections::HashMap;
 
@@ -22,13 +22,13 @@ pub(crate) enum Kind {
     Deletes,
 }
 
-/// What those who name a file must know of its new form.
+/// The facts about a rewritten file that are needed to update the files that refer to it.
 #[derive(Clone, Default)]
 pub(crate) struct Rewritten {
     pub(crate) uri: String,
-    /// Absent if the file is gone.
+    /// The new file's size, or `None` if the file no longer exists.
     size: Option<i64>,
-    /// By how many bytes the live delete files below it have grown.
+    /// How many bytes the rewriting added to the live delete files that this file refers to.
     pub(crate) growth: i64,
     /// The first and last path in a delete file.
     bounds: [String; 2],
@@ -45,8 +45,9 @@ impl<'a> Rewriter<'a> {
         Self { files, mapping, done: HashMap::new() }
     }
 
-    /// Rewrites a file after all that it names. Unless it `is_needed`, any of them may be gone, as they were at the source.
-    /// So the needed ones must come first.
+    /// Rewrites a file, after the files that it refers to. Unless `is_needed` is true, any of these files may be
+    /// missing, as they already were at the source. Results are remembered, so the needed files must be rewritten
+    /// first.
     pub(crate) fn rewrite(&mut self, kind: Kind, uri: &str, is_needed: bool) -> Result<Rewritten, Error> {
         let path = self.mapping.path(uri)?;
         if let Some(done) = self.done.get(&path) {
@@ -81,7 +82,7 @@ impl<'a> Rewriter<'a> {
         }
     }
 
-    /// Returns the growth.
+    /// Rewrites one entry of a manifest list. Returns how many bytes its live delete files have grown.
     fn list_entry(&mut self, entry: &mut Value, is_needed: bool) -> Result<i64, Error> {
         let uri = avro::text(entry, "manifest_path").ok_or_else(|| lacks("manifest_path"))?;
         let manifest = self.rewrite(Kind::Manifest, &uri, is_needed)?;
@@ -92,7 +93,7 @@ impl<'a> Rewriter<'a> {
         Ok(manifest.growth)
     }
 
-    /// Returns the growth.
+    /// Rewrites one entry of a manifest. Returns how many bytes its file has grown, if that is a live delete file.
     fn manifest_entry(&mut self, entry: &mut Value, is_needed: bool) -> Result<i64, Error> {
         let is_live = avro::number(entry, "status") != Some(DELETED);
         let file = avro::field(entry, "data_file").ok_or_else(|| lacks("data_file"))?;

@@ -1,4 +1,5 @@
-//! Finds a table's current metadata file without its catalog, and writes the next one, which lives at the new place.
+//! Finds a table's current metadata file without asking its catalog, and writes the next metadata file, which refers to
+//! the new location.
 
 use std::collections::{BTreeSet, HashMap};
 use std::io::{Read as _, Write as _};
@@ -11,8 +12,8 @@ use crate::files::{Error, Files, Parsed, in_file, split_name};
 use crate::manifests::{Kind, Rewriter};
 use crate::paths::{Mapping, below};
 
-/// The table property that names the metadata file which was relocated. Later commits inherit it, so a second run sees that
-/// there is nothing to do.
+/// The table property that names the metadata file which was relocated. Later commits inherit it, so a second run sees
+/// that there is nothing to do.
 const RELOCATED_FROM: &str = "fluvial.relocated-from";
 const PATH_PROPERTIES: [&str; 4] =
     ["write.data.path", "write.metadata.path", "write.object-storage.path", "write.folder-storage.path"];
@@ -25,7 +26,7 @@ const MAX_JSON_BYTES: u64 = 512 << 20;
 pub struct Relocated {
     /// The URI of the metadata file to register.
     pub metadata: String,
-    /// The name of the one that it was made from.
+    /// The name of the metadata file from which the new one was made.
     pub from: String,
 }
 
@@ -58,14 +59,14 @@ impl<'a> Metadata<'a> {
         Ok(encoder.finish()?)
     }
 
-    /// The URI of the directory that it was written to.
+    /// The URI of the directory to which this metadata file was originally written.
     fn directory(&self) -> String {
         let usual = || format!("{}/metadata", self.json["location"].as_str().unwrap_or_default());
         self.json["properties"]["write.metadata.path"].as_str().map_or_else(usual, str::to_owned)
     }
 }
 
-/// Whether a name is `UUID.metadata.json`, whose first digits are no version.
+/// Whether a name has the form `UUID.metadata.json`, whose leading digits are not a version number.
 fn is_unnumbered(name: &str) -> bool {
     name.split('.').next().is_some_and(|stem| stem.split('-').map(str::len).eq([8, 4, 4, 4, 12]))
 }
@@ -84,17 +85,19 @@ fn version(path: &str) -> u64 {
     split_version(split_name(path).1).1
 }
 
-/// What tells whether a directory of metadata files has been given up for another, by the property `write.metadata.path`.
+/// Identifies the table in a directory of metadata files. It shows whether the table has since moved its metadata to
+/// another directory, with the property `write.metadata.path`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
     uuid: String,
-    /// The directory that its newest file was written to. A plain copy of a table has the same.
+    /// The directory to which the newest metadata file was originally written. A plain copy of a table has the same
+    /// value.
     written_to: String,
     updated_ms: i64,
 }
 
 impl Identity {
-    /// Whether the table has gone on in the other's directory.
+    /// Whether this table has continued in the metadata directory of `other`.
     #[must_use]
     pub fn is_superseded_by(&self, other: &Self) -> bool {
         self.uuid == other.uuid
@@ -103,7 +106,7 @@ impl Identity {
     }
 }
 
-/// The identity of the table with these metadata files, or `None` if its highest-numbered one is not that of a table.
+/// The identity of the table with these metadata files, or `None` if the highest-numbered file is not table metadata.
 ///
 /// # Errors
 /// If that file cannot be read.
@@ -116,17 +119,19 @@ pub fn identify(files: &dyn Files, paths: &[String]) -> Result<Option<Identity>,
     }))
 }
 
-/// Makes a table live in the dataset at the URI `root`. `paths` are its metadata files.
+/// Relocates a table into the dataset at the URI `root`. `paths` are the table's metadata files.
 ///
-/// There is no result if the table has always been there. There are several, the most recent first, if only the catalog can tell
-/// which file is current: after a commit that lost a race, or if the table was created again in the same directory.
+/// The result is empty if the table has always been at that location. It has several entries, the most recent first, if
+/// only the catalog can tell which file is current: after a commit that lost a race, or if the table was created again
+/// in the same directory.
 ///
 /// # Errors
-/// Why it cannot be relocated. Files that were written by then are named by no metadata file.
+/// If the table cannot be relocated. No metadata file refers to the files that were written before the error.
 pub fn relocate(files: &dyn Files, paths: &[String], root: &str) -> Result<Vec<Relocated>, Error> {
-    let (candidates, mut relocated) = survey(files, paths, root)?;
+    let (candidates, mut relocated) = find_candidates(files, paths, root)?;
     let mut next = paths.iter().map(|path| version(path)).max().unwrap_or(0);
-    // Oldest first, for readers that take the highest version.
+    // Write the oldest candidate first, so that the newest gets the highest version, which some readers treat as
+    // current.
     for metadata in candidates.into_iter().rev() {
         if relocated.iter().all(|done| done.from != split_name(metadata.path).1) {
             next = next.saturating_add(1);
@@ -139,8 +144,9 @@ pub fn relocate(files: &dyn Files, paths: &[String], root: &str) -> Result<Vec<R
     Ok(relocated)
 }
 
-/// The files that may be current at the old place, and the latest descendants of those that were relocated before.
-fn survey<'a>(
+/// Finds the metadata files that may be current at the old location, and the latest descendants of files that were
+/// relocated earlier.
+fn find_candidates<'a>(
     files: &dyn Files,
     paths: &'a [String],
     root: &str,
@@ -148,9 +154,9 @@ fn survey<'a>(
     let mut paths: Vec<&String> = paths.iter().collect();
     paths.sort_by_key(|path| std::cmp::Reverse((version(path), *path)));
     let (mut candidates, mut relocated) = (Vec::<Metadata<'a>>::new(), Vec::<Relocated>::new());
-    // The names that a later file's log has, and the highest version of each table's uuid.
+    // Track the files that appear in a later file's metadata log, and the highest version seen for each table uuid.
     let (mut superseded, mut highest) = (BTreeSet::new(), HashMap::new());
-    // Without numbers any file may be current, so all are read.
+    // Without version numbers any file may be the current one, so all files are read.
     let has_numbers = paths.iter().all(|path| !is_unnumbered(split_name(path).1));
     let rank = |path: &str| if has_numbers { version(path) } else { 0 };
     for same in paths.chunk_by(|one, other| rank(one) == rank(other)) {
@@ -160,7 +166,8 @@ fn survey<'a>(
                 continue;
             }
             let metadata = match in_file(path, Metadata::parse(path, &files.read(path)?)) {
-                // A writer that crashed has left it, and another has committed this version.
+                // Skip an unreadable file if a newer candidate exists: a writer that crashed left it behind, and
+                // another writer committed that version.
                 Err(_) if candidates.iter().any(|it| version(it.path) > version(path)) => continue,
                 metadata => metadata?,
             };
@@ -185,9 +192,10 @@ fn survey<'a>(
         }
     }
     candidates.retain(|it| !superseded.contains(split_name(it.path).1));
-    // After an undone cutover, the source may have gone on from what was relocated.
+    // After an undone cutover, the source may have newer commits on top of a relocated file, which make that relocation
+    // outdated.
     relocated.retain(|done| !superseded.contains(&done.from));
-    // If the file that was relocated has been cleaned up, older ones must not take its place.
+    // If the original of a relocated file has been cleaned up, do not mistake older files for the current one.
     let is_gone = |done: &&Relocated| paths.iter().all(|path| split_name(path).1 != done.from);
     let oldest = relocated.iter().filter(is_gone).map(|done| version(&done.from)).max();
     candidates.retain(|it| Some(version(it.path)) > oldest);
@@ -216,7 +224,8 @@ fn rewrite(files: &dyn Files, mut metadata: Metadata<'_>, version: u64, root: &s
     PATH_PROPERTIES.into_iter().try_for_each(|key| move_uri(properties.get_mut(key)))?;
     properties.insert(RELOCATED_FROM.to_owned(), json!(name));
     json["properties"] = properties.into();
-    // Those files lead to the old place, where a purge would follow them. Time travel uses the snapshots and their own log.
+    // Clear the metadata log: its files refer to the old location, and a purge of the table would follow them there.
+    // Time travel does not need it, because it uses the snapshots and the snapshot log.
     json["metadata-log"] = json!([]);
     rewrite_snapshots(&mut Rewriter::new(files, &mapping), json)?;
 
@@ -252,7 +261,8 @@ fn rewrite_snapshots(rewriter: &mut Rewriter<'_>, json: &mut Value) -> Result<()
     Ok(())
 }
 
-/// Points the hint of a table without a catalog at the metadata file `name`, in the form that the hint has.
+/// Updates the version hint of a table without a catalog to the metadata file `name`, keeping the hint's existing
+/// format.
 fn update_hint(files: &dyn Files, directory: &str, name: &str) -> Result<(), Error> {
     let path = format!("{directory}version-hint.text");
     if !files.exists(&path)? {

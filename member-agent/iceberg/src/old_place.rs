@@ -8,14 +8,15 @@ use percent_encoding::percent_decode;
 use regex::bytes::Regex;
 use regex::escape;
 
-/// What is searched of a file that is compressed with gzip.
+/// The maximum number of decompressed bytes that are searched in a gzip file.
 const MAX_UNPACKED_BYTES: u64 = 256 << 20;
-/// How Avro, Parquet, ORC and Zstandard files begin. Their text may be compressed.
+/// The magic bytes of Avro, Parquet, ORC and Zstandard files, in which text may be compressed.
 const COMPRESSED: [&[u8]; 4] = [b"Obj\x01", b"PAR1", b"ORC", b"\x28\xb5\x2f\xfd"];
-/// What cannot continue a name.
+/// A pattern for the end of a name: a character that cannot be part of the name, or the end of the data.
 const END: &str = r"(?:[^\w.-]|$)";
 
-/// A directory of a machine, or a prefix of a bucket. Paths begin with a slash unless they are empty, and end without one.
+/// A directory on a machine, or a prefix in a bucket. A path is either empty or begins with a slash, and has no
+/// trailing slash.
 #[derive(Debug, Clone, Copy)]
 pub enum Place<'a> {
     Folder { path: &'a str },
@@ -26,7 +27,7 @@ pub enum Place<'a> {
 pub enum Found {
     Yes,
     No,
-    /// It is not in the part that is plain text.
+    /// The old location is not in the file's plain text, but the file may have compressed parts that were not searched.
     Compressed,
 }
 
@@ -36,7 +37,8 @@ pub struct OldPlace(Regex);
 
 fn pattern(place: Place<'_>) -> String {
     match place {
-        // In a binary format any byte may precede it, but a short path is often the end of another.
+        // In a binary format any byte may precede the path. A short path still needs a boundary before it, because it
+        // is often the end of another path.
         Place::Folder { path } if path.matches('/').count() > 1 => format!("{}{END}", escape(path)),
         Place::Folder { path } => format!(r"(?:^|[^\w.-]){}{END}", escape(path)),
         // `s3a://BUCKET`, `https://HOST/BUCKET`, `https://BUCKET.s3.HOST` or `abfss://CONTAINER@HOST`.
@@ -49,7 +51,7 @@ fn pattern(place: Place<'_>) -> String {
 }
 
 impl OldPlace {
-    /// `None` without places, or if their names are too long to search for.
+    /// Builds the search pattern. Returns `None` if there are no places, or their names are too long to search for.
     pub fn new<'a>(places: impl IntoIterator<Item = Place<'a>>) -> Option<Self> {
         // Byte-wise matching lets binary data surround a name.
         let patterns: Vec<_> = places.into_iter().map(|place| bytewise(&pattern(place))).collect();
@@ -62,7 +64,7 @@ impl OldPlace {
         let is_unpacked = data.starts_with(&[0x1f, 0x8b])
             && MultiGzDecoder::new(data).take(MAX_UNPACKED_BYTES).read_to_end(&mut unpacked).is_ok();
         let data = if is_unpacked { &unpacked } else { data };
-        // Some writers of JSON escape slashes, and URIs escape more.
+        // Some JSON writers escape slashes, and URIs escape further characters.
         let escapes = |at: usize| data[at] == b'\\' && data.get(at + 1) == Some(&b'/');
         let plain: Vec<u8> = (0..data.len()).filter(|at| !escapes(*at)).map(|at| data[at]).collect();
         if self.0.is_match(data) || self.0.is_match(&Cow::from(percent_decode(&plain))) {
@@ -75,7 +77,7 @@ impl OldPlace {
     }
 }
 
-/// Spells the characters beyond ASCII as their bytes.
+/// Rewrites the non-ASCII characters of a pattern as their UTF-8 bytes.
 fn bytewise(pattern: &str) -> String {
     pattern
         .bytes()

@@ -25,9 +25,10 @@ use crate::fs::MAX_READ_BYTES;
 use crate::readahead::Readahead;
 use crate::wire::{self, Failure, FromAgent, FromMount, OpenedAs, Received};
 
-/// How long a reader waits for an agent that is gone.
+/// How long a read waits for a disconnected agent to come back.
 const AGENT_TIMEOUT: Duration = Duration::from_secs(300);
-/// How long an open waits for locations, which it can do without.
+/// How long an open waits for the agent to locate cached files. After the timeout, the open continues without the
+/// locations.
 const LOCATE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Granularity for tracking cached ranges.
 const PART_BYTES: u64 = 1 << 20;
@@ -64,14 +65,14 @@ impl Link {
 pub struct Client {
     runtime: Handle,
     link: watch::Sender<Option<Link>>,
-    /// Set when there will be no other connection.
+    /// Set once the process has stopped connecting to the agent.
     abandoned: AtomicBool,
-    /// Whether the connected agent knows [`FromMount::Locate`].
+    /// Whether the connected agent supports [`FromMount::Locate`].
     locates: AtomicBool,
     pending: Mutex<HashMap<u64, oneshot::Sender<Answer>>>,
     requests: AtomicU64,
     links: AtomicU64,
-    /// Complete files that this process, or one before it, has open.
+    /// The open complete files, including those inherited from a previous mount process.
     complete: Mutex<BTreeMap<u64, Weak<Complete>>>,
 }
 
@@ -100,7 +101,8 @@ impl Client {
         self.runtime.spawn(async move { client.repin_complete(&link).await });
     }
 
-    /// Records what the agent's welcome says, until the connection is dropped.
+    /// Records whether the agent supports locating files, as its welcome message says. The setting lasts for one
+    /// connection.
     pub fn set_locates(&self, locates: bool) {
         self.locates.store(locates, Ordering::SeqCst);
     }
@@ -113,14 +115,14 @@ impl Client {
     async fn repin_complete(&self, link: &Link) {
         let open: Vec<Arc<Complete>> = self.complete().values().filter_map(Weak::upgrade).collect();
         for complete in open {
-            if complete.handle().is_none_or(|(number, _)| number != link.number) {
+            if complete.handle().is_none_or(|id| id.link != link.number) {
                 complete.pin(link).await;
             }
         }
     }
 
     /// Tracks an open complete file and the agent handle that pins it.
-    fn track_complete(self: &Arc<Self>, root: Root, path: RelativePath, handle: Option<(u64, u64)>) -> Arc<Complete> {
+    fn track_complete(self: &Arc<Self>, root: Root, path: RelativePath, handle: Option<HandleId>) -> Arc<Complete> {
         let number = self.requests.fetch_add(1, Ordering::Relaxed);
         let complete = Arc::new(Complete { client: self.clone(), number, root, path, handle: Mutex::new(handle) });
         self.complete().insert(number, Arc::downgrade(&complete));
@@ -128,7 +130,7 @@ impl Client {
     }
 
     /// Closes a handle on its own connection. A broken connection closes all its handles implicitly.
-    fn close(&self, (number, handle): (u64, u64)) {
+    fn close(&self, HandleId { link: number, handle }: HandleId) {
         let link = self.link.borrow().clone().filter(|link| link.number == number);
         if let Some(link) = link {
             self.runtime.spawn(async move { link.notify(&FromMount::Close { handle }).await });
@@ -230,18 +232,30 @@ impl Client {
     }
 }
 
+/// Identifies a file that the agent has open. A handle is valid only on the connection that issued it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct HandleId {
+    /// The number of the connection.
+    link: u64,
+    handle: u64,
+}
+
 /// A file that the agent has open.
 struct AgentFileHandle {
     link: u64,
     handle: u64,
     opened: OpenedAs,
     file: Option<Arc<File>>,
-    /// Which parts are known to be in the file.
+    /// The parts of the file that are known to be in the cache file.
     present_parts: Vec<u64>,
     complete: bool,
 }
 
 impl AgentFileHandle {
+    fn id(&self) -> HandleId {
+        HandleId { link: self.link, handle: self.handle }
+    }
+
     fn has(&self, offset: u64, end: u64) -> bool {
         let present_parts = |part: u64| {
             let word = usize::try_from(part / 64).unwrap_or(usize::MAX);
@@ -273,7 +287,7 @@ struct Remote {
     readahead: Mutex<Readahead>,
 }
 
-/// A handle of a connection, and the file that came with it.
+/// An agent's handle for an open file, and the cache file that the agent sent with it.
 struct RemoteHandle {
     link: Link,
     number: u64,
@@ -293,19 +307,19 @@ impl Remote {
 
     /// Returns a handle on the current connection. Reopens the file after a reconnect, or if the agent invalidated the
     /// handle `lost`.
-    async fn handle(&self, lost: Option<(u64, u64)>) -> io::Result<RemoteHandle> {
+    async fn handle(&self, lost: Option<HandleId>) -> io::Result<RemoteHandle> {
         let _guard = self.opening.lock().await;
         loop {
             let link = self.client.link().await?;
-            let (number, handle, file) = {
+            let (id, file) = {
                 let held = self.agent_handle();
-                (held.link, held.handle, held.file.clone())
+                (held.id(), held.file.clone())
             };
-            if number == link.number && lost != Some((number, handle)) {
-                return Ok(RemoteHandle { link, number: handle, file });
+            if id.link == link.number && lost != Some(id) {
+                return Ok(RemoteHandle { link, number: id.handle, file });
             }
             let opened = self.client.open(self.root, &self.path).await?;
-            self.client.close((number, handle));
+            self.client.close(id);
             *self.agent_handle() = opened;
         }
     }
@@ -335,7 +349,7 @@ impl Remote {
                     }
                     return Ok(Some(file));
                 }
-                Some(Answer::Lost) => lost = Some((handle.link.number, number)),
+                Some(Answer::Lost) => lost = Some(HandleId { link: handle.link.number, handle: number }),
                 Some(_) => return Err(io::ErrorKind::InvalidData.into()),
                 None => {}
             }
@@ -356,7 +370,7 @@ impl Remote {
                 Some(Answer::Contents { length, file: Some(file) }) => {
                     return Ok(Some(read_file(&File::from(file), 0, length)?.into()));
                 }
-                Some(Answer::Lost) => lost = Some((handle.link.number, number)),
+                Some(Answer::Lost) => lost = Some(HandleId { link: handle.link.number, handle: number }),
                 Some(_) => return Err(io::ErrorKind::InvalidData.into()),
                 None => {}
             }
@@ -380,7 +394,7 @@ impl ReadAt for Arc<Remote> {
         }
         loop {
             if let Some(file) = self.fill(offset, end).await? {
-                // From the page cache, where it was written a moment ago.
+                // This read is fast, because the agent has just written the range and it is still in the page cache.
                 return Ok(read_file(&file, offset, length)?.into());
             }
             if let Some(contents) = self.read_uncached(offset, length).await? {
@@ -408,11 +422,11 @@ struct Complete {
     root: Root,
     path: RelativePath,
     /// The connection number and handle that pin the file.
-    handle: Mutex<Option<(u64, u64)>>,
+    handle: Mutex<Option<HandleId>>,
 }
 
 impl Complete {
-    fn handle(&self) -> Option<(u64, u64)> {
+    fn handle(&self) -> Option<HandleId> {
         *self.handle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -420,7 +434,11 @@ impl Complete {
         let keep = |request| FromMount::Keep { request, root: self.root, path: self.path.clone() };
         match self.client.ask(link, keep).await {
             Ok(Some(Answer::Opened { handle, .. })) => {
-                let earlier = self.handle.lock().unwrap_or_else(PoisonError::into_inner).replace((link.number, handle));
+                let earlier = self
+                    .handle
+                    .lock()
+                    .unwrap_or_else(PoisonError::into_inner)
+                    .replace(HandleId { link: link.number, handle });
                 earlier.into_iter().for_each(|handle| self.client.close(handle));
             }
             // The file was evicted or its version superseded, but its data stays readable until closed. After a
@@ -441,20 +459,17 @@ impl Drop for Complete {
     }
 }
 
-/// Tells the agent that a file that was not complete is closed.
+/// Tells the agent, when dropped, that an incomplete file was closed.
 struct Lease(Arc<Remote>);
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        let handle = {
-            let held = self.0.agent_handle();
-            (held.link, held.handle)
-        };
+        let handle = self.0.agent_handle().id();
         self.0.client.close(handle);
     }
 }
 
-/// The client as a source of files; their sizes are known from the tree.
+/// Provides file contents through the client. File sizes come from the manifest tree.
 pub struct RemoteFiles(pub Arc<Client>);
 
 #[async_trait]
@@ -478,7 +493,10 @@ impl Files for RemoteFiles {
 
     async fn locate(&self, root: Root, paths: Vec<RelativePath>, opened: bool) -> Vec<Option<CachedFile>> {
         let link = self.0.link.borrow().clone();
-        let Some(link) = link.filter(|_| self.0.locates.load(Ordering::SeqCst)) else { return Vec::new() };
+        let Some(link) = link else { return Vec::new() };
+        if !self.0.locates.load(Ordering::SeqCst) {
+            return Vec::new();
+        }
         let answer = self.0.ask(&link, |request| FromMount::Locate { request, root, paths, opened });
         match tokio::time::timeout(LOCATE_TIMEOUT, answer).await {
             Ok(Ok(Some(Answer::Located(files)))) => files,
@@ -490,7 +508,7 @@ impl Files for RemoteFiles {
         let client = self.0.clone();
         let held = client.open(root, path).await?;
         if let (OpenedAs::Complete, Some(file)) = (held.opened, &held.file) {
-            let complete = client.track_complete(root, path.clone(), Some((held.link, held.handle)));
+            let complete = client.track_complete(root, path.clone(), Some(held.id()));
             return Ok(Opened { contents: Contents::Complete(file.clone()), lease: Some(Box::new(complete)) });
         }
         let whole = held.opened == OpenedAs::Filling && MODEL_SUFFIXES.iter().any(|end| path.as_str().ends_with(end));

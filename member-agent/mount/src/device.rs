@@ -12,7 +12,7 @@ use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-pub use fluvial_transfer::mount_table::{MountLine, mounted_below};
+pub use fluvial_transfer::access::mount_table::{MountLine, mounted_below};
 use fuser::{Config, Filesystem, Session, SessionACL};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sys::socket::sockopt::ReceiveTimeout;
@@ -36,11 +36,11 @@ const EXCHANGE_SECONDS: i64 = 10;
 
 /// A mount's FUSE device and recorded INIT request.
 pub struct Device {
-    /// The device.
+    /// The open `/dev/fuse` descriptor.
     pub file: File,
     /// The kernel's INIT request.
     pub init: Vec<u8>,
-    /// Whether the kernel still waits for the answer.
+    /// Whether the kernel is still waiting for the reply to INIT.
     fresh: bool,
 }
 
@@ -74,13 +74,13 @@ impl Device {
         Ok(Self { file, init, fresh: true })
     }
 
-    /// A mount that another process has served.
+    /// Takes over the device of a mount that another process served.
     #[must_use]
     pub fn inherit(file: OwnedFd, init: Vec<u8>) -> Self {
         Self { file: file.into(), init, fresh: false }
     }
 
-    /// Begins to serve.
+    /// Completes the INIT handshake, and returns a session that serves `fs`.
     ///
     /// # Errors
     /// When the exchange with the kernel fails.
@@ -183,13 +183,14 @@ pub fn unmount_if(directory: &Path, matches: impl Fn(&MountLine) -> bool) -> io:
     if !is_there()? {
         return Ok(());
     }
-    // The descriptor names this very mount, and opening it sends no request to its process.
+    // The descriptor refers to exactly the mount that is on top now, and opening with `O_PATH` sends no request to the
+    // mount's process.
     let top = OpenOptions::new().read(true).custom_flags(nix::libc::O_PATH).open(directory)?;
     if !is_there()? {
         return Ok(());
     }
     match unmount(Path::new(&format!("/proc/self/fd/{}", top.as_raw_fd()))) {
-        // Another caller was first.
+        // Another caller has already unmounted it.
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
         unmounted => unmounted,
     }
@@ -242,7 +243,7 @@ pub fn mount_point(directory: &Path) -> io::Result<PathBuf> {
 /// When the mount table cannot be read.
 pub fn devices_below(directory: &Path) -> io::Result<String> {
     let mut devices: Vec<_> = mounted_below(directory)?.into_iter().map(|line| line.device).collect();
-    // The order differs between mount namespaces.
+    // Sort, because the mount table's order differs between mount namespaces.
     devices.sort();
     Ok(devices.join(","))
 }

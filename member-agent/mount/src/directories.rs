@@ -1,8 +1,9 @@
 //! The directories of a pod's volume, which keep their inode numbers from one version to the next.
 //!
-//! A `subPath` or a working directory holds a directory's inode for as long as the pod runs, so that inode must show the current
-//! version. Its number is a hash of its path. The way back is a table of the directories that the kernel has been told of, at about
-//! 150 bytes each. A process that takes over a mount rebuilds the table from the tree.
+//! A `subPath` or a working directory holds a directory's inode for as long as the pod runs, so that inode must show
+//! the current version. The inode number is therefore a hash of the directory's path. A table maps the numbers that the
+//! kernel knows back to paths, at about 150 bytes per directory. A process that takes over a mount rebuilds the table
+//! from the tree.
 
 use std::collections::HashMap;
 use std::ops::ControlFlow;
@@ -13,19 +14,21 @@ use serde::{Deserialize, Serialize};
 
 use crate::tree::Tree;
 
-/// What a mount does differently because it is a volume of pods. Its directories follow the dataset, and it stays without an agent.
+/// The settings of a mount that is a volume of pods. The directories of such a mount always show the current version,
+/// and the mount stays up without an agent.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PodVolume {
     /// The pods' `fsGroup`, which owns and may read every entry.
     pub fs_group: Option<u32>,
 }
 
-/// Set in the numbers of these directories, and in no number that has a version.
+/// The bit that marks the inode numbers of these directories. It is never set in an inode number that contains a
+/// version.
 const MARK: u64 = 1 << 63;
 
 struct Directory {
     path: RelativePath,
-    /// The version in which it was last looked for, and its pre-order index there.
+    /// The version in which the directory was last looked up, and its pre-order index in that version.
     found: Option<(u32, u64)>,
     /// The version whose listing the kernel may have cached.
     listed: Option<u32>,
@@ -37,7 +40,7 @@ pub(crate) struct Directories {
     rebuilt: Once,
 }
 
-/// Whether an inode is a directory that follows the dataset.
+/// Whether an inode number belongs to a directory that always shows the current version.
 pub(crate) const fn follows(ino: u64) -> bool {
     ino & MARK != 0
 }
@@ -53,7 +56,7 @@ impl Directories {
         Self { known: RwLock::default(), rebuilt: Once::new() }
     }
 
-    /// Records a directory that the kernel is about to be told of, and returns its number.
+    /// Records a directory before its inode number is sent to the kernel, and returns that number.
     pub(crate) fn enter(&self, path: RelativePath) -> u64 {
         let ino = number(&path);
         if !self.contains(ino) {
@@ -70,7 +73,7 @@ impl Directories {
     /// The pre-order index of a directory in a version, or `None` if that version has no such directory.
     pub(crate) fn find(&self, ino: u64, version: u32, tree: &Tree) -> Result<Option<u64>, ReadError> {
         if !self.contains(ino) {
-            // An earlier process gave out the number.
+            // The inode number is unknown, so a previous mount process issued it. Rebuild the table from the tree.
             let mut rebuilt = Ok(());
             self.rebuilt.call_once(|| rebuilt = self.enter_all(tree));
             rebuilt?;
@@ -87,7 +90,8 @@ impl Directories {
         Ok(Some(preorder))
     }
 
-    /// Records that a directory is opened in this version. Returns whether the listing that the kernel has cached is still valid.
+    /// Records that a directory is opened in this version. Returns whether the listing that the kernel has cached is
+    /// still valid.
     pub(crate) fn open(&self, ino: u64, version: u32) -> bool {
         let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
         known.get_mut(&ino).is_some_and(|directory| directory.listed.replace(version) == Some(version))

@@ -20,10 +20,12 @@ pub trait Files: Send + Sync + 'static {
     /// Errors are passed on to the reading program.
     async fn open(&self, root: Root, path: &RelativePath, size: u64) -> io::Result<Opened>;
 
-    /// Pins a complete file that was not opened through the provider, until the returned guard is dropped. Does not wait.
+    /// Pins a complete file that was not opened through the provider, until the returned guard is dropped. Does not
+    /// wait.
     fn keep(&self, root: Root, path: RelativePath) -> Box<dyn Any + Send + Sync>;
 
-    /// As [`fluvial_engine::Engine::locate`]. Empty if the provider cannot tell now.
+    /// Finds where the cache keeps files, like [`fluvial_engine::Engine::locate`]. Returns an empty list if the
+    /// provider cannot answer now.
     async fn locate(&self, root: Root, paths: Vec<RelativePath>, opened: bool) -> Vec<Option<CachedFile>>;
 
     /// Whether the provider is connected. While it is not, opens and uncached reads wait for it.
@@ -33,9 +35,9 @@ pub trait Files: Send + Sync + 'static {
     async fn prefetch_files(&self, root: Root, paths: Vec<RelativePath>);
 }
 
-/// A file of a version, held open while this lives.
+/// An open file of a version. Dropping this value closes the file.
 pub struct Opened {
-    /// Its contents.
+    /// The file's contents.
     pub contents: Contents,
     /// A guard that keeps the file open at the provider.
     pub lease: Option<Box<dyn Any + Send + Sync>>,
@@ -44,9 +46,9 @@ pub struct Opened {
 /// Contents of an open file.
 #[derive(Clone)]
 pub enum Contents {
-    /// All in this file, verified.
+    /// The whole contents are in this cache file, and have been verified.
     Complete(Arc<File>),
-    /// Fetched as they are read.
+    /// The contents are fetched as they are read.
     Partial(Arc<dyn ReadAt>),
 }
 
@@ -60,7 +62,7 @@ pub trait ReadAt: Send + Sync {
     async fn read_at(&self, offset: u64, length: u32) -> io::Result<Bytes>;
 }
 
-/// Bytes of a cache file, fewer at its end.
+/// Reads `length` bytes of a cache file at `offset`, or fewer at the end of the file.
 pub(crate) fn read_file(file: &File, offset: u64, length: u32) -> io::Result<Vec<u8>> {
     let mut data = vec![0; length as usize];
     let mut filled = 0;

@@ -43,7 +43,7 @@ use crate::usage::Counter;
 
 /// Inode number bits for the pre-order index within a version.
 const PREORDER_BITS: u32 = 40;
-/// The root, of whatever version is current.
+/// The inode number of the root directory, which always shows the current version.
 const ROOT: u64 = 1;
 /// TTL of kernel entry and attribute caches. Versions are immutable, and a version switch invalidates the entries.
 const TTL: Duration = Duration::from_secs(24 * 3600);
@@ -53,7 +53,7 @@ pub const MAX_READ_BYTES: u32 = 1 << 20;
 const MAX_BACKGROUND: u16 = 64;
 /// The preferred I/O size reported to programs.
 const BLOCK_SIZE: u32 = 256 << 10;
-/// How many inodes are remembered as having been refused once.
+/// The maximum number of inodes for which the file system remembers that it refused an open with `ESTALE`.
 const MAX_REFUSED: usize = 4096;
 
 /// A file that a program has open.
@@ -66,11 +66,11 @@ struct OpenHandle {
 
 /// The kernel's side of a mount.
 pub(crate) struct Kernel {
-    /// The device.
+    /// The FUSE device.
     pub device: Arc<File>,
     /// The open-file table.
     pub table: Arc<Mutex<Table>>,
-    /// What the process before this one had open.
+    /// The files that the previous mount process had open.
     pub found: Found,
 }
 
@@ -81,7 +81,7 @@ struct Shared {
     passthrough: Mutex<Passthrough>,
     opens: Mutex<Opens>,
     small: Arc<SmallFiles>,
-    /// Those since the last sweep.
+    /// The files opened without the agent since the last sweep.
     direct_opens: Mutex<Vec<DirectOpen>>,
     handles: RwLock<HashMap<u64, Arc<OpenHandle>>>,
     next_handle: AtomicU64,
@@ -90,7 +90,7 @@ struct Shared {
     /// Handles inherited from the previous process, by the id of their open request.
     inherited: Mutex<HashMap<u64, u64>>,
     usage: Arc<Counter>,
-    /// Only in a volume of pods.
+    /// The directories that always show the current version. Only a volume of pods has them.
     directories: Option<Directories>,
 }
 
@@ -99,14 +99,14 @@ pub struct DatasetFs {
     shared: Arc<Shared>,
     requests: Arc<Requests>,
     runtime: Handle,
-    /// Who owns the entries of a version that names nobody.
+    /// The owner of entries for which the manifest records no owner.
     owner: Owner,
     fs_group: Option<u32>,
     /// The files whose last open was refused because they are outdated.
     refused: Mutex<HashSet<u64>>,
 }
 
-/// How many files are open, and how complete ones are read.
+/// A handle for inspecting the running file system: its open files, and how complete files are read.
 #[derive(Clone)]
 pub struct Probe(Arc<Shared>);
 
@@ -142,7 +142,8 @@ impl Probe {
         known.is_some_and(|(known, path)| known.contains(directories::number(&path)))
     }
 
-    /// The directory and name of each open file of a volume. The kernel keeps such names when it drops the others.
+    /// The parent directory and name of each open file of a volume. The kernel keeps the names of open files when it
+    /// invalidates the other names.
     pub(crate) fn open_names(&self) -> Vec<(INodeNo, String)> {
         if self.0.directories.is_none() {
             return Vec::new();
@@ -158,7 +159,7 @@ impl Probe {
         inodes.into_iter().filter_map(named).collect()
     }
 
-    /// Open files.
+    /// The number of open files.
     #[must_use]
     pub fn open_files(&self) -> usize {
         self.0.handles.read().unwrap_or_else(PoisonError::into_inner).len()
@@ -170,7 +171,8 @@ impl Shared {
         self.inode_in(ino, None)
     }
 
-    /// Resolves an inode. One that follows the dataset is looked for in `version`, by default the current one.
+    /// Resolves an inode number. A directory that follows the dataset is looked up in `version`, or in the current
+    /// version if that is `None`.
     fn inode_in(&self, ino: INodeNo, version: Option<u32>) -> Result<Inode, Errno> {
         let version = if follows(ino) { version } else { Some(version_of(ino.0)) };
         let (version, tree) = match version {
@@ -240,7 +242,7 @@ impl Shared {
             }
             backing
         };
-        // Passthrough reads are invisible here, so the whole file counts.
+        // This process does not see passthrough reads, so count the whole file as read.
         self.usage.add(1, if backing.is_some() { size } else { 0 });
         self.answer(request, inode, opened, backing, reply);
     }
@@ -256,7 +258,7 @@ impl Shared {
     ) {
         let handle = self.next_handle.fetch_add(1, Ordering::Relaxed);
         let passthrough = backing.is_some();
-        let (request, _) = table::request(request);
+        let request = table::original_id(request);
         if let Err(error) = self.table().opened(handle, OpenFile { inode, passthrough, request }) {
             tracing::warn!(%error, "cannot record an open file");
             self.opens().close(inode, passthrough, Instant::now());
@@ -287,8 +289,8 @@ impl Shared {
 
     /// Releases the handle recorded for a resent open: the kernel never received it.
     fn release_resent_open(&self, number: u64) {
-        let (request, again) = table::request(number);
-        if again {
+        if table::is_resent(number) {
+            let request = table::original_id(number);
             let never_given = self.inherited.lock().unwrap_or_else(PoisonError::into_inner).remove(&request);
             never_given.into_iter().for_each(|handle| self.released(handle));
         }
@@ -332,7 +334,7 @@ impl DatasetFs {
         made
     }
 
-    /// Adopts the previous process's open files. Unregisters its unused backing files, and one it may have been
+    /// Takes over the previous process's open files. Unregisters its unused backing files, and one it may have been
     /// registering when it was killed.
     fn inherit(&self, found: &Found) {
         let mut opens = self.shared.opens();
@@ -360,13 +362,14 @@ impl DatasetFs {
         Probe(self.shared.clone())
     }
 
-    /// Whether to answer an open with `ESTALE`, on which the kernel looks the name up again. A name that was in use during a switch
-    /// still leads to the earlier file. If the kernel comes back with the same inode, a bind mount holds it, and it is served.
+    /// Whether to answer an open with `ESTALE`, which makes the kernel look the name up again. This is needed because a
+    /// name that was in use during a version switch still leads to the old file. If the kernel retries with the same
+    /// inode, a bind mount holds that inode, and the open is allowed.
     fn is_outdated(&self, ino: INodeNo, inode: &Inode) -> bool {
-        let Some((version, current)) = self.shared.directories.as_ref().and_then(|_| self.shared.versions.current())
-        else {
+        if self.shared.directories.is_none() {
             return false;
-        };
+        }
+        let Some((version, current)) = self.shared.versions.current() else { return false };
         let is_same = || matches!(current.find(&inode.place.path), Ok(Some((_, item))) if item == inode.place.item);
         if version == inode.version || is_same() {
             return false;
@@ -378,7 +381,7 @@ impl DatasetFs {
         refused.insert(ino.0)
     }
 
-    /// A regular file, and its size.
+    /// Resolves the inode of a regular file, and returns it with the file's size.
     fn file(&self, ino: INodeNo) -> Result<(Inode, u64), Errno> {
         let inode = self.shared.inode(ino)?;
         match inode.place.item {
@@ -387,7 +390,8 @@ impl DatasetFs {
         }
     }
 
-    /// Opens a small file of the current version where the cache keeps it. Otherwise returns the reply unused.
+    /// Opens a small file of the current version directly from the cache, without asking the agent. Returns the unused
+    /// reply if that is not possible.
     fn open_directly(&self, request: u64, inode: &Inode, size: u64, reply: ReplyOpen) -> Option<ReplyOpen> {
         let (shared, ino) = (&self.shared, number(inode.version, inode.preorder));
         let is_current = shared.versions.current().is_some_and(|(version, _)| version == inode.version);
@@ -536,7 +540,7 @@ impl Filesystem for DatasetFs {
         self.runtime.spawn(async move {
             let opened = shared.files.open(inode.tree.root, &inode.place.path, size).await;
             if is_small && matches!(opened, Ok(Opened { contents: Contents::Complete(_), .. })) {
-                shared.small.locate_neighbours(&inode).await;
+                shared.small.locate_siblings(&inode).await;
             }
             let Some(reply) = reply.take() else { return };
             match opened {
@@ -580,7 +584,7 @@ impl Filesystem for DatasetFs {
     }
 
     fn flush(&self, _req: &Request, _ino: INodeNo, _fh: FileHandle, _lock_owner: LockOwner, reply: ReplyEmpty) {
-        // Nothing is ever written: the kernel need not ask again.
+        // A read-only mount has nothing to flush. `ENOSYS` tells the kernel not to send this request again.
         reply.error(Errno::ENOSYS);
     }
 
@@ -604,7 +608,7 @@ impl Filesystem for DatasetFs {
             Err(error) => return reply.error(error),
         };
         // The root's listing is invalidated by a version switch.
-        let following = self.shared.directories.as_ref().filter(|_| directories::follows(ino.0));
+        let following = if directories::follows(ino.0) { self.shared.directories.as_ref() } else { None };
         let mut flags = FopenFlags::FOPEN_CACHE_DIR;
         flags.set(FopenFlags::FOPEN_KEEP_CACHE, following.is_none_or(|known| known.open(ino.0, inode.version)));
         reply.opened(FileHandle(0), flags);
@@ -635,7 +639,7 @@ impl Filesystem for DatasetFs {
     }
 
     fn getxattr(&self, _req: &Request, _ino: INodeNo, _name: &OsStr, _size: u32, reply: ReplyXattr) {
-        // Versions have no extended attributes: the kernel need not ask again.
+        // Versions have no extended attributes. `ENOSYS` tells the kernel not to send this request again.
         reply.error(Errno::ENOSYS);
     }
 

@@ -1,15 +1,16 @@
 //! Ends the requests of callers that were killed or interrupted by a signal.
 //!
-//! The kernel keeps a killed process asleep until its request is answered. `fuser` refuses `FUSE_INTERRUPT` before a file system
-//! sees it, and the kernel sends none for the flush of a process that is already exiting. So the callers of slow requests are looked
-//! up in `/proc`, and those that were killed get `EINTR`.
+//! The kernel keeps a killed process asleep until its request is answered. `fuser` refuses `FUSE_INTERRUPT` before a
+//! file system sees it, and the kernel sends none for the flush of a process that is already exiting. So the callers of
+//! slow requests are looked up in `/proc`, and those that were killed get `EINTR`.
 //!
-//! A caller that handles the signal sees the error, and FUSE cannot ask the kernel to restart a call. So only requests
-//! that can be repeated are ended for it, and never a page fault, whose failure is SIGBUS. A buffered read takes two
-//! answers: when its readahead fails, the kernel asks for the page again.
+//! A caller that handles the signal sees the error, and FUSE cannot ask the kernel to restart a call. For such a
+//! caller, only requests that can be repeated are interrupted. A page fault is never interrupted, because its failure
+//! raises SIGBUS. Interrupting a buffered read takes two replies: when its readahead fails, the kernel asks for the
+//! page again.
 //!
-//! Invariants: a request is answered once; the work behind an interrupted request runs to its end; while an interrupted change runs,
-//! later requests for its inodes wait, as they would for the kernel's locks that the answer released.
+//! Invariants: a request is answered once; the work behind an interrupted request runs to its end; while an interrupted
+//! change runs, later requests for its inodes wait, as they would for the kernel's locks that the answer released.
 //! Deliberately absent: callers in a PID namespace that this process cannot see.
 
 use std::collections::HashMap;
@@ -24,13 +25,14 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::runtime::Handle;
 
-/// How often callers are checked, and the age from which a request counts as slow. A killed caller waits twice this at most.
+/// How often callers are checked, and the age at which a request counts as slow. A killed caller waits at most twice
+/// this long.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Signals from the terminal, which interrupt any slow request.
 const KEYBOARD_SIGNALS: u64 = bit(Signal::SIGINT) | bit(Signal::SIGQUIT);
-/// Signals that interrupt a wait for an agent that is down. Each is fatal unless it is handled. Those that runtimes and profilers
-/// send all the time, such as SIGCHLD, SIGURG and SIGPROF, are not among them.
+/// The signals that interrupt a request while the agent is down. Each is fatal unless it is handled. The set excludes
+/// signals that runtimes and profilers send all the time, such as SIGCHLD, SIGURG and SIGPROF.
 const TERMINATING_SIGNALS: u64 = KEYBOARD_SIGNALS
     | bit(Signal::SIGTERM)
     | bit(Signal::SIGHUP)
@@ -46,7 +48,8 @@ const fn bit(signal: Signal) -> u64 {
 
 /// A reply of any kind.
 pub(crate) trait Reply: Send + 'static {
-    /// False for the kinds that acknowledge writes. `close` in particular cannot be called again after `EINTR`.
+    /// Whether the caller can repeat the request after `EINTR`. This is false for replies that acknowledge writes; in
+    /// particular, `close` cannot be called again.
     const REPEATABLE: bool;
 
     fn fail(self, errno: Errno);
@@ -70,15 +73,15 @@ struct InFlight {
     /// The calling thread; 0 for the kernel itself and for callers that cannot be seen.
     thread: u32,
     since: Instant,
-    /// The inodes that it changes.
+    /// The inodes that the request changes.
     changes: Vec<INodeNo>,
-    /// Whether the caller can retry it after `EINTR`.
+    /// Whether the caller can retry the request after `EINTR`.
     repeatable: bool,
-    /// Answers `EINTR`; `None` once that was done.
+    /// Replies to the request with `EINTR`. `None` once the request has been interrupted.
     interrupt: Option<Box<dyn FnOnce() + Send>>,
 }
 
-/// The requests of a mount that are answered later, by the kernel's number, which only grows.
+/// A mount's requests that are answered asynchronously, keyed by the kernel's increasing request id.
 #[derive(Default)]
 pub(crate) struct Requests {
     in_flight: Mutex<HashMap<u64, InFlight>>,
@@ -86,7 +89,7 @@ pub(crate) struct Requests {
 }
 
 impl Requests {
-    /// Checks callers for as long as the result lives.
+    /// Starts checking the callers of slow requests, until the returned value is dropped.
     pub(crate) fn start(runtime: &Handle, agent_is_down: impl Fn() -> bool + Send + 'static) -> Arc<Self> {
         let requests = Arc::new(Self::default());
         runtime.spawn(check_callers(Arc::downgrade(&requests), agent_is_down));
@@ -99,7 +102,7 @@ impl Requests {
 
     /// Tracks a request that changes these inodes, if any.
     pub(crate) fn track<R: Reply>(self: &Arc<Self>, request: &Request, changes: &[INodeNo], reply: R) -> Pending<R> {
-        let (number, _) = crate::table::request(request.unique().0);
+        let number = crate::table::original_id(request.unique().0);
         let pending = Pending { requests: self.clone(), number, reply: Arc::new(Mutex::new(Some(reply))) };
         let reply = pending.reply.clone();
         let interrupt = Box::new(move || {
@@ -194,14 +197,15 @@ fn should_interrupt(thread: u32, repeatable: bool, agent_is_down: bool) -> bool 
     };
     let status = read("status");
     if status.is_empty() {
-        // Readahead outlives its caller and keeps pages locked. Once it fails, their next reader sends a request of its own.
+        // A readahead request outlives its caller and keeps pages locked. After it fails, the next reader of those
+        // pages sends its own request.
         let has_exited = |thread| kill(Pid::from_raw(thread), None::<Signal>) == Err(nix::errno::Errno::ESRCH);
         return agent_is_down && i32::try_from(thread).is_ok_and(has_exited);
     }
     shows_kill(&status, || read("stat")) || (repeatable && shows_interrupt(&status, agent_is_down, || read("syscall")))
 }
 
-/// A signal mask of a thread's `status`.
+/// Parses the named signal mask from a thread's `status` file in `/proc`.
 fn mask(status: &str, name: &str) -> u64 {
     let text = status.lines().find_map(|line| line.strip_prefix(name));
     text.and_then(|text| u64::from_str_radix(text.trim(), 16).ok()).unwrap_or(0)
@@ -212,15 +216,16 @@ fn deliverable(status: &str) -> u64 {
     (mask(status, "SigPnd:") | mask(status, "ShdPnd:")) & !(mask(status, "SigBlk:") | mask(status, "SigIgn:"))
 }
 
-/// Whether a thread's `status` and `syscall` show a system call that a signal should end. In a page fault the call's number is -1.
+/// Whether a thread's `status` and `syscall` show a system call that a signal should end. In a page fault the call's
+/// number is -1.
 fn shows_interrupt(status: &str, agent_is_down: bool, syscall: impl FnOnce() -> String) -> bool {
     let signals = if agent_is_down { TERMINATING_SIGNALS } else { KEYBOARD_SIGNALS };
     deliverable(status) & signals != 0 && syscall().starts_with(|first: char| first.is_ascii_digit())
 }
 
-/// Whether a thread's `status` and `stat` show a fatal signal. The kernel makes SIGKILL pending in every thread for such a signal; a
-/// thread that is closing its files has no memory left, and the signal in its exit code. `stat` is read only then, because it blocks
-/// while the thread is in `execve`.
+/// Whether a thread's `status` and `stat` files show a fatal signal. For such a signal, the kernel makes SIGKILL
+/// pending in every thread. A thread that is already closing its files has no memory left, and has the signal in its
+/// exit code. `stat` is read only in that case, because reading it blocks while the thread is in `execve`.
 fn shows_kill(status: &str, stat: impl FnOnce() -> String) -> bool {
     /// Field 52 of proc_pid_stat(5), counted from field 3.
     const EXIT_CODE: usize = 49;

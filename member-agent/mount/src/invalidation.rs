@@ -12,7 +12,8 @@ use crate::tree::Tree;
 
 const ROOT: INodeNo = INodeNo(1);
 
-/// Drops the names in the root of `previous`, and with them all names below that are not in use. `directory` is the mount point.
+/// Drops the names in the root of `previous`, and with them all names below that are not in use. `directory` is the
+/// mount point.
 pub(crate) fn forget_version(notifier: &Notifier, previous: &Tree, probe: &Probe, directory: &Path) {
     let forget = |parent: INodeNo, name: &str| {
         if let Err(error) = notifier.inval_entry(parent, OsStr::new(name)) {
@@ -26,7 +27,8 @@ pub(crate) fn forget_version(notifier: &Notifier, previous: &Tree, probe: &Probe
     let listed = previous.entries(&block, 0, 1, &mut |_, entry| {
         forget(ROOT, &entry.name);
         if probe.has_following_directory(&entry.name) {
-            // A lookup gives the directory its name back. Until then, `getcwd` fails in it.
+            // Look the directory up so that the kernel restores its name. Until then, `getcwd` fails for processes
+            // inside it.
             let _ = std::fs::symlink_metadata(directory.join(&entry.name));
         }
         ControlFlow::Continue(())

@@ -18,7 +18,7 @@
 //! | `small_files`, `locations` | mount | opens small cached files without the agent |
 //! | `siblings` | mount | which small files will be opened next |
 //! | [`device`] | mount | mounting, the handshake with the kernel, handing the device over |
-//! | [`guard`] | both | keeps programs out of the bare directory while its mount is away |
+//! | [`placeholder`] | both | keeps programs out of the bare directory while its mount is away |
 //! | `raw` | mount | the `unsafe` calls |
 //! | [`process`] | mount | the process as a whole |
 //! | [`lock_file`] | both | lock files: which mounts have a live process |
@@ -38,7 +38,6 @@ pub mod device;
 mod directories;
 pub mod files;
 pub mod fs;
-pub mod guard;
 mod interrupt;
 mod invalidation;
 mod locations;
@@ -46,6 +45,7 @@ pub mod lock_file;
 pub mod machine;
 mod opens;
 mod passthrough;
+pub mod placeholder;
 pub mod process;
 mod raw;
 mod readahead;

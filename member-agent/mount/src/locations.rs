@@ -1,7 +1,7 @@
 //! Remembers where the cache keeps small files, so that they are opened without asking the agent.
 //!
-//! A location never has other contents, so nothing needs to be invalidated: opening an evicted file fails, and the agent is
-//! asked. Only the newest version's locations are kept.
+//! The contents at a location never change, so nothing needs to be invalidated: opening an evicted file fails, and the
+//! mount then asks the agent. Only the newest version's locations are kept.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -10,16 +10,16 @@ use std::time::Duration;
 use fluvial_base::manifest::Digest;
 use fluvial_engine::CachedFile;
 
-/// Consecutive pre-order indexes that are stored together.
+/// The number of consecutive pre-order indexes whose locations are stored together.
 const GROUP: u64 = 64;
-/// A million entries in 36 MiB. The agent opens any further files.
+/// The limit on stored groups: a million entries, in 36 MiB. Further files are opened through the agent.
 const MAX_GROUPS: usize = 16 << 10;
-/// How long a file that was not cached is not asked about again.
+/// How long to wait before asking the agent again about a file that was not cached.
 const RETRY_SECONDS: u32 = 10;
 
 #[derive(Clone, Copy)]
 enum Slot {
-    /// May be asked about from this second on.
+    /// The location is unknown. The agent may be asked again from the given second on.
     Unknown {
         due: u32,
     },
@@ -29,7 +29,8 @@ enum Slot {
     },
 }
 
-/// Locations by version and pre-order index. Times count from any fixed moment.
+/// The locations of cached files, by version and pre-order index. Callers pass times as durations since any fixed
+/// moment.
 #[derive(Default)]
 pub(crate) struct Locations {
     version: u32,
@@ -38,7 +39,7 @@ pub(crate) struct Locations {
 }
 
 impl Locations {
-    /// `None` for an older version, or if there is no room.
+    /// The slot for a file's location. Returns `None` if the version is outdated or the table is full.
     fn slot(&mut self, version: u32, preorder: u64) -> Option<&mut Slot> {
         if version > self.version {
             *self = Self { version, ..Self::default() };
@@ -61,7 +62,7 @@ impl Locations {
         matches!(self.slot(version, preorder), Some(Slot::Unknown { due }) if u64::from(*due) <= now.as_secs())
     }
 
-    /// Records where a file is, or that this is not known.
+    /// Records a file's location in the cache, or that the location is unknown.
     pub(crate) fn set(&mut self, version: u32, preorder: u64, file: Option<CachedFile>, now: Duration) {
         if self.slot(version, preorder).is_none() {
             return;

@@ -53,22 +53,23 @@ impl Drop for Registered {
     }
 }
 
-/// How an inode is open.
+/// The state of an inode's open handles.
 #[derive(Default)]
 pub(crate) struct InodeOpens {
     pub(crate) passthrough: usize,
     pub(crate) daemon: usize,
-    /// Lives as long as any passthrough open does, and while it is kept.
+    /// The file registered for passthrough. It stays registered while any passthrough handle is open, and while the
+    /// closed file is kept for reuse.
     pub(crate) backing: Option<Arc<Registered>>,
     /// Pins a cache file that the previous process registered, or that was opened without the agent.
     pub(crate) lease: Option<Box<dyn Any + Send + Sync>>,
-    /// The complete file, to be opened again.
+    /// The complete file, kept so that the next open can reuse it.
     kept: Option<Arc<Opened>>,
     /// The sequence number of the most recent close.
     closed: u64,
 }
 
-/// The inodes.
+/// The inodes that are open or were closed recently.
 pub(crate) struct Opens {
     inodes: HashMap<u64, InodeOpens>,
     /// Recently closed files, oldest first: inode, close sequence number, time. Entries of reopened inodes are stale
@@ -86,17 +87,17 @@ impl Opens {
         Self { inodes: HashMap::new(), idle: VecDeque::new(), closings: 0, most: MAX_IDLE.min(share) }
     }
 
-    /// An inode, new if it is not open.
+    /// Returns the state of an inode, creating it if the inode is not tracked yet.
     pub(crate) fn inode(&mut self, inode: u64) -> &mut InodeOpens {
         self.inodes.entry(inode).or_default()
     }
 
-    /// An inode, if it is open or kept.
+    /// Returns the state of an inode that is open or was closed recently.
     pub(crate) fn known(&mut self, inode: u64) -> Option<&mut InodeOpens> {
         self.inodes.get_mut(&inode)
     }
 
-    /// Whether an inode is open or kept.
+    /// Whether an inode is open, or is kept after a recent close.
     #[cfg(test)]
     fn is_tracked(&self, inode: u64) -> bool {
         self.inodes.contains_key(&inode)
@@ -128,7 +129,8 @@ impl Opens {
         self.sweep(now);
     }
 
-    /// Pins a file that was opened without the agent if it is still open. Otherwise it is released, since the cache may evict it.
+    /// Pins a file that was opened without the agent, if the file is still open. A closed file is released instead,
+    /// since the cache may evict it.
     pub(crate) fn pin_or_release(&mut self, inode: u64, pin: impl FnOnce() -> Box<dyn Any + Send + Sync>) {
         match self.inodes.get_mut(&inode) {
             Some(opens) if opens.is_open() => opens.lease = opens.lease.take().or_else(|| Some(pin())),
@@ -152,7 +154,7 @@ impl Opens {
 }
 
 impl InodeOpens {
-    /// Whether a program has it open.
+    /// Whether any program has the inode open.
     pub(crate) fn is_open(&self) -> bool {
         self.passthrough + self.daemon > 0
     }

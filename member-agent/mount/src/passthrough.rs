@@ -1,7 +1,7 @@
 //! Whether the kernel reads complete files directly.
 //!
-//! Invariant: a refused file is read through the process, and the next one is offered again: it may be on another tier, or the
-//! shortage may be over.
+//! Invariant: if the kernel refuses passthrough for a file, that file is read through the process, but the next file is
+//! offered again. The next file may be on another tier, or the kernel's shortage may be over.
 
 use std::io;
 
@@ -11,20 +11,20 @@ use serde::{Deserialize, Serialize};
 /// How complete files are read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Mode {
-    /// By the kernel, from the cache file.
+    /// The kernel reads directly from the cache file.
     Passthrough,
-    /// Through this process, for this reason.
+    /// Reads go through the mount process. The string says why passthrough is not used.
     Daemon(String),
-    /// Read and written directly at the write target.
+    /// The mount is writable, so files are read and written at the write target.
     ReadWrite,
 }
 
-/// What the kernel has answered so far.
+/// What the kernel's answers so far show about its support for passthrough.
 #[derive(Default)]
 pub(crate) struct Passthrough {
     /// Why passthrough is unavailable on this kernel.
     unsupported: Option<&'static str>,
-    /// Why it refused the last file.
+    /// Why the kernel refused passthrough for the last file.
     refusal: Option<io::Error>,
     warned: bool,
 }

@@ -5,6 +5,7 @@
 
 use std::fs::File;
 use std::io;
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -21,6 +22,7 @@ use tokio_seqpacket::UnixSeqpacket;
 
 use crate::client::{Client, RemoteFiles};
 use crate::device::{self, Access, Device};
+use crate::directories::PodVolume;
 use crate::fs::{DatasetFs, Kernel, Mode, Probe};
 use crate::lock_file::MountLock;
 use crate::table::{Found, Table};
@@ -32,9 +34,9 @@ use crate::write::debounce::WriteNotifier;
 use crate::write::fs::{WritableFs, WritableFsProbe};
 use crate::write::spec::{self, Opener, StagingSpec, WriteTargetSpec};
 use crate::write::targets::WriteTargets;
-use crate::{guard, invalidation};
+use crate::{invalidation, placeholder};
 
-/// How long a mount without an agent and without open files stays.
+/// How long a mount stays up when it has neither an agent nor open files.
 pub const ORPHAN_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the first connection may take.
 const CONNECT: Duration = Duration::from_secs(10);
@@ -53,7 +55,7 @@ pub enum ProcessError {
     /// Another process holds the mount's lock, or locking failed.
     #[error("claim mount {mount}")]
     MountLock {
-        /// Its name.
+        /// The mount's name.
         mount: String,
         /// The cause.
         #[source]
@@ -62,7 +64,7 @@ pub enum ProcessError {
     /// The agent cannot be reached.
     #[error("connect to the agent at {socket}")]
     Agent {
-        /// The socket.
+        /// The path of the agent's socket.
         socket: String,
         /// The cause.
         #[source]
@@ -71,7 +73,7 @@ pub enum ProcessError {
     /// The agent did not send the expected welcome.
     #[error("the agent did not specify what to mount")]
     NoWelcome,
-    /// The blocks cannot be read.
+    /// The manifest blocks cannot be read.
     #[error("open blocks")]
     Blocks(#[source] fluvial_transfer::TransferError),
     /// A write target cannot be opened.
@@ -80,7 +82,7 @@ pub enum ProcessError {
     /// The mount cannot be created.
     #[error("mount {directory}")]
     Mount {
-        /// Where.
+        /// The mount point.
         directory: String,
         /// The cause.
         #[source]
@@ -93,15 +95,17 @@ struct Process {
     socket_path: PathBuf,
     mount: String,
     directory: PathBuf,
-    /// The mount's device number, which tells it from its guard and from a later mount at the directory.
+    /// The mount's device number, which distinguishes this mount from its placeholder and from a later mount at the
+    /// same directory.
     device_number: Option<String>,
-    /// Whether it has unmounted, and only serves what is still open.
+    /// Whether the process has unmounted, and now serves only the files that are still open.
     unmounted: bool,
     /// Whether the agent of the latest connection knows the mount.
     is_assigned: bool,
     spool: Option<Arc<Spool>>,
-    guarded: bool,
-    /// The kubelet does not ask again for a volume that pods use, so it must outlast any absence of the agent.
+    has_placeholder: bool,
+    /// Whether the mount is a volume of pods. The kubelet does not request a volume again while pods use it, so the
+    /// mount must survive any outage of the agent.
     is_volume: bool,
     nodes: Nodes,
     versions: Arc<Versions>,
@@ -179,7 +183,7 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
             init,
             targets,
             for_all,
-            guarded,
+            has_placeholder,
             consumer,
             locates,
             volume,
@@ -187,29 +191,22 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
         else {
             return Err(ProcessError::NoWelcome);
         };
-        let table = match file {
-            None => None,
-            Some(_) if targets.is_some() => None,
-            Some(_) => match wire::receive(&connection).await {
-                Ok(Some(Received { message: FromAgent::OpenFiles, file: Some(table) })) => Some(table),
-                _ => return Err(ProcessError::NoWelcome),
-            },
-        };
+        let table =
+            if file.is_some() && targets.is_none() { Some(receive_open_files(&connection).await?) } else { None };
         let nodes = Nodes::new(BlockStore::open(blocks).map_err(ProcessError::Blocks)?);
         let versions = Arc::new(Versions::default());
         for version in &numbered {
             versions.add(version.number, Arc::new(Tree::new(version.shown, nodes.clone())));
         }
-        let runtime = tokio::runtime::Handle::current();
-        let client = Arc::new(Client::new(runtime.clone()));
+        let client = Arc::new(Client::new(tokio::runtime::Handle::current()));
         client.set_locates(locates);
         let access = match targets {
             None => Access::Read,
             Some(_) if for_all => Access::WriteForAll,
             Some(_) => Access::Write,
         };
-        let at = MountParams { directory: directory.clone(), source, access, guarded };
-        let inherited = file.map(|file| (file, init));
+        let at = MountParams { directory: directory.clone(), source, access, has_placeholder };
+        let inherited = file.map(|file| InheritedDevice { file, init });
         let started = if let Some((staging, count)) = targets {
             let (targets, opener) = match open_write_targets(&connection, count, &staging).await {
                 Ok(opened) => opened,
@@ -218,33 +215,9 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
                     return Err(error);
                 }
             };
-            let (is_successor, directory) = (inherited.is_some(), directory.clone());
-            let serve = move |device: &Device| {
-                let write_notifier = Arc::new(WriteNotifier::default());
-                let device = opener.is_engine().then(|| device.file.try_clone()).transpose()?;
-                let fs = WritableFs::new(targets, write_notifier.clone(), runtime, device, is_successor);
-                if is_successor {
-                    fs.inherit(&bind_mounts::find(&directory)?);
-                }
-                fs.probe().gate().set_hold(opener.hold());
-                let served = Served::WriteTargets(fs.probe(), write_notifier, opener);
-                Ok((fs, served))
-            };
-            begin(at, inherited, serve).await
+            begin_writable(at, inherited, targets, opener).await
         } else {
-            let (versions, files) = (versions.clone(), Arc::new(RemoteFiles(client.clone())));
-            let serve = move |device: &Device| {
-                let (table, found) = match table {
-                    Some(table) => Table::inherit(table)?,
-                    None => (Table::new()?, Found::default()),
-                };
-                let kernel =
-                    Kernel { device: Arc::new(device.file.try_clone()?), table: Arc::new(Mutex::new(table)), found };
-                let fs = DatasetFs::new(versions, files, runtime, volume, kernel);
-                let served = Served::Versions(fs.probe());
-                Ok((fs, served))
-            };
-            begin(at, inherited, serve).await
+            begin_read_only(at, inherited, table, versions.clone(), client.clone(), volume).await
         };
         let (RunningSession { device, notifier, end, serving }, served) = match started {
             Ok(started) => started,
@@ -266,7 +239,7 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
             unmounted: false,
             is_assigned: true,
             spool,
-            guarded,
+            has_placeholder,
             is_volume: volume.is_some(),
             nodes,
             versions,
@@ -290,6 +263,14 @@ async fn report_startup_failure(connection: &UnixSeqpacket, problem: String) {
     let _ = wire::send(connection, &FromMount::Ended { problem }, None::<&File>).await;
 }
 
+/// Receives the previous process's open-file table, which follows the welcome when a read-only mount is taken over.
+async fn receive_open_files(connection: &UnixSeqpacket) -> Result<OwnedFd, ProcessError> {
+    match wire::receive(connection).await {
+        Ok(Some(Received { message: FromAgent::OpenFiles, file: Some(table) })) => Ok(table),
+        _ => Err(ProcessError::NoWelcome),
+    }
+}
+
 /// Receives the write target specs and opens them.
 async fn open_write_targets(
     connection: &UnixSeqpacket,
@@ -311,13 +292,66 @@ struct MountParams {
     directory: PathBuf,
     source: String,
     access: Access,
-    guarded: bool,
+    has_placeholder: bool,
 }
 
-/// Mounts, or takes over, and serves.
+/// The FUSE device of a mount that this process takes over, and the kernel's recorded INIT request.
+struct InheritedDevice {
+    file: OwnedFd,
+    init: Vec<u8>,
+}
+
+/// Starts serving the write targets as a writable file system.
+async fn begin_writable(
+    at: MountParams,
+    inherited: Option<InheritedDevice>,
+    targets: WriteTargets,
+    opener: Opener,
+) -> io::Result<(RunningSession, Served)> {
+    let runtime = tokio::runtime::Handle::current();
+    let (is_successor, directory) = (inherited.is_some(), at.directory.clone());
+    let serve = move |device: &Device| {
+        let write_notifier = Arc::new(WriteNotifier::default());
+        let device = opener.is_engine().then(|| device.file.try_clone()).transpose()?;
+        let fs = WritableFs::new(targets, write_notifier.clone(), runtime, device, is_successor);
+        if is_successor {
+            fs.inherit(&bind_mounts::find(&directory)?);
+        }
+        fs.probe().gate().set_hold(opener.hold());
+        let served = Served::WriteTargets(fs.probe(), write_notifier, opener);
+        Ok((fs, served))
+    };
+    begin(at, inherited, serve).await
+}
+
+/// Starts serving the versions as a read-only file system. `table` is the previous process's open-file table.
+async fn begin_read_only(
+    at: MountParams,
+    inherited: Option<InheritedDevice>,
+    table: Option<OwnedFd>,
+    versions: Arc<Versions>,
+    client: Arc<Client>,
+    volume: Option<PodVolume>,
+) -> io::Result<(RunningSession, Served)> {
+    let runtime = tokio::runtime::Handle::current();
+    let files = Arc::new(RemoteFiles(client));
+    let serve = move |device: &Device| {
+        let (table, found) = match table {
+            Some(table) => Table::inherit(table)?,
+            None => (Table::new()?, Found::default()),
+        };
+        let kernel = Kernel { device: Arc::new(device.file.try_clone()?), table: Arc::new(Mutex::new(table)), found };
+        let fs = DatasetFs::new(versions, files, runtime, volume, kernel);
+        let served = Served::Versions(fs.probe());
+        Ok((fs, served))
+    };
+    begin(at, inherited, serve).await
+}
+
+/// Mounts the file system, or takes over an existing mount, and starts serving it.
 async fn begin<F: Filesystem + 'static>(
     at: MountParams,
-    inherited: Option<(std::os::fd::OwnedFd, Vec<u8>)>,
+    inherited: Option<InheritedDevice>,
     serve: impl FnOnce(&Device) -> io::Result<(F, Served)> + Send + 'static,
 ) -> io::Result<(RunningSession, Served)> {
     let started = fluvial_runtime::spawn_blocking(move || begin_session(&at, inherited, serve)).await;
@@ -333,16 +367,17 @@ async fn begin<F: Filesystem + 'static>(
 
 fn begin_session<F: Filesystem>(
     at: &MountParams,
-    inherited: Option<(std::os::fd::OwnedFd, Vec<u8>)>,
+    inherited: Option<InheritedDevice>,
     serve: impl FnOnce(&Device) -> io::Result<(F, Served)>,
 ) -> io::Result<(Device, fuser::Session<F>, Served)> {
     let fresh = inherited.is_none();
     let device = match inherited {
-        Some((file, init)) => Device::inherit(file, init),
+        Some(InheritedDevice { file, init }) => Device::inherit(file, init),
         None => {
-            // Not earlier, since scripts take any entry in the mount table for the mount.
-            if at.guarded {
-                guard::place(&at.directory, &at.source)?;
+            // Create the placeholder only now, just before mounting, because scripts treat any entry in the mount table
+            // as the mount.
+            if at.has_placeholder {
+                placeholder::place(&at.directory, &at.source)?;
             }
             Device::mount(&at.directory, &at.source, at.access)?
         }
@@ -413,9 +448,9 @@ impl Process {
                 self.client.disconnected();
                 alone_since = Instant::now();
             }
-            // A user's mount is left to a successor. The bind mounts of pods and jobs still need this process,
-            // unless the agent has forgotten the mount and would never answer.
-            if self.unmounted && (self.guarded || !self.is_assigned) {
+            // After an unmount, a user's mount is left to a successor process. The bind mounts of pods and jobs still
+            // need this process, unless the agent has forgotten the mount and would never answer.
+            if self.unmounted && (self.has_placeholder || !self.is_assigned) {
                 drop(claim);
                 self.client.abandon();
                 return self.ended(None, end.await).await;
@@ -425,7 +460,7 @@ impl Process {
                 ended = &mut end => return self.ended(None, ended).await,
                 connected = reconnect => connection = connected.ok(),
             }
-            // Until a new connection brings a welcome.
+            // After a reconnect, the mount counts as unassigned until the agent sends its welcome message.
             self.is_assigned &= connection.is_none();
             if connection.is_none() {
                 tokio::time::sleep(PAUSE).await;
@@ -500,7 +535,8 @@ impl Process {
     async fn write_to(&mut self, specs: Vec<WriteTargetSpec>) -> Option<Vec<WriteTargetSpec>> {
         let Served::WriteTargets(probe, _, opener) = &mut self.served else { return None };
         let is_cutover = probe.gate().confirmed().borrow().is_some() && opener.is_elsewhere(&specs);
-        // Files that are still open at an engine's previous client must not stand in for those of the new one.
+        // When an engine's client is replaced, files that are still open at the old client must not be reused for opens
+        // at the new client.
         let changes_engine = opener.changes_engine(&specs);
         match opener.open(&specs, &[]).await {
             Ok(targets) if is_cutover || changes_engine => {
@@ -542,7 +578,8 @@ impl Process {
     }
 
     async fn remove_mount(&mut self) {
-        // An agent that shuts down makes its last report as soon as the mount is gone.
+        // Flush the usage counts first: an agent that is shutting down sends its last report as soon as the mount is
+        // gone.
         self.flush_usage().await;
         let (directory, number) = (self.directory.clone(), self.device_number.clone());
         let unmount = move || device::unmount_if(&directory, |line| Some(&line.device) == number.as_ref());
@@ -575,7 +612,7 @@ impl Process {
     }
 }
 
-/// Periodically hands the counts to the agent, until aborted.
+/// Periodically passes the usage counts to the agent, until the task is aborted.
 async fn spool_usage(served: Served, spool: Arc<Spool>) {
     loop {
         tokio::time::sleep(USAGE_INTERVAL).await;
@@ -608,7 +645,7 @@ async fn gather(write_notifier: Arc<WriteNotifier>, written: Arc<Notify>) {
     }
 }
 
-/// Confirms each hold to the agent, until sending fails.
+/// Tells the agent each time a requested hold on writes has taken effect, until sending fails.
 async fn confirm_holds(served: Served, socket: &UnixSeqpacket) {
     let Served::WriteTargets(probe, ..) = served else { return std::future::pending().await };
     let mut confirmed = probe.gate().confirmed();

@@ -36,8 +36,8 @@ pub(crate) fn with_registered(reply: ReplyOpen, number: u32, answer: impl FnOnce
 
 nix::ioctl_write_ptr!(backing_close, 229, 2, u32);
 
-/// Ends the registration of a file for passthrough (`FUSE_DEV_IOC_BACKING_CLOSE` of linux/fuse.h); one that has ended
-/// already is left alone.
+/// Unregisters a passthrough backing file (`FUSE_DEV_IOC_BACKING_CLOSE` in linux/fuse.h). Does nothing if the file is
+/// no longer registered.
 pub(crate) fn unregister(device: &File, number: u32) {
     // SAFETY: the ioctl only reads `number`, which outlives the call. The kernel validates the id.
     match unsafe { backing_close(device.as_raw_fd(), &raw const number) } {
@@ -57,7 +57,7 @@ pub(crate) fn can_map_shared(file: &File) -> bool {
     }
 }
 
-/// What the kernel remembers of an inode.
+/// The attributes of an inode that the kernel has cached.
 pub(crate) struct CachedInode {
     /// `MAJOR:MINOR`, as in the mount table.
     pub device: String,
@@ -69,7 +69,8 @@ pub(crate) struct CachedInode {
 pub(crate) fn cached_inode(path: &Path) -> io::Result<CachedInode> {
     let path = CString::new(path.as_os_str().as_bytes())?;
     let (flags, wanted) = (libc::AT_STATX_DONT_SYNC | libc::AT_SYMLINK_NOFOLLOW, libc::STATX_INO | libc::STATX_TYPE);
-    // SAFETY: the struct consists of integers, so zeros are valid. The call reads `path` and writes `found`, which outlive it.
+    // SAFETY: the struct consists of integers, so zeros are valid. The call reads `path` and writes `found`, which
+    // outlive it.
     let found = unsafe {
         let mut found: libc::statx = std::mem::zeroed();
         Errno::result(libc::statx(libc::AT_FDCWD, path.as_ptr(), flags, wanted, &raw mut found))?;
@@ -95,10 +96,11 @@ pub fn limit_malloc_arenas() {
     }
 }
 
-/// Starts the first process of the PID namespace that this thread has unshared, together with a mount namespace. It mounts
-/// `/proc` and reaps orphans. When the returned socket is closed it exits, and the kernel kills the namespace's other processes.
+/// Starts the first process of the PID namespace that this thread has unshared, together with a mount namespace. It
+/// mounts `/proc` and reaps orphans. When the returned socket is closed it exits, and the kernel kills the namespace's
+/// other processes.
 ///
-/// It executes no program, so it needs no file and almost no memory.
+/// The new process executes no program, so it needs no file and almost no memory.
 ///
 /// # Errors
 /// If it cannot be started, or cannot mount.
@@ -137,7 +139,7 @@ pub fn fork_init() -> io::Result<(Pid, UnixStream)> {
 pub fn limit_capabilities(kept: &[libc::c_ulong]) -> io::Result<()> {
     const VERSION_3: u32 = 0x2008_0522;
     for capability in (0..64).filter(|capability| !kept.contains(capability)) {
-        // SAFETY: the call takes only numbers. One that the kernel does not know gives `EINVAL`.
+        // SAFETY: the call takes only integers. A capability that the kernel does not know gives `EINVAL`.
         match Errno::result(unsafe { libc::prctl(libc::PR_CAPBSET_DROP, capability) }) {
             Ok(_) | Err(Errno::EINVAL) => {}
             Err(error) => return Err(error.into()),

@@ -1,6 +1,7 @@
 //! Decides what to fetch ahead of a sequential reader. Pure arithmetic.
 //!
-//! The window slides with the reader and grows with what it has read, so that a look at a file's header fetches little.
+//! The window slides with the reader and grows with the amount read, so that reading only a file's header fetches
+//! little.
 
 use std::ops::Range;
 
@@ -8,11 +9,14 @@ const MIB: u64 = 1 << 20;
 const INITIAL_WINDOW: u64 = 4 * MIB;
 /// Bytes that the window grows by for each byte read.
 const GROWTH: u64 = 16;
-/// More than an agent fetches at once by default, so that the next request is waiting when one ends.
+/// The maximum window. It exceeds what an agent fetches at once by default, so that another request is already waiting
+/// when one ends.
 const MAX_WINDOW: u64 = 96 * MIB;
-/// Request sizes in MiB, used in turn. Equal requests that share a line end together, and leave it idle for a round trip.
+/// The request sizes in MiB, used in rotation. Requests of equal size on one network link would all finish together and
+/// leave the link idle for a round trip.
 const REQUEST_MIB: [u64; 6] = [2, 3, 4, 5, 6, 7];
-/// The largest seek that counts as sequential, at first and after a long run. The kernel's readahead arrives out of order.
+/// The largest seek that still counts as sequential reading: the minimum applies at first, and the maximum after a long
+/// run. Some gap is needed because the kernel's readahead arrives out of order.
 const MIN_GAP: u64 = 4 * MIB;
 const MAX_GAP: u64 = 16 * MIB;
 
@@ -21,9 +25,9 @@ const MAX_GAP: u64 = 16 * MIB;
 pub(crate) struct Readahead {
     /// The furthest offset read since the last seek.
     position: u64,
-    /// The bytes read since then.
+    /// The number of bytes read since the last seek.
     run: u64,
-    /// The end of what was requested.
+    /// The offset up to which readahead has been requested.
     requested: u64,
     requests: usize,
 }

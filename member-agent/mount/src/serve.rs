@@ -18,7 +18,7 @@ use fluvial_base::causes::chain;
 use fluvial_base::manifest::{RelativePath, Root};
 use fluvial_base::usage::Consumer;
 use fluvial_engine::{Contents, Engine, EngineError};
-use fluvial_transfer::table_formats::metadata::is_hint;
+use fluvial_transfer::records::table_formats::metadata::is_hint;
 use futures::FutureExt as _;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
@@ -33,7 +33,7 @@ use crate::tree::ShownVersion;
 use crate::wire::{self, Failure, FromAgent, FromMount, NumberedVersion, OpenedAs, PodVolume, Received};
 use crate::write::spec::{StagingSpec, WriteTargetSpec};
 
-/// How long a reader waits for a source.
+/// How long a read waits for an unavailable source before it fails.
 pub const SOURCE_TIMEOUT: Duration = Duration::from_secs(300);
 /// Initial retry backoff.
 const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -68,28 +68,36 @@ pub struct Slot {
     pub id: String,
     /// The dataset's uid.
     pub uid: String,
-    /// Where it is mounted.
+    /// The mount point.
     pub directory: PathBuf,
-    /// What mount tables show as its source.
+    /// The source that the mount table shows for this mount.
     pub source: String,
-    /// Where the blocks of versions are.
+    /// The directory of the manifest blocks.
     pub blocks: PathBuf,
-    /// Whether it has a [guard](crate::guard) beneath it.
-    pub guarded: bool,
+    /// Whether the mount has a [placeholder](crate::placeholder) beneath it.
+    pub has_placeholder: bool,
     consumer: Option<Box<Consumer>>,
     volume: Option<PodVolume>,
     /// The versions served so far; the last is current. Empty for a writable mount.
     versions: watch::Sender<Vec<NumberedVersion>>,
     /// Where a writable mount writes.
     targets: watch::Sender<Vec<WriteTargetSpec>>,
-    /// Where it stages files, and whether it is for all users.
-    writes: Option<(StagingSpec, bool)>,
+    /// For a writable mount: where files are staged, and whether all users may write.
+    writes: Option<WriteSettings>,
     /// Whether an unmount was requested.
     unwanted: watch::Sender<bool>,
     /// The mount's status.
     state: watch::Sender<SlotState>,
-    /// What a successor of the process needs.
+    /// The state that a new mount process needs to take over the mount.
     takeover: Mutex<TakeoverState>,
+}
+
+/// The settings of a writable mount that stay the same when its write targets change.
+#[derive(Debug)]
+struct WriteSettings {
+    staging: StagingSpec,
+    /// Whether permission checks are skipped for all users.
+    for_all: bool,
 }
 
 /// The state that a successor needs to take over a mount.
@@ -112,9 +120,9 @@ pub struct SlotState {
     pub mode: Option<Mode>,
     /// A token that changes whenever data may have been written.
     pub written: String,
-    /// The first file that its sources did not supply, and why.
+    /// The first file that could not be read from the dataset's sources, and the reason.
     pub unreadable: String,
-    /// The last hold that the process has confirmed.
+    /// The last hold on writes that the mount process has confirmed.
     pub held: Option<String>,
     /// Set once the mount is gone or has failed: the error message, or empty after a clean unmount.
     pub ended: Option<String>,
@@ -130,11 +138,13 @@ impl Slot {
         source: String,
         blocks: PathBuf,
         content: MountContent,
-        guarded: bool,
+        has_placeholder: bool,
     ) -> Self {
         let (versions, targets, writes) = match content {
             MountContent::Version(shown) => (vec![NumberedVersion { number: 1, shown }], Vec::new(), None),
-            MountContent::WriteTargets { targets, staging, for_all } => (Vec::new(), targets, Some((staging, for_all))),
+            MountContent::WriteTargets { targets, staging, for_all } => {
+                (Vec::new(), targets, Some(WriteSettings { staging, for_all }))
+            }
         };
         Self {
             id,
@@ -142,7 +152,7 @@ impl Slot {
             directory,
             source,
             blocks,
-            guarded,
+            has_placeholder,
             consumer: None,
             volume: None,
             versions: watch::Sender::new(versions),
@@ -154,7 +164,7 @@ impl Slot {
         }
     }
 
-    /// Has the mount count its reads.
+    /// Makes the mount count its reads as usage by `consumer`.
     #[must_use]
     pub fn counted_for(self, consumer: Consumer) -> Self {
         Self { consumer: Some(Box::new(consumer)), ..self }
@@ -166,7 +176,7 @@ impl Slot {
         Self { volume, ..self }
     }
 
-    /// Whether its process talks to a bucket.
+    /// Whether the mount process needs network access, because it writes to a bucket.
     #[must_use]
     pub fn needs_network(&self) -> bool {
         self.targets.borrow().iter().any(|target| !target.uri.starts_with("file://"))
@@ -182,7 +192,7 @@ impl Slot {
     pub fn show(&self, content: &MountContent) -> bool {
         match (&self.writes, content) {
             (None, MountContent::Version(shown)) => self.show_version(*shown),
-            (Some((_, requester)), MountContent::WriteTargets { targets, for_all, .. }) if requester == for_all => {
+            (Some(writes), MountContent::WriteTargets { targets, for_all, .. }) if writes.for_all == *for_all => {
                 self.targets.send_if_modified(|known| {
                     let changed = known != targets;
                     known.clone_from(targets);
@@ -205,7 +215,8 @@ impl Slot {
         });
     }
 
-    /// The current version and the newest earlier ones, which open files and directories may belong to.
+    /// The root hashes of the current version and of the most recent earlier versions, to which open files and
+    /// directories may still belong.
     #[must_use]
     pub fn recent_roots(&self) -> Vec<Root> {
         wire::newest(&self.versions.borrow()).iter().map(|version| version.shown.root).collect()
@@ -228,7 +239,7 @@ impl Slot {
         self.state.subscribe()
     }
 
-    /// Forgets how the last process ended, before another is started.
+    /// Clears the record of how the last mount process ended. Call this before starting another process.
     pub fn begin(&self) {
         self.state.send_modify(|state| {
             let (mode, written) = (state.mode.take(), std::mem::take(&mut state.written));
@@ -264,7 +275,7 @@ struct ServedFile {
     _lease: Option<Arc<dyn Any + Send + Sync>>,
 }
 
-/// One connection.
+/// The agent's side of one connection to a mount process.
 struct Connection {
     slot: Arc<Slot>,
     engine: Arc<dyn Engine>,
@@ -277,7 +288,7 @@ struct Connection {
 /// A mount process's first message.
 #[derive(Debug)]
 pub struct Hello {
-    /// The id of its assignment.
+    /// The id of the mount's assignment.
     pub mount: String,
     pub pid: u32,
     serving: bool,
@@ -339,7 +350,7 @@ impl Connection {
     async fn run(self: Arc<Self>, pid: u32, serving: bool, known: Vec<NumberedVersion>) -> io::Result<()> {
         let slot = self.slot.clone();
         // A reconnecting process may know versions that this restarted agent does not. Preserve their numbers.
-        slot.versions.send_if_modified(|versions| adopt(versions, &known));
+        slot.versions.send_if_modified(|versions| merge_versions(versions, &known));
         slot.state.send_modify(|state| (state.process, state.serving, state.ended) = (Some(pid), serving, None));
         let mut versions = slot.versions.subscribe();
         let mut unwanted = slot.unwanted.subscribe();
@@ -432,12 +443,12 @@ impl Connection {
             blocks: slot.blocks.clone(),
             versions,
             init,
-            guarded: slot.guarded,
+            has_placeholder: slot.has_placeholder,
             consumer: slot.consumer.clone(),
             locates: true,
             volume: slot.volume,
-            targets: slot.writes.as_ref().map(|(staging, _)| (staging.clone(), targets.len())),
-            for_all: slot.writes.as_ref().is_some_and(|(_, for_all)| *for_all),
+            targets: slot.writes.as_ref().map(|writes| (writes.staging.clone(), targets.len())),
+            for_all: slot.writes.as_ref().is_some_and(|writes| writes.for_all),
         };
         wire::send(&self.socket, &welcome, device.as_ref()).await?;
         if let Some(table) = table {
@@ -459,10 +470,10 @@ impl Connection {
             }
             FromMount::Prefetch { root, paths } => return self.prefetch_files(root, paths).await,
             FromMount::Locate { request, root, paths, opened } => {
-                // Errors surface on open.
+                // Ignore errors here: they are reported when a file is opened.
                 let files = self.engine.locate(&self.slot.uid, root, paths, opened).await.unwrap_or_default();
                 if self.send(&FromAgent::Located { request, files }).await.is_err() {
-                    // The tiers' paths may be too long for one message.
+                    // The reply may have been too large because of long tier paths, so send an empty reply instead.
                     self.answer(FromAgent::Located { request, files: Vec::new() }, None).await;
                 }
                 return;
@@ -481,7 +492,8 @@ impl Connection {
 
     async fn open(&self, request: u64, root: Root, path: &RelativePath) -> Result<(), EngineError> {
         let open = self.of_version(root, || self.engine.open(&self.slot.uid, root, path)).await?;
-        // A table's readers do without a hint that is missing, but not with one that they can open and not read.
+        // Readers of a table can cope with a missing hint file, but not with a hint file that opens and then fails to
+        // read.
         if is_hint(path)
             && let Contents::Filling(_, filling) = &open.contents
             && let Err(EngineError::SourceDiffers { path, .. }) = filling.fill(0, 1).await
@@ -511,8 +523,9 @@ impl Connection {
         Ok(())
     }
 
-    /// Opens a file of a version. The cache may get the current version slightly later than the mount, so this waits
-    /// for it. Older versions are not waited for, and nothing is after an unmount, with which the cache may go.
+    /// Opens a file of a version. The cache may receive the current version slightly later than the mount does, so this
+    /// function waits for it. It does not wait for older versions, or after an unmount, which may also remove the
+    /// cache.
     async fn of_version<T, F>(&self, root: Root, mut open: impl FnMut() -> F) -> Result<T, EngineError>
     where
         F: Future<Output = Result<T, EngineError>>,
@@ -608,21 +621,21 @@ fn change_token() -> String {
     format!("{:x}", since.as_nanos())
 }
 
-/// Adopts a process's version numbers, then appends the agent's current version if it differs. Returns whether anything
-/// changed.
-fn adopt(versions: &mut Vec<NumberedVersion>, known: &[NumberedVersion]) -> bool {
+/// Takes over a process's version numbers, then appends the agent's current version if it differs. Returns whether
+/// anything changed.
+fn merge_versions(versions: &mut Vec<NumberedVersion>, known: &[NumberedVersion]) -> bool {
     if known.is_empty() || versions.starts_with(known) {
         return false;
     }
     let current = versions.last().copied();
-    let mut adopted = known.to_vec();
-    adopted.sort_by_key(|version| version.number);
-    if let (Some(current), Some(last)) = (current, adopted.last().copied())
+    let mut merged = known.to_vec();
+    merged.sort_by_key(|version| version.number);
+    if let (Some(current), Some(last)) = (current, merged.last().copied())
         && last.shown != current.shown
     {
-        adopted.push(NumberedVersion { number: last.number + 1, ..current });
+        merged.push(NumberedVersion { number: last.number + 1, ..current });
     }
-    *versions = adopted;
+    *versions = merged;
     true
 }
 
@@ -654,7 +667,7 @@ where
 fn errno(error: &EngineError) -> i32 {
     match error {
         EngineError::NotFound { .. } => nix::libc::ENOENT,
-        // The kernel looks the path up again, in the version that is current.
+        // `ESTALE` makes the kernel look the path up again, now in the current version.
         EngineError::Superseded { .. } => nix::libc::ESTALE,
         EngineError::Io { source, .. } => source.raw_os_error().unwrap_or(nix::libc::EIO),
         _ => nix::libc::EIO,
@@ -662,39 +675,4 @@ fn errno(error: &EngineError) -> i32 {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn version(number: u32, text: &str) -> NumberedVersion {
-        NumberedVersion { number, shown: ShownVersion { root: Root::of(text.as_bytes()), top_mode: None, owner: None } }
-    }
-
-    #[test]
-    fn version_numbers_survive_agent_restart() {
-        let mut versions = vec![version(1, "c")];
-        assert!(!adopt(&mut versions, &[]));
-        assert!(adopt(&mut versions, &[version(1, "a"), version(2, "b")]));
-        assert_eq!(versions, [version(1, "a"), version(2, "b"), version(3, "c")]);
-        assert!(!adopt(&mut versions, &[version(1, "a"), version(2, "b")]));
-        let mut same = vec![version(1, "b")];
-        assert!(adopt(&mut same, &[version(1, "a"), version(2, "b")]));
-        assert_eq!(same, [version(1, "a"), version(2, "b")]);
-    }
-
-    #[tokio::test]
-    async fn process_reconnects_after_a_thousand_versions() {
-        let mut seen: Vec<_> = (1..=1000).map(|number| version(number, &number.to_string())).collect();
-        // A volume has an owner, and other mounts a top mode, which is shorter.
-        seen.iter_mut()
-            .for_each(|it| it.shown.owner = Some(fluvial_base::owner::Owner { uid: u32::MAX, gid: u32::MAX }));
-        let (process, agent) = UnixSeqpacket::pair().unwrap();
-        let hello = FromMount::Hello { mount: "m".repeat(2048), pid: 1, serving: true, versions: wire::newest(&seen) };
-        wire::send(&process, &hello, None::<&File>).await.unwrap();
-        let received = wire::receive::<FromMount>(&agent).await.unwrap().unwrap();
-        let FromMount::Hello { versions: known, .. } = received.message else { unreachable!() };
-
-        let mut restarted = vec![version(1, "new")];
-        adopt(&mut restarted, &known);
-        assert_eq!(restarted[restarted.len() - 2..], [seen[999], version(1001, "new")]);
-    }
-}
+mod tests;

@@ -9,7 +9,7 @@ pub(crate) const BATCH: usize = 64;
 /// Files of at most this size are small.
 pub(crate) const SMALL_BYTES: u64 = 1 << 20;
 
-/// Where the last small file was opened.
+/// The position of the last small file that was opened, and how far prefetching has got.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Siblings {
     version: u32,

@@ -1,4 +1,5 @@
-//! Keeps the agent out of the opens of small files: they are located, prefetched and reported in batches.
+//! Opens small files without a request to the agent for each file: they are located, prefetched and reported in
+//! batches.
 
 use std::fs::File;
 use std::ops::ControlFlow;
@@ -17,7 +18,7 @@ use crate::tree::Inode;
 /// Files of one directory, with their pre-order indexes.
 type Batch = Vec<(u64, RelativePath)>;
 
-/// An open that the agent has not heard of.
+/// A file that was opened directly from the cache, and has not been reported to the agent yet.
 pub(crate) struct DirectOpen {
     pub inode: u64,
     pub root: Root,
@@ -50,15 +51,16 @@ impl SmallFiles {
         file
     }
 
-    /// Locates the files around one that turned out to be cached.
-    pub(crate) async fn locate_neighbours(&self, inode: &Inode) {
+    /// Asks the agent for the locations of the files next to `inode`, which turned out to be cached.
+    pub(crate) async fn locate_siblings(&self, inode: &Inode) {
         if self.locations().is_due(inode.version, inode.preorder, self.started.elapsed()) {
             let from = (inode.preorder - inode.preorder % BATCH as u64).max(inode.place.parent + 1);
             self.locate(inode, &batch(inode, from).0).await;
         }
     }
 
-    /// Locates or else prefetches the following files, if the reader is traversing the directory in order.
+    /// If the reader is going through a directory in order, locates the following files in the cache, and prefetches
+    /// those that are missing.
     pub(crate) fn look_ahead(self: &Arc<Self>, inode: &Inode, runtime: &Handle) {
         let mut siblings = self.siblings.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(from) = siblings.step(inode.version, inode.place.parent, inode.preorder) else { return };
@@ -84,7 +86,8 @@ impl SmallFiles {
         });
     }
 
-    /// Asks about those of an inode's siblings that are due.
+    /// Asks the agent for the locations of `files`, the siblings of `inode`. Skips files that are already located or
+    /// were asked about recently.
     async fn locate(&self, inode: &Inode, files: &Batch) {
         let now = self.started.elapsed();
         let due = files.iter().filter(|(at, _)| self.locations().is_due(inode.version, *at, now)).cloned().collect();
@@ -103,7 +106,7 @@ impl SmallFiles {
         }
     }
 
-    /// Tells the cache about opens, for its order of eviction and its metrics.
+    /// Reports direct opens to the cache, which needs them for its eviction order and its metrics.
     pub(crate) async fn report(&self, opens: &[DirectOpen]) {
         for of_version in opens.chunk_by(|one, other| one.root == other.root) {
             for some in of_version.chunks(BATCH) {
@@ -116,19 +119,19 @@ impl SmallFiles {
 
 /// The small files among [`BATCH`] entries of an inode's directory, and the pre-order index after those entries.
 fn batch(inode: &Inode, from: u64) -> (Batch, u64) {
-    let (mut files, mut looked, mut to) = (Vec::new(), 0, from);
+    let (mut files, mut visited, mut to) = (Vec::new(), 0, from);
     // Errors surface when a file is opened.
     if let Ok(Some(directory)) = inode.tree.entry_at(inode.place.parent)
         && let Item::Directory { block, .. } = directory.item
     {
         let _ = inode.tree.entries(&block, inode.place.parent, from, &mut |preorder, entry| {
-            (looked, to) = (looked + 1, preorder + weight(&entry.item));
+            (visited, to) = (visited + 1, preorder + weight(&entry.item));
             if let (Item::File(file), Ok(path)) = (&entry.item, directory.path.join(&entry.name))
                 && file.size <= SMALL_BYTES
             {
                 files.push((preorder, path));
             }
-            if looked < BATCH { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            if visited < BATCH { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
     }
     (files, to)

@@ -31,11 +31,11 @@ const RESEND_FLAG: u64 = 1 << 63;
 /// An open file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct OpenFile {
-    /// Its inode.
+    /// The file's inode number.
     pub inode: u64,
-    /// Whether it is open in passthrough mode.
+    /// Whether the file is open in passthrough mode.
     pub passthrough: bool,
-    /// The number of the request that opened it.
+    /// The id of the FUSE request that opened the file.
     pub request: u64,
 }
 
@@ -50,22 +50,27 @@ pub(crate) struct Found {
     pub unrecorded: Option<u32>,
 }
 
-/// The table. Not to be used by two processes at a time.
+/// The open-file table. Only one process may use it at a time.
 #[derive(Debug)]
 pub(crate) struct Table {
     file: File,
     /// Record indexes by file handle and, in `registered`, by backing id.
     files: BTreeMap<u64, u64>,
     registered: BTreeMap<u32, u64>,
-    /// Records that are empty.
+    /// The indexes of unused records.
     free: Vec<u64>,
     /// The total number of records.
     records: u64,
 }
 
-/// Returns a request's original id, and whether it is a resend.
-pub(crate) fn request(number: u64) -> (u64, bool) {
-    (number & !RESEND_FLAG, number & RESEND_FLAG != 0)
+/// The id that a request had when the kernel first sent it.
+pub(crate) fn original_id(number: u64) -> u64 {
+    number & !RESEND_FLAG
+}
+
+/// Whether the kernel has resent this request, because the previous process left it unanswered.
+pub(crate) fn is_resent(number: u64) -> bool {
+    number & RESEND_FLAG != 0
 }
 
 impl Table {
@@ -110,7 +115,7 @@ impl Table {
                 _ => table.free.push(at),
             }
         }
-        // Numbers begin with 1.
+        // Backing ids start at 1.
         let next = u32::try_from(last).ok().and_then(|last| last.checked_add(1));
         found.unrecorded = next.filter(|next| !found.registered.contains_key(next));
         Ok((table, found))
@@ -239,7 +244,7 @@ mod tests {
 
     #[test]
     fn resent_request_keeps_its_id() {
-        assert_eq!(request(12), (12, false));
-        assert_eq!(request(RESEND_FLAG | 12), (12, true));
+        assert_eq!((original_id(12), is_resent(12)), (12, false));
+        assert_eq!((original_id(RESEND_FLAG | 12), is_resent(RESEND_FLAG | 12)), (12, true));
     }
 }

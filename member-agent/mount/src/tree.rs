@@ -37,10 +37,10 @@ impl Weighter<BlockHash, Arc<Node>> for NodeWeight {
     }
 }
 
-/// A version's root and top mode, and a pre-order index in it.
+/// The cache key of an entry: the version's root hash, the mode of its top directory, and the entry's pre-order index.
 type EntryKey = (Root, Option<u32>, u64);
 
-/// Decoded blocks and entries of all of a mount's versions. Clones are one cache.
+/// A cache of the decoded blocks and entries of all of a mount's versions. Clones share the cache.
 #[derive(Clone)]
 pub struct Nodes {
     blocks: BlockStore,
@@ -92,7 +92,7 @@ impl Versions {
     }
 }
 
-/// An inode, looked up.
+/// An inode number resolved to its version and its entry in that version's tree.
 #[derive(Clone)]
 pub(crate) struct Inode {
     pub version: u32,
@@ -104,28 +104,28 @@ pub(crate) struct Inode {
 /// A version as a mount shows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShownVersion {
-    /// The version.
+    /// The version's root hash.
     pub root: Root,
-    /// The mode of its top directory, unless it is the default.
+    /// The mode of the version's top directory, or `None` for the default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub top_mode: Option<u32>,
-    /// Who owns its entries, unless the mount's user does.
+    /// The owner of the version's entries, or `None` if the mount's user owns them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<Owner>,
 }
 
-/// One version.
+/// The directory tree of one version.
 pub struct Tree {
     /// The root hash that identifies the version.
     pub root: Root,
     top_mode: Option<u32>,
-    /// Who owns its entries, unless the mount's user does.
+    /// The owner of the version's entries, or `None` if the mount's user owns them.
     pub owner: Option<Owner>,
     nodes: Nodes,
 }
 
 impl Tree {
-    /// The tree of a version, of which no block is read yet.
+    /// Creates the tree of a version. Its blocks are read later, when they are needed.
     #[must_use]
     pub fn new(version: ShownVersion, nodes: Nodes) -> Self {
         let ShownVersion { root, top_mode, owner } = version;
@@ -186,7 +186,7 @@ impl Tree {
         preorder::entries(directory, preorder, from, &|hash| self.nodes.get(hash), visit)
     }
 
-    /// Sums over the whole tree.
+    /// The totals of the whole tree, such as its number of files and bytes.
     ///
     /// # Errors
     /// As [`Tree::entry_at`].

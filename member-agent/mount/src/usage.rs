@@ -1,7 +1,8 @@
 //! Counts reads, and hands a mount's counts to the agent through files in its data directory.
 //!
-//! Files, unlike messages, outlast both processes, and an agent that does not know them ignores them. Each has a unique
-//! name and is never changed. While the agent is away, a running mount leaves one file and keeps counting in memory.
+//! Files are used instead of messages because they outlast both processes, and an older agent simply ignores them. Each
+//! file has a unique name and is never changed. While the agent is down, a running mount writes one file and keeps
+//! further counts in memory.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -16,7 +17,7 @@ const FOLDER: &str = "usage";
 /// The extension of complete files.
 const EXTENSION: &str = "json";
 
-/// Counts without locks, allocations or system calls.
+/// A mount's usage counters. Counting takes no locks, allocations or system calls.
 #[derive(Debug, Default)]
 pub struct Counter {
     bytes_read: AtomicU64,
@@ -25,7 +26,7 @@ pub struct Counter {
 }
 
 impl Counter {
-    /// Records a use, even if both numbers are zero.
+    /// Adds opens and bytes read. The mount counts as used even if both numbers are zero.
     pub fn add(&self, opens: u64, bytes_read: u64) {
         self.opens.fetch_add(opens, Ordering::Relaxed);
         self.bytes_read.fetch_add(bytes_read, Ordering::Relaxed);
@@ -89,7 +90,7 @@ impl Spool {
 /// Passes the name, time and contents of each spooled file to `store`, and then deletes the file. Blocks.
 ///
 /// # Errors
-/// The first error of `store`. Its file is passed again by the next call, as is one that cannot be deleted.
+/// The first error of `store`. The next call passes that file again, and also any file that could not be deleted.
 pub fn collect<E>(
     data_dir: &Path,
     mut store: impl FnMut(&str, SystemTime, Consumer, Counts) -> Result<(), E>,

@@ -25,15 +25,15 @@ use crate::write::spec::{StagingSpec, WriteTargetSpec};
 
 /// Maximum message size: a 4 KiB path with sixfold JSON escaping, plus a margin.
 const MAX_BYTES: usize = 32 << 10;
-/// Versions in a `Hello` or `Welcome`, at up to 145 bytes each.
+/// The maximum number of versions in a `Hello` or `Welcome` message. Each takes up to 145 bytes.
 const MAX_VERSIONS: usize = 200;
 /// Ancillary buffer size, enough for one descriptor.
 const ANCILLARY_BYTES: usize = 64;
 
-/// A version and the number by which inodes name it.
+/// A version, and the number that identifies it in inode numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NumberedVersion {
-    /// Grows with every version of one mount.
+    /// The version's number within the mount. Each new version gets a higher number.
     pub number: u32,
     /// The version.
     #[serde(flatten)]
@@ -50,13 +50,13 @@ pub(crate) fn newest(versions: &[NumberedVersion]) -> Vec<NumberedVersion> {
 pub enum FromMount {
     /// The first message of every connection.
     Hello {
-        /// Which mount it is.
+        /// The id of the mount that this process serves.
         mount: String,
-        /// The process.
+        /// The id of the mount process.
         pid: u32,
-        /// Whether it is already serving and is only reconnecting.
+        /// Whether the process is already serving the mount, and is only reconnecting.
         serving: bool,
-        /// The newest versions that it knows.
+        /// The newest versions that the process knows.
         versions: Vec<NumberedVersion>,
     },
     /// Sent before `Serving` by a read-only mount. Attached: the open-file table, for a successor.
@@ -70,42 +70,42 @@ pub enum FromMount {
     Mode(Mode),
     /// Data was written, so the dataset has a new version.
     Written,
-    /// Nothing is open for writing under the hold with this id, and new writes wait.
+    /// Confirms the hold with this id: no file is open for writing, and new writes wait.
     Held(String),
     /// Opens a file.
     Open {
         /// The request id.
         request: u64,
-        /// The version.
+        /// The root hash of the version.
         root: Root,
-        /// The file.
+        /// The file's path in the version.
         path: RelativePath,
     },
     /// Pins an already open file against eviction, if it is complete.
     Keep {
         /// The request id.
         request: u64,
-        /// The version.
+        /// The root hash of the version.
         root: Root,
-        /// The file.
+        /// The file's path in the version.
         path: RelativePath,
     },
-    /// Asks where files are cached. Only for an agent whose welcome has `locates`.
+    /// Asks where files are in the cache. Sent only to an agent that set `locates` in its `Welcome`.
     Locate {
         /// The request id.
         request: u64,
-        /// The version.
+        /// The root hash of the version.
         root: Root,
-        /// The files.
+        /// The paths of the files in the version.
         paths: Vec<RelativePath>,
-        /// Whether they have just been opened at their locations.
+        /// Whether the mount has just opened these files directly from the cache.
         opened: bool,
     },
     /// Fills a range of the handle's cache file.
     Fill {
         /// The request id.
         request: u64,
-        /// The open file.
+        /// The handle of the open file.
         handle: u64,
         /// The start offset.
         offset: u64,
@@ -116,7 +116,7 @@ pub enum FromMount {
     Read {
         /// The request id.
         request: u64,
-        /// The open file.
+        /// The handle of the open file.
         handle: u64,
         /// The start offset.
         offset: u64,
@@ -126,19 +126,19 @@ pub enum FromMount {
     /// Prefetches files that will be opened soon. Has no reply.
     #[serde(rename = "Ahead")]
     Prefetch {
-        /// The version.
+        /// The root hash of the version.
         root: Root,
-        /// The files.
+        /// The paths of the files in the version.
         paths: Vec<RelativePath>,
     },
     /// Closes a file.
     Close {
-        /// The open file.
+        /// The handle of the open file.
         handle: u64,
     },
     /// The mount was unmounted or failed.
     Ended {
-        /// Empty if nothing went wrong.
+        /// The error message, or empty after a clean unmount.
         problem: String,
     },
 }
@@ -170,13 +170,13 @@ pub enum FromAgent {
     /// The reply to `Hello`. On takeover, `init` is non-empty and the FUSE device is attached; for a read-only mount,
     /// `OpenFiles` follows.
     Welcome {
-        /// Where to mount.
+        /// The mount point.
         directory: PathBuf,
-        /// What mount tables show as its source.
+        /// The source that the mount table shows for this mount.
         source: String,
-        /// Where the blocks of versions are.
+        /// The directory of the manifest blocks.
         blocks: PathBuf,
-        /// The newest versions that inodes may name; the last one is current.
+        /// The newest versions that inode numbers may refer to. The last one is current.
         versions: Vec<NumberedVersion>,
         /// The device's recorded INIT request.
         init: Vec<u8>,
@@ -186,10 +186,10 @@ pub enum FromAgent {
         /// For a writable mount: whether to skip permission checks.
         #[serde(default)]
         for_all: bool,
-        /// Whether to put a [guard](crate::guard) beneath the mount.
-        #[serde(default)]
-        guarded: bool,
-        /// The consumer of the reads. An agent that collects no [usage](crate::usage) leaves it out.
+        /// Whether to put a [placeholder](crate::placeholder) beneath the mount.
+        #[serde(rename = "guarded", default)]
+        has_placeholder: bool,
+        /// The consumer to whom reads are attributed. It is missing if the agent collects no [usage](crate::usage).
         #[serde(default)]
         consumer: Option<Box<Consumer>>,
         /// Whether the agent answers `Locate`.
@@ -209,25 +209,25 @@ pub enum FromAgent {
     OpenFiles,
     /// A newer version is current.
     Version(NumberedVersion),
-    /// A file is open.
+    /// The reply to a request that opened a file.
     Opened {
-        /// The request.
+        /// The id of the request being answered.
         request: u64,
-        /// The open file.
+        /// The handle of the open file.
         handle: u64,
-        /// How to read it.
+        /// How the mount process must read the file.
         opened: OpenedAs,
     },
     /// The reply to `Locate`.
     Located {
-        /// The request.
+        /// The id of the request being answered.
         request: u64,
-        /// One for each path, or none at all if the cache cannot tell.
+        /// One location for each requested path. The list is empty if the cache cannot answer.
         files: Vec<Option<CachedFile>>,
     },
     /// The requested range is cached.
     Filled {
-        /// The request.
+        /// The id of the request being answered.
         request: u64,
         /// Whether the whole file is now cached.
         complete: bool,
@@ -235,19 +235,19 @@ pub enum FromAgent {
     /// The handle is closed or its file cannot be filled, so the file must be reopened. In reply to `Keep`: the file is
     /// not complete.
     Lost {
-        /// The request.
+        /// The id of the request being answered.
         request: u64,
     },
     /// The requested data, in the attached file.
     Contents {
-        /// The request.
+        /// The id of the request being answered.
         request: u64,
-        /// Bytes in it.
+        /// The number of bytes in the attached file.
         length: u32,
     },
     /// A request failed.
     Failed {
-        /// The request.
+        /// The id of the request being answered.
         request: u64,
         /// The error.
         failure: Failure,
@@ -260,7 +260,7 @@ pub enum FromAgent {
 pub struct Received<T> {
     /// The message.
     pub message: T,
-    /// The file.
+    /// The attached file descriptor, if any.
     pub file: Option<OwnedFd>,
 }
 

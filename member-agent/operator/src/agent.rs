@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use fluvial_model::desired::{CacheWork, WorkerNodes};
 use fluvial_model::kinds::dataset::EngineStatus;
+use fluvial_model::protocol::desired::{CacheWork, WorkerNodes};
+use fluvial_model::protocol::report::{CacheReport, Problem};
 use fluvial_model::registration::DatasetRegistration;
 use fluvial_model::registration::operation::OperationRegistration;
-use fluvial_model::report::{CacheReport, Problem};
 use futures::stream::BoxStream;
 use serde_json::Value;
 use thiserror::Error;
@@ -21,10 +21,10 @@ pub type NamespacedName = (String, String);
 /// Why the hub did not accept a registration.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum Refusal {
-    /// Permanent until a user changes something.
+    /// The refusal is permanent until a user changes something.
     #[error("the hub refuses it: {0}")]
     Final(String),
-    /// Transient.
+    /// The hub cannot accept the registration now, but may accept a retry.
     #[error("{0}")]
     Busy(String),
     #[error("the hub does not answer: {0}")]
@@ -38,9 +38,9 @@ pub struct DatasetState {
     pub cache: Option<CacheWork>,
     /// What the cache holds.
     pub cache_report: Option<CacheReport>,
-    /// How many of its worker nodes are present.
+    /// How many of the dataset's worker nodes are connected.
     pub workers: usize,
-    /// How many nodes have mounted it for their pods.
+    /// How many nodes have mounted the dataset for their pods.
     pub mounts: usize,
     /// Why the sources cannot be listed.
     pub problem: Option<Problem>,
@@ -48,7 +48,7 @@ pub struct DatasetState {
     pub lacks_exporter: bool,
     /// The external engine that the hub assigned.
     pub engine: Option<EngineStatus>,
-    /// The nodes that may be its workers.
+    /// The rules for the nodes that may be the engine's workers.
     pub engine_nodes: Option<WorkerNodes>,
 }
 
@@ -58,13 +58,13 @@ pub struct EnabledEngines {
     /// The cluster's name on the hub.
     pub cluster: String,
     pub names: BTreeSet<String>,
-    /// Profiles and classes may be missing from `names`, because they are not listed yet.
+    /// Whether profiles and classes may be missing from `names`, because they have not been listed yet.
     pub incomplete: bool,
 }
 
 /// Fluid's status for a Dataset that it serves.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Adopted {
+pub struct FluidStatus {
     /// The Dataset's name in the cluster.
     pub name: String,
     /// The engine, such as `alluxio`.
@@ -73,7 +73,7 @@ pub struct Adopted {
     pub cached_bytes: u64,
 }
 
-/// The agent.
+/// What the operator needs from the agent that runs it.
 #[async_trait]
 pub trait Agent: Send + Sync + 'static {
     /// Registers or updates a dataset on the hub. Returns its name there.
@@ -89,7 +89,7 @@ pub trait Agent: Send + Sync + 'static {
     fn dataset_states(&self) -> Option<BTreeMap<NamespacedName, DatasetState>>;
 
     /// Records Fluid's status for a dataset, by hub name; `None` if Fluid does not serve it.
-    fn record_adopted(&self, dataset: NamespacedName, reported: Option<Adopted>);
+    fn record_fluid_status(&self, dataset: NamespacedName, reported: Option<FluidStatus>);
 
     /// The external engines that may run in the cluster.
     fn engines(&self) -> EnabledEngines;
@@ -98,11 +98,12 @@ pub trait Agent: Send + Sync + 'static {
     fn changes(&self) -> BoxStream<'static, ()>;
 
     /// Records which scheduling rules each node fails, named by
-    /// [`WorkerNodes::rule`](fluvial_model::desired::WorkerNodes::rule). The node must not cache datasets with those
-    /// rules.
+    /// [`WorkerNodes::rule`](fluvial_model::protocol::desired::WorkerNodes::rule). The node must not cache datasets
+    /// with those rules.
     fn record_unmet(&self, by_machine: HashMap<String, BTreeSet<String>>);
 
-    /// The sidecar settings for pods that read on their own; `None` if every node has an agent.
+    /// The settings for sidecars, through which pods read on nodes without an agent. `None` if sidecars are not
+    /// available.
     fn sidecar(&self) -> Option<Sidecar>;
 }
 

@@ -1,7 +1,8 @@
 //! ⑤ Keeps the PersistentVolume and the claim of a Dataset bound to each other, and removes them.
 //!
-//! Invariants: a volume whose claim is gone is replaced, since it never binds again; a volume or claim is deleted by its uid, so
-//! that a stale cache never deletes its successor; what the API server refuses ends up in the Dataset's status.
+//! Invariants: a volume whose claim is gone is replaced, since it never binds again; a volume or claim is deleted by
+//! its uid, so that a stale cache never deletes its successor; what the API server refuses ends up in the Dataset's
+//! status.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -14,12 +15,14 @@ use kube::runtime::reflector::ObjectRef;
 use kube::{Resource, ResourceExt as _};
 use serde::de::DeserializeOwned;
 
+use crate::agent::NamespacedName;
 use crate::context::{Context, apply_params, claimed_by};
 use crate::dataset::{self, Binding, MANAGED_BY, MANAGER};
 use crate::error::Error;
 use crate::fluid;
 
-/// The dataset that a volume handle names. A view's handle continues with `#` and its own name.
+/// The dataset that a volume handle names. The handle of a reference Dataset continues with `#` and the reference's own
+/// name.
 fn dataset_of(handle: &str) -> &str {
     handle.split_once('#').map_or(handle, |(dataset, _)| dataset)
 }
@@ -34,7 +37,8 @@ impl Context {
         Ok(Binding::Refused(self.foreign_claim(dataset).await.unwrap_or(refusal)))
     }
 
-    /// What to do about somebody else's claim with the Dataset's name, if there is one.
+    /// If a claim that Fluvial does not manage has the Dataset's name, returns a message that tells the user what to
+    /// do.
     async fn foreign_claim(&self, dataset: &Dataset) -> Option<String> {
         let name = &dataset.metadata.name;
         let claim = self.claims_api(dataset).get_opt(name).await.ok()??;
@@ -64,7 +68,7 @@ impl Context {
     }
 
     /// The namespace and hub name of the dataset that a Dataset's volume shows.
-    pub(crate) fn shown_by_volume(&self, dataset: &Dataset) -> Option<(String, String)> {
+    pub(crate) fn shown_by_volume(&self, dataset: &Dataset) -> Option<NamespacedName> {
         let volume = self.volume_for(dataset)?;
         let (namespace, name) = dataset_of(&volume.spec.as_ref()?.csi.as_ref()?.volume_handle).split_once('/')?;
         Some((namespace.to_owned(), split_reference(name).0.to_owned()))
@@ -76,7 +80,7 @@ impl Context {
         if let Some(claim) = &claim
             && (claim.metadata.deletion_timestamp.is_some() || dataset::is_left_over(&claim.metadata, &meta.uid))
         {
-            // Without waiting for the garbage collector.
+            // Delete the claim of an earlier Dataset now, without waiting for Kubernetes' garbage collector.
             delete_by_uid(&self.claims_api(dataset), claim, "delete the claim of an earlier Dataset").await?;
             return Ok(Binding::Terminating);
         }
@@ -85,7 +89,8 @@ impl Context {
         };
         let spec = volume.spec.clone().unwrap_or_default();
         let claim_phase = claim.as_ref().and_then(|claim| claim.status.as_ref()?.phase.as_deref());
-        // A volume cannot become another dataset's.
+        // A volume's handle cannot be changed. So replace the volume and the claim if the handle names another dataset,
+        // or if the claim has lost its volume.
         if spec.csi.is_none_or(|csi| dataset_of(&csi.volume_handle) != dataset_of(handle))
             || claim_phase == Some("Lost")
         {
@@ -100,7 +105,8 @@ impl Context {
             (Some("Available"), None) if spec.access_modes != Some(dataset::access_modes(dataset)) => {
                 self.delete_volume(&volume).await?;
             }
-            // Not earlier: a claim whose volume the volume controller has not seen waits for its next resync.
+            // Create the claim only once the volume is available. A claim whose volume Kubernetes' volume controller
+            // has not seen yet would wait for that controller's next resync.
             (Some("Available"), None) => {
                 let desired = Patch::Apply(dataset::claim(dataset));
                 self.claims_api(dataset)

@@ -1,5 +1,5 @@
-//! ⑤ What the chart tells the operator about pods: where node agents run, and how to configure the pods and containers that the operator
-//! adds to users' namespaces. Pure.
+//! ⑤ What the chart tells the operator about pods: where node agents run, and how to configure the pods and containers
+//! that the operator adds to users' namespaces. Pure.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -17,13 +17,14 @@ const ARCHITECTURE: &str = "kubernetes.io/arch";
 /// The architectures that Kubernetes is released for.
 const ARCHITECTURES: [&str; 4] = ["amd64", "arm64", "ppc64le", "s390x"];
 
-/// The chart's variable `FLUVIAL_POD_SETTINGS`. Every field may be missing or null, as in a release that reuses old values.
+/// The chart's variable `FLUVIAL_POD_SETTINGS`. Every field may be missing or null, as in a release that reuses old
+/// values.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ChartSettings {
     /// The `nodeSelector` and `affinity` of the DaemonSet.
     node_agents: Option<Value>,
-    /// The image's architectures; any if there are none.
+    /// The architectures that the image is built for. If none are given, any architecture is allowed.
     architectures: Option<Vec<String>>,
     /// The value `helperPods`.
     helper_pods: Option<BTreeMap<String, Value>>,
@@ -47,7 +48,8 @@ impl ChartSettings {
         })
     }
 
-    /// By label, the values of nodes that cannot run the image. Virtual nodes may lack the labels, so none is required.
+    /// For each node label, the values that mark a node as unable to run the image. Nodes are excluded rather than
+    /// selected, because virtual nodes may lack these labels.
     fn other_platforms(&self) -> Vec<(&'static str, Vec<&'static str>)> {
         let own = self.architectures.as_deref().unwrap_or_default();
         let others = ARCHITECTURES.into_iter().filter(|other| !own.is_empty() && !own.iter().any(|it| it == other));
@@ -65,7 +67,7 @@ impl ChartSettings {
             .any(|(key, values)| node.get(*key).is_some_and(|it| values.contains(&it.as_str())))
     }
 
-    /// The same as requirements of a node selector.
+    /// The node selector requirements that keep a pod off the nodes that cannot run the image.
     pub(crate) fn platform_rules(&self) -> Vec<Value> {
         let rule = |(key, values)| json!({ "key": key, "operator": "NotIn", "values": values });
         self.other_platforms().into_iter().map(rule).collect()
@@ -84,7 +86,7 @@ impl ChartSettings {
         self.helper("resources").cloned().unwrap_or_else(default)
     }
 
-    /// The variables of added containers, and of engines.
+    /// The environment variables for the containers that the operator adds, and for engine pods.
     #[must_use]
     pub fn env(&self) -> Vec<Value> {
         self.helper("env").and_then(Value::as_array).cloned().unwrap_or_default()
@@ -102,7 +104,7 @@ impl ChartSettings {
     }
 }
 
-/// Adds the items that a list of an object lacks.
+/// Appends items to the list field `list` of an object, skipping those that it already has.
 fn append(object: &mut Value, list: &str, items: Option<&Value>) {
     for item in items.and_then(Value::as_array).into_iter().flatten() {
         match object.get_mut(list).and_then(Value::as_array_mut) {
@@ -113,7 +115,8 @@ fn append(object: &mut Value, list: &str, items: Option<&Value>) {
     }
 }
 
-/// The `securityContext` of a container that Pod Security `restricted` admits. Without a user, the platform must assign one.
+/// A container `securityContext` that the Pod Security level `restricted` admits. If `user` is `None`, the platform
+/// must assign a user.
 pub(crate) fn restricted_context(user: Option<i64>) -> Value {
     let mut context = json!({
         "allowPrivilegeEscalation": false, "runAsNonRoot": true,
@@ -125,7 +128,7 @@ pub(crate) fn restricted_context(user: Option<i64>) -> Value {
     context
 }
 
-/// The user of added containers, unless something else decides.
+/// The default user id of the containers that the operator adds.
 pub(crate) const NOBODY: i64 = 65532;
 
 #[cfg(test)]

@@ -25,7 +25,7 @@ use crate::obstacles::is_active;
 use crate::webhook::affinity::{REQUIRED, require};
 use crate::webhook::sidecar::{INJECTED_VOLUMES, Sidecar};
 
-/// The label of the pods, with the name of their Dataset.
+/// The label of exporter pods. Its value is the name of their Dataset.
 const CLAIMS_OF: &str = "fluvial.io/claims-of";
 /// How long a running exporter may take to connect to the agent.
 const CONNECT_TIME: SignedDuration = SignedDuration::from_secs(20);
@@ -36,7 +36,7 @@ pub(crate) fn exporter_name(dataset: &str) -> String {
     format!("fluvial-claims-{dataset}")
 }
 
-/// The claims that mounts name, each with a folder in it.
+/// The `pvc://` URIs among these mounts. Each names a claim and a folder in it.
 fn named(mounts: &[Mount]) -> BTreeSet<Uri> {
     mounts.iter().filter_map(|mount| Uri::parse(&mount.mount_point).ok()).filter(Uri::is_claim).collect()
 }
@@ -55,7 +55,8 @@ fn had_pvc_sources(dataset: &Dataset) -> bool {
     dataset.status.as_ref().is_some_and(|status| !named(&status.mounts).is_empty())
 }
 
-/// The Deployment that exports these PVC directories for a Dataset. It runs as the Dataset's `owner`, or else as `default_user`.
+/// The Deployment that exports these PVC directories for a Dataset. It runs as the Dataset's `owner`, or else as
+/// `default_user`.
 fn deployment(dataset: &Dataset, folders: &BTreeSet<Uri>, pod: &Sidecar, default_user: Option<i64>) -> Value {
     let claims: BTreeSet<&str> = folders.iter().map(Uri::authority).collect();
     let meta = &dataset.metadata;
@@ -95,7 +96,7 @@ fn deployment(dataset: &Dataset, folders: &BTreeSet<Uri>, pod: &Sidecar, default
         },
         "spec": {
             "replicas": 1,
-            // A claim may be attachable to only one node at a time.
+            // Stop the old pod before starting a new one, because a claim may be attachable to only one node at a time.
             "strategy": { "type": "Recreate" },
             "selector": { "matchLabels": labels },
             "template": {
@@ -205,7 +206,7 @@ impl Context {
         let key = (meta.namespace.clone(), meta.name.clone());
         let known = self.exporters.lock().unwrap_or_else(PoisonError::into_inner).get(&key).cloned();
         let Some((desired, _)) = known else { return Ok(None) };
-        // The agent may not read Deployments, but the answer to an apply has the status.
+        // The agent has no permission to read Deployments, so apply this one again: the response includes its status.
         let deployments = Api::<Deployment>::namespaced(self.client.clone(), &meta.namespace);
         let applied = deployments.patch(&exporter_name(&meta.name), &apply_params(), &Patch::Apply(desired)).await;
         let status = applied.map_err(Error::api("apply the Deployment for the claims of a Dataset"))?.status;

@@ -30,10 +30,12 @@ pub(crate) const CONCURRENCY: u16 = 16;
 pub(crate) const REREGISTER_INTERVAL: Duration = Duration::from_secs(600);
 /// Retry delay after a hub or API server error.
 pub(crate) const RETRY: Duration = Duration::from_secs(5);
-/// How often a cause that no watch reports is checked again: a refusal, a claim in use, a dataset that the hub has lost.
+/// How often a state that no watch reports is checked again, such as a refusal, a claim in use, or a dataset that the
+/// hub has lost.
 pub(crate) const RECHECK: Duration = Duration::from_secs(15);
 
-/// How long after its start the operator may still be waiting for the hub's assignments, and for exporters to reconnect.
+/// How long after its start the operator may still be waiting for the hub's assignments, and for exporters to
+/// reconnect.
 pub(crate) const SETTLING: Duration = Duration::from_secs(60);
 
 /// The last registration and its result.
@@ -73,9 +75,10 @@ pub(crate) struct Context {
     /// Read-locked during a registration and write-locked while sending the full list, so that the hub does not
     /// deregister something in flight.
     pub(crate) registration_lock: tokio::sync::RwLock<()>,
-    /// The rules for folders that the agent has been told of, each with the hash of what it demands.
+    /// The rules for host directories that have been evaluated for the agent: each rule's name, with the hash of its
+    /// node requirements.
     pub(crate) folder_rules: Mutex<BTreeMap<String, String>>,
-    /// Asks for the rules to be evaluated again.
+    /// Triggers a new evaluation of the rules for host directories.
     pub(crate) folders_changed: Notify,
     pub(crate) started: Instant,
 }
@@ -83,7 +86,8 @@ pub(crate) struct Context {
 /// Converts a cluster object into the model's Dataset.
 pub(crate) fn read(object: &DynamicObject) -> Result<Dataset, Error> {
     let (mut dataset, _) = fluvial_model::tolerant::object::<Dataset>(&serde_json::to_value(object)?)?;
-    // The API server's default stands for no status. Fluid's controllers may have added theirs to it.
+    // A status that is exactly the CRD's default means that no status has been written. The comparison is exact because
+    // Fluid's controllers may have added their fields to the default.
     if object.data["status"] == serde_json::json!({ "observedGeneration": fluvial_model::readiness::UNOBSERVED }) {
         dataset.status = None;
     }

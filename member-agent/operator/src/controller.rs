@@ -14,6 +14,7 @@ use fluvial_model::engines;
 use fluvial_model::kinds::runtime::RunAs;
 use fluvial_model::kinds::{BoundRuntime, Dataset, DatasetPhase, DatasetStatus};
 use fluvial_model::readiness::{self, Server};
+use fluvial_model::reason::Reason;
 use fluvial_model::registration::DatasetRegistration;
 use futures::{Stream, StreamExt as _};
 use jiff::Timestamp;
@@ -66,7 +67,8 @@ impl Context {
         let offer = DatasetRegistration::new(meta, spec);
         let dataset_states = self.dataset_states();
         let is_fresh = |known: &LastRegistration| {
-            // A dataset with a runtime has a scan or cache assignment here, unless it was deleted on the hub.
+            // Register again soon if the hub has lost the dataset. A dataset with a runtime always has a scan or cache
+            // assignment here, unless it was deleted on the hub.
             let is_lost = runtime.is_some() && !dataset_states.contains_key(&(named.0.clone(), known.name.clone()));
             known.at.elapsed() < if is_lost { RETRY } else { REREGISTER_INTERVAL }
         };
@@ -150,14 +152,14 @@ impl Context {
         match shared::refers_to(&dataset) {
             Some(_) if self.service == Service::Fluids => return Ok(Action::await_change()),
             Some(other) => return self.show(object, &dataset, other).await,
-            None if self.service == Service::Fluids => return Ok(self.register_adopted(&dataset).await),
+            None if self.service == Service::Fluids => return Ok(self.register_fluid_dataset(&dataset).await),
             None => {}
         }
         if !self.are_folders_located(&dataset) {
             return Ok(Action::requeue(INFORMER_LAG / 10));
         }
         for (kind, runtime) in self.runtimes_named(&meta.namespace, &meta.name) {
-            self.adopt(kind, &runtime, &meta.name).await;
+            self.set_owner(kind, &runtime, &meta.name).await;
         }
         let served_by = self.runtime(&meta.namespace, &meta.name);
         if dataset.spec.owner.is_none() && !is_from_hub(&dataset) {
@@ -192,9 +194,8 @@ impl Context {
             has_read_only_claim: self.has_read_only_claim(&dataset),
         };
         let (showing, now) = (self.referenced_by(&meta.namespace, &meta.name), now());
-        let served = showing.iter().filter(|(_, is_served)| *is_served);
-        let referencing_datasets: Vec<String> =
-            served.map(|((namespace, name), _)| format!("{namespace}/{name}")).collect();
+        let served = showing.iter().filter(|referrer| referrer.is_served).map(|referrer| &referrer.name);
+        let referencing_datasets: Vec<String> = served.map(|(namespace, name)| format!("{namespace}/{name}")).collect();
         let (known, referencing_datasets) = (known_as.as_deref(), referencing_datasets.as_slice());
         let inputs = Inputs {
             dataset: &dataset,
@@ -207,19 +208,7 @@ impl Context {
             surroundings: &surroundings,
             now,
         };
-        let mut binding = Binding::Pending;
-        let mut again = known_as.as_ref().err().map_or(REREGISTER_INTERVAL, reregister);
-        if let Ok(name) = &known_as
-            && inputs.is_served()
-        {
-            binding = self.serve(&dataset, &format!("{}/{name}", meta.namespace)).await?;
-            again = check_again(&binding);
-        } else if runtime.is_some() || is_from_hub(&dataset) || self.is_claim_in_use(&dataset).await? {
-            // A claim in use outlives its runtime: if it were terminating, no new pod could start under the next runtime.
-            again = again.min(RECHECK);
-        } else {
-            self.unbind(&dataset).await?;
-        }
+        let (binding, mut again) = self.reconcile_claim(&inputs).await?;
         if checks_exporter {
             again = again.min(RETRY);
         }
@@ -227,23 +216,55 @@ impl Context {
         if let Some(pause) = inputs.status_delay(self.record_progress(&inputs)) {
             return Ok(Action::requeue(pause.min(again)));
         }
-        let status = dataset::status(&inputs);
-        if dataset.status.as_ref() != Some(&status) {
-            self.write_status(&self.kind, object, &status).await?;
-        } else {
-            self.add_readiness(&self.kind, object).await?;
-        }
-        if let Some((kind, object)) = &served_by {
-            self.update_runtime(kind, object, &status, dataset_state).await?;
-        }
-        for (other, _) in &showing {
-            self.wake(other).await;
+        self.write_statuses(object, &inputs, served_by.as_ref()).await?;
+        for referrer in &showing {
+            self.wake(&referrer.name).await;
         }
         exporter?;
         Ok(Action::requeue(again))
     }
 
-    /// Whether a bound Dataset keeps its status because the agent cannot judge it now. The nodes serve it without a hub.
+    /// Binds, keeps or removes a Dataset's claim. Returns the claim's state, and when to check it again.
+    async fn reconcile_claim(&self, inputs: &Inputs<'_>) -> Result<(Binding, Duration), Error> {
+        let dataset = inputs.dataset;
+        if let Ok(name) = inputs.known_as
+            && inputs.is_served()
+        {
+            let binding = self.serve(dataset, &format!("{}/{name}", dataset.metadata.namespace)).await?;
+            let again = check_again(&binding);
+            return Ok((binding, again));
+        }
+        let again = inputs.known_as.err().map_or(REREGISTER_INTERVAL, reregister);
+        if inputs.runtime.is_some() || is_from_hub(dataset) || self.is_claim_in_use(dataset).await? {
+            // A claim that pods use is kept without a runtime. If it were terminating, no new pod could start under
+            // the next runtime.
+            return Ok((Binding::Pending, again.min(RECHECK)));
+        }
+        self.unbind(dataset).await?;
+        Ok((Binding::Pending, again))
+    }
+
+    /// Writes the status of a Dataset, and then that of its runtime.
+    async fn write_statuses(
+        &self,
+        object: &DynamicObject,
+        inputs: &Inputs<'_>,
+        runtime: Option<&(&ApiResource, Arc<DynamicObject>)>,
+    ) -> Result<(), Error> {
+        let status = dataset::status(inputs);
+        if inputs.dataset.status.as_ref() != Some(&status) {
+            self.write_status(&self.kind, object, &status).await?;
+        } else {
+            self.add_readiness(&self.kind, object).await?;
+        }
+        if let Some((kind, runtime)) = runtime {
+            self.update_runtime(kind, runtime, &status, inputs.dataset_state).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether a bound Dataset keeps its current status, because the agent does not know its true state yet, as during
+    /// a hub outage. The nodes keep serving the Dataset without a hub.
     fn stays_bound(&self, dataset: &Dataset, known_as: &Result<String, Refusal>, state: Option<&DatasetState>) -> bool {
         let is_unknown = match known_as {
             Err(refusal) => !matches!(refusal, Refusal::Final(_)),
@@ -259,21 +280,26 @@ impl Context {
 
     /// Whether the agents fail to reach a dataset's exporter.
     fn is_cut_off(&self, state: Option<&DatasetState>) -> bool {
-        let is_unreachable = |state: &DatasetState| state.problem.as_ref().is_some_and(|it| it.reason == "Unreachable");
+        let is_unreachable =
+            |state: &DatasetState| state.problem.as_ref().is_some_and(|it| it.reason == Reason::Unreachable);
         state.is_some_and(|state| is_unreachable(state) || (state.lacks_exporter && self.started.elapsed() > SETTLING))
     }
 
-    /// Records this Dataset's progress, and returns the latest of all new Datasets.
+    /// Records when this Dataset last made progress, and returns the latest such time of all new Datasets.
     fn record_progress(&self, inputs: &Inputs<'_>) -> Timestamp {
         let mut last = self.last_progress.lock().unwrap_or_else(PoisonError::into_inner);
-        // The clock may have been set back.
+        // Limit the time to now, because the clock may have been set back.
         *last = inputs.progress_time().unwrap_or_default().max(*last).min(inputs.now);
         *last
     }
 
-    /// The engine choice for a Dataset; `None` while that is unknown, because falling back would stop a running engine.
+    /// Chooses the engine for a Dataset. `None` while the profiles and classes are not listed yet: falling back to the
+    /// native cache then would stop a running engine.
     fn choose_engine(&self, dataset: &Dataset, runtime: Option<&(&ApiResource, Arc<DynamicObject>)>) -> Option<Choice> {
-        let Some((kind, object)) = runtime.filter(|_| !is_from_hub(dataset)) else { return Some(Choice::Native) };
+        if is_from_hub(dataset) {
+            return Some(Choice::Native);
+        }
+        let Some((kind, object)) = runtime else { return Some(Choice::Native) };
         let runtime = engines::Runtime::new(&kind.kind, &dataset.metadata.name, &object.data["spec"]);
         let enabled = self.agent.engines();
         let is_template = runtime.engine.as_ref().is_some_and(|name| name.contains('/'));
@@ -301,14 +327,14 @@ impl Context {
     }
 
     /// Registers a Fluid-served Dataset with the hub and passes Fluid's status to the agent.
-    async fn register_adopted(&self, dataset: &Dataset) -> Action {
+    async fn register_fluid_dataset(&self, dataset: &Dataset) -> Action {
         let meta = &dataset.metadata;
         let served_by = self.runtime(&meta.namespace, &meta.name).map(|(kind, _)| kind.kind.as_str());
-        let runtime = served_by.map(runtime::adopted);
+        let runtime = served_by.map(runtime::bound_to_fluid);
         let refusal = match self.offer(dataset, runtime.as_ref()).await {
             Ok(known_as) => {
                 let status = served_by.map(|kind| runtime::fluid_status(dataset, kind));
-                self.agent.record_adopted((meta.namespace.clone(), known_as), status);
+                self.agent.record_fluid_status((meta.namespace.clone(), known_as), status);
                 return Action::requeue(REREGISTER_INTERVAL);
             }
             Err(refusal) => refusal,
@@ -331,7 +357,8 @@ impl Context {
         reported.insert(uid, (status, Instant::now()));
     }
 
-    /// Writes a status again if it lacks the conditions of [`readiness`], as those of earlier releases do.
+    /// Writes an object's status again if it lacks the conditions of [`readiness`]. Statuses from earlier releases lack
+    /// them.
     pub(crate) async fn add_readiness(&self, kind: &ApiResource, object: &DynamicObject) -> Result<(), Error> {
         let status = &object.data["status"];
         if with_readiness(&kind.kind, object, status.clone()) == *status {
@@ -362,13 +389,14 @@ impl Context {
             "metadata": { "namespace": namespace, "name": name }, "status": status,
         });
         let mut written = objects.patch_status(&name, &apply_params(), &Patch::<Value>::Apply(reported)).await;
-        // Fluid's own CRDs lack some fields of our statuses. An apply fails on those, whereas a merge drops them.
+        // Fluid's own CRDs lack some fields of Fluvial's statuses. A server-side apply fails on such fields, whereas a
+        // merge patch drops them.
         if matches!(&written, Err(kube::Error::Api(status)) if status.message.contains("not declared in schema")) {
             let merge = Patch::Merge(json!({ "status": replacing(&object.data["status"], &status) }));
             written = objects.patch_status(&name, &PatchParams::default(), &merge).await;
         }
         match written {
-            // Deleted concurrently.
+            // The object was deleted meanwhile.
             Err(kube::Error::Api(status)) if status.code == 404 => return Ok(()),
             result => result.map_err(Error::api("write the status"))?,
         };

@@ -1,7 +1,7 @@
 //! ⑤ CustomResourceDefinitions: generated from the model's table of kinds.
 //!
-//! Invariant: whatever Fluid's own definitions accept is accepted, and kept. Where Fluid fills in a value, it is filled in
-//! here, too.
+//! Invariant: every field that Fluid's own definitions accept is accepted and preserved. Where Fluid's definitions have
+//! a default, these have it too.
 //!
 //! Deliberately absent: kinds that only a hub acts on. In a cluster they would do nothing, and `Quota` would take over
 //! `kubectl get quota`.

@@ -4,13 +4,14 @@
 
 use std::time::Duration;
 
-use fluvial_model::dataset_controller::writes::{self, WriteAccess};
-use fluvial_model::dataset_controller::{cache_states, cache_status, derive_size_texts};
+use fluvial_model::datasets::dataset_controller::writes::{self, WriteAccess};
+use fluvial_model::datasets::dataset_controller::{cache_states, cache_status, derive_size_texts};
 use fluvial_model::display::human_bytes;
 use fluvial_model::engines;
+use fluvial_model::kinds::dataset::EngineStatus;
 use fluvial_model::kinds::{BoundRuntime, Dataset, DatasetPhase, DatasetStatus, VineyardRuntime};
 use fluvial_model::meta::{Condition, ConditionStatus, set_condition};
-use fluvial_model::report::Problem;
+use fluvial_model::protocol::report::Problem;
 use fluvial_model::resource::Resource as _;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
@@ -26,20 +27,20 @@ pub const MANAGER: &str = "fluvial";
 pub const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
 /// The label of a Dataset that the hub placed in the cluster.
 pub const FROM_HUB: &str = "fluvial.io/from-hub";
-/// Fluid's annotation for the PVC's requested size, which is unrelated to the dataset's size.
+/// Fluid's annotation for the size that the PVC requests. That size is unrelated to the dataset's size.
 const SIZE: &str = "pvc.fluid.io/resources.requests.storage";
-/// The capacity of a volume without it.
+/// The capacity of the volume if the Dataset lacks the size annotation.
 const ANY_SIZE: &str = "100Pi";
-/// The request of a claim without it, which counts against the namespace's quota.
+/// The size that the claim requests if the Dataset lacks the size annotation. It counts against the namespace's quota.
 const REQUEST: &str = "1Gi";
 /// The StorageClass name of Fluid's volumes. The class need not exist.
 const CLASS: &str = "fluid";
-/// The one condition that says whether pods can read.
+/// The type of the condition that says whether pods can read the Dataset.
 const READY: &str = "Ready";
 /// Length of the uid suffix that disambiguates volume names.
 const UID_SUFFIX_LENGTH: usize = 8;
 
-/// How long after the last progress of any new Dataset a status may say that one of them is waiting.
+/// A new Dataset gets a status that says "waiting" only once no new Dataset has made progress for this long.
 const STATUS_DEBOUNCE: SignedDuration = SignedDuration::from_secs(5);
 /// The longest that a Dataset goes without a status while others keep making progress.
 const MAX_STATUS_DELAY: SignedDuration = SignedDuration::from_mins(2);
@@ -58,7 +59,7 @@ const FILES_UNREADABLE: &str = "FilesUnreadable";
 const CLAIM_TERMINATING: &str = "ClaimTerminating";
 const CLAIM_REFUSED: &str = "ClaimRefused";
 
-/// What keeps something from working.
+/// Why a pod or an exporter does not work: a reason and a message for a status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Obstacle {
     pub reason: String,
@@ -71,12 +72,32 @@ impl Obstacle {
     }
 }
 
+/// A Dataset's phase, with the reason and the message of its condition `Ready`.
+pub(crate) struct Readiness {
+    pub phase: DatasetPhase,
+    reason: String,
+    message: String,
+}
+
+impl Readiness {
+    pub(crate) fn new(phase: DatasetPhase, reason: &str, message: String) -> Self {
+        Self { phase, reason: reason.to_owned(), message }
+    }
+
+    /// The condition `Ready`, which is true in the phase `Bound`.
+    pub(crate) fn into_condition(self, observed_generation: i64, last_transition_time: Timestamp) -> Condition {
+        let Self { phase, reason, message } = self;
+        let status = if phase == DatasetPhase::Bound { ConditionStatus::True } else { ConditionStatus::False };
+        Condition { kind: READY.to_owned(), status, observed_generation, reason, message, last_transition_time }
+    }
+}
+
 /// What the cluster's other objects say about a Dataset.
 #[derive(Debug, Clone, Default)]
 pub struct Surroundings {
-    /// Why its `pvc://` sources are not exported.
+    /// Why the Dataset's `pvc://` sources are not exported.
     pub exporter: Option<Obstacle>,
-    /// Whether its claim was created before the Dataset allowed writing.
+    /// Whether the Dataset's claim is read-only because it was created before the Dataset allowed writing.
     pub has_read_only_claim: bool,
 }
 
@@ -92,8 +113,8 @@ pub enum Binding {
 }
 
 impl Binding {
-    /// Why new pods cannot use the claim: phase, reason and message.
-    pub(crate) fn claim_blocker(&self, claim: &str) -> Option<(DatasetPhase, (String, String))> {
+    /// Why new pods cannot use the claim, or `None` if they can.
+    pub(crate) fn claim_blocker(&self, claim: &str) -> Option<Readiness> {
         let (phase, reason, message) = match self {
             Self::Bound => return None,
             Self::Pending => (DatasetPhase::NotBound, CLAIM_PENDING, format!("the claim \"{claim}\" is not bound yet")),
@@ -104,7 +125,7 @@ impl Binding {
             }
             Self::Refused(message) => (DatasetPhase::Failed, CLAIM_REFUSED, message.clone()),
         };
-        Some((phase, (reason.to_owned(), message)))
+        Some(Readiness::new(phase, reason, message))
     }
 }
 
@@ -113,7 +134,8 @@ pub(crate) fn reason(status: &DatasetStatus) -> &str {
     status.conditions.iter().find(|condition| condition.kind == READY).map_or("", |condition| &condition.reason)
 }
 
-/// Whether the cluster's cache serves a version of the dataset, whatever the state of its own claim and of its last scan.
+/// Whether the cluster's cache serves a version of the dataset, whatever the state of its own claim and of its last
+/// scan.
 pub(crate) fn has_cache(status: &DatasetStatus) -> bool {
     let reasons = [
         CLAIM_PENDING,
@@ -135,7 +157,7 @@ pub struct Inputs<'a> {
     /// The runtime with the same name.
     pub runtime: Option<&'a BoundRuntime>,
     pub choice: &'a Choice,
-    /// Its hub name, or why registration failed.
+    /// The Dataset's name on the hub, or why its registration failed.
     pub known_as: Result<&'a str, &'a Refusal>,
     pub dataset_state: Option<&'a DatasetState>,
     /// The Datasets that reference this one, as `NAMESPACE/NAME`.
@@ -150,7 +172,7 @@ impl Inputs<'_> {
         is_from_hub(self.dataset)
     }
 
-    /// Whether pods can read it.
+    /// Whether the cluster's cache is ready to serve the Dataset to pods.
     #[must_use]
     pub fn is_served(&self) -> bool {
         self.is_to_be_served()
@@ -159,7 +181,7 @@ impl Inputs<'_> {
                 .is_some_and(|dataset_state| dataset_state.cache.is_some() && dataset_state.cache_report.is_some())
     }
 
-    /// Whether it should be served and is known to the hub.
+    /// Whether the Dataset should be served and is known to the hub.
     fn is_to_be_served(&self) -> bool {
         (self.runtime.is_some() || self.is_from_hub()) && self.known_as.is_ok()
     }
@@ -167,13 +189,16 @@ impl Inputs<'_> {
     /// When a Dataset without a status last made progress: its creation, or now if its claim is bound.
     #[must_use]
     pub fn progress_time(&self) -> Option<Timestamp> {
-        let created = self.dataset.metadata.creation_timestamp.filter(|_| self.dataset.status.is_none())?;
+        if self.dataset.status.is_some() {
+            return None;
+        }
+        let created = self.dataset.metadata.creation_timestamp?;
         Some(if *self.binding == Binding::Bound { self.now } else { created.min(self.now) })
     }
 
-    /// How long to defer the first status of a Dataset that is on its way to being served. `last_progress` is the latest
-    /// [`Self::progress_time`] of all Datasets. Without the delay, most status writes and events of a burst of new
-    /// Datasets would only say that they are waiting, and would slow down what they wait for.
+    /// How long to defer the first status of a Dataset that is on its way to being served. `last_progress` is the
+    /// latest [`Self::progress_time`] of all Datasets. Without the delay, most status writes and events of a burst of
+    /// new Datasets would only say that they are waiting, and would slow down what they wait for.
     #[must_use]
     pub fn status_delay(&self, last_progress: Timestamp) -> Option<Duration> {
         let is_well = self.known_as.is_ok()
@@ -215,7 +240,7 @@ pub fn volume_names(dataset: &Dataset) -> [String; 2] {
 
 pub(crate) fn access_modes(dataset: &Dataset) -> Vec<String> {
     let mut modes = dataset.spec.access_modes.clone();
-    // The kubelet passes only the first one to the driver.
+    // Put `ReadWriteMany` first, because the kubelet passes only the first mode to the CSI driver.
     modes.sort_by_key(|mode| mode != "ReadWriteMany");
     if modes.is_empty() { vec!["ReadOnlyMany".to_owned()] } else { modes }
 }
@@ -243,9 +268,9 @@ pub fn volume(dataset: &Dataset, name: &str, handle: &str, driver: &str) -> Valu
 
 /// The PersistentVolumeClaim, owned by the Dataset.
 ///
-/// It gets its volume through that volume's `claimRef`; the selector excludes other people's volumes. With `volumeName`
-/// set, two workers of Kubernetes' volume controller would race to update the volume, and after a conflict the claim
-/// would wait up to 15 s for the next resync.
+/// The claim is bound through its volume's `claimRef`, and the selector excludes other people's volumes. `volumeName`
+/// is not set: two workers of Kubernetes' volume controller would then race to update the volume, and after a conflict
+/// the claim would wait up to 15 s for the next resync.
 #[must_use]
 pub fn claim(dataset: &Dataset) -> Value {
     let meta = &dataset.metadata;
@@ -268,74 +293,15 @@ pub fn claim(dataset: &Dataset) -> Value {
 /// Computes the Dataset's status.
 #[must_use]
 pub fn status(inputs: &Inputs<'_>) -> DatasetStatus {
-    let Inputs { dataset, runtime, choice, known_as, dataset_state, referencing_datasets, binding, surroundings, now } =
-        *inputs;
+    let Inputs { dataset, runtime, choice, dataset_state, referencing_datasets, now, .. } = *inputs;
     let meta = &dataset.metadata;
     let mut status = dataset.status.clone().unwrap_or_default();
     status.observed_generation = meta.generation;
-    let problem = dataset_state.and_then(|dataset_state| dataset_state.problem.as_ref());
     let held = dataset_state.and_then(|dataset_state| dataset_state.cache_report.as_ref());
-    let reported = |reason: &str, message: String| (reason.to_owned(), message);
     let engine = choice.engine(dataset_state);
-    let down = engine.as_ref().filter(|engine| engine.ready_workers == 0 && inputs.is_to_be_served());
-    let down = down.map(|engine| format!("{} is not ready: {}", engine.name, engine.message));
-    // The native cache cannot stand in for an engine of objects.
-    let is_vineyard = runtime.and_then(|runtime| runtime.kind.as_deref()) == Some(VineyardRuntime::INFO.kind);
-    let disabled = match choice {
-        Choice::Fallback(why) if is_vineyard && dataset.spec.mounts.is_empty() => why.as_str(),
-        _ => "",
-    };
-    let (phase, (reason, message)) = match known_as {
-        _ if down.is_some() => (DatasetPhase::NotBound, reported(ENGINE_NOT_READY, down.unwrap_or_default())),
-        _ if !disabled.is_empty() => (DatasetPhase::NotBound, reported("EngineNotEnabled", disabled.to_owned())),
-        Ok(_) if let Some(obstacle) = &surroundings.exporter => {
-            (DatasetPhase::NotBound, reported(&obstacle.reason, obstacle.message.clone()))
-        }
-        _ if inputs.is_served() => binding.claim_blocker(&meta.name).unwrap_or_else(|| {
-            // Another cluster may be able to scan a dataset of the hub.
-            match (problem.filter(|_| !inputs.is_from_hub()), held.and_then(|held| held.problem.as_ref())) {
-                (Some(problem), _) => {
-                    let phase = if problem.retrying { DatasetPhase::Bound } else { DatasetPhase::Failed };
-                    (
-                        phase,
-                        reported(
-                            SOURCE_UNREADABLE,
-                            format!("{}; pods see the last version that was listed", describe(problem)),
-                        ),
-                    )
-                }
-                (None, Some(problem)) => (DatasetPhase::Bound, reported("CacheDegraded", describe(problem))),
-                (None, None) => served(inputs),
-            }
-        }),
-        _ if runtime.is_none() && !inputs.is_from_hub() => {
-            let message = format!("there is no runtime called \"{}\", such as a NodeCacheRuntime", meta.name);
-            (DatasetPhase::NotBound, reported("NoRuntime", message))
-        }
-        Err(refusal @ Refusal::Final(_)) => (DatasetPhase::Failed, reported("Refused", refusal.to_string())),
-        Err(refusal @ Refusal::Busy(_)) => (DatasetPhase::NotBound, reported(HUB_BUSY, refusal.to_string())),
-        Err(refusal @ Refusal::HubUnreachable(_)) => (DatasetPhase::NotBound, reported(HUB_AWAY, refusal.to_string())),
-        Ok(_) => match problem {
-            Some(problem) if !problem.retrying => {
-                (DatasetPhase::Failed, reported(SOURCE_UNREADABLE, describe(problem)))
-            }
-            Some(problem) => (DatasetPhase::NotBound, reported(SOURCE_UNREADABLE, describe(problem))),
-            None => match dataset.spec.unsupported_mount().filter(|_| engine.is_none()) {
-                Some(unsupported) => {
-                    let message = format!("{unsupported}; use an engine that mounts it, pvc://CLAIM or local://PATH");
-                    (DatasetPhase::Failed, reported("Unsupported", message))
-                }
-                None if dataset.spec.mounts.is_empty() && engine.is_none() && !inputs.is_from_hub() => (
-                    DatasetPhase::Failed,
-                    reported("NoMounts", "spec.mounts is empty: name at least one source".to_owned()),
-                ),
-                None => (DatasetPhase::NotBound, reported(LISTING, "waiting until its sources are listed".to_owned())),
-            },
-        },
-    };
-    status.phase = phase;
-    let is = if phase == DatasetPhase::Bound { ConditionStatus::True } else { ConditionStatus::False };
-    set_condition(&mut status.conditions, readiness(is, meta.generation, (reason, message), now));
+    let readiness = readiness(inputs, engine.as_ref());
+    status.phase = readiness.phase;
+    set_condition(&mut status.conditions, readiness.into_condition(meta.generation, now));
     if let Some(held) = held.filter(|held| !held.root.is_empty()) {
         status.root = Some(held.root.clone());
         (status.total_bytes, status.files) = (held.total_bytes, held.total_files);
@@ -345,7 +311,9 @@ pub fn status(inputs: &Inputs<'_>) -> DatasetStatus {
         }
         let is_native =
             dataset_state.and_then(|dataset_state| dataset_state.cache.as_ref()?.external.as_ref()).is_none();
-        if let Some(quota) = runtime.and_then(|runtime| runtime.quota_bytes).filter(|_| is_native) {
+        if let Some(quota) = runtime.and_then(|runtime| runtime.quota_bytes)
+            && is_native
+        {
             let nodes =
                 u64::try_from(dataset_state.map_or(0, |dataset_state| dataset_state.workers)).unwrap_or(u64::MAX);
             status.cache_states.insert("cacheCapacity".to_owned(), human_bytes(quota.saturating_mul(nodes)));
@@ -360,8 +328,79 @@ pub fn status(inputs: &Inputs<'_>) -> DatasetStatus {
     status
 }
 
-/// The phase, reason and message of a Dataset whose cache and claim work.
-fn served(inputs: &Inputs<'_>) -> (DatasetPhase, (String, String)) {
+/// Decides whether pods can read a Dataset, and why. `engine` is its external engine, if it has one.
+fn readiness(inputs: &Inputs<'_>, engine: Option<&EngineStatus>) -> Readiness {
+    use DatasetPhase::{Failed, NotBound};
+    let Inputs { dataset, runtime, choice, known_as, binding, surroundings, .. } = *inputs;
+    let name = &dataset.metadata.name;
+    if let Some(engine) = engine
+        && engine.ready_workers == 0
+        && inputs.is_to_be_served()
+    {
+        return Readiness::new(NotBound, ENGINE_NOT_READY, format!("{} is not ready: {}", engine.name, engine.message));
+    }
+    // Vineyard stores objects instead of files, so the native cache cannot stand in for it.
+    let is_vineyard = runtime.and_then(|runtime| runtime.kind.as_deref()) == Some(VineyardRuntime::INFO.kind);
+    if let Choice::Fallback(why) = choice
+        && is_vineyard
+        && dataset.spec.mounts.is_empty()
+        && !why.is_empty()
+    {
+        return Readiness::new(NotBound, "EngineNotEnabled", why.clone());
+    }
+    match known_as {
+        Ok(_) if let Some(obstacle) = &surroundings.exporter => {
+            Readiness::new(NotBound, &obstacle.reason, obstacle.message.clone())
+        }
+        _ if inputs.is_served() => binding.claim_blocker(name).unwrap_or_else(|| with_bound_claim(inputs)),
+        _ if runtime.is_none() && !inputs.is_from_hub() => {
+            let message = format!("there is no runtime called \"{name}\", such as a NodeCacheRuntime");
+            Readiness::new(NotBound, "NoRuntime", message)
+        }
+        Err(refusal @ Refusal::Final(_)) => Readiness::new(Failed, "Refused", refusal.to_string()),
+        Err(refusal @ Refusal::Busy(_)) => Readiness::new(NotBound, HUB_BUSY, refusal.to_string()),
+        Err(refusal @ Refusal::HubUnreachable(_)) => Readiness::new(NotBound, HUB_AWAY, refusal.to_string()),
+        Ok(_) => without_cache(inputs, engine.is_some()),
+    }
+}
+
+/// The readiness of a Dataset that the hub knows, but that no cache serves yet.
+fn without_cache(inputs: &Inputs<'_>, has_engine: bool) -> Readiness {
+    use DatasetPhase::{Failed, NotBound};
+    if let Some(problem) = inputs.dataset_state.and_then(|state| state.problem.as_ref()) {
+        let phase = if problem.retrying { NotBound } else { Failed };
+        return Readiness::new(phase, SOURCE_UNREADABLE, describe(problem));
+    }
+    let spec = &inputs.dataset.spec;
+    if !has_engine && let Some(unsupported) = spec.unsupported_mount() {
+        let message = format!("{unsupported}; use an engine that mounts it, pvc://CLAIM or local://PATH");
+        return Readiness::new(Failed, "Unsupported", message);
+    }
+    if spec.mounts.is_empty() && !has_engine && !inputs.is_from_hub() {
+        return Readiness::new(Failed, "NoMounts", "spec.mounts is empty: name at least one source".to_owned());
+    }
+    Readiness::new(NotBound, LISTING, "waiting until its sources are listed".to_owned())
+}
+
+/// The readiness of a Dataset that has a cache and a bound claim. Its last scan or its cache may still have a problem.
+fn with_bound_claim(inputs: &Inputs<'_>) -> Readiness {
+    let state = inputs.dataset_state;
+    // A failed scan does not count for a dataset that the hub placed here, because another cluster may scan it.
+    if !inputs.is_from_hub()
+        && let Some(problem) = state.and_then(|state| state.problem.as_ref())
+    {
+        let phase = if problem.retrying { DatasetPhase::Bound } else { DatasetPhase::Failed };
+        let message = format!("{}; pods see the last version that was listed", describe(problem));
+        return Readiness::new(phase, SOURCE_UNREADABLE, message);
+    }
+    match state.and_then(|state| state.cache_report.as_ref()?.problem.as_ref()) {
+        Some(problem) => Readiness::new(DatasetPhase::Bound, "CacheDegraded", describe(problem)),
+        None => served(inputs),
+    }
+}
+
+/// The readiness of a Dataset whose cache and claim work.
+fn served(inputs: &Inputs<'_>) -> Readiness {
     let (dataset, state) = (inputs.dataset, inputs.dataset_state);
     let mut message = served_message(dataset, state);
     if inputs.surroundings.has_read_only_claim {
@@ -370,7 +409,7 @@ fn served(inputs: &Inputs<'_>) -> (DatasetPhase, (String, String)) {
     }
     let unreadable = state.and_then(|state| state.cache.as_ref()).map_or("", |cache| &cache.unreadable);
     if unreadable.is_empty() {
-        return (DatasetPhase::Bound, (SERVED.to_owned(), message));
+        return Readiness::new(DatasetPhase::Bound, SERVED, message);
     }
     let has_claims = dataset.spec.mounts.iter().any(|mount| mount.mount_point.starts_with("pvc://"));
     let advice =
@@ -378,16 +417,12 @@ fn served(inputs: &Inputs<'_>) -> (DatasetPhase, (String, String)) {
     let has_files = state.and_then(|state| state.cache_report.as_ref()).is_some_and(|report| report.total_files > 0);
     let (phase, rest) =
         if has_files { (DatasetPhase::Bound, &*message) } else { (DatasetPhase::Failed, "pods would see no files") };
-    (
-        phase,
-        (
-            FILES_UNREADABLE.to_owned(),
-            format!("some files of its sources cannot be read ({unreadable}): {advice}; {rest}"),
-        ),
-    )
+    let message = format!("some files of its sources cannot be read ({unreadable}): {advice}; {rest}");
+    Readiness::new(phase, FILES_UNREADABLE, message)
 }
 
-/// Names the claim, and explains a volume that is read-only although the access modes allow writing.
+/// The message of a Dataset that is served. It names the claim, and explains why the volume is read-only if the access
+/// modes allow writing.
 fn served_message(dataset: &Dataset, state: Option<&DatasetState>) -> String {
     let mut served = format!("pods can read it through the claim \"{}\"", dataset.metadata.name);
     if state.is_some_and(lacks_workers) {
@@ -407,25 +442,15 @@ fn served_message(dataset: &Dataset, state: Option<&DatasetState>) -> String {
     }
 }
 
-/// The condition that says whether pods can read, with a reason and a message.
-pub(crate) fn readiness(
-    status: ConditionStatus,
-    observed_generation: i64,
-    (reason, message): (String, String),
-    last_transition_time: Timestamp,
-) -> Condition {
-    Condition { kind: READY.to_owned(), status, observed_generation, reason, message, last_transition_time }
-}
-
 fn describe(problem: &Problem) -> String {
     format!("{}: {}", problem.reason, problem.message)
 }
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use fluvial_model::desired::{CacheWork, DatasetKey, Endpoint, ExternalCache};
     use fluvial_model::kinds::{DatasetSpec, Mount};
-    use fluvial_model::report::CacheReport;
+    use fluvial_model::protocol::desired::{CacheWork, DatasetKey, Endpoint, ExternalCache};
+    use fluvial_model::protocol::report::CacheReport;
 
     use super::*;
 

@@ -14,7 +14,7 @@ use crate::agent::{DatasetState, EnabledEngines};
 pub enum Choice {
     /// No runtime of this cluster asks for an external engine.
     Native,
-    /// The native cache stands in for an engine, for this reason.
+    /// The runtime asks for an external engine, but the native cache serves instead, for this reason.
     Fallback(String),
     /// An external engine, with the status that it has until the hub assigns it.
     External(Box<EngineStatus>),
@@ -29,7 +29,8 @@ impl Choice {
         let fallback = |why: String| {
             Self::Fallback(engines::fallback(dataset, &why) + &engines::ignored(&runtime.settings.ignored(is_native)))
         };
-        let Some(definition) = engines::definition(name).filter(|_| enabled.names.contains(name)) else {
+        let definition = if enabled.names.contains(name) { engines::definition(name) } else { None };
+        let Some(definition) = definition else {
             let needs_template = matches!(runtime.kind.as_str(), "ThinRuntime" | "CacheRuntime");
             let hint = if needs_template { ", and creates the profile or class" } else { "" };
             return fallback(runtime.not_enabled() + hint);
@@ -81,8 +82,9 @@ impl Choice {
     }
 }
 
-/// Gives a ThinRuntime's only source the path `/` while the native cache stands in, because its profile mounts it there.
-/// A Dataset that an earlier release serves below the mount's name stays as it is, since pods depend on those paths.
+/// If the native cache serves in place of a ThinRuntime, gives the Dataset's only source the path `/`, where the
+/// runtime's profile would mount it. A Dataset that an earlier release already serves below the mount's name is left
+/// unchanged, because pods depend on those paths.
 pub(crate) fn show_as_profile_would(dataset: &mut Dataset, runtime_kind: Option<&str>, choice: &Choice) {
     let thin = Some(ThinRuntime::INFO.kind);
     let served = dataset.status.as_ref().filter(|status| status.root.is_some() && status.engines.is_empty());

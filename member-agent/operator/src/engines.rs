@@ -3,8 +3,8 @@
 //! The pods are in the agent's namespace, because a FUSE client is privileged, and whoever may create a Dataset may
 //! usually execute commands in the pods of its namespace.
 //!
-//! Invariants: images come from [`Config`] or from a cluster-scoped profile or class, never from a runtime; a restart of
-//! an agent restarts no pod.
+//! Invariants: images come from [`Config`] or from a cluster-scoped profile or class, never from a runtime; a restart
+//! of an agent restarts no pod.
 
 mod config;
 mod history;
@@ -44,7 +44,7 @@ use crate::informer::{Informer, follow, resource};
 const SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause after a failed write.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
-/// How long a removal waits for pods to end. Those of an unreachable node never do.
+/// How long a removal waits for pods to end. The pods of an unreachable node never end.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -141,8 +141,8 @@ impl EnginePods {
         pods
     }
 
-    /// Creates and deletes pods as the nodes in `report` ask, and adds the pods' problems to it, without the `secrets`.
-    /// Returns the number of restarts since the last call.
+    /// Creates and deletes pods as the nodes in `report` ask. Adds the pods' problems to `report`, with the values in
+    /// `secrets` redacted. Returns the number of restarts since the last call.
     pub async fn reconcile(
         &self,
         work: &EngineWork,
@@ -182,7 +182,7 @@ impl EnginePods {
     async fn apply(&self, renderer: &Renderer<'_>, changes: Changes) -> kube::Result<()> {
         let pods = self.api(&ApiResource::erase::<Pod>(&()));
         for pod in changes.delete {
-            // The informer may lag, and a successor has the same name.
+            // Delete by uid, because the informer cache may be out of date, and the pod's successor has the same name.
             let only = kube::api::Preconditions { uid: pod.uid(), resource_version: None };
             ignore_stale(pods.delete(&pod.name_any(), &DeleteParams::default().preconditions(only)).await)?;
         }
@@ -220,7 +220,7 @@ impl EnginePods {
     }
 }
 
-/// The kinds that a class needs beside its pods.
+/// The kinds of objects that a CacheRuntimeClass needs in addition to its pods.
 fn companion_kinds() -> [ApiResource; 2] {
     [ApiResource::erase::<Service>(&()), ApiResource::erase::<ConfigMap>(&())]
 }

@@ -28,7 +28,7 @@ impl Error {
         ignore_stale(written).map_err(Self::api(op))
     }
 
-    /// The API server's message, if it will refuse the same request again.
+    /// A message for the user if the API server has refused the request permanently. `None` if a retry may succeed.
     pub(crate) fn refusal(&self) -> Option<String> {
         let Self::Api { op, source } = self else { return None };
         let kube::Error::Api(status) = &**source else { return None };

@@ -1,7 +1,8 @@
-//! ⑤ Kubernetes events for Datasets, runtimes and operations: one for each change of phase or reason, one for each error, and
-//! one when a component of an engine has exited.
+//! ⑤ Kubernetes events for Datasets, runtimes and operations: one for each change of phase or reason, one for each
+//! error, and one when a component of an engine has exited.
 //!
-//! Invariants: an event is named after its cause, so a retry adds no second one; an event that cannot be written stops nothing.
+//! Invariants: an event's name is derived from its cause, so a retry does not add a second event; a failure to write an
+//! event does not stop the reconciliation.
 
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 
@@ -19,7 +20,7 @@ use crate::context::{Context, now};
 use crate::dataset::{CLAIM_PENDING, LISTING, MANAGER, SERVED};
 use crate::error::Error;
 
-/// Longer messages are cut; the status has all of it.
+/// Longer messages are truncated. The object's status has the full text.
 const MESSAGE_CHARS: usize = 1000;
 
 /// The event that describes a status.
@@ -31,7 +32,8 @@ struct Summary<'a> {
     is_warning: bool,
 }
 
-/// Operations have their reason in the status itself, Datasets and runtimes in their first condition.
+/// Summarizes a status for an event. Operations have their reason in the status itself; Datasets and runtimes have it
+/// in their first condition.
 fn summary(status: &Value) -> Option<Summary<'_>> {
     let text = |pointer: &str| status.pointer(pointer).and_then(Value::as_str).filter(|text| !text.is_empty());
     let phase = text("/phase").unwrap_or_default();
@@ -46,7 +48,7 @@ fn summary(status: &Value) -> Option<Summary<'_>> {
         });
     }
     let reason = text("/reason").or_else(|| text("/phase"))?;
-    // A process that has a Job and is pending is held up by its pods.
+    // A process that has started but is pending has a Job whose pods do not run, which deserves a warning.
     let is_held_up = phase == "Pending" && text("/startedTime").is_some();
     let is_warning = phase == "Failed" || is_held_up || ["NoDataset", "HubAway"].contains(&reason);
     Some(Summary { phase, reason, message: text("/message").unwrap_or(phase), is_warning })
@@ -57,7 +59,8 @@ fn transition<'a>(before: &Value, after: &'a Value) -> Option<Summary<'a>> {
 }
 
 impl Context {
-    /// Records that an object's status changes from `before`, if its phase or reason is new.
+    /// Records an event if the phase or reason in `status` differs from `before`, and another if a component of an
+    /// engine has exited.
     pub(crate) async fn record_status(
         &self,
         kind: &ApiResource,
@@ -95,7 +98,7 @@ impl Context {
         self.record(kind, object, &summary, &message).await;
     }
 
-    /// `occasion` tells this event from others with the same phase and reason.
+    /// Creates an event. `occasion` distinguishes it from other events with the same phase and reason.
     async fn record(&self, kind: &ApiResource, object: &DynamicObject, summary: &Summary<'_>, occasion: &str) {
         let mut cause = DefaultHasher::new();
         (summary.phase, summary.reason, occasion).hash(&mut cause);

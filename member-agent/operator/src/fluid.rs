@@ -1,7 +1,7 @@
 //! ⑤ What Fluid leaves in a cluster when it is uninstalled.
 //!
-//! The agent releases Fluid's finalizers, so that objects can be deleted. Everything else needs an administrator's
-//! permissions: [`plan`] decides it, and `fluvial member adopt` carries it out.
+//! The agent removes Fluid's finalizers, so that objects can be deleted. Everything else needs an administrator's
+//! permissions: [`plan`] decides what to do, and `fluvial member adopt` carries it out.
 
 pub mod plan;
 mod verdict;

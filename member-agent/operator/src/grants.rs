@@ -6,16 +6,17 @@ use serde_json::{Value, json};
 
 use crate::crd::PART_OF;
 
-/// The agent's ClusterRole and its binding, which let it read no Secret and no log.
+/// The name of the agent's ClusterRole and its binding. They allow reading no Secret and no log.
 pub const CLUSTER_ROLE: &str = "fluvial-operator";
-/// The ClusterRole and binding that let it read all. Earlier releases had all permissions under this name, so an upgrade
-/// leaves them in place.
+/// The name of the ClusterRole and binding that let the agent read all Secrets and logs. Earlier releases had all
+/// permissions under this name, so an upgrade leaves them in place.
 pub const BROAD_ROLE: &str = "fluvial-member";
 /// The agent's namespace unless another was chosen.
 pub const DEFAULT_NAMESPACE: &str = "fluvial-system";
 const ACCOUNT: &str = "fluvial-member";
 
-/// The shell command that grants what the objects of a namespace use.
+/// The shell command that grants the agent the Secrets that a namespace's objects use and, with `jobs`, the logs of its
+/// pods.
 #[must_use]
 pub fn command(namespace: &str, agent_namespace: &str, jobs: bool) -> String {
     let agent = if agent_namespace == DEFAULT_NAMESPACE {

@@ -9,8 +9,10 @@ use std::time::Duration;
 
 use fluvial_model::field::FieldErrors;
 use fluvial_model::kinds::{Dataset, EventKind, EventRule, OperationKind, OperationPhase};
+use fluvial_model::operations::dependency;
+use fluvial_model::reason::Reason;
 use fluvial_model::registration::operation::{self, HubOperation, OperationRegistration};
-use fluvial_model::{dependency, tolerant};
+use fluvial_model::tolerant;
 use futures::StreamExt as _;
 use jiff::Timestamp;
 use kube::ResourceExt as _;
@@ -29,9 +31,9 @@ use crate::shared;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Sets the status of an operation that is not running, with the reason.
-fn idle<O: HubOperation>(operation: &mut O, phase: OperationPhase, reason: &str, message: &str, now: Timestamp) {
+fn idle<O: HubOperation>(operation: &mut O, phase: OperationPhase, reason: Reason, message: &str, now: Timestamp) {
     let status = operation.operation_status_mut();
-    if (status.phase, status.reason.as_str(), status.message.as_str()) == (phase, reason, message) {
+    if status.phase == phase && status.reason == reason && status.message == message {
         // Repeating operations are reconciled again; keep their existing finish time.
         return;
     }
@@ -39,12 +41,12 @@ fn idle<O: HubOperation>(operation: &mut O, phase: OperationPhase, reason: &str,
         status.finish(phase, reason, message, now);
     } else {
         status.phase = phase;
-        reason.clone_into(&mut status.reason);
+        status.reason = reason;
         message.clone_into(&mut status.message);
     }
 }
 
-/// What the hub is asked to run on one of its datasets.
+/// Builds the registration that asks the hub to run an operation on the dataset with this namespace and hub name.
 fn registration<O: HubOperation>(
     own: &O,
     (namespace, dataset): NamespacedName,
@@ -54,7 +56,8 @@ fn registration<O: HubOperation>(
     Ok(OperationRegistration::new(&on_hub, &dataset)?)
 }
 
-/// The operation with the hub's `status`. The cluster's CRD would refuse a state of a newer release, so the message has it.
+/// The operation with the hub's `status`. The cluster's CRD would refuse an unknown state from a newer hub, so such a
+/// state is put into the message.
 fn with_status<O: HubOperation>(operation: &O, status: Value) -> Result<O, Error> {
     let mut object = operation.to_value()?;
     object["status"] = status;
@@ -67,7 +70,8 @@ fn with_status<O: HubOperation>(operation: &O, status: Value) -> Result<O, Error
 }
 
 impl Context {
-    /// An operation's namespace and name on the hub. The load of a reference is in the namespace of the original.
+    /// An operation's namespace and name on the hub. A load of a reference Dataset is registered in the namespace of
+    /// the referenced Dataset.
     pub(crate) fn on_hub(&self, object: &DynamicObject) -> NamespacedName {
         let own = object.namespace().unwrap_or_default();
         let named = object.data["spec"]["dataset"]["name"].as_str();
@@ -85,7 +89,7 @@ impl Context {
     /// The namespace and hub name of the dataset that an operation works on, or why it must wait.
     fn hub_dataset<O: HubOperation>(&self, operation: &O) -> Result<NamespacedName, String> {
         let (namespace, name) = operation.dataset_of();
-        let local = self.local_dataset(namespace, name).filter(|_| namespace == operation.meta().namespace);
+        let local = if namespace == operation.meta().namespace { self.local_dataset(namespace, name) } else { None };
         let Some(local) = local else { return Err(format!("waiting for Dataset \"{name}\" in this namespace")) };
         let original = match shared::refers_to(&local) {
             None => Some((namespace.to_owned(), name.to_owned())),
@@ -122,7 +126,7 @@ impl Context {
         if repetition.is_some_and(|it| it.trigger.events.iter().any(of_operations)) {
             let message = "OperationEnded is not supported in a member cluster: use SourceChanged, or runAfter";
             if own.phase() != OperationPhase::Failed {
-                idle(&mut next, OperationPhase::Failed, "NotRun", message, now());
+                idle(&mut next, OperationPhase::Failed, Reason::NotRun, message, now());
                 self.update_status(object, &own, next).await?;
             }
             return Ok(Action::await_change());
@@ -135,7 +139,7 @@ impl Context {
         let mut errors = FieldErrors::default();
         own.validate(None, &mut errors);
         if let Some(error) = errors.0.first() {
-            idle(&mut next, OperationPhase::Failed, "Invalid", &error.to_string(), now());
+            idle(&mut next, OperationPhase::Failed, Reason::Invalid, &error.to_string(), now());
             self.update_status(object, &own, next).await?;
             return Ok(Action::await_change());
         }
@@ -143,11 +147,11 @@ impl Context {
         let waiting_for = next.operation_status_mut().waiting_for.take();
         let on_hub = self.hub_dataset(&own);
         if on_hub.is_ok() {
-            self.adopt(&resource(&O::INFO), object, own.dataset_of().1).await;
+            self.set_owner(&resource(&O::INFO), object, own.dataset_of().1).await;
         }
         let again = match on_hub {
             Err(message) => {
-                idle(&mut next, OperationPhase::Pending, "NoDataset", &message, now());
+                idle(&mut next, OperationPhase::Pending, Reason::NoDataset, &message, now());
                 RETRY
             }
             Ok(dataset) => match self.agent.operate(&registration(&own, dataset)?).await {
@@ -156,15 +160,15 @@ impl Context {
                     POLL_INTERVAL
                 }
                 Err(Refusal::Final(message)) => {
-                    idle(&mut next, OperationPhase::Failed, "Refused", &message, now());
+                    idle(&mut next, OperationPhase::Failed, Reason::Refused, &message, now());
                     POLL_INTERVAL
                 }
                 Err(Refusal::Busy(message)) => {
-                    idle(&mut next, own.phase(), "Waiting", &message, now());
+                    idle(&mut next, own.phase(), Reason::Waiting, &message, now());
                     RETRY
                 }
                 Err(refusal @ Refusal::HubUnreachable(_)) => {
-                    idle(&mut next, own.phase(), "HubAway", &refusal.to_string(), now());
+                    idle(&mut next, own.phase(), Reason::HubAway, &refusal.to_string(), now());
                     RETRY
                 }
             },
@@ -207,8 +211,8 @@ pub(crate) async fn run<O: HubOperation>(context: Arc<Context>, touched: Option<
 
 #[cfg(test)]
 mod tests {
-    use fluvial_model::dependency::{DependencyState, Predecessor};
     use fluvial_model::kinds::{DataLoad, DataLoadSpec, Operation as _};
+    use fluvial_model::operations::dependency::{DependencyState, Predecessor};
     use serde_json::json;
 
     use super::*;
@@ -226,7 +230,7 @@ mod tests {
         };
         assert_eq!(dependency_state(&first, None), None);
         assert!(matches!(dependency_state(&second, Some(&first)), Some(DependencyState::Waiting { known: true, .. })));
-        idle(&mut first, OperationPhase::Complete, "Loaded", "", Timestamp::UNIX_EPOCH);
+        idle(&mut first, OperationPhase::Complete, Reason::Loaded, "", Timestamp::UNIX_EPOCH);
         assert_eq!(dependency_state(&second, Some(&first)), Some(DependencyState::Satisfied));
         assert!(matches!(
             dependency_state(&load("other", Some(after("DataMigrate"))), None),
@@ -238,12 +242,12 @@ mod tests {
     fn finished_operation_expires_after_its_ttl() {
         let at = |second| Timestamp::from_second(second).unwrap();
         let mut load = DataLoad::new("n", "load", DataLoadSpec::default());
-        idle(&mut load, OperationPhase::Failed, "Refused", "no", at(100));
+        idle(&mut load, OperationPhase::Failed, Reason::Refused, "no", at(100));
         assert_eq!(expires(&load), None);
-        load.spec.ttl_seconds_after_finished = Some(60);
+        load.spec.common.ttl_seconds_after_finished = Some(60);
         assert_eq!(expires(&load), Some(at(160)));
         load.status = None;
-        idle(&mut load, OperationPhase::Pending, "NoDataset", "", at(100));
+        idle(&mut load, OperationPhase::Pending, Reason::NoDataset, "", at(100));
         assert_eq!(expires(&load), None);
     }
 

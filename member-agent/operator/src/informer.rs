@@ -43,7 +43,8 @@ where
     K::DynamicType: Eq + Hash,
 {
     objects: Store<K>,
-    /// Whether the cache has synced. The store's own signal wakes only one waiter, the controller.
+    /// Whether the cache has synced. The store's own signal cannot be used, because it wakes only one waiter, which
+    /// must be the controller.
     listed: watch::Receiver<bool>,
 }
 
@@ -107,8 +108,8 @@ where
     remember(kind, events)
 }
 
-/// Backs off after errors. `Init` precedes every attempt to list and would reset the backoff, so it is held back until
-/// the list answers.
+/// Backs off after errors. The watcher emits `Init` before every attempt to list, which would reset the backoff. So
+/// `Init` is held back until the list succeeds.
 fn with_backoff<K>(
     events: impl Stream<Item = watcher::Result<watcher::Event<K>>>,
 ) -> impl Stream<Item = watcher::Result<watcher::Event<K>>> {
@@ -167,7 +168,7 @@ where
     (known, touched.boxed())
 }
 
-/// One of our kinds, as `kube` names them.
+/// Converts one of Fluvial's kinds to the description that `kube` uses.
 pub fn resource(info: &KindInfo) -> ApiResource {
     ApiResource {
         group: info.group.to_owned(),

@@ -8,7 +8,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_model::desired::CacheWork;
+use fluvial_model::protocol::desired::CacheWork;
 use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::Namespace;
 use kube::api::{Api, DynamicObject, Patch};
@@ -224,7 +224,7 @@ async fn create_local_dataset(
         );
         return Ok(());
     }
-    let mount = |source: &fluvial_model::desired::Endpoint| json!({ "mountPoint": source.uri.to_string(), "name": name, "path": format!("/{}", source.path) });
+    let mount = |source: &fluvial_model::protocol::desired::Endpoint| json!({ "mountPoint": source.uri.to_string(), "name": name, "path": format!("/{}", source.path) });
     let mounts: Vec<Value> = cache.sources.iter().map(mount).collect();
     let access = if cache.write_targets.is_empty() { "ReadOnlyMany" } else { "ReadWriteMany" };
     let desired = json!({

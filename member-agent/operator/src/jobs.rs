@@ -2,9 +2,10 @@
 //!
 //! Names and paths match Fluid's, so scripts work with either.
 
-use fluvial_model::kinds::DataProcess;
 use fluvial_model::kinds::dataprocess::{JobProcessor, ScriptProcessor};
 use fluvial_model::kinds::embedded::PodSpec;
+use fluvial_model::kinds::{DataProcess, OperationPhase};
+use fluvial_model::reason::Reason;
 use fluvial_model::resource::Resource as _;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
@@ -14,7 +15,7 @@ use crate::dataset::{MANAGED_BY, MANAGER};
 
 /// The pod label with the uid of the hub's DataProcess, if the hub started it.
 pub const OPERATION: &str = "fluvial.io/operation";
-/// The annotation with [`ProcessWork::versions`](fluvial_model::desired::ProcessWork::versions), as JSON.
+/// The annotation with [`ProcessWork::versions`](fluvial_model::protocol::desired::ProcessWork::versions), as JSON.
 pub const VERSIONS: &str = "fluvial.io/versions";
 /// The annotation that holds the script, and its file in the container.
 const SCRIPT: &str = "fluvial.io/script";
@@ -44,7 +45,7 @@ pub(crate) fn job_name(process: &DataProcess) -> String {
 /// The Job that runs a process with this PVC mounted.
 pub(crate) fn job(process: &DataProcess, claim: &str) -> Value {
     let (meta, spec) = (&process.metadata, &process.spec);
-    let processor = fluvial_model::process::processor(spec);
+    let processor = fluvial_model::operations::process::processor(spec);
     let mut pod = match (&processor.script, &processor.job) {
         (Some(script), _) => script_pod(script),
         (None, job) => json!(job.as_ref().and_then(|JobProcessor { pod_spec }| pod_spec.clone()).unwrap_or_default()),
@@ -150,13 +151,25 @@ pub(crate) fn result(pods: &[Pod]) -> String {
     reported.map(str::trim_end).filter(|reported| !reported.is_empty()).collect::<Vec<_>>().join("\n")
 }
 
-/// A finished Job's success flag, reason and message; `None` while it runs.
-pub(crate) fn ended(job: &Job, pods: &[Pod]) -> Option<(bool, String, String)> {
+/// How a Job has ended.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct JobEnd {
+    pub phase: OperationPhase,
+    pub reason: Reason,
+    pub message: String,
+}
+
+/// The outcome of a Job; `None` while it runs.
+pub(crate) fn ended(job: &Job, pods: &[Pod]) -> Option<JobEnd> {
     let conditions = job.status.as_ref()?.conditions.as_ref()?;
     let condition =
         conditions.iter().find(|it| it.status == "True" && ["Complete", "Failed"].contains(&it.type_.as_str()))?;
     if condition.type_ == "Complete" {
-        return Some((true, "Processed".to_owned(), "its pod ended with exit code 0".to_owned()));
+        return Some(JobEnd {
+            phase: OperationPhase::Complete,
+            reason: Reason::Processed,
+            message: "its pod ended with exit code 0".to_owned(),
+        });
     }
     let last = pods.iter().max_by_key(|pod| pod.metadata.creation_timestamp.clone());
     let ends = last.and_then(|pod| pod.status.as_ref()?.container_statuses.as_ref());
@@ -170,9 +183,10 @@ pub(crate) fn ended(job: &Job, pods: &[Pod]) -> Option<(bool, String, String)> {
         Some(end) if reason == "BackoffLimitExceeded" => {
             let why =
                 end.reason.as_ref().filter(|why| *why != "Error").map(|why| format!(": {why}")).unwrap_or_default();
-            Some((false, "ExitCode".to_owned(), format!("its last pod ended with exit code {}{why}", end.exit_code)))
+            let message = format!("its last pod ended with exit code {}{why}", end.exit_code);
+            Some(JobEnd { phase: OperationPhase::Failed, reason: Reason::ExitCode, message })
         }
-        _ => Some((false, reason, message)),
+        _ => Some(JobEnd { phase: OperationPhase::Failed, reason: reason.into(), message }),
     }
 }
 
@@ -240,11 +254,13 @@ mod tests {
             "state": { "terminated": { "exitCode": 7, "reason": "Error" } },
         }] } }))
         .unwrap();
-        assert!(ended(&job("Complete", ""), &[]).unwrap().0);
+        assert_eq!(ended(&job("Complete", ""), &[]).unwrap().phase, OperationPhase::Complete);
+        let failure =
+            |reason, message: &str| JobEnd { phase: OperationPhase::Failed, reason, message: message.to_owned() };
         let failed = ended(&job("Failed", "BackoffLimitExceeded"), &[pod]).unwrap();
-        assert_eq!(failed, (false, "ExitCode".into(), "its last pod ended with exit code 7".into()));
+        assert_eq!(failed, failure(Reason::ExitCode, "its last pod ended with exit code 7"));
         let late = ended(&job("Failed", "DeadlineExceeded"), &[]).unwrap();
-        assert_eq!(late, (false, "DeadlineExceeded".into(), "m".into()));
+        assert_eq!(late, failure(Reason::DeadlineExceeded, "m"));
         assert_eq!(ended(&Job::default(), &[]), None);
     }
 }

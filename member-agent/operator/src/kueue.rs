@@ -1,4 +1,5 @@
-//! ⑤ Kueue: the watch on its [`Workloads`], which the MultiKueue dispatcher shares, and the agent's admission `check`.
+//! ⑤ Integration with Kueue: the watch on its [`Workloads`], which the MultiKueue dispatcher uses too, and the agent's
+//! admission `check`.
 
 pub(crate) mod check;
 mod claims;

@@ -37,12 +37,13 @@ pub struct RemainingObjects {
 pub fn leave(client: &Client, service: Service) -> BoxFuture<'_, Result<RemainingObjects, Error>> {
     async move {
         if service == Service::Fluids {
-            // Fluid owns the status of the other objects.
+            // Remove only the loads that the hub created. Fluid owns the status of the other objects.
             forget_kind(client, &DataLoad::INFO, false).await?;
             return Ok(RemainingObjects::default());
         }
         webhook::forget(client).await?;
-        // The Jobs of user-created processes would survive the deletion of the hub's objects.
+        // Delete all Jobs explicitly. Those of processes that users created would survive the deletion of the hub's
+        // objects.
         let all = Api::<Job>::all(client.clone());
         let ours = ListParams::default().labels(&format!("{MANAGED_BY}={MANAGER}"));
         for job in all.list(&ours).await.map_err(Error::api("list Jobs"))?.items {
@@ -60,7 +61,7 @@ pub fn leave(client: &Client, service: Service) -> BoxFuture<'_, Result<Remainin
                 set_owner(client, &kind, &object, None).await?;
             }
         }
-        // Keep their status, or finished processes would run again.
+        // Keep the status of processes, or finished ones would run again.
         forget_kind(client, &DataProcess::INFO, false).await?;
         for info in [&Dataset::INFO].into_iter().chain(RUNTIMES) {
             forget_kind(client, info, true).await?;

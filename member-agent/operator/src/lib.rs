@@ -1,17 +1,17 @@
 //! ⑤ The agent's Kubernetes controllers.
 //!
-//! [`crd`] generates the CRDs. [`run`] starts the controllers, which reach the agent through [`agent`] and the API server
-//! through a client with timeouts (`fluvial-kube`); `informer` has their informer caches.
+//! [`crd`] generates the CRDs. [`run`] starts the controllers, which reach the agent through [`agent`] and the API
+//! server through a client with timeouts (`fluvial-kube`); `informer` has their informer caches.
 //!
-//! `controller` registers Datasets with the hub and serves them to pods, and `inventory` syncs the list of them. `runtime`
-//! writes runtime statuses, `machines` evaluates node constraints, [`shared`] serves reference Datasets, and `claims` runs
-//! PVC exporters. `hub_operations` forwards operations to the hub, and `processes` runs DataProcesses as [`jobs`].
-//! [`webhook`] steers new pods to their data. `binding` keeps volumes and claims bound, `owners` sets owner references,
-//! `events` records Events, and [`leave()`] cleans up when the cluster is removed.
-//! `obstacles` says why a pod does not run. [`chart_settings`] and `namespaces` decide what the pods of the operator look like.
-//! [`engine_choice`] decides whether an external engine serves a Dataset, and [`engines`] runs its pods.
-//! [`kueue`] holds Kueue's Workloads until their datasets are cached.
-//! [`grants`] renders what a namespace lets the agent read, and [`fluid`] takes over what Fluid has left.
+//! `controller` registers Datasets with the hub and serves them to pods, and `inventory` syncs the list of them.
+//! `runtime` writes runtime statuses, `machines` evaluates node constraints, [`shared`] serves reference Datasets, and
+//! `claims` runs PVC exporters. `hub_operations` forwards operations to the hub, and `processes` runs DataProcesses as
+//! [`jobs`]. [`webhook`] steers new pods to their data. `binding` keeps volumes and claims bound, `owners` sets owner
+//! references, `events` records Events, and [`leave()`] cleans up when the cluster is removed. `obstacles` says why a
+//! pod does not run. [`chart_settings`] and `namespaces` decide what the pods of the operator look like.
+//! [`engine_choice`] decides whether an external engine serves a Dataset, and [`engines`] runs its pods. [`kueue`]
+//! holds Kueue's Workloads until their datasets are cached. [`grants`] renders what a namespace lets the agent read,
+//! and [`fluid`] takes over what Fluid has left.
 //!
 //! Deliberately absent: mounts. Pods get those from the agent's CSI driver.
 

@@ -1,16 +1,17 @@
 //! ⑤ Decides from node labels and taints which nodes may cache which datasets.
 //!
 //! Datasets use the same scheduling rules as pods. The agent receives the rules that each node fails ([`unmet`], pure)
-//! and picks workers among the eligible nodes. A `local://` source is on the nodes that its Dataset's `nodeAffinity` requires.
+//! and picks workers among the eligible nodes. A `local://` source is on the nodes that its Dataset's `nodeAffinity`
+//! requires.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use fluvial_model::desired::WorkerNodes;
 use fluvial_model::kinds::Dataset;
 use fluvial_model::kinds::embedded::Toleration;
 use fluvial_model::manifest::short_hash;
+use fluvial_model::protocol::desired::WorkerNodes;
 use fluvial_model::uri::Uri;
 use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::{Node, Taint};
@@ -29,17 +30,19 @@ const DEBOUNCE: Duration = Duration::from_millis(500);
 /// returns.
 const TRANSIENT_TAINT_PREFIX: &str = "node.kubernetes.io/";
 
-/// The rule that a node without lasting taints meets.
+/// The name of the rule that a node meets if it has no taints, apart from transient ones.
 pub const UNTAINTED: &str = "untainted";
 
-/// The name of the rule that a node meets if it has a folder of the dataset with this name on the hub.
+/// The name of the rule that a node meets if it has this host directory of a dataset. `dataset` is the dataset's name
+/// on the hub.
 #[must_use]
 pub fn folder_rule(namespace: &str, dataset: &str, folder: &Uri) -> String {
     short_hash(&format!("{namespace}/{dataset} {}", folder.path().trim_matches('/')), 16)
 }
 
 impl Context {
-    /// The rules for the folders of a Dataset. They must be in force before the hub has named it, so both names that it may get have them.
+    /// The node rules for a Dataset's host directories. They must apply before the hub has named the dataset, so until
+    /// then there are rules for both names that it may get.
     fn folder_rules_of(&self, dataset: &Dataset) -> Vec<(String, WorkerNodes)> {
         let (meta, spec) = (&dataset.metadata, &dataset.spec);
         let Some(required) = spec.node_affinity.as_ref().and_then(|affinity| affinity.required.clone()) else {
@@ -57,7 +60,8 @@ impl Context {
         rules.map(|rule| (rule, nodes.clone())).collect()
     }
 
-    /// Whether the agent knows which nodes have a Dataset's folders. If not, it soon will.
+    /// Whether the agent knows which nodes have a Dataset's host directories. If not, this triggers an evaluation of
+    /// the rules.
     pub(crate) fn are_folders_located(&self, dataset: &Dataset) -> bool {
         let rules = self.folder_rules_of(dataset);
         let known = self.folder_rules.lock().unwrap_or_else(PoisonError::into_inner);
@@ -69,7 +73,7 @@ impl Context {
     }
 }
 
-/// Keeps the agent informed, for as long as it is polled.
+/// Tells the agent which rules each node fails, whenever nodes or datasets change. Runs for as long as it is polled.
 pub(crate) async fn follow(context: Arc<Context>, machines: Informer<Node>, touched: ChangeStream<Node>) {
     let changed = Notify::new();
     let watch = touched.for_each(|_| {

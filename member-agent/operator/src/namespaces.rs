@@ -31,7 +31,8 @@ impl Context {
         })
     }
 
-    /// The resources that a container must state, such as `limits.cpu`: those that a quota counts, if no LimitRange has defaults.
+    /// The resources, such as `limits.cpu`, that a container must specify in this namespace. These are the ones that a
+    /// ResourceQuota counts, unless the namespace has a LimitRange to supply defaults.
     pub(crate) async fn required_resources(&self, namespace: &str) -> Result<Vec<&'static str>, Error> {
         let quotas = self.list_if_allowed(namespace, &ApiResource::erase::<ResourceQuota>(&())).await?;
         let counts = |name: &str| quotas.iter().any(|quota| quota.data["spec"]["hard"].get(name).is_some());
@@ -46,7 +47,8 @@ impl Context {
         Ok(required)
     }
 
-    /// The role of an earlier chart does not allow it.
+    /// Lists the objects of a kind. The list is empty if the agent may not read them, as with the role from an earlier
+    /// chart.
     async fn list_if_allowed(&self, namespace: &str, kind: &ApiResource) -> Result<Vec<DynamicObject>, Error> {
         match Api::<DynamicObject>::namespaced_with(self.client.clone(), namespace, kind)
             .list(&ListParams::default())

@@ -19,7 +19,7 @@ fn holds(term: &Value, machine: &str, labels: &Labels) -> bool {
         let label = rule["key"].as_str().and_then(|key| labels.get(key));
         is_met(rule, label.map(String::as_str))
     });
-    // The only field is the name.
+    // The only field that `matchFields` can name is the node's name.
     let mut all = by_label.chain(rules("matchFields").map(|rule| is_met(rule, Some(machine)))).peekable();
     all.peek().is_some() && all.all(|met| met)
 }

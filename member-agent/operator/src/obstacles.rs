@@ -1,4 +1,5 @@
-//! ⑤ Finds out why a pod that the operator has asked for does not run, so that the status of the user's object can say it.
+//! ⑤ Finds out why a pod that the operator has asked for does not run, so that the status of the user's object can say
+//! it.
 
 use k8s_openapi::api::core::v1::{Event, Pod};
 use kube::ResourceExt as _;
@@ -8,11 +9,11 @@ use crate::context::Context;
 use crate::dataset::Obstacle;
 use crate::error::Error;
 
-/// The reasons for which every container waits for a moment.
+/// The waiting reasons that every container has briefly while it starts.
 const STARTING: [&str; 2] = ["ContainerCreating", "PodInitializing"];
 pub(crate) const CRASH_LOOP: &str = "CrashLoopBackOff";
 
-/// What a pod's own status says.
+/// Why a pod does not run, as far as its own status says.
 fn in_status(pod: &Pod) -> Option<Obstacle> {
     let (status, name) = (pod.status.as_ref()?, pod.name_any());
     let mut conditions = status.conditions.iter().flatten();
@@ -25,7 +26,7 @@ fn in_status(pod: &Pod) -> Option<Obstacle> {
         let waiting = container.state.as_ref()?.waiting.as_ref()?;
         let reason = waiting.reason.as_deref().filter(|reason| !STARTING.contains(reason))?;
         let why = waiting.message.as_deref().unwrap_or_default();
-        // The kubelet alternates between two reasons for one missing image.
+        // The kubelet alternates between two reasons for a missing image, so both are reported as one.
         Some(if reason.contains("Image") {
             Obstacle::new("ImageUnavailable", format!("pod {name} cannot get the image {}: {why}", container.image))
         } else {
@@ -47,14 +48,15 @@ pub(crate) fn is_active(pod: &Pod) -> bool {
 }
 
 impl Context {
-    /// Why a pod does not run, if it is more than slow to start. Volumes that cannot be mounted show only in events.
+    /// Why a pod does not run. `None` if it is merely slow to start. The pod's events are read too, because only they
+    /// show that a volume cannot be mounted.
     pub(crate) async fn pod_obstacle(&self, pod: &Pod) -> Result<Option<Obstacle>, Error> {
         let found = in_status(pod);
         if found.is_some() || !is_unstarted(pod) {
             return Ok(found);
         }
         let warning = self.last_warning(&pod.namespace().unwrap_or_default(), &pod.uid().unwrap_or_default()).await?;
-        // It has been scheduled since.
+        // Ignore an old scheduling failure: the pod's status shows that it has been scheduled since.
         let warning = warning.filter(|warning| warning.reason != "FailedScheduling");
         Ok(warning
             .map(|it| Obstacle { message: format!("pod {} does not start: {}", pod.name_any(), it.message), ..it }))

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use fluvial_model::dependency::{self, DependencyState, Predecessor};
 use fluvial_model::kinds::{DataBackup, DataLoad, DataMigrate, DataProcess, Operation, OperationKind, OperationStatus};
+use fluvial_model::operations::dependency::{self, DependencyState, Predecessor};
 use jiff::Timestamp;
 use kube::api::{Api, DynamicObject};
 use kube::runtime::controller::Action;
@@ -16,7 +16,10 @@ use crate::informer::{Informer, reference, resource};
 pub(crate) fn expires(operation: &impl Operation) -> Option<Timestamp> {
     let status = operation.operation_status()?;
     let lives = Duration::from_secs(u64::try_from(operation.ttl_seconds_after_finished()?).ok()?);
-    status.finished_time.filter(|_| status.phase.is_final())?.checked_add(lives).ok()
+    if !status.phase.is_final() {
+        return None;
+    }
+    status.finished_time?.checked_add(lives).ok()
 }
 
 /// The state of an operation's `runAfter` dependency, if any. `find` looks up operations in its namespace.
@@ -51,7 +54,8 @@ impl Context {
         kind: OperationKind,
         operation: &impl Operation,
     ) -> Option<DependencyState> {
-        // A predecessor that is not listed yet would count as deleted, which fails the operation for good.
+        // Wait for the informer cache. A predecessor that is not listed yet would count as deleted, which fails the
+        // operation permanently.
         if let Some(predecessors) = self.operations.of(operation.run_after()?.kind) {
             predecessors.wait_for_sync().await;
         }

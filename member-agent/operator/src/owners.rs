@@ -1,19 +1,18 @@
 //! ⑤ Runtimes and operations belong to their Dataset, so that Kubernetes deletes them with it.
 //!
-//! Invariants: an object of an earlier Dataset with the same name never serves the current one; an unused runtime
-//! reports the reason.
+//! Invariants: a runtime that belongs to an earlier Dataset of the same name never serves the current Dataset; a
+//! runtime that serves no Dataset says why in its status.
 
 use std::sync::Arc;
 
 use fluvial_model::kinds::{DatasetPhase, DatasetStatus};
-use fluvial_model::meta::ConditionStatus;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::api::{Api, ApiResource, DynamicObject, ListParams, Patch, PatchParams};
 use kube::{Client, Resource as _, ResourceExt as _};
 use serde_json::json;
 
 use crate::context::{Context, RETRY, now};
-use crate::dataset::{FROM_HUB, is_dataset, readiness};
+use crate::dataset::{FROM_HUB, Readiness, is_dataset};
 use crate::error::Error;
 use crate::informer::reference;
 
@@ -36,8 +35,9 @@ pub(crate) async fn set_owner(
 }
 
 impl Context {
-    /// Makes the Dataset of this name own a user's object in its namespace. A failure is reported, and stops nothing.
-    pub(crate) async fn adopt(&self, kind: &ApiResource, object: &DynamicObject, dataset: &str) {
+    /// Makes the Dataset of this name the owner of a user's object in the same namespace. A failure is recorded as an
+    /// event, and does not stop the reconciliation.
+    pub(crate) async fn set_owner(&self, kind: &ApiResource, object: &DynamicObject, dataset: &str) {
         // An object that has an owner or comes from the hub has its lifecycle managed elsewhere.
         if !object.owner_references().is_empty() || object.labels().contains_key(FROM_HUB) {
             return;
@@ -47,16 +47,17 @@ impl Context {
         let dataset =
             dataset.filter(|it| it.metadata.deletion_timestamp.is_none() && !it.labels().contains_key(FROM_HUB));
         let Some(dataset) = dataset else { return };
-        let adopted = async {
-            // The informer cache may still show a deleted Dataset, and Kubernetes would delete whatever that owns. One that
-            // was created together with the object is not checked, which saves a request.
+        let patched = async {
+            // The informer cache may still show a deleted Dataset, and Kubernetes would delete whatever that Dataset
+            // owns. So ask the API server, unless the Dataset was created at about the same time as the object, or
+            // later. That exception saves a request.
             let created = |it: &DynamicObject| it.creation_timestamp().map_or(0, |time| time.0.as_second());
             if created(object) > created(&dataset) + 1 && !self.still_exists(&dataset).await? {
                 return Ok(());
             }
             set_owner(&self.client, kind, object, dataset.owner_ref(&self.kind)).await
         };
-        if let Err(error) = adopted.await {
+        if let Err(error) = patched.await {
             self.record_error(kind, object, &error).await;
         }
     }
@@ -70,26 +71,28 @@ impl Context {
         Ok(found.iter().any(|it| it.uid() == dataset.uid()))
     }
 
-    /// Why a runtime serves no Dataset: reason and message.
-    fn why_unused(&self, runtime: &DynamicObject) -> Option<(String, String)> {
+    /// Why a runtime serves no Dataset, or `None` if it serves one.
+    fn why_unused(&self, runtime: &DynamicObject) -> Option<Readiness> {
         let (namespace, name) = (runtime.namespace()?, runtime.name_any());
         if self.datasets.get(&reference(&self.kind, &namespace, &name)).is_none() {
-            return Some(("NoDataset".to_owned(), format!("there is no Dataset \"{name}\" in this namespace")));
+            let message = format!("there is no Dataset \"{name}\" in this namespace");
+            return Some(Readiness::new(DatasetPhase::NotBound, "NoDataset", message));
         }
         let (kind, serving) = self.runtime(&namespace, &name)?;
         let message = || format!("the {} of this name serves the Dataset: delete one of the two", kind.kind);
-        (serving.uid() != runtime.uid()).then(|| ("DuplicateRuntime".to_owned(), message()))
+        (serving.uid() != runtime.uid()).then(|| Readiness::new(DatasetPhase::NotBound, "DuplicateRuntime", message()))
     }
 }
 
-/// Gives a status to the runtimes that the controller of Datasets does not reach, for as long as it is polled.
+/// Writes the status of runtimes that serve no Dataset, which the Dataset controller never visits. Runs for as long as
+/// it is polled.
 pub(crate) async fn report_unused_runtimes(context: Arc<Context>) {
     while context.datasets.wait_for_sync().await {
         tokio::time::sleep(RETRY).await;
         for (kind, runtimes) in &context.runtimes {
             for runtime in runtimes.state() {
                 let Some(why) = context.why_unused(&runtime) else { continue };
-                let conditions = vec![readiness(ConditionStatus::False, 0, why, now())];
+                let conditions = vec![why.into_condition(0, now())];
                 let status = DatasetStatus { phase: DatasetPhase::NotBound, conditions, ..DatasetStatus::default() };
                 if let Err(error) = context.update_runtime(kind, &runtime, &status, None).await {
                     tracing::warn!(

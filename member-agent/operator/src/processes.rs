@@ -10,11 +10,11 @@ mod recurring;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_model::dependency;
 use fluvial_model::field::FieldErrors;
 use fluvial_model::kinds::dataprocess::PODS_END;
 use fluvial_model::kinds::{DataProcess, DataProcessStatus, EventKind, Operation as _, OperationKind, OperationPhase};
-use fluvial_model::process::DATASET_CHANGED;
+use fluvial_model::operations::dependency;
+use fluvial_model::reason::Reason;
 use fluvial_model::resource::Resource as _;
 use futures::StreamExt as _;
 use k8s_openapi::api::batch::v1::Job;
@@ -30,7 +30,7 @@ use crate::context::{CONCURRENCY, Context, RETRY, apply_params, now, waits};
 use crate::dataset::{FROM_HUB, Obstacle};
 use crate::error::Error;
 use crate::informer::{ChangeStream, Informer, reference, resource};
-use crate::jobs::{ended, job, job_name, result as pod_result, without_image};
+use crate::jobs::{JobEnd, ended, job, job_name, result as pod_result, without_image};
 use crate::obstacles::{CRASH_LOOP, is_active};
 
 /// Job status poll interval.
@@ -43,14 +43,17 @@ impl Context {
         if meta.deletion_timestamp.is_some() {
             return Ok(Action::await_change());
         }
-        let repetition = process.repetition().filter(|_| refusal(&process).is_none());
+        let repetition = match process.repetition() {
+            Some(_) if refusal(&process).is_some() => None,
+            repetition => repetition,
+        };
         if process.phase().is_final() && repetition.is_none() {
             self.add_readiness(&resource(&DataProcess::INFO), object).await?;
             return self.expire_after_ttl(&process).await;
         }
         let (namespace, dataset) = process.dataset();
         if namespace == meta.namespace {
-            self.adopt(&resource(&DataProcess::INFO), object, dataset).await;
+            self.set_owner(&resource(&DataProcess::INFO), object, dataset).await;
         }
         if let Some(repetition) = repetition {
             return self.schedule_runs(object, &process, &repetition).await;
@@ -67,19 +70,14 @@ impl Context {
     }
 
     /// Takes the next step and returns the requeue delay.
-    async fn advance(
-        &self,
-        process: &DataProcess,
-        DataProcessStatus { operation: status, result, inputs, .. }: &mut DataProcessStatus,
-    ) -> Result<Duration, Error> {
-        use OperationPhase::{Cancelled, Complete, Executing, Failed, Paused};
+    async fn advance(&self, process: &DataProcess, status: &mut DataProcessStatus) -> Result<Duration, Error> {
         let meta = &process.metadata;
         let jobs = Api::<Job>::namespaced(self.client.clone(), &meta.namespace);
         let name = job_name(process);
         let existing = jobs.get_opt(&name).await.map_err(Error::api("look up the Job of a DataProcess"))?;
-        if process.spec.cancel {
+        if process.spec.common.cancel {
             let Some(job) = existing else {
-                status.finish(Cancelled, "Cancelled", "it was stopped", now());
+                status.operation.finish(OperationPhase::Cancelled, Reason::Cancelled, "it was stopped", now());
                 return Ok(POLL_INTERVAL);
             };
             if job.metadata.deletion_timestamp.is_none() {
@@ -89,50 +87,75 @@ impl Context {
             }
             return Ok(POLL_INTERVAL);
         }
-        if let Some(job) = existing {
-            if status.started_time.is_none() {
-                status.begin("", format!("by Job {name}"), now());
-                "Running".clone_into(&mut status.reason);
-            }
-            let over = job.status.as_ref().is_some_and(|status| status.conditions.is_some());
-            let pods = if over { self.pods_of(&meta.namespace, &name).await? } else { Vec::new() };
-            if let Some((well, reason, message)) = ended(&job, &pods) {
-                *result = pod_result(&pods);
-                match self.first_version_change(&meta.namespace, inputs).filter(|_| well) {
-                    Some(change) => status.finish(Failed, DATASET_CHANGED, &change, now()),
-                    None => status.finish(if well { Complete } else { Failed }, &reason, &message, now()),
-                }
-                return Ok(POLL_INTERVAL);
-            }
-            let (is_paused, is_pause_requested) =
-                (job.spec.as_ref().and_then(|spec| spec.suspend) == Some(true), process.spec.pause);
-            if is_paused != is_pause_requested {
-                let suspend = Patch::Merge(json!({ "spec": { "suspend": is_pause_requested } }));
-                let outcome = jobs.patch(&name, &PatchParams::default(), &suspend).await;
-                outcome.map_err(Error::api("suspend or resume the Job of a DataProcess"))?;
-            }
-            if is_pause_requested {
-                status.pause(PODS_END);
-            } else if let Some(Obstacle { reason, message }) = self.job_obstacle(&job).await? {
-                status.wait(message);
-                status.reason = reason;
-                return Ok(POLL_INTERVAL * 3);
-            } else if status.phase != Executing {
-                status.resume();
-                (status.reason, status.message) = ("Running".to_owned(), format!("by Job {name}"));
+        match existing {
+            Some(job) => self.follow_job(process, &jobs, &job, status).await,
+            None => self.create_job(process, &jobs, status).await,
+        }
+    }
+
+    /// Copies the state of a process's Job into its status, and suspends or resumes the Job as the spec asks.
+    async fn follow_job(
+        &self,
+        process: &DataProcess,
+        jobs: &Api<Job>,
+        job: &Job,
+        DataProcessStatus { operation: status, result, inputs, .. }: &mut DataProcessStatus,
+    ) -> Result<Duration, Error> {
+        use OperationPhase::{Complete, Executing, Failed};
+        let (meta, name) = (&process.metadata, job_name(process));
+        if status.started_time.is_none() {
+            status.begin("", format!("by Job {name}"), now());
+            status.reason = Reason::Running;
+        }
+        let over = job.status.as_ref().is_some_and(|status| status.conditions.is_some());
+        let pods = if over { self.pods_of(&meta.namespace, &name).await? } else { Vec::new() };
+        if let Some(JobEnd { phase, reason, message }) = ended(job, &pods) {
+            *result = pod_result(&pods);
+            match self.first_version_change(&meta.namespace, inputs) {
+                Some(change) if phase == Complete => status.finish(Failed, Reason::DatasetChanged, &change, now()),
+                _ => status.finish(phase, reason, &message, now()),
             }
             return Ok(POLL_INTERVAL);
         }
+        let (is_paused, is_pause_requested) =
+            (job.spec.as_ref().and_then(|spec| spec.suspend) == Some(true), process.spec.common.pause);
+        if is_paused != is_pause_requested {
+            let suspend = Patch::Merge(json!({ "spec": { "suspend": is_pause_requested } }));
+            let outcome = jobs.patch(&name, &PatchParams::default(), &suspend).await;
+            outcome.map_err(Error::api("suspend or resume the Job of a DataProcess"))?;
+        }
+        if is_pause_requested {
+            status.pause(PODS_END);
+        } else if let Some(Obstacle { reason, message }) = self.job_obstacle(job).await? {
+            status.wait(message);
+            status.reason = reason.into();
+            return Ok(POLL_INTERVAL * 3);
+        } else if status.phase != Executing {
+            status.resume();
+            (status.reason, status.message) = (Reason::Running, format!("by Job {name}"));
+        }
+        Ok(POLL_INTERVAL)
+    }
+
+    /// Creates the Job of a process that has none, unless the process must wait or can never run.
+    async fn create_job(
+        &self,
+        process: &DataProcess,
+        jobs: &Api<Job>,
+        DataProcessStatus { operation: status, inputs, .. }: &mut DataProcessStatus,
+    ) -> Result<Duration, Error> {
+        use OperationPhase::{Failed, Paused};
+        let (meta, name) = (&process.metadata, job_name(process));
         if status.started_time.is_some() {
             let message = format!("its Job {name} was deleted before it finished");
-            status.finish(Failed, "JobDeleted", &message, now());
+            status.finish(Failed, Reason::JobDeleted, &message, now());
             return Ok(POLL_INTERVAL);
         }
         if let Some((reason, message)) = refusal(process) {
             status.finish(Failed, reason, &message, now());
             return Ok(POLL_INTERVAL);
         }
-        if process.spec.pause {
+        if process.spec.common.pause {
             status.pause("it begins when `spec.pause` is cleared");
             return Ok(POLL_INTERVAL);
         }
@@ -156,7 +179,7 @@ impl Context {
             }
             return Ok(POLL_INTERVAL);
         }
-        if fluvial_model::process::processor(&process.spec).script.is_some() {
+        if fluvial_model::operations::process::processor(&process.spec).script.is_some() {
             self.make_admissible(process, &claim, &mut job["spec"]["template"]["spec"]["containers"][0]).await?;
         }
         if !meta.labels.contains_key(FROM_HUB) {
@@ -166,18 +189,18 @@ impl Context {
         match made {
             Ok(_) => {
                 status.begin("", format!("by Job {name}"), now());
-                "Running".clone_into(&mut status.reason);
+                status.reason = Reason::Running;
             }
             // These rejections are permanent.
             Err(kube::Error::Api(refused)) if [400, 403, 422].contains(&refused.code) => {
-                status.finish(Failed, "Refused", &refused.message, now());
+                status.finish(Failed, Reason::Refused, &refused.message, now());
             }
             Err(error) => return Err(Error::api("create the Job of a DataProcess")(error)),
         }
         Ok(POLL_INTERVAL)
     }
 
-    /// Why a Job has no pod that works.
+    /// Why a Job has no running pod, or `None` if nothing prevents one.
     async fn job_obstacle(&self, job: &Job) -> Result<Option<Obstacle>, Error> {
         let (namespace, status) = (job.namespace().unwrap_or_default(), job.status.clone().unwrap_or_default());
         if status.ready.is_some_and(|ready| ready > 0) {
@@ -185,7 +208,7 @@ impl Context {
         }
         let pods = self.pods_of(&namespace, &job.name_any()).await?;
         if let Some(pod) = pods.iter().find(|pod| is_active(pod)) {
-            // A container that keeps failing does run, until its retries are used up.
+            // A crash loop is no obstacle: the container does run, until the Job's retries are used up.
             return Ok(self.pod_obstacle(pod).await?.filter(|obstacle| obstacle.reason != CRASH_LOOP));
         }
         if pods.iter().any(|pod| pod.status.as_ref().is_some_and(|it| it.phase.as_deref() == Some("Succeeded"))) {
@@ -200,7 +223,8 @@ impl Context {
         }))
     }
 
-    /// Gives a script's container what its namespace would refuse it for lacking. Elsewhere it stays free to run as root.
+    /// Adds the security context and resources without which the namespace would refuse a script's container. In a
+    /// namespace without such rules, the container may still run as root.
     async fn make_admissible(&self, process: &DataProcess, claim: &str, container: &mut Value) -> Result<(), Error> {
         let namespace = &process.metadata.namespace;
         let security = self.security_of(namespace).await?;
@@ -213,7 +237,8 @@ impl Context {
         for (kind, resource) in self.required_resources(namespace).await?.iter().filter_map(|name| name.split_once('.'))
         {
             let stated = |kind: &str| container.pointer(&format!("/resources/{kind}/{resource}")).cloned();
-            // Kubernetes takes a limit for a missing request, and refuses a limit below the request.
+            // Reuse a value that the container states: Kubernetes uses the limit if the request is missing, and refuses
+            // a limit below the request.
             let value = stated(kind).or_else(|| stated("limits")).or_else(|| stated("requests"));
             container["resources"][kind][resource] = value.unwrap_or_else(|| defaults["limits"][resource].clone());
         }
@@ -238,11 +263,11 @@ impl Context {
 }
 
 /// Why a process can never run in a cluster.
-fn refusal(process: &DataProcess) -> Option<(&'static str, String)> {
+fn refusal(process: &DataProcess) -> Option<(Reason, String)> {
     let mut errors = FieldErrors::default();
     process.validate(None, &mut errors);
     if let Some(error) = errors.0.first() {
-        return Some(("Invalid", error.to_string()));
+        return Some((Reason::Invalid, error.to_string()));
     }
     if process
         .repetition()
@@ -250,9 +275,9 @@ fn refusal(process: &DataProcess) -> Option<(&'static str, String)> {
     {
         let message =
             "in a cluster, only a schedule or SourceChanged triggers a process: for other events, create it on the hub";
-        return Some(("NotRun", message.to_owned()));
+        return Some((Reason::NotRun, message.to_owned()));
     }
-    without_image(process).map(|field| ("Invalid", format!("{field}: required value: pods need an image")))
+    without_image(process).map(|field| (Reason::Invalid, format!("{field}: required value: pods need an image")))
 }
 
 /// Runs the DataProcess controller.

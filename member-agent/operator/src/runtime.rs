@@ -1,26 +1,26 @@
 //! ⑤ Computes the status of runtime objects. Pure.
 //!
-//! The native engine has no per-dataset pods: nodes hold the cache and mount it for their own readers. "Workers" are
-//! therefore the nodes assigned the dataset, as many as the runtime's replicas or, if that is unset, those that cache
-//! any of it. There are no masters, and "FUSEs" are the nodes that have mounted it. An external engine has the counts of
-//! its pods.
+//! The native engine has no pods for each dataset: nodes hold the cache and mount it for their own readers. So
+//! "workers" are the nodes that are assigned the dataset. Their number is the runtime's replicas or, if that is unset,
+//! the number of nodes that cache any of the dataset. There are no masters, and "FUSEs" are the nodes that have mounted
+//! the dataset. For an external engine, the counts are those of its pods.
 
 use std::collections::BTreeSet;
 
-use fluvial_model::desired::CacheWork;
 use fluvial_model::engines;
 use fluvial_model::kinds::cacheruntime::{CacheComponentStatus, CacheRuntimeStatus, CacheTiers};
 use fluvial_model::kinds::embedded::Quantity;
 use fluvial_model::kinds::runtime::{RuntimePhase, RuntimeStatus, TieredStore};
 use fluvial_model::kinds::{BoundRuntime, CacheRuntime, Dataset, DatasetPhase, DatasetStatus};
 use fluvial_model::meta::{Condition, ConditionStatus, set_condition};
+use fluvial_model::protocol::desired::CacheWork;
 use fluvial_model::resource::Resource as _;
 use jiff::Timestamp;
 use kube::api::DynamicObject;
 use serde::Deserialize as _;
 use serde_json::Value;
 
-use crate::agent::{Adopted, DatasetState};
+use crate::agent::{DatasetState, FluidStatus};
 
 /// Fluid's conditions, which mirror the dataset's readiness unless it lacks workers.
 const PARTS: [&str; 3] = ["MasterReady", WORKERS_READY, "FusesReady"];
@@ -30,7 +30,7 @@ const WORKERS_READY: &str = "WorkersReady";
 pub const NO_NODE_MATCHES: &str =
     "no node matches the Dataset's nodeAffinity, tolerations and placement and has a connected agent";
 
-/// The pods of the nodes that hold caches, for autoscalers.
+/// The label selector that autoscalers get. It matches the node agents' pods, which hold the caches.
 const SELECTOR: &str = "app.kubernetes.io/name=fluvial-node";
 
 /// Extracts the settings of a runtime that apply to its dataset.
@@ -62,17 +62,17 @@ pub fn bound(kind: &str, runtime: &DynamicObject) -> BoundRuntime {
 
 /// The runtime of a Fluid-served Dataset. Fluid manages its replicas and quota.
 #[must_use]
-pub fn adopted(kind: &str) -> BoundRuntime {
-    BoundRuntime { kind: Some(kind.to_owned()), adopted: Some(true), ..BoundRuntime::default() }
+pub fn bound_to_fluid(kind: &str) -> BoundRuntime {
+    BoundRuntime { kind: Some(kind.to_owned()), served_by_fluid: Some(true), ..BoundRuntime::default() }
 }
 
 /// Extracts Fluid's status for a Dataset served by this runtime kind.
 #[must_use]
-pub fn fluid_status(dataset: &Dataset, kind: &str) -> Adopted {
+pub fn fluid_status(dataset: &Dataset, kind: &str) -> FluidStatus {
     let cached = dataset.status.as_ref().and_then(|status| status.cache_states.get("cached"));
-    // `1.50GiB`, or `N/A`.
+    // Fluid writes the size as text, such as `1.50GiB` or `N/A`.
     let cached = cached.map(|cached| Quantity::Text(cached.trim_end_matches('B').to_owned()));
-    Adopted {
+    FluidStatus {
         name: dataset.metadata.name.clone(),
         engine: kind.trim_end_matches("Runtime").to_ascii_lowercase(),
         cached_bytes: cached.and_then(|cached| cached.bytes()).unwrap_or(0),
@@ -85,7 +85,7 @@ pub struct Runtime<'a> {
     pub kind: &'a str,
     pub generation: i64,
     pub created: Option<Timestamp>,
-    /// Its current status.
+    /// The runtime's current status.
     pub status: Option<&'a Value>,
 }
 
@@ -124,7 +124,7 @@ where
     let Some(engine) = dataset.engines.first() else { return Ok(status) };
     let (mut status, mut counts) = (serde_json::to_value(status)?, engines::runtime_status(kind, &[engine]));
     counts.insert("workerNumberAvailable".to_owned(), engine.ready_workers.into());
-    // Behind the native cache, the workers are that cache's.
+    // If the native cache is in front of the engine, keep the native cache's worker counts.
     if engines::definition(&engine.name).is_some_and(|engine| engine.access == engines::Access::Cached) {
         counts.retain(|field, _| !field.to_ascii_lowercase().contains("worker"));
     }
@@ -161,7 +161,9 @@ fn next(
         let (observed_generation, last_transition_time) = (runtime.generation, now);
         for kind in PARTS.map(str::to_owned) {
             let mut own = Condition { kind, observed_generation, last_transition_time, ..condition.clone() };
-            if let Some(why) = no_node.clone().filter(|_| own.kind == WORKERS_READY) {
+            if own.kind == WORKERS_READY
+                && let Some(why) = no_node.clone()
+            {
                 (own.status, own.reason, own.message) = (ConditionStatus::False, "NoNodeMatches".to_owned(), why);
             }
             set_condition(&mut conditions, own);
@@ -192,7 +194,7 @@ fn next(
         desired_fuse_number_scheduled: mounts,
         current_fuse_number_scheduled: mounts,
         fuse_number_ready: mounts,
-        setup_duration: before.setup_duration.or_else(|| is_served.then(took).flatten()),
+        setup_duration: before.setup_duration.or_else(|| if is_served { took() } else { None }),
         mount_time: before.mount_time.or(is_served.then_some(now)),
         conditions: Some(conditions),
         cache_states: Some(dataset.cache_states.clone()),
@@ -201,7 +203,7 @@ fn next(
     }
 }
 
-/// Whether the native cache should keep the dataset on some node, and none may.
+/// Whether the native cache should keep the dataset on some node, but no node is eligible.
 pub(crate) fn lacks_workers(state: &DatasetState) -> bool {
     let wants_workers = |cache: &CacheWork| {
         cache.external.is_none() && cache.replicas.map_or(cache.worker_nodes.is_some(), |replicas| replicas > 0)
@@ -247,7 +249,7 @@ fn of_cache_runtime(before: &CacheRuntimeStatus, reported: RuntimeStatus) -> Cac
 mod tests {
     use fluvial_model::kinds::AlluxioRuntime;
     use fluvial_model::kinds::cachelocation::NodeUsage;
-    use fluvial_model::report::CacheReport;
+    use fluvial_model::protocol::report::CacheReport;
     use serde_json::json;
 
     use super::*;

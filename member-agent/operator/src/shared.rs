@@ -6,11 +6,11 @@
 
 use std::time::Duration;
 
-use fluvial_model::dataset_controller::{cache_states, cache_status, derive_size_texts};
-use fluvial_model::desired::PinnedVersion;
+use fluvial_model::datasets::dataset_controller::{cache_states, cache_status, derive_size_texts};
 use fluvial_model::kinds::dataset::reference::{reference_problem, split_reference};
 use fluvial_model::kinds::{Dataset, DatasetPhase, DatasetStatus};
-use fluvial_model::meta::{ConditionStatus, set_condition};
+use fluvial_model::meta::set_condition;
+use fluvial_model::protocol::desired::PinnedVersion;
 use fluvial_model::registration::{SHARED_WITH, is_shared_with};
 use jiff::Timestamp;
 use kube::api::DynamicObject;
@@ -19,8 +19,8 @@ use kube::runtime::controller::Action;
 use crate::agent::NamespacedName;
 use crate::context::{Context, DatasetReference, RETRY, check_again, now, read};
 use crate::dataset::{
-    self, Binding, ENGINE_NOT_READY, EXPORTER_NOT_READY, HUB_AWAY, HUB_BUSY, LISTING, SERVED, SOURCE_CLAIM_MISSING,
-    SOURCE_UNREADABLE, readiness,
+    self, Binding, ENGINE_NOT_READY, EXPORTER_NOT_READY, HUB_AWAY, HUB_BUSY, LISTING, Readiness, SERVED,
+    SOURCE_CLAIM_MISSING, SOURCE_UNREADABLE,
 };
 use crate::error::Error;
 use crate::informer::reference;
@@ -33,6 +33,12 @@ const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Why a reference is not served: a condition reason and a message.
 pub type Refused = (&'static str, String);
+
+/// A Dataset that references another one.
+pub(crate) struct Referrer {
+    pub name: NamespacedName,
+    pub is_served: bool,
+}
 
 /// The Dataset that this one references, if any.
 #[must_use]
@@ -58,7 +64,7 @@ pub fn refers_to(dataset: &Dataset) -> Option<Result<NamespacedName, Refused>> {
     }
 }
 
-/// What follows the `@` in a reference.
+/// The version that a reference Dataset names after `@`, if any.
 pub(crate) fn version_of(dataset: &Dataset) -> Option<&str> {
     split_reference(dataset.spec.mounts.first()?.mount_point.trim_end_matches('/')).1
 }
@@ -100,9 +106,13 @@ fn is_served(dataset: &Dataset) -> bool {
     current.is_some_and(dataset::has_cache)
 }
 
-/// Whether a source only waits for the hub to register it or to assign its cache again, as after a restart of the agent.
+/// Whether a referenced Dataset is only waiting for the hub to register it or to assign its cache again, as happens
+/// after a restart of the agent.
 fn awaits_hub(source: &Dataset, is_registered: bool) -> bool {
-    let Some(status) = source.status.as_ref().filter(|_| refers_to(source).is_none()) else { return false };
+    let Some(status) = &source.status else { return false };
+    if refers_to(source).is_some() {
+        return false;
+    }
     let is_listed_again = dataset::reason(status) == LISTING && status.root.is_some();
     [HUB_AWAY, HUB_BUSY].contains(&dataset::reason(status))
         || is_listed_again
@@ -125,24 +135,23 @@ fn status(
     let (mut status, condition) = match shown {
         Ok(source) => {
             let claim = &dataset.metadata.name;
-            let (phase, why) = binding.claim_blocker(claim).unwrap_or_else(|| match dataset::reason(source) {
-                SOURCE_UNREADABLE | SOURCE_CLAIM_MISSING | EXPORTER_NOT_READY => (
-                    source.phase,
-                    (SOURCE_UNREADABLE.to_owned(), "the sources of the referenced Dataset cannot be listed".to_owned()),
-                ),
-                ENGINE_NOT_READY => (
-                    source.phase,
-                    (ENGINE_NOT_READY.to_owned(), "the referenced Dataset's engine is not ready".to_owned()),
-                ),
-                _ => (DatasetPhase::Bound, (SERVED.to_owned(), format!("pods read it through the claim \"{claim}\""))),
+            let readiness = binding.claim_blocker(claim).unwrap_or_else(|| match dataset::reason(source) {
+                SOURCE_UNREADABLE | SOURCE_CLAIM_MISSING | EXPORTER_NOT_READY => {
+                    let message = "the sources of the referenced Dataset cannot be listed".to_owned();
+                    Readiness::new(source.phase, SOURCE_UNREADABLE, message)
+                }
+                ENGINE_NOT_READY => {
+                    let message = "the referenced Dataset's engine is not ready".to_owned();
+                    Readiness::new(source.phase, ENGINE_NOT_READY, message)
+                }
+                _ => Readiness::new(DatasetPhase::Bound, SERVED, format!("pods read it through the claim \"{claim}\"")),
             });
-            let is = if phase == DatasetPhase::Bound { ConditionStatus::True } else { ConditionStatus::False };
-            (DatasetStatus { phase, ..source.clone() }, readiness(is, generation, why, now))
+            (DatasetStatus { phase: readiness.phase, ..source.clone() }, readiness.into_condition(generation, now))
         }
         Err((reason, message)) => {
             let phase = if reason == "InvalidReference" { DatasetPhase::Failed } else { DatasetPhase::NotBound };
             let status = DatasetStatus { phase, ..DatasetStatus::default() };
-            (status, readiness(ConditionStatus::False, generation, (reason.to_owned(), message), now))
+            (status, Readiness::new(phase, reason, message).into_condition(generation, now))
         }
     };
     status.conditions = before.conditions;
@@ -187,7 +196,8 @@ impl Context {
                 ),
                 None => (Ok(status.clone()), known_as),
             };
-            // The kubelet treats two volumes with the same handle as one, so a pod with both never starts.
+            // Make the handle unique to this reference. The kubelet treats two volumes with the same handle as one, so
+            // a pod with both would never start.
             Ok((status, format!("{}/{known_as}#{}/{}", of.0, meta.namespace, meta.name)))
         });
         let is_served = shown.is_ok();
@@ -221,7 +231,8 @@ impl Context {
         Ok(shows_source && (self.has_live_claim(source) || self.is_claim_in_use(dataset).await?))
     }
 
-    /// The status of a version of the dataset with this hub name. The claim stays without one, but new pods cannot mount it.
+    /// The status of one version of the dataset with this hub name. If the version is not in the cluster, the reference
+    /// keeps its claim, but new pods cannot mount it.
     fn version_status(
         &self,
         source: &DatasetStatus,
@@ -236,7 +247,7 @@ impl Context {
             files: held.map_or(0, |held| held.total_files),
             total_bytes: held.map_or(0, |held| held.total_bytes),
             cache_states: cache_states(held.map(|held| cache_status(held, now())).iter()),
-            // It does not depend on the scans of the source.
+            // A fixed version does not depend on scans of the source, so the source's conditions do not apply.
             conditions: Vec::new(),
             ..source.clone()
         };
@@ -244,7 +255,7 @@ impl Context {
         Ok(status)
     }
 
-    /// A version that pods may mount, of the dataset with this hub name.
+    /// Resolves a reference to a version that pods may mount. `on_hub` is the dataset's namespace and hub name.
     pub(crate) fn placed_version(&self, on_hub: &NamespacedName, reference: &str) -> Result<PinnedVersion, Refused> {
         let version =
             self.dataset_states().get(on_hub).and_then(|state| state.cache.as_ref()?.version(reference).cloned());
@@ -277,12 +288,12 @@ impl Context {
     }
 
     /// The Datasets that reference this one, and whether each is served.
-    pub(crate) fn referenced_by(&self, namespace: &str, name: &str) -> Vec<(NamespacedName, bool)> {
+    pub(crate) fn referenced_by(&self, namespace: &str, name: &str) -> Vec<Referrer> {
         let mut references = self.references();
         let is_its = |showing: &DatasetReference| (&*showing.of.0, &*showing.of.1) == (namespace, name);
         references.retain(|by, showing| !is_its(showing) || self.still_references(by, &showing.of));
         let its = references.iter().filter(|(_, showing)| is_its(showing));
-        its.map(|(by, showing)| (by.clone(), showing.is_served)).collect()
+        its.map(|(by, showing)| Referrer { name: by.clone(), is_served: showing.is_served }).collect()
     }
 
     /// Enqueues a Dataset.

@@ -1,8 +1,8 @@
 //! ⑤ Gives each version that a Placement or job has brought to the cluster a claim `NAME.REF`, by creating a
 //! [reference](crate::shared) of that name.
 //!
-//! Invariant: it is deleted only when no pod names the claim. Even a finished pod would keep the claim terminating, and the
-//! next job on that version could not start.
+//! Invariant: such a reference is deleted only when no pod names its claim. Even a finished pod would keep the claim
+//! terminating, and the next job on that version could not start.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,12 +21,13 @@ use crate::dataset::{MANAGED_BY, MANAGER};
 use crate::error::Error;
 use crate::informer::reference;
 
-/// The label of these references.
+/// The label of the reference Datasets that this module creates.
 pub(crate) const VERSION_CLAIM: &str = "fluvial.io/version-claim";
-/// How often unused ones are looked for, which takes a list of pods.
+/// How often unused references are deleted. Finding them requires listing pods.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The claim of a version. The hub's datasets have no dots in their names.
+/// The name of a version's claim. It cannot collide with a dataset of the hub, because those have no dots in their
+/// names.
 pub(crate) fn claim_name(dataset: &str, reference: &str) -> String {
     format!("{dataset}.{reference}")
 }

@@ -1,8 +1,8 @@
 //! ⑤ The mutating webhook that steers new pods with dataset PVCs towards their data.
 //!
-//! [`affinity`] adds node affinity from the per-node usage in [`crate::agent::DatasetState`] and the [`profile`], which is
-//! watched in a ConfigMap. [`sidecar`] chooses between the node agent and a sidecar, unless the pod asks for a `download`. `certificate` provides the serving
-//! certificate.
+//! [`affinity`] adds node affinity from the per-node usage in [`crate::agent::DatasetState`] and the [`profile`], which
+//! is watched in a ConfigMap. [`sidecar`] chooses between the node agent and a sidecar, unless the pod asks for a
+//! `download`. `certificate` provides the serving certificate.
 //!
 //! Invariants: no pod is ever rejected, and the webhook fails open; no API server calls are made while handling a
 //! review.
@@ -40,6 +40,7 @@ use self::affinity::Data;
 use self::certificate::Certificate;
 use self::profile::Profile;
 use self::sidecar::ServedBy;
+use crate::agent::NamespacedName;
 use crate::context::{Context, apply_params};
 use crate::crd::PART_OF;
 use crate::error::Error;
@@ -73,7 +74,7 @@ pub struct Config {
     /// How API servers reach it; defaults to the listen address.
     pub way: Option<WebhookEndpoint>,
     /// Namespace and name of the ConfigMap with the profile, in Fluid's format. Fluid's defaults apply if it is absent.
-    pub profile: (String, String),
+    pub profile: NamespacedName,
 }
 
 /// How API servers reach the webhook.
@@ -153,7 +154,7 @@ impl Webhook {
         self.nodes.get(&ObjectRef::new(node)).map(|node| node.labels().clone())
     }
 
-    /// Cached bytes per node for those of a pod's datasets that have a cache here.
+    /// For each of a pod's datasets that is cached in this cluster, the cached bytes on each node.
     fn data(&self, namespace: &str, pod: &Value, datasets: &BTreeSet<&str>) -> Vec<Data> {
         let dataset_states = self.context.dataset_states();
         let read = |name: &str| {
@@ -167,7 +168,7 @@ impl Webhook {
                     usage.media.iter().map(|m| m.cached_bytes).sum::<u64>();
             }
             let (start, end, word) = REQUIRED;
-            // A job's claim may have been replaced by that of a version.
+            // Check the label under both names, because a job's claim may have been replaced by the claim of a version.
             let required = [name, dataset.as_str()]
                 .iter()
                 .any(|name| pod["metadata"]["labels"][format!("{start}{name}{end}")] == word);
@@ -246,7 +247,7 @@ pub(crate) async fn run(context: Arc<Context>, nodes: Informer<Node>, config: &C
 }
 
 /// Passes each version of the profile in a ConfigMap to `changed`; `None` if there is none.
-async fn follow_profile(client: &Client, (namespace, name): &(String, String), changed: impl Fn(Option<&str>)) {
+async fn follow_profile(client: &Client, (namespace, name): &NamespacedName, changed: impl Fn(Option<&str>)) {
     let versions = watch_object(Api::<ConfigMap>::namespaced(client.clone(), namespace), name);
     let mut versions = versions.default_backoff().boxed();
     while let Some(found) = versions.next().await {

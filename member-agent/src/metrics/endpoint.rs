@@ -1,7 +1,8 @@
 //! The port on which an agent is scraped: plain HTTP, `GET /metrics` and nothing else.
 //!
-//! Agents know nothing of users and roles, and must be observable while no hub answers, so the right to scrape is a bearer token
-//! of its own. Invariants: beyond loopback a token is required; connections are bounded in number and time.
+//! Agents know nothing of users and roles, and must be observable while no hub answers. So scrapers authenticate with a
+//! separate bearer token. Invariants: a token is required unless the port is on loopback; connections are bounded in
+//! number and time.
 
 use std::convert::Infallible;
 use std::io;
@@ -11,8 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::response::{IntoResponse as _, Response};
+use fluvial_model::fleet::metrics::CONTENT_TYPE;
 use fluvial_model::manifest::BlockHash;
-use fluvial_model::metrics::CONTENT_TYPE;
 use http::request::Parts;
 use http::{Method, Request, StatusCode, header};
 use hyper::body::Incoming;
@@ -23,11 +24,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::Sources;
 
-/// Connections at a time; more wait in the kernel's queue.
+/// Maximum concurrent connections. Further ones wait in the kernel's queue.
 const MAX_CONNECTIONS: usize = 32;
 /// How long a connection lives: Prometheus' default scrape timeout.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// The most bytes of a request's head.
+/// The maximum size of a request's headers.
 const MAX_HEAD: usize = 16 * 1024;
 /// Pause after a connection could not be accepted.
 const ACCEPT_PAUSE: Duration = Duration::from_secs(1);
@@ -58,7 +59,7 @@ pub(crate) struct Endpoint {
     sources: Sources,
 }
 
-/// The hash of the token: comparing hashes leaks nothing through timing.
+/// Reads the token and returns its hash. Comparing hashes instead of tokens leaks nothing through timing.
 async fn token(file: &Path) -> Result<BlockHash, Error> {
     let failed = |error| Error::Token(file.to_owned(), error);
     match tokio::fs::read_to_string(file).await.map_err(failed)?.trim() {
@@ -70,7 +71,8 @@ async fn token(file: &Path) -> Result<BlockHash, Error> {
 impl Config {
     async fn check(&self) -> Result<(), Error> {
         match &self.token_file {
-            // An optional Secret of a pod may be created later.
+            // A missing file is no error if its directory exists: in a pod, the file may come from an optional Secret
+            // that is created later.
             Some(file) if !file.exists() && file.parent().is_some_and(Path::is_dir) => {
                 tracing::warn!(file = %file.display(), "metrics are refused until the token file exists");
                 Ok(())

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_model::report::{CachePhase, Report};
+use fluvial_model::protocol::report::{CachePhase, Report};
 use fluvial_runtime::PendingCalls;
 use tokio::task::{Id, JoinSet};
 use tokio_util::sync::CancellationToken;
@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use super::gather::{Due, Ended};
 use super::plan::{Running, Step, TaskKind};
 use super::rotation::Rotation;
-use super::work::{Outcome, WorkContext};
+use super::work::{Dispatcher, Outcome};
 
 /// How long shutdown waits before aborting tasks. They stop at the next await; only blocking I/O on a slow disk takes
 /// longer.
@@ -23,16 +23,16 @@ const PENDING_TIMEOUT: Duration = Duration::from_secs(5);
 struct Task {
     running: Running,
     cancel: CancellationToken,
-    /// Space was freed while it ran, so it runs again when it ends.
+    /// Set if cache space was freed while the task ran. The task then runs again after it ends.
     repeat: bool,
 }
 
 /// Starts and stops tasks.
 pub struct Runner {
-    works: Arc<WorkContext>,
+    dispatcher: Arc<Dispatcher>,
     pub(super) rotation: Arc<Rotation>,
     tasks: JoinSet<Outcome>,
-    /// By assignment: each has one task at most.
+    /// The running tasks, by assignment id. An assignment has at most one task.
     running: HashMap<String, Task>,
     /// The assignment id of each task.
     assignments: HashMap<Id, String>,
@@ -40,12 +40,12 @@ pub struct Runner {
 }
 
 impl Runner {
-    /// Creates a runner with the tasks' shared context.
+    /// Creates a runner whose tasks do their work through `dispatcher`.
     #[must_use]
-    pub fn new(works: Arc<WorkContext>) -> Self {
+    pub fn new(dispatcher: Arc<Dispatcher>) -> Self {
         let (running, assignments, ended) = Default::default();
-        let rotation = Arc::new(Rotation::new(works.ledger.clone(), works.env.kubernetes.clone()));
-        Self { works, rotation, tasks: JoinSet::new(), running, assignments, ended }
+        let rotation = Arc::new(Rotation::new(dispatcher.core.ledger.clone(), dispatcher.core.env.kubernetes.clone()));
+        Self { dispatcher, rotation, tasks: JoinSet::new(), running, assignments, ended }
     }
 
     /// The tasks that ran to completion.
@@ -73,7 +73,7 @@ impl Runner {
                 Step::Clean { id, generation } => self.spawn(id, generation, TaskKind::Cleaning),
                 Step::Forget { id, generation } => {
                     self.ended.remove(&id);
-                    self.works.forget(&id, generation).await;
+                    self.dispatcher.forget(&id, generation).await;
                 }
             }
         }
@@ -96,7 +96,7 @@ impl Runner {
     }
 
     fn spawn(&mut self, id: String, generation: u64, task_kind: TaskKind) {
-        let (works, cancel) = (self.works.clone(), CancellationToken::new());
+        let (dispatcher, cancel) = (self.dispatcher.clone(), CancellationToken::new());
         let running = Running { id: id.clone(), generation, task_kind, stopping: false };
         let (token, of, rotation) = (cancel.clone(), id.clone(), self.rotation.clone());
         let task = self.tasks.spawn(async move {
@@ -104,17 +104,19 @@ impl Runner {
                 match task_kind {
                     TaskKind::Working => {
                         token.run_until_cancelled(Box::pin(rotation.record(&of))).await;
-                        works.work(&of, generation, token).await
+                        dispatcher.work(&of, generation, token).await
                     }
-                    TaskKind::Cleaning => match token.run_until_cancelled(works.until_evictable(&of)).await {
-                        Some(true) => works.clean(&of, generation, token).await,
+                    TaskKind::Cleaning => match token.run_until_cancelled(dispatcher.caches.until_evictable(&of)).await
+                    {
+                        Some(true) => dispatcher.clean(&of, generation, token).await,
                         _ => Outcome::Stopped,
                     },
                 }
             };
             let calls = PendingCalls::default();
             let outcome = calls.track(Box::pin(work)).await;
-            // An abandoned call could otherwise undo what the next task does, such as pausing a job.
+            // Wait for the task's blocking calls. A call that is left running could undo what the next task does, such
+            // as pausing a job.
             if !calls.wait(PENDING_TIMEOUT).await {
                 tracing::warn!(
                     id = of,
@@ -144,7 +146,7 @@ impl Runner {
             // Cleanup may have freed space for caches that did not fit.
             let is_cache = |id: &str| id.starts_with("cache/");
             let is_ready = |id: &str, generation: u64| {
-                let last = self.works.ledger.last_report(id).filter(|last| last.generation == generation);
+                let last = self.dispatcher.core.ledger.last_report(id).filter(|last| last.generation == generation);
                 last.is_some_and(|last| matches!(last.report, Report::Cache(cache) if cache.phase == CachePhase::Ready))
             };
             self.ended.retain(|id, (generation, _)| !is_cache(id) || is_ready(id, *generation));
@@ -161,7 +163,7 @@ impl Runner {
         due
     }
 
-    /// Stops every task, resumably.
+    /// Stops every task in a state from which it can resume.
     pub async fn stop(&mut self) {
         self.running.values().for_each(|task| task.cancel.cancel());
         let all = async { while self.tasks.join_next().await.is_some() {} };

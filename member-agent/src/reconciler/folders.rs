@@ -2,44 +2,47 @@
 //!
 //! Anyone who can create a Dataset in a Kubernetes cluster can name a directory, and node agents see the whole host.
 //! Paths that resolve outside the allowed root, including through symlinks, are therefore rejected. With or without
-//! such a root, the [protected] paths are off limits, and users keep to what their [`FolderAccess`] allows.
+//! such a root, the [protected] paths are refused, and users may use only what their [`FolderAccess`] allows.
 
 use std::cell::LazyCell;
 use std::path::Path;
 
-use fluvial_model::desired::{FolderAccess, JOB_MOUNTS, Work};
-use fluvial_model::report::Problem;
+use fluvial_model::protocol::desired::{FolderAccess, JOB_MOUNTS, Work};
+use fluvial_model::protocol::report::Problem;
+use fluvial_model::reason::Reason;
 use fluvial_model::uri::Uri;
 use fluvial_mount::device;
-use fluvial_transfer::protected::{self, Protected, real_path};
+use fluvial_transfer::access::protected::{self, Protected, real_path};
 
-use crate::locate::{check_folder, is_below};
+use crate::state::locate::{check_folder, is_below};
 
 fn reserved(directory: &Path, protected: &Path) -> Problem {
     let inside =
         if directory.starts_with(protected) { String::new() } else { format!(" because of {}", protected.display()) };
     let message = format!("{} is refused{inside}: {}; use another directory", directory.display(), protected::REASON);
-    Problem { reason: "AccessDenied".to_owned(), message, retrying: false }
+    Problem { reason: Reason::AccessDenied, message, retrying: false }
 }
 
-/// Why a directory must not be used. One that only contains protected paths may be, since the backends refuse those. An
-/// engine would show them.
+/// The problem if a directory of the work is a protected path or lies inside one. A directory that merely contains
+/// protected paths is allowed, because the backends refuse to read those. That does not hold for an external engine,
+/// which would show them.
 fn exposes_protected(work: &Work) -> Option<Problem> {
     let all = LazyCell::new(Protected::all);
     work.endpoints().filter(|endpoint| endpoint.uri.is_folder()).find_map(|endpoint| {
         let real = real_path(&Path::new("/").join(endpoint.uri.path()));
-        let path = all.overlap(&real).filter(|_| matches!(work, Work::Engine(_)) || all.covers(&real))?;
-        Some(reserved(&real, path))
+        let path = all.overlap(&real)?;
+        if matches!(work, Work::Engine(_)) || all.covers(&real) { Some(reserved(&real, path)) } else { None }
     })
 }
 
-/// Refuses a mount point at which a dataset's files would stand in for protected ones. It follows no link.
+/// Refuses a mount point that overlaps a protected path, where the dataset's files would replace protected ones.
+/// Symbolic links are not followed.
 pub(super) fn check_mount_point(directory: &Path) -> Result<(), Problem> {
     Protected::all().overlap(directory).map_or(Ok(()), |path| Err(reserved(directory, path)))
 }
 
-/// Refuses a user's mount point that is not granted, or overlaps a closed path. It creates nothing, and does not look into a
-/// mount that is there, which may not answer.
+/// Refuses a user's mount point if it is not granted to the user, or overlaps a path that is closed to users. The check
+/// creates nothing, and does not access an existing mount at that point, which may hang.
 pub(super) fn check_users_mount_point(access: &FolderAccess, directory: &Path) -> Result<(), Problem> {
     if access.is_unrestricted() {
         return Ok(());
@@ -56,13 +59,13 @@ pub(super) fn check_users_mount_point(access: &FolderAccess, directory: &Path) -
         return Ok(());
     };
     let message = format!("{} is refused: {why}", directory.display());
-    Err(Problem { reason: "AccessDenied".to_owned(), message, retrying: false })
+    Err(Problem { reason: Reason::AccessDenied, message, retrying: false })
 }
 
 /// Returns why the work's host directories cannot be used here, or `None`. `caches` is whether this agent runs on a
 /// caching node.
 pub(super) fn refused(work: &Work, allowed: Option<&Path>, caches: bool) -> Option<Problem> {
-    let problem = |reason: &str, message: String| Problem { reason: reason.to_owned(), message, retrying: false };
+    let problem = |reason: Reason, message: String| Problem { reason, message, retrying: false };
     let is_hidden = |uri: &&Uri| allowed.is_some_and(|allowed| !is_below(Path::new(uri.path()), allowed));
     let kept = work.endpoints().flat_map(|endpoint| &endpoint.version).filter(|version| !version.is_present);
     let areas = kept.map(|version| &version.area).chain(work.target_area());
@@ -70,13 +73,13 @@ pub(super) fn refused(work: &Work, allowed: Option<&Path>, caches: bool) -> Opti
     if let Some(uri) = folders.find(is_hidden) {
         let allowed = allowed.unwrap_or(Path::new("/")).display();
         let message = format!("{uri} is not below {allowed}, the only host directory that this cluster allows");
-        return Some(problem("AccessDenied", message));
+        return Some(problem(Reason::AccessDenied, message));
     }
-    // Paused work opens nothing, and must be able to stop.
+    // Paused work is exempt: it opens nothing, and must be able to stop even if its folder is now refused.
     if !matches!(work, Work::Paused(_))
         && let Err(error) = work.endpoints().try_for_each(check_folder)
     {
-        return Some(problem("AccessDenied", error.to_string()));
+        return Some(problem(Reason::AccessDenied, error.to_string()));
     }
     if let Some(problem) = exposes_protected(work) {
         return Some(problem);
@@ -84,20 +87,21 @@ pub(super) fn refused(work: &Work, allowed: Option<&Path>, caches: bool) -> Opti
     if caches || matches!(work, Work::Cache(_) | Work::Engine(_)) {
         return None;
     }
-    // Nodes read on this agent's behalf, but do not write for it.
+    // This agent has no access to the nodes' directories. Nodes can read sources for it, but cannot write targets for
+    // it.
     let mut others = work.endpoints().skip(work.sources().len()).map(|endpoint| &endpoint.uri);
     let uri = others.find(|uri| uri.is_folder())?;
     let message = format!(
         "{uri} is a host directory, which this cluster's agent cannot access: use a location in an object store"
     );
-    Some(problem("Unreachable", message))
+    Some(problem(Reason::Unreachable, message))
 }
 
 #[cfg(test)]
 mod tests {
     use std::fs;
 
-    use fluvial_model::desired::{DatasetKey, Endpoint, RemoveWork, ScanWork, ServeWork};
+    use fluvial_model::protocol::desired::{DatasetKey, Endpoint, RemoveWork, ScanWork, ServeWork};
 
     use super::*;
 
@@ -134,7 +138,7 @@ mod tests {
         let wrong =
             [other.clone(), allowed.join("link"), allowed.join("link/deeper"), "/".into(), bed.path().join("allowed2")];
         for wrong in wrong.map(|path| format!("file://{}", path.display())) {
-            assert_eq!(reason(&scan(&wrong), true).as_deref(), Some("AccessDenied"), "{wrong}");
+            assert_eq!(reason(&scan(&wrong), true), Some(Reason::AccessDenied), "{wrong}");
             assert_eq!(refused(&scan(&wrong), None, true), None, "{wrong}");
         }
         let serve = Work::Serve(ServeWork {
@@ -152,9 +156,9 @@ mod tests {
             target: sources(&below).remove(0),
             mirror_root: None,
             area: None,
-            guard: None,
+            preconditions: None,
         });
-        assert_eq!(reason(&remove, false).as_deref(), Some("Unreachable"));
+        assert_eq!(reason(&remove, false), Some(Reason::Unreachable));
         assert_eq!(reason(&remove, true), None);
     }
 }

@@ -2,21 +2,21 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use fluvial_model::desired::Work;
-use fluvial_model::report::{LoadPhase, MigratePhase, Problem, ProcessPhase, Report, RestoreReport};
+use fluvial_model::protocol::desired::Work;
+use fluvial_model::protocol::report::{LoadPhase, MigratePhase, Problem, ProcessPhase, Report, RestoreReport};
 
 use super::plan::{Assigned, TaskKind};
-use crate::ledger::{Entry, Ledger};
+use crate::state::ledger::{Entry, Ledger};
 
 /// The generation and kind of each task that completed in this process, by assignment id.
 pub type Ended = HashMap<String, (u64, TaskKind)>;
 
-/// The assignments that a pass reconciles.
+/// The assignments that one round of the reconciler covers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Due {
     /// All assignments.
     All,
-    /// Only these ids, so that the cost of a pass does not grow with idle assignments.
+    /// Only these ids, so that the cost of a round does not grow with the number of idle assignments.
     Only(BTreeSet<String>),
 }
 
@@ -31,7 +31,7 @@ impl Due {
     }
 }
 
-/// Reads the ledger.
+/// Reads the assignments in `due` from the ledger.
 #[must_use]
 pub fn gather(ledger: &Ledger, due: &Due, ended: &Ended) -> Vec<Assigned> {
     let entries = match due {
@@ -58,7 +58,7 @@ fn assigned(entry: &Entry, ended: &Ended) -> Assigned {
             | Work::Mount(_)
             | Work::Restore(_)
             | Work::Process(_) => true,
-            Work::Load(load) => load.adopted,
+            Work::Load(load) => load.served_by_fluid,
             Work::Scan(_)
             | Work::Remove(_)
             | Work::Keep(_)

@@ -3,39 +3,40 @@
 use std::time::Duration;
 
 use fluvial_engine::{EngineError, PrefetchProgress, PrefetchRequest};
-use fluvial_model::desired::{CacheWork, DatasetKey, LoadWork, Work};
 use fluvial_model::kinds;
 use fluvial_model::manifest::{RelativePath, links, lookup};
-use fluvial_model::report::{CachePhase, LoadPhase, LoadReport, Problem, Report};
+use fluvial_model::protocol::desired::{CacheWork, DatasetKey, LoadWork, Work};
+use fluvial_model::protocol::report::{CachePhase, LoadPhase, LoadReport, Problem, Report};
+use fluvial_model::reason::Reason;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::report::WorkError;
-use super::work::{WorkContext, ticker};
-use crate::{blocks, locate};
+use super::work::{CacheTasks, ticker};
+use crate::state::{blocks, locate};
 
 /// Poll interval while waiting for the cache to get the version. The hub either assigns both or unassigns the load.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
-/// How long the end of a load waits for the hub to store the cache's figures.
+/// How long a finished load waits for the hub to store the cache's new status.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 const REPORT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-impl WorkContext {
+impl CacheTasks {
     /// Runs this node's part of a load, waiting until the node is one of the dataset's workers.
     pub(super) async fn load(&self, id: &str, generation: u64, work: &LoadWork) -> Result<Report, WorkError> {
         let cache = self.cache_of(&work.dataset)?;
         let quota = cache.and_then(|cache| cache.quota_bytes);
-        let (uid, workers) = (&work.dataset.uid, &self.env.workers);
+        let (uid, workers) = (&work.dataset.uid, &self.workers);
         loop {
-            if self.env.caches && workers.is_local_worker(uid) {
+            if self.core.env.caches && workers.is_local_worker(uid) {
                 tokio::select! {
                     loaded = Box::pin(self.run_prefetch(id, generation, work, quota)) => return loaded,
                     () = workers.until_worker_status(uid, false) => {}
                 }
             }
             let idle = LoadReport { idle: true, root: work.root.clone(), ..LoadReport::default() };
-            self.publish(id, generation, Report::Load(idle)).await?;
-            if !self.env.caches {
+            self.core.publish(id, generation, Report::Load(idle)).await?;
+            if !self.core.env.caches {
                 // A non-caching agent never becomes a worker.
                 std::future::pending::<()>().await;
             }
@@ -57,7 +58,8 @@ impl WorkContext {
             page_cache: work.page_cache,
             most_bytes: quota,
         };
-        // An external engine has a namespace of its own, which the version may not describe.
+        // Paths are checked against the manifest only for the native cache. An external engine has its own tree of
+        // files, which the manifest may not describe.
         let is_native = self.cache_of(&work.dataset)?.is_none_or(|cache| cache.external.is_none());
         let missing_target = if is_native && !work.paths.is_empty() {
             self.follow_links(&work.dataset.name, &mut request).await?
@@ -87,7 +89,7 @@ impl WorkContext {
                 prefetched = &mut prefetch => break prefetched?,
                 _ = tick.tick() => {
                     let now = report(work, &changes.borrow(), started.elapsed());
-                    self.publish(id, generation, Report::Load(now)).await?;
+                    self.core.publish(id, generation, Report::Load(now)).await?;
                 }
             }
         };
@@ -106,7 +108,7 @@ impl WorkContext {
                     &format!("; a Quota or the runtime's tieredstore limits the dataset to {quota} bytes on each node");
             }
             last.phase = LoadPhase::Failed;
-            last.problem = Some(Problem { reason: "NoSpace".to_owned(), message, retrying: false });
+            last.problem = Some(Problem { reason: Reason::NoSpace, message, retrying: false });
         }
         if is_native {
             self.report_cache(&work.dataset).await?;
@@ -117,10 +119,11 @@ impl WorkContext {
         Ok(Report::Load(last))
     }
 
-    /// Adds the targets of links to the request's paths. Returns a problem if one is not in the version.
+    /// Adds the targets of symbolic links to the request's paths. Returns a problem if a requested path is not in the
+    /// version.
     async fn follow_links(&self, dataset: &str, request: &mut PrefetchRequest) -> Result<Option<Problem>, WorkError> {
-        let (blocks, root, paths) = (self.blocks.clone(), request.root, request.paths.clone());
-        blocks::pull(&self.link, &blocks, root).await?;
+        let (blocks, root, paths) = (self.core.blocks.clone(), request.root, request.paths.clone());
+        blocks::pull(&self.core.link, &blocks, root).await?;
         let find = move || {
             let get = blocks.getter();
             let is_missing = |path: &&RelativePath| {
@@ -129,24 +132,25 @@ impl WorkContext {
             (links::reachable(root, &paths, &get), paths.iter().find(is_missing).cloned())
         };
         let (reachable, missing) = fluvial_runtime::spawn_blocking(find).await.map_err(|_| WorkError::Cancelled)?;
-        request.paths.extend(reachable.map_err(|error| WorkError::new("Internal", &error, true))?);
+        request.paths.extend(reachable.map_err(|error| WorkError::new(Reason::Internal, &error, true))?);
         Ok(missing.map(|path| {
             let message = format!("dataset \"{dataset}\" has no \"/{path}\": correct the path, or set loadMetadata if it is new at the source");
-            Problem { reason: "TargetNotFound".to_owned(), message, retrying: false }
+            Problem { reason: Reason::TargetNotFound, message, retrying: false }
         }))
     }
 
-    /// Reports what a healthy cache holds now, so that whoever sees the end of a load also sees its effect.
+    /// Reports the current status of a healthy cache, so that a user who sees that the load has ended also sees the
+    /// cached data.
     async fn report_cache(&self, dataset: &DatasetKey) -> Result<(), WorkError> {
         let id = dataset.cache_id();
-        let Some(last) = self.ledger.last_report(&id) else { return Ok(()) };
+        let Some(last) = self.core.ledger.last_report(&id) else { return Ok(()) };
         if matches!(last.report, Report::Cache(cache) if cache.problem.is_none() && cache.phase >= CachePhase::OnDemand)
             && let Some(held) = self.cache_status(&dataset.uid).await?
         {
-            self.publish(&id, last.generation, Report::Cache(held)).await?;
+            self.core.publish(&id, last.generation, Report::Cache(held)).await?;
         }
         let deadline = Instant::now() + REPORT_TIMEOUT;
-        while self.ledger.is_unsent(&id) && Instant::now() < deadline {
+        while self.core.ledger.is_unsent(&id) && Instant::now() < deadline {
             tokio::time::sleep(REPORT_POLL_INTERVAL).await;
         }
         Ok(())
@@ -154,20 +158,20 @@ impl WorkContext {
 
     /// Returns the load's cache work from the ledger. It may not have started, since both are assigned together.
     fn cache_of(&self, dataset: &DatasetKey) -> Result<Option<CacheWork>, WorkError> {
-        let cache = self.ledger.assignment(&dataset.cache_id());
+        let cache = self.core.ledger.assignment(&dataset.cache_id());
         let Some(Work::Cache(cache)) = cache.map(|assignment| assignment.work) else { return Ok(None) };
-        self.env.workers.set_desired(&cache);
+        self.workers.set_desired(&cache);
         if cache.replicas == Some(0) {
             let message =
                 "the dataset's runtime has no replicas, so no node keeps the dataset: scale out the runtime".to_owned();
-            return Err(WorkError::Problem(Problem { reason: "NoWorkers".to_owned(), message, retrying: false }));
+            return Err(WorkError::Problem(Problem { reason: Reason::NoWorkers, message, retrying: false }));
         }
         Ok(Some(cache))
     }
 
     /// Builds a load's failure report, keeping its last progress.
     pub(super) fn load_failed(&self, id: &str, work: &LoadWork, problem: Problem) -> Report {
-        let last = self.env.nodes.own_load(id).unwrap_or_default();
+        let last = self.core.env.nodes.own_load(id).unwrap_or_default();
         let phase = if problem.retrying { LoadPhase::Loading } else { LoadPhase::Failed };
         Report::Load(LoadReport { phase, root: work.root.clone(), problem: Some(problem), ..last })
     }

@@ -46,14 +46,14 @@ pub struct Running {
     pub stopping: bool,
 }
 
-/// What to do. A restart is a stop, and a start in the round after the task has ended.
+/// One action of the plan. A restart takes two steps: a stop, and a start in the round after the task has ended.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Step {
     /// Cancel the task; its work can be resumed.
     Stop { id: String },
     /// Start the work.
     Start { id: String, generation: u64 },
-    /// Start removing what the work left, and forget it afterwards.
+    /// Start removing what the work has left behind, and then remove its entry from the ledger.
     Clean { id: String, generation: u64 },
     /// Remove the unassigned entry from the ledger.
     Forget { id: String, generation: u64 },

@@ -8,18 +8,18 @@ use std::error::Error as StdError;
 use fluvial_backup::BackupError;
 use fluvial_engine::EngineError;
 use fluvial_model::causes::chain;
-use fluvial_model::desired::Endpoint;
 use fluvial_model::kinds;
 use fluvial_model::manifest::ReadError;
-use fluvial_model::quota::OVER_QUOTA;
-use fluvial_model::report::{
+use fluvial_model::protocol::desired::Endpoint;
+use fluvial_model::protocol::report::{
     Inventory, MigratePhase, MigrateReport, MountReport, PassResult, Problem, Totals, Version,
 };
+use fluvial_model::reason::Reason;
 use fluvial_mount::fs::Mode;
 use fluvial_transfer::{CopyReport, Phase, Progress, TransferError};
 
-use crate::mounts::{self, MountState};
-use crate::{blocks, ledger, locate};
+use crate::machine::mounts::{self, MountState};
+use crate::state::{blocks, ledger, locate};
 
 /// Why an attempt did not complete.
 #[derive(Debug)]
@@ -31,49 +31,49 @@ pub enum WorkError {
 }
 
 impl WorkError {
-    pub(super) fn new(reason: &str, error: &dyn StdError, retrying: bool) -> Self {
-        Self::Problem(Problem { reason: reason.to_owned(), message: chain(error), retrying })
+    pub(super) fn new(reason: Reason, error: &dyn StdError, retrying: bool) -> Self {
+        Self::Problem(Problem { reason, message: chain(error), retrying })
     }
 }
 
 /// The reason for an error of the transfer crate.
-fn reason(error: &TransferError) -> &'static str {
+fn reason(error: &TransferError) -> Reason {
     match error {
-        TransferError::NotFound { .. } | TransferError::NoSuchBucket { .. } => "NotFound",
+        TransferError::NotFound { .. } | TransferError::NoSuchBucket { .. } => Reason::NotFound,
         TransferError::CredentialsRefused { .. } | TransferError::Denied { .. } | TransferError::Refused { .. } => {
-            "AccessDenied"
+            Reason::AccessDenied
         }
-        TransferError::SourceUnlisted(_) => Problem::SOURCE_UNREADABLE,
-        TransferError::Incomplete { .. } => Problem::INCOMPLETE,
-        TransferError::Overlap { .. } => Problem::OVERLAP,
-        TransferError::NotOwner { .. } => Problem::NOT_OWNER,
-        TransferError::ReadOnly { .. } => "ReadOnly",
-        TransferError::NoSpace { .. } => "NoSpace",
-        TransferError::TooLarge { .. } => OVER_QUOTA,
+        TransferError::SourceUnlisted(_) => Reason::SourceUnreadable,
+        TransferError::Incomplete { .. } => Reason::Incomplete,
+        TransferError::Overlap { .. } => Reason::Overlap,
+        TransferError::NotOwner { .. } => Reason::NotOwner,
+        TransferError::ReadOnly { .. } => Reason::ReadOnly,
+        TransferError::NoSpace { .. } => Reason::NoSpace,
+        TransferError::TooLarge { .. } => Reason::OverQuota,
         TransferError::Unreachable { .. } | TransferError::Damaged { .. } | TransferError::Server { .. } => {
-            Problem::UNREACHABLE
+            Reason::Unreachable
         }
         TransferError::Changed { .. }
         | TransferError::SourceChanged { .. }
         | TransferError::SourceDiffers { .. }
-        | TransferError::NotKept { .. } => Problem::SOURCE_CHANGED,
+        | TransferError::NotKept { .. } => Reason::SourceChanged,
         TransferError::DigestMismatch { .. }
         | TransferError::TargetMismatch { .. }
-        | TransferError::RootMismatch { .. } => "Corrupt",
-        TransferError::UnsupportedScheme { .. } => "Unsupported",
-        TransferError::Io { source, .. } if source.kind() == std::io::ErrorKind::Unsupported => "Unsupported",
+        | TransferError::RootMismatch { .. } => Reason::Corrupt,
+        TransferError::UnsupportedScheme { .. } => Reason::Unsupported,
+        TransferError::Io { source, .. } if source.kind() == std::io::ErrorKind::Unsupported => Reason::Unsupported,
         TransferError::BadLocation { .. }
         | TransferError::BadEntry { .. }
         | TransferError::MountConflict { .. }
         | TransferError::TargetExists { .. }
         | TransferError::JobDiffers { .. }
-        | TransferError::BadJob { .. } => "Invalid",
+        | TransferError::BadJob { .. } => Reason::Invalid,
         TransferError::Io { .. }
         | TransferError::Cancelled { .. }
         | TransferError::Journal { .. }
         | TransferError::Blocks { .. }
         | TransferError::Manifest { .. }
-        | TransferError::Build { .. } => "Internal",
+        | TransferError::Build { .. } => Reason::Internal,
     }
 }
 
@@ -90,17 +90,17 @@ impl From<BackupError> for WorkError {
     fn from(error: BackupError) -> Self {
         let word = match error {
             BackupError::Transfer(error) => return error.into(),
-            BackupError::WrongPassword { .. } => "WrongPassword",
+            BackupError::WrongPassword { .. } => Reason::WrongPassword,
             BackupError::NoRepository { .. } | BackupError::NoSnapshot { .. } | BackupError::NoPath { .. } => {
-                "NotFound"
+                Reason::NotFound
             }
-            BackupError::SourceEmpty => Problem::SOURCE_EMPTY,
-            BackupError::SourceVanished { .. } => Problem::SOURCE_CHANGED,
-            BackupError::Version { .. } => "Unsupported",
-            BackupError::Locked { .. } | BackupError::LockLost { .. } => "Locked",
-            BackupError::Damaged { .. } => "Corrupt",
-            BackupError::Ambiguous { .. } => "Invalid",
-            BackupError::Repository { .. } | BackupError::File { .. } => "Internal",
+            BackupError::SourceEmpty => Reason::SourceEmpty,
+            BackupError::SourceVanished { .. } => Reason::SourceChanged,
+            BackupError::Version { .. } => Reason::Unsupported,
+            BackupError::Locked { .. } | BackupError::LockLost { .. } => Reason::Locked,
+            BackupError::Damaged { .. } => Reason::Corrupt,
+            BackupError::Ambiguous { .. } => Reason::Invalid,
+            BackupError::Repository { .. } | BackupError::File { .. } => Reason::Internal,
         };
         Self::new(word, &error, error.is_transient())
     }
@@ -114,17 +114,17 @@ impl From<EngineError> for WorkError {
                 TransferError::Cancelled { .. } => return Self::Cancelled,
                 source => reason(source),
             },
-            EngineError::DigestMismatch { .. } => "Corrupt",
-            EngineError::SourceDiffers { .. } => Problem::SOURCE_CHANGED,
-            EngineError::NoSource { .. } => "Invalid",
-            EngineError::NotFound { .. } => "NotFound",
-            EngineError::Io { source, .. } if source.kind() == std::io::ErrorKind::StorageFull => "NoSpace",
+            EngineError::DigestMismatch { .. } => Reason::Corrupt,
+            EngineError::SourceDiffers { .. } => Reason::SourceChanged,
+            EngineError::NoSource { .. } => Reason::Invalid,
+            EngineError::NotFound { .. } => Reason::NotFound,
+            EngineError::Io { source, .. } if source.kind() == std::io::ErrorKind::StorageFull => Reason::NoSpace,
             EngineError::Manifest { .. }
             | EngineError::NotPrepared { .. }
             | EngineError::Superseded { .. }
             | EngineError::Io { .. }
-            | EngineError::Index { .. } => "Internal",
-            EngineError::TierFailed { .. } => "CacheFailed",
+            | EngineError::Index { .. } => Reason::Internal,
+            EngineError::TierFailed { .. } => Reason::CacheFailed,
         };
         Self::new(word, &error, error.is_transient())
     }
@@ -132,7 +132,7 @@ impl From<EngineError> for WorkError {
 
 impl From<mounts::Error> for WorkError {
     fn from(error: mounts::Error) -> Self {
-        Self::new("Internal", &error, true)
+        Self::new(Reason::Internal, &error, true)
     }
 }
 
@@ -142,10 +142,10 @@ impl From<blocks::Error> for WorkError {
             blocks::Error::Ending { .. } => Self::Cancelled,
             // Retry on any hub error: the work cannot finish without the block transfer.
             blocks::Error::Hub { .. } | blocks::Error::OtherBytes { .. } => {
-                Self::new(Problem::UNREACHABLE, &error, true)
+                Self::new(Reason::Unreachable, &error, true)
             }
             blocks::Error::Missing { .. } | blocks::Error::Decode { .. } | blocks::Error::Store(_) => {
-                Self::new("Internal", &error, false)
+                Self::new(Reason::Internal, &error, false)
             }
         }
     }
@@ -154,10 +154,11 @@ impl From<blocks::Error> for WorkError {
 impl From<locate::Error> for WorkError {
     fn from(error: locate::Error) -> Self {
         match error {
-            // Work begins only where the identity is lent, so it was withdrawn. What was copied is kept for its return.
-            locate::Error::NotLent(_) => Self::new(fluvial_model::lending::NOT_LENT, &error, true),
-            locate::Error::Refused { .. } => Self::new("AccessDenied", &error, false),
-            _ => Self::new("Invalid", &error, false),
+            // Work starts only where the hub lends the agent's cloud identity, so the hub has withdrawn it since.
+            // Retrying keeps what was copied, in case the identity is lent again.
+            locate::Error::NotLent(_) => Self::new(Reason::IdentityNotLent, &error, true),
+            locate::Error::Refused { .. } => Self::new(Reason::AccessDenied, &error, false),
+            _ => Self::new(Reason::Invalid, &error, false),
         }
     }
 }
@@ -167,24 +168,24 @@ impl From<ledger::Error> for WorkError {
         match &error {
             ledger::Error::Ending { .. } => Self::Cancelled,
             // Retry: disk space may be freed, and nothing was lost.
-            _ => Self::new("Internal", &error, true),
+            _ => Self::new(Reason::Internal, &error, true),
         }
     }
 }
 
 impl From<fluvial_model::manifest::HashError> for WorkError {
     fn from(error: fluvial_model::manifest::HashError) -> Self {
-        Self::new("Invalid", &error, false)
+        Self::new(Reason::Invalid, &error, false)
     }
 }
 
 impl From<fluvial_model::manifest::PathError> for WorkError {
     fn from(error: fluvial_model::manifest::PathError) -> Self {
-        Self::new("Invalid", &error, false)
+        Self::new(Reason::Invalid, &error, false)
     }
 }
 
-/// Whether an engine only lacks blocks of the version, which the hub has.
+/// Whether the engine failed only because manifest blocks are missing locally. They can be pulled from the hub.
 #[must_use]
 pub fn lacks_blocks(error: &EngineError) -> bool {
     matches!(error, EngineError::Manifest { source, .. } if matches!(**source, ReadError::Missing { .. }))
@@ -250,7 +251,7 @@ pub fn copied(copied: &CopyReport, target: &Endpoint) -> MigrateReport {
     }
 }
 
-/// Converts what was found of kept versions for a report.
+/// Converts the inventory of kept versions for a report.
 #[must_use]
 pub fn inventory(found: &fluvial_transfer::kept::Inventory) -> Inventory {
     let versions = found.versions.iter().map(|(root, missing)| (root.to_string(), missing.clone()));
@@ -273,7 +274,7 @@ pub fn progress(progress: &Progress) -> kinds::Progress {
 }
 /// Builds a mount's status report.
 pub(super) fn mount(root: &str, state: &MountState) -> MountReport {
-    let problem = state.problem.clone().map(|message| Problem { reason: "Mount".to_owned(), message, retrying: true });
+    let problem = state.problem.clone().map(|message| Problem { reason: Reason::Mount, message, retrying: true });
     let (passthrough, without_passthrough) = match &state.slot.mode {
         Some(Mode::Passthrough) => (true, String::new()),
         Some(Mode::Daemon(why)) => (false, why.clone()),

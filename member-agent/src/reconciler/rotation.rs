@@ -9,10 +9,10 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use fluvial_model::desired::Work;
+use fluvial_model::protocol::desired::Work;
 
-use crate::ledger::{Assignment, Ledger, Secrets};
-use crate::platform::kubernetes::Kubernetes;
+use crate::machine::platform::kubernetes::Kubernetes;
+use crate::state::ledger::{Assignment, Ledger, Secrets};
 
 /// How often the values are compared. Most comparisons are answered from memory.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -21,7 +21,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) struct Rotation {
     ledger: Ledger,
     kubernetes: Option<Kubernetes>,
-    /// By assignment; `None` if they could not be read.
+    /// The secret values, by assignment id. `None` if they could not be read.
     in_use: Mutex<HashMap<String, Option<Secrets>>>,
 }
 
@@ -69,7 +69,8 @@ impl Rotation {
             let in_use = self.in_use().clone();
             for (id, used) in in_use {
                 let Some(assignment) = self.watched(&id) else { continue };
-                // The Secret of a fallback is left out if it cannot be read.
+                // Compare only the values that can be read now: a fallback's Secret is left out if it cannot be read,
+                // and that is no change.
                 let differs = |current: Secrets| {
                     used.is_none_or(|used| current.0.iter().any(|(id, value)| used.0.get(id) != Some(value)))
                 };

@@ -1,7 +1,9 @@
-//! ⑥ The init container of a pod without privileges. It downloads one version of a dataset from the cluster's nodes into a directory.
+//! ⑥ The init container of a pod without privileges. It downloads one version of a dataset from the cluster's nodes
+//! into a directory.
 //!
-//! It is a reader like a sidecar, but writes files in place of mounting them. Invariant: it succeeds only if the directory has exactly
-//! the wanted entries of one version, and each file has that version's size and, if the version has one, its digest.
+//! The container joins as a reader, like a sidecar, but writes the files instead of mounting them. Invariant: a
+//! download succeeds only if the directory has exactly the wanted entries of one version, and each file has the size
+//! and, if known, the digest that this version records.
 
 use std::fs::{self, Permissions};
 use std::io::{self, Write as _};
@@ -11,24 +13,25 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use fluvial_engine::RANGE_BYTES;
-use fluvial_model::desired::{DatasetKey, Work};
 use fluvial_model::kinds::dataset::reference::split_reference;
 use fluvial_model::manifest::{Digest, Entry, File, ReadError, RelativePath, Root, lookup, walk};
+use fluvial_model::protocol::desired::{DatasetKey, Work};
 use fluvial_transfer::TransferError;
 use fluvial_transfer::backend::readonly::Source as _;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
-use crate::blocks;
-use crate::peer_cache::{NodesBackend, Sharing};
-use crate::stores::Stores;
+use crate::peers::peer_cache::{NodesBackend, Sharing};
+use crate::state::blocks;
+use crate::state::stores::Stores;
 
 /// How long the cluster's agent may take to assign the dataset.
 const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long after a failure a newer version may arrive and explain it.
+/// How long a failed download waits for a newer version. A new version would explain the failure, and the download
+/// starts again with it.
 const NEW_VERSION_TIMEOUT: Duration = Duration::from_secs(10);
-/// How many versions are tried, if each is replaced before it is complete.
+/// How many versions are tried, if each is replaced before its download is complete.
 const MAX_VERSIONS: usize = 5;
-/// Files at a time, and ranges of each. All of them are in memory.
+/// How many files are downloaded at a time, and how many ranges of each file. All these ranges are held in memory.
 const FILES: usize = 8;
 const RANGES: usize = 2;
 
@@ -59,11 +62,12 @@ pub struct Downloaded {
     pub root: Root,
     pub files: u64,
     pub bytes: u64,
-    /// The files that have no digest in the version. The nodes have checked their sizes and times.
+    /// The number of files for which the version has no digest. The nodes have checked their sizes and modification
+    /// times instead.
     pub without_digest: u64,
 }
 
-/// Downloads the dataset that a pod has joined for.
+/// Downloads the dataset of a reader pod.
 #[derive(Clone)]
 pub struct Downloader {
     pub(super) dataset: DatasetKey,
@@ -78,7 +82,7 @@ impl std::fmt::Debug for Downloader {
 }
 
 impl Downloader {
-    /// Fills `folder` with what the dataset has at or below `paths`, or with all of it if there are none.
+    /// Fills `folder` with the dataset's entries at or below `paths`, or with the whole dataset if `paths` is empty.
     ///
     /// # Errors
     /// See [`Error`].
@@ -97,7 +101,7 @@ impl Downloader {
         self.download_version(root, folder, paths).await
     }
 
-    /// Waits for the pod's version, unless that is `known`.
+    /// Waits until the pod is assigned a version other than `known`. `None` on timeout.
     async fn version_other_than(&self, known: Option<Root>, timeout: Duration) -> Option<Root> {
         let assigned = || {
             let Work::Cache(work) = self.stores.ledger.assignment(&self.cache_id())?.work else { return None };
@@ -135,7 +139,7 @@ impl Downloader {
             paths.is_empty()
                 || paths.iter().any(|it| path.strip_prefix(it).is_some() || it.strip_prefix(path).is_some())
         };
-        // A directory is made here, in the order of the walk, so it is there before its files.
+        // Directories are created here, in the order of the walk, so each exists before its files are downloaded.
         let create = |entry: Result<(RelativePath, Entry), ReadError>| {
             let (path, entry) = entry?;
             let at = folder.join(path.as_str());
@@ -162,7 +166,7 @@ impl Downloader {
     }
 }
 
-/// Removes what an earlier attempt has left.
+/// Empties the directory of what an earlier attempt has left.
 fn clear(folder: &Path) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
@@ -185,7 +189,7 @@ async fn download_file(nodes: &NodesBackend, folder: &Path, path: RelativePath, 
     if size != file.size || file.digest.is_some_and(|digest| digest != Digest::from_bytes(hasher.finalize().into())) {
         return Err(Error::Differs(path.clone()));
     }
-    // The pod's other containers may run as other users.
+    // Make the file readable by everyone, because the pod's other containers may run as other users.
     let mode = if file.mode & 0o100 == 0 { 0o644 } else { 0o755 };
     let modified = SystemTime::UNIX_EPOCH + Duration::from_nanos(file.mtime_ns.try_into().unwrap_or_default());
     output

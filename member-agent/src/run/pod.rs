@@ -8,13 +8,13 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use fluvial_model::desired::DatasetKey;
+use fluvial_model::protocol::desired::DatasetKey;
 use fluvial_mount::device::{self, FS_TYPE};
 use tokio::time::Instant;
 
 use super::RunningAgent;
-use crate::mounts;
-use crate::volumes::Error;
+use crate::machine::mounts;
+use crate::machine::volumes::Error;
 
 /// Timeout for the cluster agent to assign the dataset version.
 const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(60);

@@ -3,20 +3,20 @@
 use std::sync::Arc;
 
 use fluvial_certs::Reloadable;
-use fluvial_model::peer_cache::Node;
-use fluvial_model::report::AgentReport;
+use fluvial_model::caching::peer_cache::Node;
+use fluvial_model::protocol::report::AgentReport;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 
 use super::queries::Logs;
-use crate::denied::Denials;
-use crate::dial::Dialler;
-use crate::identity::{AgentFile, DataDir};
-use crate::join::PodConfig;
-use crate::ledger::Ledger;
-use crate::rates::Rates;
-use crate::reads::Files;
+use crate::files::reads::Files;
+use crate::network::denied::Denials;
+use crate::network::dial::Dialler;
+use crate::network::join::PodConfig;
+use crate::state::identity::{AgentFile, DataDir};
+use crate::state::ledger::Ledger;
+use crate::state::rates::Rates;
 
 /// The state of the hub connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,7 +25,7 @@ pub enum UplinkState {
     Connecting,
     /// A session is established.
     Connected {
-        /// Its address.
+        /// The hub's address.
         hub: String,
     },
     /// Another agent is active for this cluster.
@@ -60,8 +60,8 @@ pub struct Uplink {
     pub profile: watch::Receiver<AgentReport>,
     /// Job logs, for hub queries.
     pub logs: Logs,
-    /// Files, for hub queries. Simulated agents have none.
+    /// Reads and writes files for the hub's queries. `None` in simulated agents.
     pub files: Option<Arc<Files>>,
-    pub inspector: Option<Arc<crate::health::Inspector>>,
+    pub inspector: Option<Arc<crate::peers::health::Inspector>>,
     pub cancel: CancellationToken,
 }

@@ -12,8 +12,8 @@ use tonic::{Code, Status};
 
 use super::context::Uplink;
 use super::outcome::SessionError;
-use crate::connect;
-use crate::join::join_again;
+use crate::network::connect;
+use crate::network::join::join_again;
 
 /// Timeout for each hub's response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -94,7 +94,7 @@ pub(super) async fn member(uplink: &mut Uplink) -> Result<String, SessionError> 
     }
 }
 
-/// A new certificate for the node.
+/// Requests a new certificate: from a hub for a node, or by joining again for a pod.
 pub(super) async fn renew(uplink: &Uplink, csr: String) -> Result<v1::RenewResponse, Status> {
     if let Some(pod) = &uplink.pod {
         let joined = join_again(pod).await.map_err(|error| Status::unavailable(chain(&error)))?;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use crate::{connect, identity, ledger};
+use crate::network::connect;
+use crate::state::{identity, ledger};
 
 /// Why a session ended.
 #[derive(Debug, thiserror::Error)]
@@ -27,7 +28,7 @@ pub(crate) enum SessionError {
     Renewal(#[source] RenewalError),
 }
 
-/// How a session ended without a fault.
+/// How a session ended without an error.
 pub(crate) enum Ended {
     /// The agent is shutting down.
     Stop,

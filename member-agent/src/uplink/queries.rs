@@ -4,20 +4,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use fluvial_model::report::Problem;
-use fluvial_model::writes::BUSY;
+use fluvial_model::protocol::report::Problem;
+use fluvial_model::reason::Reason;
 use fluvial_proto::v1::ask::Question;
 use fluvial_proto::v1::{Ask, AskReply, ReadFile, ReadLog, WhichProcess};
 
-use crate::health::Inspector;
-use crate::identity::AgentFile;
-use crate::platform::kubernetes::Kubernetes;
-use crate::processes::{self, Processes};
-use crate::reads::Files;
+use crate::files::reads::Files;
+use crate::machine::platform::kubernetes::Kubernetes;
+use crate::machine::processes::{self, Processes};
+use crate::peers::health::Inspector;
+use crate::state::identity::AgentFile;
 
 /// Maximum reply size in bytes.
 pub const MAX_READ: u32 = 1 << 20;
-/// How long reading may take.
+/// The timeout for reading a range of a file.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Access to job logs.
@@ -28,13 +28,13 @@ pub struct Logs {
     pub kubernetes: Option<Kubernetes>,
 }
 
-fn problem(reason: &str, message: String) -> Problem {
-    Problem { reason: reason.to_owned(), message, retrying: false }
+fn problem(reason: Reason, message: String) -> Problem {
+    Problem { reason, message, retrying: false }
 }
 
 /// The reply to a query rejected because too many are in flight.
 pub(super) fn busy(ask: &Ask) -> AskReply {
-    let reason = if matches!(ask.question, Some(Question::SourceCall(_))) { BUSY } else { Problem::UNREACHABLE };
+    let reason = if matches!(ask.question, Some(Question::SourceCall(_))) { Reason::Busy } else { Reason::Unreachable };
     reply(ask.id, Err(problem(reason, "the agent is handling too many requests at once; try again".to_owned())))
 }
 
@@ -51,13 +51,13 @@ pub(super) async fn answer(
             let question = ReadFile { length: question.length.min(MAX_READ), ..question };
             match tokio::time::timeout(READ_TIMEOUT, Box::pin(files.read_file(question))).await {
                 Ok(answer) => answer,
-                Err(_) => Err(problem("Unreachable", format!("read file: no answer within {READ_TIMEOUT:?}"))),
+                Err(_) => Err(problem(Reason::Unreachable, format!("read file: no answer within {READ_TIMEOUT:?}"))),
             }
         }
         (Some(Question::CheckStorage(question)), Some(files)) => files.check_storage(question).await,
-        (Some(Question::SurveyStorage(question)), Some(files)) => {
-            Box::pin(files.works.survey_page(question)).await.map(|page| serde_json::json!(page).to_string().into())
-        }
+        (Some(Question::TakeInventory(question)), Some(files)) => Box::pin(files.requests.inventory_page(question))
+            .await
+            .map(|page| serde_json::json!(page).to_string().into()),
         (Some(Question::SourceCall(call)), Some(files)) => files.writes.answer(call).await,
         (Some(Question::DescribeEndpoint(_)), Some(files)) => Ok(serde_json::json!(files.endpoint).to_string().into()),
         (Some(Question::DescribeMachine(_)), _) if let Some((inspector, agent)) = &machine => {
@@ -66,7 +66,7 @@ pub(super) async fn answer(
         (Some(Question::WhichProcess(WhichProcess {})), _) => Ok(process),
         (Some(Question::ReadLog(question)), _) => read_log(question, logs).await,
         (None | Some(Question::DescribeMachine(_)), _) | (_, None) => {
-            Err(problem("Unsupported", "this agent does not support the request".to_owned()))
+            Err(problem(Reason::Unsupported, "this agent does not support the request".to_owned()))
         }
     };
     reply(ask.id, answer)
@@ -84,10 +84,10 @@ fn reply(id: u64, answer: Result<Bytes, Problem>) -> AskReply {
 
 /// Returns the start offset (big-endian u64) followed by the log data.
 async fn read_log(ReadLog { operation, offset, length }: ReadLog, logs: Logs) -> Result<Bytes, Problem> {
-    let failed = |why: String| problem("Internal", format!("read log: {why}"));
+    let failed = |why: String| problem(Reason::Internal, format!("read log: {why}"));
     // Validate the operation id, which becomes part of a path.
     if !operation.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '-') {
-        return Err(problem("Invalid", "read log: invalid operation id".to_owned()));
+        return Err(problem(Reason::Invalid, "read log: invalid operation id".to_owned()));
     }
     let length = length.min(MAX_READ);
     let Logs { processes, kubernetes } = logs;

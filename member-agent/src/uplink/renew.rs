@@ -12,23 +12,31 @@ use tonic::transport::Channel;
 use super::context::Uplink;
 use super::node_calls;
 use super::outcome::RenewalError;
-use crate::identity;
+use crate::state::identity;
 
 /// Timeout for the hub's response.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Returns the time until renewal is due, and the retry interval: a twentieth of the remaining validity, to allow many
-/// attempts, clamped to 2–600 s.
-pub(super) fn schedule(uplink: &Uplink, jitter: f64) -> Result<(Duration, Duration), RenewalError> {
+/// When to renew the certificate.
+pub(super) struct Schedule {
+    /// The time until the renewal is due. Zero if it is due now.
+    pub due_in: Duration,
+    /// The pause after a failed renewal: a twentieth of the remaining validity, to allow many attempts, clamped to
+    /// 2–600 s.
+    pub retry_delay: Duration,
+}
+
+pub(super) fn schedule(uplink: &Uplink, jitter: f64) -> Result<Schedule, RenewalError> {
     let current = uplink.credentials.current();
     let leaf = identity::verified(&current.bundle, &uplink.agent.trust_domain).map_err(RenewalError::Identity)?;
     let now = Timestamp::now();
     let left = Duration::try_from(leaf.not_after.duration_since(now)).unwrap_or_default();
-    let again = (left / 20).clamp(Duration::from_secs(2), Duration::from_secs(600));
-    Ok(match due(leaf.issued_at, leaf.not_after, now, jitter) {
-        Due::Now => (Duration::ZERO, again),
-        Due::In(wait) => (wait, again),
-    })
+    let retry_delay = (left / 20).clamp(Duration::from_secs(2), Duration::from_secs(600));
+    let due_in = match due(leaf.issued_at, leaf.not_after, now, jitter) {
+        Due::Now => Duration::ZERO,
+        Due::In(wait) => wait,
+    };
+    Ok(Schedule { due_in, retry_delay })
 }
 
 /// Whether the current certificate has expired, and so cannot open a session.

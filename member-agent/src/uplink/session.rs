@@ -8,11 +8,11 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use std::time::Duration;
 
 use fluvial_certs::Identity;
-use fluvial_model::desired::{Acceptance, Work};
-use fluvial_model::features;
-use fluvial_model::liveness::HEARTBEAT;
-use fluvial_model::peer_cache::Node;
-use fluvial_model::report::AgentReport;
+use fluvial_model::caching::peer_cache::Node;
+use fluvial_model::fleet::liveness::HEARTBEAT;
+use fluvial_model::protocol::desired::{Acceptance, Work};
+use fluvial_model::protocol::features;
+use fluvial_model::protocol::report::AgentReport;
 use fluvial_proto::clients::{AgentServiceClient, RequestStream};
 use fluvial_proto::v1::agent_message::Message as Outbound;
 use fluvial_proto::v1::hub_message::Message as Inbound;
@@ -28,8 +28,8 @@ use tonic::transport::Channel;
 use super::context::{Uplink, UplinkState};
 use super::outcome::{Ended, SessionError};
 use super::{queries, renew};
-use crate::connect;
-use crate::ledger::{Assignment, Ledger, Position, Secrets, Unsent};
+use crate::network::connect;
+use crate::state::ledger::{Assignment, Ledger, Position, Secrets, Unsent};
 
 /// Idle timeout (three heartbeats), after which the hub is considered dead.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -136,7 +136,8 @@ impl Session<'_> {
         beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let silence = tokio::time::sleep(IDLE_TIMEOUT);
         tokio::pin!(silence);
-        // Chosen once per session, because each new certificate starts a new session.
+        // The jitter of the renewal time is chosen once per session. That is once per certificate, because each new
+        // certificate starts a new session.
         let jitter = rand::random();
         let (renewal, mut renew_again) = self.renewal(jitter);
         tokio::pin!(renewal);
@@ -162,12 +163,14 @@ impl Session<'_> {
                     }
                 }
                 _ = beat.tick() => {
-                    // The monotonic timer misses system suspends and wall-clock changes.
+                    // Check the renewal time against the wall clock, because the monotonic timer misses system suspends
+                    // and clock changes.
                     if renewal.deadline() > Instant::now() + renew_again
-                        && let Ok((Duration::ZERO, again)) = renew::schedule(self.uplink, jitter)
+                        && let Ok(schedule) = renew::schedule(self.uplink, jitter)
+                        && schedule.due_in.is_zero()
                     {
                         renewal.as_mut().reset(Instant::now());
-                        renew_again = again;
+                        renew_again = schedule.retry_delay;
                     }
                     self.heartbeats += 1;
                     self.send(Outbound::Heartbeat(Heartbeat { sequence: self.heartbeats })).await?;
@@ -198,11 +201,11 @@ impl Session<'_> {
 
     /// When to renew, and how long to wait after a failure.
     fn renewal(&self, jitter: f64) -> (Sleep, Duration) {
-        let (wait, again) = renew::schedule(self.uplink, jitter).unwrap_or_else(|error| {
+        let schedule = renew::schedule(self.uplink, jitter).unwrap_or_else(|error| {
             tracing::error!(error = &error as &dyn std::error::Error, "cannot read the current certificate");
-            (Duration::ZERO, Duration::from_secs(60))
+            renew::Schedule { due_in: Duration::ZERO, retry_delay: Duration::from_secs(60) }
         });
-        (tokio::time::sleep(wait), again)
+        (tokio::time::sleep(schedule.due_in), schedule.retry_delay)
     }
 
     async fn send(&self, message: Outbound) -> Result<(), SessionError> {
@@ -225,7 +228,7 @@ impl Session<'_> {
                 fluvial_runtime::blocking(move || denials.add(&denied)).await.map_err(|_| SessionError::Closed)?;
             }
             Some(Inbound::Nodes(nodes)) => match serde_json::from_slice::<Vec<Node>>(&nodes) {
-                // Only nodes accept a node list from upstream.
+                // Only a node takes the list of nodes from its session. The cluster agent makes the list itself.
                 Ok(nodes) if self.uplink.agent.node.is_some() => {
                     self.uplink.sharing.send_if_modified(|known| {
                         let changed = *known != nodes;
@@ -290,7 +293,7 @@ impl Session<'_> {
 
     async fn ledger<T: Send + 'static>(
         &self,
-        call: impl FnOnce(&Ledger) -> Result<T, crate::ledger::Error> + Send + 'static,
+        call: impl FnOnce(&Ledger) -> Result<T, crate::state::ledger::Error> + Send + 'static,
     ) -> Result<T, SessionError> {
         self.uplink.ledger.call(call).await.map_err(SessionError::Ledger)
     }
@@ -341,7 +344,8 @@ impl Session<'_> {
     async fn assign(&mut self, assign: Assign) -> Result<(), SessionError> {
         let Assign { id, generation, work, secrets, features: needed } = assign;
         if let Some(mentioned) = &mut self.mentioned {
-            // A refused assignment is still desired, so the sync must not unassign it.
+            // Record the id even if the assignment is refused below. The hub still wants it, so the full sync must not
+            // unassign it.
             mentioned.insert(id.clone());
         }
         if let Some(why) = features::too_old("this agent", &features::supported(), &needed) {

@@ -13,9 +13,9 @@ use bytes::Bytes;
 use fluvial_certs::tls::ALPN_H2;
 use fluvial_certs::{Authority, Bundle, Csr, Identity, JoinToken, KeyPair, Reloadable, SubjectAltName, TrustDomain};
 use fluvial_member_agent::{AgentConfig, JoinConfig, RunningAgent};
-use fluvial_model::desired::Work;
 use fluvial_model::manifest::BlockHash;
-use fluvial_model::report::Report;
+use fluvial_model::protocol::desired::Work;
+use fluvial_model::protocol::report::Report;
 use fluvial_proto::v1::agent_message::Message as FromAgent;
 use fluvial_proto::v1::agent_service_server::{AgentService, AgentServiceServer};
 use fluvial_proto::v1::hub_message::Message as FromHub;
@@ -236,8 +236,11 @@ impl Drop for Hub {
 }
 
 pub async fn agent(data_dir: &Path) -> RunningAgent {
-    let config =
-        AgentConfig { data_dir: data_dir.to_owned(), node_name: Some("node-1".to_owned()), ..AgentConfig::default() };
+    // A test may drop an agent in the middle of a copy. Its successor in this process must wait for its unfinished writes.
+    static TRANSFER: std::sync::LazyLock<fluvial_member_agent::TransferContext> =
+        std::sync::LazyLock::new(Default::default);
+    let (data_dir, node_name) = (data_dir.to_owned(), Some("node-1".to_owned()));
+    let config = AgentConfig { data_dir, node_name, transfer: TRANSFER.clone(), ..AgentConfig::default() };
     fluvial_member_agent::Agent::start(config).await.unwrap()
 }
 

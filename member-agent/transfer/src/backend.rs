@@ -22,6 +22,7 @@ pub mod readonly;
 pub mod relay;
 mod selector;
 pub(crate) mod sftp;
+pub(crate) mod signals;
 pub mod skipped;
 mod temporaries;
 mod types;
@@ -43,7 +44,7 @@ pub use self::attributes::Attributes;
 pub use self::types::{Detail, Found, PartLimits, Tag, TargetState, Written, check_link, is_md5_tag, written_mode};
 pub(crate) use self::types::{PROBE, if_present};
 use crate::TransferError;
-use crate::location::Access;
+use crate::access::location::Access;
 
 /// Listing channel capacity: a few S3 pages (1,000 entries of about 200 bytes each).
 pub const LISTING_QUEUE: usize = 4096;
@@ -54,7 +55,7 @@ pub trait Reader: Send + Sync + 'static {
     /// A display name without secrets.
     fn name(&self) -> &str;
 
-    /// What callers may rely on; usually those of the backend's row in [`fluvial_base::backends`].
+    /// The backend's capabilities; usually those of its row in [`fluvial_base::backends`].
     fn capabilities(&self) -> Capabilities;
 
     /// Checks that the backend allows this access.
@@ -68,15 +69,16 @@ pub trait Reader: Send + Sync + 'static {
     /// with another. Returns `false` if only a full listing can show them.
     async fn list_prefixes(&self, prefixes: &[&str], found: mpsc::Sender<Found>) -> Result<bool, TransferError>;
 
-    /// What listings have left out or found unreadable since the last call. A file that exists but cannot be read is
-    /// both listed and named here; so is a directory whose contents are unknown.
+    /// The files that listings have left out or found unreadable since the last call. A file that exists but cannot be
+    /// read is both listed and named here, and so is a directory whose contents are unknown.
     fn take_skipped(&self) -> Vec<ReportedFile>;
 
     /// Returns an entry's full metadata, or [`TransferError::NotFound`]. Implicit directories may be reported as not
     /// found.
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError>;
 
-    /// Like [`Reader::stat`], with the metadata that a copy takes even if [`Capabilities::has_listed_metadata`].
+    /// Like [`Reader::stat`], but returns the object's own metadata, which a copy needs, even if
+    /// [`Capabilities::has_listed_metadata`] is set.
     async fn describe(&self, path: &RelativePath) -> Result<Found, TransferError>;
 
     /// The mode of a directory or of the root, if the backend records one.
@@ -113,13 +115,14 @@ pub trait Reader: Send + Sync + 'static {
     /// Opens a regular file and describes what was opened; `None` if the backend has no files on this machine.
     async fn open_local(&self, path: &RelativePath) -> Result<Option<(std::fs::File, File)>, TransferError>;
 
-    /// The concrete backend, by which another of its type recognizes it as the source of a server-side copy or a link.
+    /// The concrete backend. Another backend of the same type uses it to recognize the source of a server-side copy or
+    /// a hard link.
     fn as_any(&self) -> Option<&dyn Any>;
 
     /// The relay, if this source is read through the agent of another cluster.
     fn as_relay(&self) -> Option<&dyn relay::Relay>;
 
-    /// What only an object store can be asked.
+    /// The calls that only object stores support; `None` for other backends.
     fn as_bucket(&self) -> Option<&dyn bucket::Bucket>;
 }
 
@@ -129,12 +132,12 @@ pub trait StorageBackend: Reader {
     /// Sets a new directory's mode. If the backend records none, only the manifest has it.
     async fn set_directory_mode(&self, path: &RelativePath, mode: u32) -> Result<(), TransferError>;
 
-    /// The mode and time that Fluvial has stored with an object, which its tag need not cover. `None` if another tool wrote
-    /// it, and where files have a mode and time of their own.
+    /// The mode and time that Fluvial stored in an object's metadata, which the object's tag may not cover. `None` if
+    /// another tool wrote the object, and in backends whose files have a real mode and time.
     async fn written_as(&self, path: &RelativePath) -> Result<Option<File>, TransferError>;
 
-    /// A sentence on what writes leave out of these attributes or respell, and on what could not be read. Ask after the
-    /// write: only that shows whether the store refuses tags.
+    /// A message that says which of these attributes a write leaves out or renames, and which could not be read. Call
+    /// it after the write, because only the write shows whether the store refuses tags.
     fn dropped_attributes(&self, attributes: &Attributes) -> Option<String>;
 
     /// Why this path cannot be written here. Makes no request.
@@ -166,7 +169,7 @@ pub trait StorageBackend: Reader {
         tag: &Tag,
     ) -> Result<Option<Written>, TransferError>;
 
-    /// Makes `path` another name of a file of `from`. Returns whether that was possible.
+    /// Makes `path` a hard link to a file of `from`. Returns whether that was possible.
     async fn hard_link(&self, path: &RelativePath, from: &dyn Reader, file: &Found) -> Result<bool, TransferError>;
 
     /// Gives `to` the contents of the version `tag` of `from` without a transfer, with this mode, time and attributes.
@@ -181,7 +184,7 @@ pub trait StorageBackend: Reader {
     ) -> Result<Option<Written>, TransferError>;
 
     /// Gives an existing file the mode and time of `file` where that needs no rewrite, and returns its tag.
-    async fn adopt(&self, path: &RelativePath, tag: &Tag, file: &File) -> Result<Tag, TransferError>;
+    async fn set_mode_and_time(&self, path: &RelativePath, tag: &Tag, file: &File) -> Result<Tag, TransferError>;
 
     /// Starts a multipart upload and returns its id.
     async fn begin(&self, path: &RelativePath, file: &File, attributes: &Attributes) -> Result<String, TransferError>;
@@ -214,7 +217,7 @@ pub trait StorageBackend: Reader {
     /// Creates a directory. `empty` means that it will have no entries.
     async fn make_directory(&self, path: &RelativePath, empty: bool) -> Result<(), TransferError>;
 
-    /// Makes a symbolic link. If it is not checked, reading the path returns its target.
+    /// Makes a symbolic link. If the result is not marked as checked, reading the path returns the link's target.
     async fn make_symlink(&self, path: &RelativePath, target: &str) -> Result<Written, TransferError>;
 
     /// Makes what was written to these files durable.

@@ -66,9 +66,9 @@ use self::resume::Resume;
 pub use self::spool::clear_spool;
 pub use self::worker::{NodeJob, work};
 use crate::TransferError;
+use crate::access::location::SourceMount;
 use crate::backend::{StorageBackend, TargetState};
-use crate::journal::Stage;
-use crate::location::SourceMount;
+use crate::records::journal::Stage;
 
 /// Starts or resumes a copy. A finished job returns its report again.
 ///
@@ -91,14 +91,14 @@ pub fn copy(job: CopyJob, ctx: CopyContext) -> BoxFuture<'static, Result<CopyRep
 pub fn copy_between(
     job: CopyJob,
     ctx: CopyContext,
-    sources: Vec<crate::listing::OpenMount>,
+    sources: Vec<crate::records::listing::OpenMount>,
     target: Arc<dyn StorageBackend>,
 ) -> BoxFuture<'static, Result<CopyReport, TransferError>> {
     async move {
         job.check()?;
         let (cancel, buffered) = (ctx.cancel.clone(), Buffered::default());
         let stopped = cancel.cancelled().then(|()| buffered.drain(STOP_LIMIT));
-        // Everything that the copy spawns is in sets that abort on drop: leaving this select stops it.
+        // All tasks of the copy are in sets that abort them on drop, so leaving this `select!` stops the copy.
         tokio::select! {
             biased;
             () = stopped => Err(TransferError::Cancelled { op: "copy" }),
@@ -112,7 +112,7 @@ pub fn copy_between(
 async fn run(
     mut job: CopyJob,
     ctx: CopyContext,
-    sources: Vec<crate::listing::OpenMount>,
+    sources: Vec<crate::records::listing::OpenMount>,
     target: Arc<dyn StorageBackend>,
     buffered: Buffered,
 ) -> Result<CopyReport, TransferError> {
@@ -125,7 +125,8 @@ async fn run(
         return pass::run(job, ctx, sources, target, buffered, nothing_there).await;
     }
     if job.mode == Mode::Check {
-        // One operation checks several copies, and a repair skips only what was read of the same one.
+        // One operation may check several copies. The journal entry therefore names the server too, so that a repair
+        // skips only files that were read from this same copy.
         let checked = format!("{shown} {}", job.server());
         if ctx.journal.job(&job.id)?.is_none_or(|(at, root, _)| at != checked || root != job.source_root) {
             ctx.journal.forget(&job.id, false)?;
@@ -136,7 +137,7 @@ async fn run(
         target.wait_for_pending_calls().await?;
         return pass::run(job, ctx, sources, target, buffered, false).await;
     }
-    // Also waits for calls that an abandoned run of this process left behind.
+    // This call also waits for writes that an abandoned run in this process has left unfinished.
     let state = target.target_state().await?;
     if (kept.is_some() || job.mode == Mode::Continue) && state == TargetState::Partial {
         if !ctx.journal.has_started(&job.id)? {
@@ -158,7 +159,8 @@ async fn run(
         Resume::Start => ctx.journal.start(&job.id, &shown, job.source_root)?,
         Resume::Restart => {
             ctx.journal.set_stage(&job.id, &Stage::Copying)?;
-            // A store lists nothing of unfinished uploads, so those may still be there.
+            // Unfinished uploads do not appear in a store's listing and may still exist, so only the finished files are
+            // forgotten.
             ctx.journal.forget_written(&job.id)?;
         }
         Resume::Reopen => ctx.journal.set_stage(&job.id, &Stage::Copying)?,

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use fluvial_base::file_report::Reason;
+use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::{ReadError, RelativePath, Root};
 
 /// Maximum paths listed in an error.
@@ -24,7 +24,7 @@ pub enum TransferError {
     BadLocation {
         /// The URI without secrets.
         uri: String,
-        /// What is wrong with it.
+        /// What is wrong with the location.
         why: String,
     },
     /// The directory, prefix or object does not exist.
@@ -64,7 +64,7 @@ pub enum TransferError {
         op: &'static str,
         /// The storage backend.
         backend: String,
-        /// The path below it.
+        /// The path relative to the backend's root.
         path: String,
     },
     /// The store refuses for a known reason other than its access policy.
@@ -74,11 +74,11 @@ pub enum TransferError {
         op: &'static str,
         /// The storage backend.
         backend: String,
-        /// The path below it.
+        /// The path relative to the backend's root.
         path: String,
         /// The store's error code.
         code: String,
-        /// What to do about it.
+        /// What the user can do about the refusal.
         advice: &'static str,
     },
     /// The backend is read-only.
@@ -88,7 +88,7 @@ pub enum TransferError {
         op: &'static str,
         /// The storage backend.
         backend: String,
-        /// The path below it.
+        /// The path relative to the backend's root.
         path: String,
     },
     /// The backend is full.
@@ -98,7 +98,7 @@ pub enum TransferError {
         op: &'static str,
         /// The storage backend.
         backend: String,
-        /// The path below it.
+        /// The path relative to the backend's root.
         path: String,
     },
     /// The server cannot be reached, or kept failing until the retries ended.
@@ -118,7 +118,7 @@ pub enum TransferError {
         op: &'static str,
         /// The storage backend.
         backend: String,
-        /// The path below it.
+        /// The path relative to the backend's root.
         path: String,
         /// The server's error code.
         code: String,
@@ -130,7 +130,7 @@ pub enum TransferError {
         op: &'static str,
         /// The storage backend.
         backend: String,
-        /// The path below it.
+        /// The path relative to the backend's root.
         path: String,
         /// HTTP status.
         status: u16,
@@ -144,7 +144,7 @@ pub enum TransferError {
         op: &'static str,
         /// The storage backend.
         backend: String,
-        /// The path below it.
+        /// The path relative to the backend's root.
         path: String,
         /// The cause.
         #[source]
@@ -155,9 +155,9 @@ pub enum TransferError {
     BadEntry {
         /// The storage backend.
         backend: String,
-        /// Its name, escaped.
+        /// The entry's name, escaped.
         name: String,
-        /// What is wrong with it.
+        /// What is wrong with the entry.
         why: String,
     },
     /// Two mounts of a dataset provide the same path.
@@ -171,7 +171,7 @@ pub enum TransferError {
     Changed {
         /// The storage backend.
         backend: String,
-        /// The path below it.
+        /// The path relative to the backend's root.
         path: String,
     },
     /// Most of the source vanished while it was copied, as when a volume is unmounted.
@@ -183,10 +183,10 @@ pub enum TransferError {
     /// The source of a mirror cannot be listed, so nothing was written.
     #[error(transparent)]
     SourceUnlisted(Box<Self>),
-    /// Files could not be copied, and the job takes all or nothing.
+    /// Some files could not be copied, and the job requires all of them.
     #[error("copy: {what}")]
     Incomplete {
-        /// How many, and the first few.
+        /// The number of these files, and the first few of them.
         what: String,
     },
     /// The source does not match its manifest.
@@ -258,7 +258,7 @@ pub enum TransferError {
     /// The sources have more bytes than the copy may have.
     #[error("copy: the sources have {bytes} bytes, more than is allowed")]
     TooLarge {
-        /// Their size.
+        /// The size of the sources.
         bytes: u64,
     },
     /// The work was cancelled; it can be continued or discarded.
@@ -318,7 +318,7 @@ pub enum TransferError {
     },
 }
 
-/// A path in quotes; the empty one is the location itself.
+/// Quotes a path for a message. The empty path, which is the location itself, becomes "it".
 fn subject(path: &str) -> String {
     if path.is_empty() { "it".to_owned() } else { format!("{path:?}") }
 }
@@ -339,7 +339,7 @@ fn mismatch(missing: &[RelativePath], extra: &[RelativePath], different: &[Relat
         .join("; ")
 }
 
-/// Faults of network file systems, and shortages of this machine.
+/// Whether an I/O error is a temporary fault of a network file system, or a temporary shortage on this machine.
 fn is_transient_io(error: &io::Error) -> bool {
     use nix::libc::{EAGAIN, EHOSTDOWN, EHOSTUNREACH, EINTR, EMFILE, ENETUNREACH, ENFILE, ESTALE, ETIMEDOUT};
     let transient = [EAGAIN, EHOSTDOWN, EHOSTUNREACH, EINTR, EMFILE, ENETUNREACH, ENFILE, ESTALE, ETIMEDOUT];
@@ -359,14 +359,15 @@ impl TransferError {
 
     /// Why a file cannot be read, if this error of a read concerns only that file.
     #[must_use]
-    pub fn unreadable_file(&self) -> Option<Reason> {
+    pub fn unreadable_file(&self) -> Option<FileReason> {
         match self {
-            Self::Refused { code, .. } if code == "InvalidObjectState" => Some(Reason::Archived),
-            // Each object may have its own key, unlike its clock or region.
-            Self::Refused { advice, .. } => advice.contains("KMS").then_some(Reason::Unreadable),
+            Self::Refused { code, .. } if code == "InvalidObjectState" => Some(FileReason::Archived),
+            // A refused KMS key concerns only this file, because each object may have its own key. A wrong clock or
+            // region concerns all files.
+            Self::Refused { advice, .. } => advice.contains("KMS").then_some(FileReason::Unreadable),
             _ if self.is_transient() => None,
             Self::Denied { .. } | Self::Io { .. } | Self::BadEntry { .. } | Self::Server { status: 400..=499, .. } => {
-                Some(Reason::Unreadable)
+                Some(FileReason::Unreadable)
             }
             _ => None,
         }

@@ -1,9 +1,9 @@
 //! Flow control of copies and scans: admits transfers within a [`window`] and the memory limit, and times their steps.
 //!
-//! Whole files and parts have a window each, because their times cannot be compared. The decisions are in the pure modules
-//! below; this one has the clock and the waiting.
+//! Whole files and parts each have their own window, because their times cannot be compared. The pure submodules make
+//! the decisions; this module has the clock and does the waiting.
 //!
-//! Invariant: whoever holds a [`Slot`] or memory asks for neither again, which could deadlock.
+//! Invariant: a task that holds a [`Slot`] or memory does not ask for either again, because that could deadlock.
 
 mod bottleneck;
 mod ranges;
@@ -29,43 +29,43 @@ use self::ranges::Ranges;
 use self::window::{Ticket, Window};
 use crate::TransferError;
 use crate::backend::Reader;
-use crate::signals::{self, Signal};
+use crate::backend::signals::{self, Signal};
 
 /// Memory permits are counted in units of this size.
 const MEMORY_UNIT: u64 = 64 << 10;
-/// The buffers of a file's connections, which count once there are hundreds.
+/// The memory for the connection buffers of one file. It matters once hundreds of files are in flight.
 const CONNECTION_MEMORY: u64 = 128 << 10;
-/// Whole files under way for each stream: they wait for round trips and syncs, not for bandwidth.
+/// How many whole files are in flight for each stream. Small files wait for round trips and syncs, not for bandwidth.
 const FILES_PER_STREAM: usize = 4;
-/// Transfers of this size do not start together. They would share the line equally, end together, and leave it idle until
-/// the next requests have crossed it.
+/// Transfers of at least this size start at intervals. If they started together, they would share the connection
+/// equally, end together, and leave it idle until the next requests arrive.
 const SPACED_FROM: u64 = 256 << 10;
 /// The longest time between two starts, so that one stalled round does not hold up the next.
 const MAX_SPACING: Duration = Duration::from_millis(50);
 /// Parts are at most this many times as large as the job's, which bounds what a failed request wastes.
 const MAX_PART_GROWTH: u64 = 8;
-/// How often the bottleneck is named.
+/// How often the bottleneck is determined.
 const PERIOD: Duration = Duration::from_secs(1);
-/// From this round trip on, small files get a head start.
+/// If a round trip takes at least this long, a copy of small files starts with a larger window.
 const FAR: Duration = Duration::from_millis(40);
 
 #[derive(Clone, Copy)]
 pub(crate) struct Limits {
     pub(crate) streams: usize,
-    /// How far `streams` may grow; `None` fixes it.
+    /// The limit to which `streams` may grow; `None` if the number is fixed.
     pub(crate) most_streams: Option<usize>,
     pub(crate) memory: u64,
     pub(crate) part_size: u64,
 }
 
-/// The kind of a source or target. Of several sources, the last kind counts.
+/// The kind of a source or target. For several sources, the kind that comes last in this enum counts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum End {
     Local,
     Store,
-    /// It has flow control of its own, and makes its batches from a full queue.
+    /// A relay has flow control of its own, and needs a full queue to form its batches.
     Relay,
-    /// It may have a small limit on open files, and does not say when it is overloaded.
+    /// A file server may have a small limit on open files, and does not report overload.
     FileServer,
 }
 
@@ -91,7 +91,7 @@ pub(crate) enum Load {
 }
 
 struct State {
-    /// By [`Load`].
+    /// The windows, indexed by [`Load`].
     windows: [Window; 2],
     ranges: Ranges,
     accounts: Accounts,
@@ -99,14 +99,14 @@ struct State {
 
 /// The queue in front of a window.
 struct Gate {
-    /// When the next spaced transfer may start. Held by the first in the queue.
+    /// When the next spaced transfer may start. The transfer at the head of the queue holds this lock.
     next_start: tokio::sync::Mutex<Instant>,
     ended: Notify,
 }
 
 pub(crate) struct Flow {
     state: Mutex<State>,
-    /// By [`Load`].
+    /// The queues, indexed by [`Load`].
     gates: [Gate; 2],
     large_files: Semaphore,
     turn: Arc<tokio::sync::Mutex<()>>,
@@ -123,7 +123,7 @@ pub(crate) struct Flow {
 impl Flow {
     pub(crate) fn new(limits: Limits, source: End, target: End) -> Arc<Self> {
         let Limits { streams, part_size, .. } = limits;
-        let most = limits.most_streams.filter(|_| matches!(source.max(target), End::Store | End::Relay));
+        let most = if matches!(source.max(target), End::Store | End::Relay) { limits.most_streams } else { None };
         let memory = limits.memory.clamp(part_size, most.unwrap_or(streams) as u64 * part_size);
         let (memory_units, parts) = (memory.div_ceil(MEMORY_UNIT) as u32, (memory / part_size) as u32);
         let mut windows = [FILES_PER_STREAM, 1].map(|each| Window::new(streams * each, most.map(|most| most * each)));
@@ -151,7 +151,8 @@ impl Flow {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes what the listings have shown. A copy of small files may be over before a window has grown.
+    /// Sets the initial window from the mean file size and the round trip that the listings have shown. A copy of small
+    /// files might otherwise end before its window has grown.
     pub(crate) fn prepare(&self, mean_bytes: u64) {
         let mut state = self.state();
         let round_trip = state.accounts.round_trip();
@@ -160,19 +161,22 @@ impl Flow {
         }
     }
 
-    /// The part size for an upload that begins now. A store that throttles gets the same memory in fewer requests.
+    /// The part size for an upload that begins now. If a store throttles, parts grow, so that the same memory takes
+    /// fewer requests.
     pub(crate) fn part_size(&self) -> u64 {
         let Some(parts) = self.state().windows[Load::Part as usize].throttled_limit() else { return self.part_size };
         let fitting = u64::from(self.memory_units) * MEMORY_UNIT / parts as u64;
         1 << fitting.clamp(self.part_size, self.part_size * MAX_PART_GROWTH).ilog2()
     }
 
-    /// Bounds the unfinished uploads, however far small files have opened their window.
+    /// Waits for permission to begin a multipart file. This bounds the number of unfinished uploads, however large the
+    /// window for small files has grown.
     pub(crate) async fn open_large(&self) -> Option<SemaphorePermit<'_>> {
         self.large_files.acquire().await.ok()
     }
 
-    /// Large files cross a line one after another, so that each is completed and read back while the line is busy.
+    /// Waits for a large file's turn to start its parts. Large files are sent one after another, so that each is
+    /// completed and read back while the next keeps the connection busy.
     pub(crate) async fn turn(&self) -> Option<Turn> {
         if self.adapts { Some(self.turn.clone().lock_owned().await) } else { None }
     }
@@ -192,7 +196,7 @@ impl Flow {
         self.ends == [End::Local; 2]
     }
 
-    /// Waits for memory alone. More than the whole budget takes all of it.
+    /// Reserves memory without a slot. A request for more than the whole budget reserves all of it.
     pub(crate) async fn memory(&self, bytes: u64) -> Result<OwnedSemaphorePermit, TransferError> {
         let units = u32::try_from(bytes.div_ceil(MEMORY_UNIT)).unwrap_or(u32::MAX).clamp(1, self.memory_units);
         let permit = self.memory.clone().acquire_many_owned(units).await;
@@ -210,7 +214,7 @@ impl Flow {
             if self.adapts && load == Load::File && self.ends.contains(&End::Store) { CONNECTION_MEMORY } else { 0 };
         let memory = self.memory(bytes + buffers).await?;
         if self.adapts && bytes >= SPACED_FROM {
-            // A timer takes at least a millisecond, so shorter waits add up first.
+            // A timer takes at least a millisecond, so shorter waits are accumulated until they are worth a sleep.
             if *next_start > Instant::now() + Duration::from_millis(2) {
                 tokio::time::sleep_until(*next_start).await;
             }
@@ -237,7 +241,7 @@ impl Flow {
         state.windows[load as usize].spacing().unwrap_or(first).min(MAX_SPACING)
     }
 
-    /// Learns from a call that is not a transfer how far away an end is.
+    /// Runs a call that is not a transfer, and learns from it the round trip to the source or the target.
     pub(crate) fn observe<F: Future>(self: &Arc<Self>, end: Step, call: F) -> impl Future<Output = F::Output> + use<F> {
         let flow = self.clone();
         signals::listen(move |signal| flow.note(end, signal), call)
@@ -271,7 +275,7 @@ impl Flow {
         result
     }
 
-    /// Keeps naming the bottleneck.
+    /// Reports the current bottleneck to `show` periodically.
     pub(crate) async fn watch(&self, show: impl Fn(Option<Bottleneck>)) -> Infallible {
         let processors = std::thread::available_parallelism().map_or(1, usize::from) as f64;
         loop {
@@ -282,7 +286,8 @@ impl Flow {
             let ([files, parts], bottleneck) = (windows.each_ref().map(Window::limit), accounts.bottleneck(load));
             tracing::debug!(files, parts, ranges = ranges.count(), load, ?bottleneck, "flow of a copy");
             show(bottleneck);
-            // On a slow line, many periods pass between two parts.
+            // The statistics age only after a transfer has ended, because on a slow connection many periods pass
+            // between two parts.
             if accounts.transfers >= 1.0 {
                 accounts.age();
             }
@@ -301,7 +306,7 @@ pub(crate) struct Slot {
     bytes: u64,
     ticket: Ticket,
     began: Instant,
-    /// It failed or was throttled, so its time says nothing about the path.
+    /// Set if the transfer failed or was throttled, so that its duration says nothing about the network.
     is_disturbed: Arc<AtomicBool>,
     _memory: OwnedSemaphorePermit,
 }
@@ -336,7 +341,7 @@ impl Slot {
             }
             let start = |number| self.bytes * number / count;
             let reads: FuturesOrdered<_> = (0..count).map(|at| read(start(at), start(at + 1) - start(at))).collect();
-            // Joined without waiting in between, so that at most one part for each thread is in memory twice.
+            // The ranges are joined without an await in between, so at most one part per thread is in memory twice.
             let ranges: Vec<Bytes> = reads.try_collect().await?;
             let mut part = BytesMut::with_capacity(self.bytes as usize);
             part.extend(ranges);

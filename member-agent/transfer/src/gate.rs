@@ -1,13 +1,16 @@
-//! The gate that every replacement and removal in a user's store passes. Only it makes a [`Permit`], and only after it has
-//! found that the place is nobody else's source, repository or copy, and that its claim is this work's.
+//! The safety check before anything in a user's store is replaced or removed. Only the gate creates a [`Permit`]. It
+//! first checks that the target is not somebody else's source, repository or copy, and that the target's claim belongs
+//! to this work.
 //!
-//! The hub names the neighbours, and has refused those whose names overlap. The gate looks at what they are: [`folders`]
-//! after links and bind mounts, [`servers`] by a probe. [`claims`] reads and writes the records.
+//! The hub sends a list of nearby places, and has already refused a target whose name overlaps one of them. The gate
+//! finds the overlaps that names do not show: [`folders`] resolves links and bind mounts, and [`servers`] sends a
+//! probe. [`claims`] reads and writes the records of ownership.
 //!
 //! Invariant: a pass that has nothing to change makes no request here.
 
 pub(crate) mod claims;
 pub mod folders;
+mod overlap;
 mod servers;
 mod types;
 
@@ -16,18 +19,18 @@ use fluvial_base::place::{Place, StoreKind};
 
 pub use self::claims::Comparison;
 use self::claims::Records;
-pub use self::types::{Intent, Neighbour, Reach};
-use crate::description::{Fetch, Update};
-use crate::journal::Journal;
-use crate::location::Location;
+pub use self::types::{Intent, NearbyPlace, Reach};
+use crate::access::location::Location;
+use crate::records::description::{Fetch, Update};
+use crate::records::journal::Journal;
 use crate::{BlockStore, TransferError};
 
-/// What stands between work and its target.
+/// Checks that a target overlaps no other place and belongs to this work, before the work may change it.
 #[derive(Clone)]
 pub struct Gate {
     target: Location,
-    neighbours: Vec<Neighbour>,
-    /// What a refusal for an overlap says to do.
+    nearby_places: Vec<NearbyPlace>,
+    /// The advice that is appended to the error if the target overlaps a nearby place.
     advice: String,
     records: Option<Records>,
 }
@@ -38,18 +41,18 @@ pub struct Permit {
 }
 
 impl Gate {
-    /// The gate of a place that has no neighbours and no claim.
+    /// The gate of a place that has no nearby places and no claim.
     #[must_use]
     pub const fn new(target: Location) -> Self {
-        Self { target, neighbours: Vec::new(), advice: String::new(), records: None }
+        Self { target, nearby_places: Vec::new(), advice: String::new(), records: None }
     }
 
     #[must_use]
-    pub fn beside(self, neighbours: Vec<Neighbour>, advice: &str) -> Self {
-        Self { neighbours, advice: advice.to_owned(), ..self }
+    pub fn beside(self, nearby_places: Vec<NearbyPlace>, advice: &str) -> Self {
+        Self { nearby_places, advice: advice.to_owned(), ..self }
     }
 
-    /// The target is a copy in the Storage at the URI `storage`.
+    /// Makes the gate check the target's claim. The target is a copy in the Storage at the URI `storage`.
     #[must_use]
     pub fn claimed(self, storage: &str, token: Token, journal: Journal) -> Self {
         let storage = Location { uri: storage.to_owned(), ..self.target.clone() };
@@ -64,11 +67,13 @@ impl Gate {
         let always = self.records.as_ref().is_some_and(|records| records.token.always);
         let is_idle = intent == Intent::Nothing && !always;
         let overlapping = match self.target.place() {
-            Some(target) if target.kind == StoreKind::Folder => folders::overlapping(&target, &self.neighbours).await,
+            Some(target) if target.kind == StoreKind::Folder => {
+                folders::overlapping(&target, &self.nearby_places, &self.target.context).await
+            }
             Some(target) if !is_idle => Box::pin(self.overlapping_on_server(&target, intent)).await?,
             _ => None,
         };
-        if let Some(Neighbour { owner, .. }) = overlapping {
+        if let Some(NearbyPlace { owner, .. }) = overlapping {
             let message = format!("{} overlaps {owner}; {}", self.target.redacted(), self.advice);
             return Err(TransferError::Overlap { message });
         }
@@ -80,18 +85,23 @@ impl Gate {
         Ok(Permit { gate: self.clone() })
     }
 
-    async fn overlapping_on_server(&self, target: &Place, intent: Intent) -> Result<Option<&Neighbour>, TransferError> {
+    async fn overlapping_on_server(
+        &self,
+        target: &Place,
+        intent: Intent,
+    ) -> Result<Option<&NearbyPlace>, TransferError> {
         let own_files = self.records.as_ref().and_then(Records::directory);
         let prober = servers::Prober { location: &self.target, place: target, own_files: own_files.as_deref(), intent };
-        for neighbour in &self.neighbours {
-            if prober.overlaps(&neighbour.reach).await? {
-                return Ok(Some(neighbour));
+        for nearby in &self.nearby_places {
+            if prober.overlaps(&nearby.reach).await? {
+                return Ok(Some(nearby));
             }
         }
         Ok(None)
     }
 
-    /// Compares the claim with the token, and records the token's if that is newer. No file of the copy changes.
+    /// Compares the stored claim with the token from the hub, and stores the token's claim if it is newer. No file of
+    /// the copy changes.
     ///
     /// # Errors
     /// If the store fails.
@@ -102,7 +112,8 @@ impl Gate {
         }
     }
 
-    /// Saves the rows of a job in the copy's Storage, if that has the copy's claim. No file of the copy changes.
+    /// Backs up a job's journal rows in the copy's Storage, provided that the Storage has the copy's claim. No file of
+    /// the copy changes.
     ///
     /// # Errors
     /// If the store or the journal fails.
@@ -113,7 +124,8 @@ impl Gate {
         }
     }
 
-    /// Restores what [`Self::save_journal`] has saved, unless the journal knows the job. Returns whether it did.
+    /// Restores the rows that [`Self::save_journal`] has saved, unless the journal already knows the job. Returns
+    /// whether rows were restored.
     ///
     /// # Errors
     /// If the store fails for now, or the journal. A damaged backup is passed over with a warning.
@@ -148,13 +160,13 @@ impl Permit {
         &self.gate.target
     }
 
-    /// The same permit for a directory of Fluvial's own that belongs to the copy.
+    /// Extends the permit to a directory that Fluvial keeps for this copy, such as the area of its kept versions.
     #[must_use]
     pub fn for_area(&self, uri: &str) -> Self {
         Self { gate: Gate::new(Location { uri: uri.to_owned(), ..self.gate.target.clone() }) }
     }
 
-    /// Gives up the description and the claim of a copy that has been removed.
+    /// Removes the description and the claim of a copy that has been removed.
     ///
     /// # Errors
     /// If the store fails; the call can be repeated.

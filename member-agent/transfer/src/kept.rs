@@ -1,7 +1,7 @@
 //! Earlier versions that a copy keeps, at the cost of the files that differ.
 //!
-//! Each copy has an *area* elsewhere in its Storage, where files are named by their digests. A file that has none, because its store
-//! has copied it, is named by its path, size and time.
+//! Each copy has an *area* elsewhere in its Storage, where files are named by their digests. A file without a digest,
+//! because the store copied it server-side, is named by its path, size and time.
 //!
 //! Invariant: for each file of a kept version, the area has it or the copy has it at its path. A pass makes a file
 //! durable in the area before it replaces, renames or removes it, so this also holds after a crash. Empty files, links and

@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
-use fluvial_base::backends::{self, Authority};
+use fluvial_base::backends::{self, Api, Authority};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
 use crate::TransferError;
+use crate::access::location::{Access, Location, SourceMount};
+use crate::access::protected::{Protected, REASON, real_path};
 use crate::backend::hf::HuggingFace;
 use crate::backend::local::LocalBackend;
 use crate::backend::objects::Objects;
@@ -15,9 +17,7 @@ use crate::backend::sftp::Sftp;
 use crate::backend::web::Web;
 use crate::backend::webhdfs::WebHdfs;
 use crate::backend::{Reader, StorageBackend};
-use crate::listing::OpenMount;
-use crate::location::{Access, Location, SourceMount};
-use crate::protected::{Protected, REASON, real_path};
+use crate::records::listing::OpenMount;
 
 /// Checks that a location is usable.
 ///
@@ -27,6 +27,10 @@ pub fn probe<'a>(location: &'a Location, access: Access) -> BoxFuture<'a, Result
     async move { location.open_reader()?.probe(access).await }.boxed()
 }
 
+fn has_s3_api(scheme: &str) -> bool {
+    backends::store(scheme).is_some_and(|store| matches!(store.api, Api::S3 { .. }))
+}
+
 impl SourceMount {
     /// Opens the backend without contacting it.
     ///
@@ -34,7 +38,7 @@ impl SourceMount {
     /// As [`Location::open`].
     pub fn open(&self) -> Result<OpenMount, TransferError> {
         let backend: Arc<dyn Reader> = match self.location.split()? {
-            ("s3" | "cos" | "obs", rest) => Arc::new(Objects::s3(&self.location, rest)?.or_single_object()),
+            (scheme, rest) if has_s3_api(scheme) => Arc::new(Objects::s3(&self.location, rest)?.or_single_object()),
             ("file", rest) if self.location.selection.is_home => {
                 Arc::new(LocalBackend::open(&self.location, rest)?.skipping(true))
             }
@@ -50,7 +54,7 @@ impl Location {
     fn check(&self) -> Result<(), TransferError> {
         self.check_options().map_err(|why| self.bad(why))?;
         let mut servers = self.option("endpoint").into_iter().chain([self.uri.as_str()]);
-        servers.try_for_each(crate::metadata_services::check).map_err(|why| self.bad(why))
+        servers.try_for_each(crate::access::metadata_services::check).map_err(|why| self.bad(why))
     }
 
     /// Opens any backend for reading, without contacting it.
@@ -73,17 +77,23 @@ impl Location {
     /// [`TransferError::UnsupportedScheme`], [`TransferError::ReadOnly`] and [`TransferError::BadLocation`].
     pub fn open(&self) -> Result<Arc<dyn StorageBackend>, TransferError> {
         self.check()?;
-        match self.split()? {
-            ("file", rest) => Ok(Arc::new(LocalBackend::open(self, rest)?)),
-            ("s3" | "cos" | "obs", rest) => Ok(Arc::new(Objects::s3(self, rest)?)),
-            ("oss", rest) => Ok(Arc::new(Objects::oss(self, rest)?)),
-            ("gs", rest) => Ok(Arc::new(Objects::gcs(self, rest)?)),
-            ("azblob" | "abfs" | "abfss", rest) => Ok(Arc::new(Objects::azblob(self, rest)?)),
-            ("sftp", rest) => Ok(Arc::new(Sftp::open(self, rest)?)),
-            ("hf" | "webhdfs" | "http" | "https", _) => {
+        let (scheme, rest) = self.split()?;
+        if let Some(store) = backends::store(scheme) {
+            let objects = match store.api {
+                Api::S3 { .. } => Objects::s3(self, rest)?,
+                Api::Oss => Objects::oss(self, rest)?,
+                Api::Gcs => Objects::gcs(self, rest)?,
+                Api::AzureBlob => Objects::azblob(self, rest)?,
+            };
+            return Ok(Arc::new(objects));
+        }
+        match scheme {
+            "file" => Ok(Arc::new(LocalBackend::open(self, rest)?)),
+            "sftp" => Ok(Arc::new(Sftp::open(self, rest)?)),
+            "hf" | "webhdfs" | "http" | "https" => {
                 Err(TransferError::ReadOnly { op: "write", backend: self.redacted(), path: String::new() })
             }
-            (scheme, _) => Err(TransferError::UnsupportedScheme {
+            _ => Err(TransferError::UnsupportedScheme {
                 scheme: scheme.to_owned(),
                 supported: backends::schemes(|backend| !matches!(backend.authority, Authority::Claim)),
             }),
@@ -98,7 +108,7 @@ impl Location {
         match self.split()? {
             ("file", rest) => {
                 let directory = self.directory(rest)?;
-                let target = LocalBackend::target(directory.clone())?;
+                let target = LocalBackend::target(directory.clone(), &self.context)?;
                 if !self.selection.folder_access.is_unrestricted()
                     && Protected::closed().overlap(&real_path(&directory)).is_some()
                 {

@@ -14,7 +14,8 @@ use crate::gate::Permit;
 /// If the backend fails, or the location is a whole bucket or file system.
 pub async fn remove_tree(permit: &Permit) -> Result<(), TransferError> {
     let location = permit.target();
-    // Opening as a target rejects the file system root, and finds a directory that was never committed.
+    // Opening the location as a target refuses the file system's root, and also finds a directory that was never
+    // committed.
     location.open_target()?.remove_all().await?;
     location.open()?.remove_all().await
 }
@@ -34,7 +35,8 @@ pub async fn remove_mirror(
     let report = copy(CopyJob { mode, ..CopyJob::new(job, Vec::new(), location.clone()) }, ctx).await?;
     let target = location.open_in_place()?;
     if report.foreign.is_empty() && target.verify_detail() == Detail::Tags {
-        // The marker of the top directory, if there is one. A real directory may be the user's.
+        // Remove the marker object of the top directory, if there is one. A real top directory stays, because it may be
+        // the user's.
         let _ = target.remove(&RelativePath::root()).await;
     }
     forget(job, &journal).await

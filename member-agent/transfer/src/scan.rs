@@ -1,8 +1,9 @@
 //! Builds a manifest of a dataset's sources.
 //!
-//! A scan keeps its listing for the next one, which then asks only about objects that are new or changed, and after
-//! notifications lists only their keys. Contents are read only of a file whose tag has changed while its size and time have
-//! not: its digest makes that a new version. No request is made for metadata that the store lists, or that a sync has [`copied`].
+//! A scan keeps its listing for the next scan, which then requests metadata only for new or changed objects, and after
+//! notifications lists only the notified keys. A file is read only if its tag has changed while its size and time have
+//! not, because only a digest can then show a new version. No request is made for metadata that the store lists, or
+//! that a sync has [`copied`].
 
 mod copied;
 mod tables;
@@ -12,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use fluvial_base::causes::chain;
-use fluvial_base::file_report::{Reason, ReportedFile, Summary};
+use fluvial_base::file_report::{FileReason, ReportedFile, Summary};
 use fluvial_base::manifest::{DIRECTORY_MODE, Edit, Entry, Root, Totals, diff, lookup};
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
@@ -23,17 +24,17 @@ pub use self::copied::Copied;
 use crate::backend::local::{EXACT, blocking};
 use crate::backend::{Detail, Tag};
 use crate::copy::tables::Tables;
-use crate::digest::read_digest;
 use crate::flow::{End, Flow, Limits, Step};
-use crate::listing::kept::Manifests;
-use crate::listing::partial::disjoint;
-use crate::listing::scope::MAX_CHANGES;
-use crate::listing::{Listed, Listing, OpenMount, PAGE, Rows, tag_in};
+use crate::hashing::digest::read_digest;
+use crate::records::listing::kept::Manifests;
+use crate::records::listing::partial::disjoint;
+use crate::records::listing::scope::MAX_CHANGES;
+use crate::records::listing::{Listed, Listing, OpenMount, PAGE, Rows, tag_in};
 use crate::{BlockStore, TransferError};
 
-/// From 32 up to 256 objects are asked about together.
+/// The flow control for metadata requests: 32 run at once at the start, and up to 256 later.
 const LOOKUPS: Limits = Limits { streams: 8, most_streams: Some(64), memory: 32 << 20, part_size: 1 << 20 };
-/// Files that are read together, for their digests.
+/// How many files are read at once to compute their digests.
 const CONCURRENT_READS: usize = 32;
 
 /// A listed entry, and what the previous scan found at its path.
@@ -54,8 +55,8 @@ pub struct ScanHistory {
     pub listing: Option<PathBuf>,
     /// A version with digests, whose blocks are in the store. It is the result if the sources still have it.
     pub current: Option<Root>,
-    /// The root of an earlier scan, and the prefixes of all paths that have changed since. None begins with another or ends with
-    /// a slash. If the kept listing is of that scan, only these are listed.
+    /// The root of an earlier scan, and the prefixes of all paths that have changed since. No prefix begins with
+    /// another or ends with a slash. If the kept listing belongs to that scan, only these prefixes are listed.
     pub changes: Option<(Root, Vec<String>)>,
     pub copied: Option<Copied>,
 }
@@ -79,9 +80,9 @@ pub struct Scan {
     pub digested: bool,
     /// The root without digests, if the scan has computed any.
     pub listed_root: Option<Root>,
-    /// Whether one of them is new since the last scan.
+    /// Whether the scan has computed a digest that is new since the last scan.
     pub has_rewrites: bool,
-    /// What the sources have and the manifest does not, and what cannot be read.
+    /// A summary of the files that the manifest leaves out or that cannot be read.
     pub skipped: Summary,
 }
 
@@ -104,7 +105,8 @@ pub fn scan<'a>(
     .boxed()
 }
 
-/// Like [`scan()`]. If it `leaves_objects` to a sync that reads them anyway, it ends where it would ask about each.
+/// Like [`scan()`]. If `leaves_objects` is set, a sync will read the objects anyway, so the scan returns only the
+/// totals instead of requesting each object's metadata.
 ///
 /// # Errors
 /// As [`scan()`].
@@ -168,7 +170,7 @@ async fn run(
     .await
 }
 
-/// The totals of a listing that has any object without its metadata.
+/// Returns the totals of a listing if any of its objects lacks its metadata.
 fn totals_if_undescribed(listed: &Listing) -> Result<Option<Totals>, TransferError> {
     let mut rows = Rows::of(listed);
     while let Some(row) = rows.next()? {
@@ -196,7 +198,8 @@ fn finish(
     Ok(Scan { root: current.unwrap_or(root), totals, digested, listed_root, has_rewrites: false, skipped })
 }
 
-/// The scan of a kept listing that has been brought up to date. `before` are the manifests that it was kept with.
+/// Completes a scan from a kept listing that has been brought up to date. `before` are the manifests that the listing
+/// was kept with.
 fn patched(
     listing: &Listing,
     before: Manifests,
@@ -213,7 +216,7 @@ fn patched(
         built.map_or_else(|| listing.build(blocks, |row| Ok(view(&row.entry))), Ok)
     };
     let (built, listed) = (build(before.root, Entry::clone)?, build(before.listed, Entry::without_digest)?.root);
-    // A manifest with digests shares no block with one without, so comparing them is the last resort.
+    // Comparing whole manifests is the last resort, because a manifest with digests shares no block with one without.
     let current = history.current.filter(|current| {
         let is_there = |(path, entry): &Edit| {
             let found = lookup(*current, path, &blocks.getter()).ok().flatten();
@@ -248,7 +251,8 @@ impl Scanner<'_> {
                 let digest = row.entry.digest();
                 has_rewrites |= digest.is_some() && kept.get(&row.path)?.is_none_or(|it| it.entry.digest() != digest);
             }
-            // A directory of its own, since a scan that is stopped removes the other one.
+            // The listing gets a scratch directory of its own, because the scan's directory is removed if the scan is
+            // stopped.
             let scratch = blocks.scratch()?;
             let listing = kept.take(&scratch.path().join("patched"))?;
             if !listing.replace_prefixes(&prefixes, &fresh, &mounts)? {
@@ -259,7 +263,8 @@ impl Scanner<'_> {
         .await
     }
 
-    /// Lists the reported prefixes, and returns them. They then cover each table with a commit among them, whose data may be reported later.
+    /// Lists the reported prefixes, and returns the prefixes that were listed. They are widened to the whole table
+    /// wherever a commit has changed, because its data files may be reported only later.
     async fn list_changes(
         &self,
         scratch: &Path,
@@ -271,7 +276,7 @@ impl Scanner<'_> {
             .await
         {
             Err(error) if error.is_transient() => Err(error),
-            // A policy may allow only the source's own prefix.
+            // An error leads to a full listing, because a policy may allow listing only the source's own prefix.
             listed => Ok(listed.ok().flatten().map(|fresh| (prefixes, fresh))),
         };
         let Some((prefixes, fresh)) = list("changed", disjoint(reported, self.mounts)).await? else { return Ok(None) };
@@ -283,7 +288,7 @@ impl Scanner<'_> {
         list("tables", disjoint(&prefixes.into_iter().chain(whole).collect::<Vec<_>>(), self.mounts)).await
     }
 
-    /// Gives the entries of a listing all their metadata, and their revisions for tags.
+    /// Completes the metadata of a listing's entries, and replaces their tags with revisions.
     async fn describe_all(&self, listed: Listing, is_partial: bool) -> Result<Listing, TransferError> {
         self.lookups.prepare(0);
         let details: Vec<_> = self.mounts.iter().map(|mount| (mount.backend.source_detail(), asks(mount))).collect();
@@ -297,7 +302,7 @@ impl Scanner<'_> {
                 let Some(last) = page.last().map(|row| row.path.clone()) else { return Ok(None) };
                 let mut known = previous.as_ref().map(|previous| Rows::after(previous, cursor));
                 for mut row in page {
-                    // A previous listing that cannot be read only costs requests.
+                    // An unreadable previous listing is ignored, which only costs more requests.
                     let known = match &previous {
                         Some(previous) if is_partial => previous.get(&row.path).ok().flatten(),
                         _ => known.as_mut().and_then(|known| known.seek(&row.path).ok()?),
@@ -311,7 +316,7 @@ impl Scanner<'_> {
                     {
                         copied.describe(&mut row)?;
                     }
-                    match without_request((detail, asks), row, known) {
+                    match without_request(detail, asks, row, known) {
                         Ok(row) => done.push(row),
                         Err(pair) => open.push(pair),
                     }
@@ -338,7 +343,7 @@ impl Scanner<'_> {
             Err(TransferError::NotFound { .. }) => return Ok(None),
             Err(TransferError::Changed { .. }) => {}
             Err(error) => match error.unreadable_file() {
-                Some(_) if listed.reported(&row.path)?.is_some_and(Reason::is_failure) => {}
+                Some(_) if listed.reported(&row.path)?.is_some_and(FileReason::is_failure) => {}
                 Some(reason) => listed.report(&ReportedFile::new(&row.path, reason, chain(&error)))?,
                 None => return Err(error),
             },
@@ -367,7 +372,8 @@ impl Scanner<'_> {
             if tag_in(&tag) == row.tag.0 {
                 file.digest = before.digest;
             } else if file.mode == before.mode || before.digest.is_some() {
-                // A new mode would explain a new change time, so `chmod -R` does not read the dataset.
+                // A file with a new mode and no earlier digest is not read. The mode explains its new change time, so
+                // `chmod -R` does not cause the dataset to be read.
                 let _reading = self.reads.acquire().await;
                 file.digest = Some(read_digest(backend, &path, &row.tag, file.size).await?);
             }
@@ -376,7 +382,7 @@ impl Scanner<'_> {
     }
 }
 
-/// Whether a mount's objects are asked for the metadata that its listing lacks.
+/// Whether a scan must request the metadata of each object of a mount, because listings lack it.
 fn asks(mount: &OpenMount) -> bool {
     mount.backend.source_detail() == Detail::Tags && !mount.backend.capabilities().has_listed_metadata
 }
@@ -386,8 +392,9 @@ fn is_described(row: &Listed) -> bool {
     matches!(row.entry, Entry::File(_)) && row.tag.is_revision()
 }
 
-/// The described entry, if it is unchanged, or new and complete as it is listed.
-fn without_request((detail, asks): (Detail, bool), row: Listed, known: Option<Listed>) -> Result<Listed, Box<Pair>> {
+/// Returns the entry with its metadata if no request is needed: the entry is unchanged, or it is new and the listing
+/// describes it fully.
+fn without_request(detail: Detail, asks: bool, row: Listed, known: Option<Listed>) -> Result<Listed, Box<Pair>> {
     let revision = row.revision(detail);
     match known {
         Some(known)

@@ -9,10 +9,10 @@ use fluvial_transfer::backend::limited::Rate;
 use fluvial_transfer::backend::readonly::{ReadOnly, Source};
 use fluvial_transfer::backend::relay::{ChunkRequest, Chunks, Relay};
 use fluvial_transfer::backend::{Attributes, Capabilities, Detail, Found, StorageBackend, Tag};
-use fluvial_transfer::chunks::read_chunks;
 use fluvial_transfer::copy::copy_between;
-use fluvial_transfer::listing::OpenMount;
+use fluvial_transfer::hashing::chunks::read_chunks;
 use fluvial_transfer::manifest::{File, RelativePath};
+use fluvial_transfer::records::listing::OpenMount;
 use fluvial_transfer::{Access, TransferError};
 use tokio::sync::mpsc;
 

@@ -128,7 +128,7 @@ async fn directory_modes_survive_a_bucket_and_the_manifest_decides_for_a_home() 
     let back = copy(job("2", minio.location("x"), local(&bench.path("back"))), bench.context()).await.unwrap();
     assert_eq!((back.root, modes_of("back")), (there.root, modes));
 
-    // As earlier releases left them, by the umask.
+    // Earlier releases left these directories with modes from the umask.
     chmod("back/plain", 0o775);
     chmod("back/private", 0o775);
     let from_home = job("3", local(&bench.path("back")), local(&bench.path("next")));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fluvial_transfer::credentials::{Account, Cloud, Signed};
+use fluvial_transfer::access::credentials::{Account, Cloud, Signed};
 use fluvial_transfer::{Location, TransferError};
 use serde_json::{Value, json};
 
@@ -57,7 +57,7 @@ impl Machine {
         Location {
             options: pairs(options).into_iter().collect(),
             environment: self.tokens.variables().into_iter().chain(pairs(&self.variables)).collect(),
-            ..Location::new("store://bucket")
+            ..agent_location("store://bucket")
         }
     }
 

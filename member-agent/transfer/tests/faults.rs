@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use fluvial_base::manifest::RelativePath;
 use fluvial_transfer::backend::StorageBackend;
 use fluvial_transfer::copy::{copy_between, discard_from_shared};
-use fluvial_transfer::listing::OpenMount;
+use fluvial_transfer::records::listing::OpenMount;
 use fluvial_transfer::{Access, CopyJob, Location, TransferError, copy, discard, probe};
 use tokio_util::sync::CancellationToken;
 
@@ -134,7 +134,7 @@ async fn unexpected_file_in_target_fails_verification() {
     let refused = copy_between(job.clone(), bench.context(), open(&source), wrap(&target, nothing(), intrude)).await;
     let Err(TransferError::TargetMismatch { extra, missing, different, .. }) = refused else { panic!("{refused:?}") };
     assert_eq!((extra, missing, different), (vec![RelativePath::parse("extra").unwrap()], vec![], vec![]));
-    // The next run clears it away.
+    // The next run removes the unexpected file.
     copy(job, bench.context()).await.unwrap();
     assert_same(&bench.path("source"), &bench.path("target"));
 }

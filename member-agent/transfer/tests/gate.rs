@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::symlink;
 
 use fluvial_base::claim::{Claim, Fleet, Token};
-use fluvial_transfer::gate::{Comparison, Neighbour, Reach};
+use fluvial_transfer::gate::{Comparison, NearbyPlace, Reach};
 use fluvial_transfer::{CopyContext, Gate, Intent, Location, TransferError, copy};
 
 use crate::support::proxy::{Act, Proxy};
@@ -16,8 +16,8 @@ fn below(location: &Location, path: &str) -> Location {
 }
 
 async fn overlaps(target: &Location, other: &Location) -> bool {
-    let neighbour = Neighbour { owner: "the source of dataset d".into(), reach: Reach::Open(other.clone()) };
-    match Gate::new(target.clone()).beside(vec![neighbour], "go elsewhere").open(Intent::Remove).await {
+    let nearby = NearbyPlace { owner: "the source of dataset d".into(), reach: Reach::Open(other.clone()) };
+    match Gate::new(target.clone()).beside(vec![nearby], "go elsewhere").open(Intent::Remove).await {
         Ok(_) => false,
         Err(error @ TransferError::Overlap { .. }) => {
             assert_eq!(error.to_string(), format!("{} overlaps the source of dataset d; go elsewhere", target.uri));
@@ -69,8 +69,8 @@ async fn first_pass_of_an_empty_source_is_refused_inside_another_source() {
         fs::create_dir(bench.path(name)).unwrap();
     }
     let target = local(&bench.path("theirs/mirror"));
-    let neighbour = Neighbour { owner: "a source".into(), reach: Reach::Open(local(&bench.path("theirs"))) };
-    let gate = Some(Gate::new(target.clone()).beside(vec![neighbour], "go elsewhere"));
+    let nearby = NearbyPlace { owner: "a source".into(), reach: Reach::Open(local(&bench.path("theirs"))) };
+    let gate = Some(Gate::new(target.clone()).beside(vec![nearby], "go elsewhere"));
     let pass = copy(mirror(&local(&bench.path("empty")), &target, None), CopyContext { gate, ..bench.context() });
     assert!(matches!(pass.await, Err(TransferError::Overlap { .. })));
     assert_eq!(fs::read_dir(bench.path("theirs")).unwrap().count(), 0);
@@ -85,7 +85,7 @@ async fn probe_tells_a_second_name_from_a_second_server_and_leaves_nothing() {
     alias.options.insert("endpoint".into(), endpoint);
     assert!(overlaps(&alias, &one.location("data")).await);
     assert!(!overlaps(&two.location("data"), &one.location("data")).await);
-    // Keys that have expired show nothing, but the address does.
+    // With expired keys the store cannot be probed, but the addresses still reveal the overlap.
     let mut expired = one.location("data");
     expired.secrets.insert("secret_access_key".into(), "expired".into());
     assert!(overlaps(&alias, &expired).await);

@@ -118,9 +118,9 @@ async fn rename_and_adopt_keep_the_inode_and_spare_hard_links() {
     let (backend, first) = (local(&bench.path("mirror")).open_in_place().unwrap(), inode("mirror/a"));
     let (a, b, none) = (path("a"), path("d/b"), Attributes::default());
     let stale = backend.stat(&a).await.unwrap().tag;
-    let tag = backend.adopt(&a, &stale, &file(1)).await.unwrap();
+    let tag = backend.set_mode_and_time(&a, &stale, &file(1)).await.unwrap();
     assert_eq!(backend.stat(&a).await.unwrap().entry, Entry::File(file(1)));
-    assert!(matches!(backend.adopt(&a, &stale, &file(1)).await, Err(TransferError::Changed { .. })));
+    assert!(matches!(backend.set_mode_and_time(&a, &stale, &file(1)).await, Err(TransferError::Changed { .. })));
     assert_eq!(backend.rename(&a, &stale, &b, &file(1), &none).await.unwrap(), None);
     let other = File { mode: 0o644, mtime_ns: 5, ..file(1) };
     let moved = backend.rename(&a, &tag, &b, &other, &none).await.unwrap().unwrap();
@@ -130,7 +130,7 @@ async fn rename_and_adopt_keep_the_inode_and_spare_hard_links() {
 
     fs::hard_link(bench.path("mirror/d/b"), bench.path("outside")).unwrap();
     let tag = backend.stat(&b).await.unwrap().tag;
-    assert_eq!(backend.adopt(&b, &tag, &file(1)).await.unwrap(), tag);
+    assert_eq!(backend.set_mode_and_time(&b, &tag, &file(1)).await.unwrap(), tag);
     assert_eq!(mode(&bench.path("outside")), 0o644);
 }
 
@@ -140,16 +140,16 @@ async fn no_write_sets_setuid_or_setgid() {
     let (special, none) = (File { mode: 0o6755, ..file(1) }, Attributes::default());
     let (home, mirror) = (local(&bench.path("home")).open_target(), local(&bench.path("mirror")).open_in_place());
     for (root, backend) in [("home", home.unwrap()), ("mirror", mirror.unwrap())] {
-        let names @ [put, parts, copied, adopted, renamed] =
+        let names @ [put, parts, copied, updated, renamed] =
             &["put", "parts", "copied", "adopted", "renamed"].map(path);
         let tag = backend.put(put, &special, &Attributes::default(), "1".into()).await.unwrap().tag;
         backend.copy_server_side(copied, &special, &*backend, put, &tag).await.unwrap().unwrap();
         let upload = backend.begin(parts, &special, &none).await.unwrap();
         backend.complete(parts, &upload, &special, &[]).await.unwrap();
-        let tag = backend.put(adopted, &file(1), &Attributes::default(), "1".into()).await.unwrap().tag;
-        backend.rename(adopted, &tag, renamed, &special, &none).await.unwrap().unwrap();
-        let tag = backend.put(adopted, &file(1), &Attributes::default(), "1".into()).await.unwrap().tag;
-        backend.adopt(adopted, &tag, &special).await.unwrap();
+        let tag = backend.put(updated, &file(1), &Attributes::default(), "1".into()).await.unwrap().tag;
+        backend.rename(updated, &tag, renamed, &special, &none).await.unwrap().unwrap();
+        let tag = backend.put(updated, &file(1), &Attributes::default(), "1".into()).await.unwrap().tag;
+        backend.set_mode_and_time(updated, &tag, &special).await.unwrap();
         backend.commit().await.unwrap();
         for name in names {
             assert_eq!(mode(&bench.path(root).join(name.as_str())), 0o755, "{root}/{name}");

@@ -46,7 +46,7 @@ fn rows(bench: &Bench, report: &CopyReport) -> Vec<String> {
         .collect()
 }
 
-/// Added, changed, renamed, removed and compared.
+/// The numbers of added, changed, renamed, removed and compared files.
 fn counts(report: &CopyReport) -> [u64; 5] {
     let Changes { added, changed, renamed, removed, compared, .. } = report.changes;
     [added, changed, renamed, removed, compared]
@@ -103,7 +103,7 @@ async fn a_pass_writes_the_changes_as_planned_and_keeps_other_peoples_files() {
         assert_eq!((get(&target, "old/small").await, get(&target, "gone").await), (None, None));
         assert_eq!(counts(&sync(&bench, &source, &target).await), [0; 5]);
 
-        // Under another name, so that only the manifest says whose the files are.
+        // Remove the mirror under another name, so that only the manifest identifies Fluvial's files.
         remove_mirror("another agent", &permit(&target).await, Some(done.root), bench.context()).await.unwrap();
         assert_eq!((get(&target, "same").await, get(&target, "new/large").await), (None, None));
         assert!(get(&target, "old/theirs").await.is_some() && get(&target, "taken").await.is_some());
@@ -120,7 +120,7 @@ async fn objects_that_a_killed_pass_left_get_the_mode_and_time_of_the_source() {
         write(&root, "recorded", b"recorded", 0o750, 1);
         sync(&bench, &source, &target).await;
 
-        // What a pass wrote before the source changed again, and did not record.
+        // Simulate files that a pass wrote without recording them, before the source changed again.
         for name in ["recorded", "new"] {
             put(&target, name, name.as_bytes(), &Attributes::default()).await;
             fs::remove_file(root.join(name)).ok();
@@ -333,7 +333,7 @@ async fn a_mirror_around_protected_paths_leaves_them_alone_and_reports_them() {
         write(&home, name, b"secret", 0o644, 1);
     }
     for name in ["keys", "absent", "token", "config/keys", "way/keys"] {
-        fluvial_transfer::protected::add(&home.join(name));
+        fluvial_transfer::access::protected::add(&home.join(name));
     }
     let report = sync(&bench, &local(&source), &local(&home)).await;
     let rows = rows(&bench, &report);

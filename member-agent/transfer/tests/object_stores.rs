@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use fluvial_base::archive::RestoreTier;
-use fluvial_base::file_report::Reason;
+use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::{Entry, File};
 use fluvial_transfer::backend::bucket::Restore;
 use fluvial_transfer::backend::{Attributes, Detail, Reader, StorageBackend};
@@ -88,7 +88,7 @@ async fn holds(port: u16, at: impl Fn(u16, &str) -> Location, has_tags: bool) {
     let refused = at(refusing.port, "x").open().unwrap().rename(&small, &tag, &to, &other, &given).await;
     assert_eq!(refused.unwrap(), None);
 
-    // What does not fit is named, and does not fail the write.
+    // Attributes that the store cannot hold are reported as dropped, and do not fail the write.
     let long = "v".repeat(9000);
     let metadata = map(&[("1 a-b", "kept"), ("city", "Köln"), ("long", &long), ("mtime", "1")]);
     let awkward = Attributes { metadata, tags: map(&[("a&b", "c")]), ..Attributes::default() };
@@ -134,7 +134,7 @@ async fn denied_tags_are_named(port: u16, at: impl Fn(u16, &str) -> Location) {
 async fn assert_archived(backend: &dyn StorageBackend) {
     let all = listed(backend, Detail::Tags).await;
     let skipped: Vec<_> = backend.take_skipped().into_iter().map(|file| (file.path, file.reason)).collect();
-    assert_eq!((all.len(), skipped), (2, vec![("cold's".to_owned(), Reason::Archived)]));
+    assert_eq!((all.len(), skipped), (2, vec![("cold's".to_owned(), FileReason::Archived)]));
     let read = backend.read(&path("cold's"), Some(&all[&path("cold's")].tag), 0, 1).await;
     assert!(matches!(&read, Err(TransferError::Refused { code, .. }) if code == "InvalidObjectState"), "{read:?}");
 }

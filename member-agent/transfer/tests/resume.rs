@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use fluvial_base::manifest::RelativePath;
 use fluvial_transfer::copy::copy_between;
-use fluvial_transfer::listing::OpenMount;
+use fluvial_transfer::records::listing::OpenMount;
 use fluvial_transfer::{CopyReport, Journal, Location, Progress, TransferError, copy, discard};
 
 use crate::support::hooked::Hooked;

@@ -30,7 +30,7 @@ fn by_profile(bench: &Bench, endpoint: &str, more: &str) -> Location {
     write(&bench.path("home"), ".aws/config", profiles.as_bytes(), 0o600, 1);
     let home = bench.path("home");
     let environment = Environment::from_iter([("HOME", home.to_str().unwrap()), ("AWS_EC2_METADATA_DISABLED", "true")]);
-    with(Location { environment, ..Location::new("s3://bucket/role") }, "credentials", "agent")
+    with(Location { environment, ..agent_location("s3://bucket/role") }, "credentials", "agent")
 }
 
 #[tokio::test(flavor = "multi_thread")]

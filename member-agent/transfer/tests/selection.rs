@@ -5,7 +5,7 @@ use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::Path;
 use std::sync::Arc;
 
-use fluvial_base::file_report::Reason;
+use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::{Entry, RelativePath};
 use fluvial_transfer::backend::Reader;
 use fluvial_transfer::{Location, TransferError, copy};
@@ -41,9 +41,9 @@ fn open(source: &Location) -> Arc<dyn Reader> {
 #[derive(Debug, Default)]
 struct Seen {
     files: Vec<String>,
-    /// As `PATH:MODE`.
+    /// The listed directories, each as `PATH:MODE`.
     directories: Vec<String>,
-    skipped: Vec<(String, Reason)>,
+    skipped: Vec<(String, FileReason)>,
 }
 
 async fn list(source: &Location) -> Result<Seen, TransferError> {
@@ -62,7 +62,7 @@ async fn list(source: &Location) -> Result<Seen, TransferError> {
     Ok(seen)
 }
 
-fn all(reason: Reason, paths: &str) -> Vec<(String, Reason)> {
+fn all(reason: FileReason, paths: &str) -> Vec<(String, FileReason)> {
     words(paths).into_iter().map(|path| (path, reason)).collect()
 }
 
@@ -129,7 +129,7 @@ async fn followed_links_end_at_loops_and_at_their_boundary() {
     source.selection.link_boundary = Some(bench.path("repo"));
     let seen = list(&source).await.unwrap();
     assert_eq!(seen.files, words("again/f dir/f model own"));
-    assert_eq!(seen.skipped, all(Reason::Unsupported, "again/back dangling dir/back self up"));
+    assert_eq!(seen.skipped, all(FileReason::Unsupported, "again/back dangling dir/back self up"));
     let (backend, path) = (open(&source), |text| RelativePath::parse(text).unwrap());
     assert_eq!(backend.fetch(&path("dir/f"), 99).await.unwrap().1, "repo/shared/f");
     let single = Location { uri: format!("{}/model", source.uri), ..source.clone() };
@@ -159,11 +159,14 @@ fn unreadable_entries_are_named_exactly_unless_they_are_excluded() {
 
     let seen = runtime.block_on(list(&source)).unwrap();
     assert_eq!((seen.files, seen.directories), (words("open sé\"cret"), words("closed:0 names-only:444")));
-    assert_eq!(seen.skipped, all(Reason::Unreadable, bad));
+    assert_eq!(seen.skipped, all(FileReason::Unreadable, bad));
     assert_eq!(runtime.block_on(list(&filtered(&source, "", bad))).unwrap().skipped, []);
     source.options.insert("skip_unsupported".into(), "true".into());
     let seen = runtime.block_on(list(&source)).unwrap();
-    assert_eq!((seen.files, seen.directories, seen.skipped), (words("open"), vec![], all(Reason::Unsupported, bad)));
+    assert_eq!(
+        (seen.files, seen.directories, seen.skipped),
+        (words("open"), vec![], all(FileReason::Unsupported, bad))
+    );
     source.uri += "/closed";
     assert!(matches!(runtime.block_on(list(&source)), Err(TransferError::Denied { .. })));
     ["s/closed", "s/names-only"].into_iter().for_each(|path| set_mode(&bench.path(path), 0o755));

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::atomic::Ordering::SeqCst;
 
 use bytes::Bytes;
-use fluvial_base::file_report::Reason;
+use fluvial_base::file_report::FileReason;
 use fluvial_transfer::backend::{Attributes, Detail};
 use fluvial_transfer::{Access, CopyJob, Location, TransferError, copy, probe, remove_tree};
 use tokio_util::sync::CancellationToken;
@@ -196,7 +196,7 @@ async fn listings_are_complete_and_name_what_they_cannot_take() {
     let set_mode = |name: &str, mode| fs::set_permissions(home.join(name), Permissions::from_mode(mode)).unwrap();
     set_mode("1", 0o000);
     set_mode("2", 0o444);
-    assert_eq!(scanned(&location).await.unwrap().skipped.count(Reason::Unreadable), 2);
+    assert_eq!(scanned(&location).await.unwrap().skipped.count(FileReason::Unreadable), 2);
     ["1", "2"].into_iter().for_each(|name| set_mode(name, 0o755));
 
     fs::write(home.join(OsStr::from_bytes(b"\xff")), "").unwrap();
@@ -204,7 +204,7 @@ async fn listings_are_complete_and_name_what_they_cannot_take() {
     nix::unistd::mkfifo(&home.join("fifo"), nix::sys::stat::Mode::S_IRWXU).unwrap();
     assert!(scanned(&location).await.unwrap_err().to_string().contains("skip_unsupported=true"));
     location.options.insert("skip_unsupported".into(), "true".into());
-    assert_eq!(scanned(&location).await.unwrap().skipped.count(Reason::Unsupported), 3);
+    assert_eq!(scanned(&location).await.unwrap().skipped.count(FileReason::Unsupported), 3);
     for name in ["outside", "fifo"] {
         location.open().unwrap().read(&path(name), None, 0, 9).await.unwrap_err();
     }
@@ -225,7 +225,7 @@ async fn a_read_only_server_denies_writes() {
 /// With this umask, a file that was closed cannot be opened for writing again.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_reopens_no_file_gets_the_parts_in_order() {
-    // In the first part, and in a later one.
+    // Cut the connection during the first part, and then during a later part.
     for cut_after in [32 << 10, 3 << 19] {
         let (server, bench, data) = (Sshd::start(&bed("sshd"), "-u 277"), Bench::new(), bytes(1, (3 << 20) + 1));
         write(&bench.path("source"), "large", &data, 0o644, TIME);

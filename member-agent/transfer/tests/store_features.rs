@@ -159,7 +159,7 @@ async fn a_storage_check_passes_on_gcs_and_oss_and_leaves_nothing() {
     let stores =
         [(gcs.location_at(gcs.port, "team"), &gcs.contents), (oss.location_at(oss.port, "team"), &oss.contents)];
     for (location, contents) in stores {
-        let report = fluvial_transfer::check::check(&location).await.unwrap();
+        let report = fluvial_transfer::inspect::check::check(&location).await.unwrap();
         let lacking = report.calls.iter().filter(|call| call.outcome != Outcome::Ok);
         let lacking: Vec<_> = lacking.map(|call| (call.name.as_str(), call.outcome)).collect();
         let without_tags = [("write-tags", Outcome::Unsupported), ("read-tags", Outcome::Unsupported)];

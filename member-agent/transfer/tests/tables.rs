@@ -8,7 +8,7 @@ use fluvial_base::manifest::RelativePath;
 use fluvial_base::transfer::MirrorRules;
 use fluvial_transfer::backend::StorageBackend;
 use fluvial_transfer::copy::{Mode, copy_between};
-use fluvial_transfer::listing::OpenMount;
+use fluvial_transfer::records::listing::OpenMount;
 use fluvial_transfer::{CopyContext, CopyJob, CopyReport, TransferError, copy};
 
 use crate::support::hooked::{Call, Hooked};
@@ -214,7 +214,8 @@ async fn a_listing_is_not_taken_for_a_snapshot() {
         assert!(lake.pass(&[("list 2", "+b")]).await.is_complete());
         assert_eq!(lake.steps(), "+b +_delta_log/1.json");
 
-        // It misses the commits that made a vacuum possible. The second misses one of them, and the third is too late for another.
+        // The first listing misses the commits that made a vacuum possible. The second misses one of those commits, and
+        // the third comes too late for another.
         lake.change("-a");
         let script = &[("list 2", "+_delta_log/3.json"), ("list 3", "+c +_delta_log/2.json +_delta_log/4.json -b")];
         assert!(lake.pass(script).await.is_complete());

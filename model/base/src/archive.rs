@@ -1,4 +1,4 @@
-//! What a bucket has besides readable objects: archived ones, old versions and settings.
+//! Types for archived objects, and for the old object versions and settings of a bucket.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -12,7 +12,8 @@ pub enum RestoreTier {
     Expedited,
 }
 
-/// What no copy takes along. A field is absent if the store did not tell.
+/// The settings and old object versions of a bucket, which are never copied. A field is absent if the store did not
+/// report it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BucketSettings {
@@ -26,15 +27,15 @@ pub struct BucketSettings {
     pub lifecycle_rules: Option<u64>,
 }
 
-/// What a pass has found of the archived objects that it was to restore.
+/// The state of the archived objects that a pass has to restore.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Restores {
-    /// Those that the store is restoring, and their size.
+    /// The number of objects that the store is restoring, and (`pending_bytes`) their size.
     pub pending: u64,
     pub pending_bytes: u64,
-    /// Those that have become readable since they were listed.
+    /// The number of objects that have become readable since they were listed.
     pub readable: u64,
-    /// Those that are left to a later batch.
+    /// The number of objects whose restore will be requested in a later batch.
     pub queued: u64,
 }

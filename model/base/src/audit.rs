@@ -29,15 +29,17 @@ pub const PRUNE_INTERVAL: u64 = 1000;
 
 /// A buffer of entries to append. Similar entries are aggregated, which bounds the cost of a flood of denials.
 ///
-/// Authenticated callers are keyed by the full request for up to [`AUTHENTICATED_ENTRIES`] entries, then by user for as many again.
-/// Unauthenticated callers are keyed by address, up to twice [`UNAUTHENTICATED_ENTRIES`]. The rest is counted in one overflow entry.
+/// Requests of authenticated callers are aggregated by the full request, up to [`AUTHENTICATED_ENTRIES`] entries, and
+/// then by user, up to as many again. Requests of unauthenticated callers are aggregated by address, up to twice
+/// [`UNAUTHENTICATED_ENTRIES`] entries. All further requests are counted in one overflow entry.
 #[derive(Debug, Default)]
 pub struct EntryBuffer {
     known: BTreeMap<String, Entry>,
     unauthenticated: BTreeMap<String, Entry>,
 }
 
-/// Half the buffer capacity for authenticated callers. With [`UNAUTHENTICATED_ENTRIES`], and at most 3 KB per entry, 1.2 MB.
+/// Half the buffer's capacity for authenticated callers. Together with [`UNAUTHENTICATED_ENTRIES`], and at most 3 KB
+/// per entry, this limits the buffer to 1.2 MB.
 pub const AUTHENTICATED_ENTRIES: usize = 128;
 /// Half the buffer capacity for unauthenticated callers.
 pub const UNAUTHENTICATED_ENTRIES: usize = 64;

@@ -1,23 +1,26 @@
-//! The table of storage backends: one row for each URI scheme, with its options and what it can do.
+//! The table of storage backends: one row for each URI scheme, with its options and capabilities.
 //!
 //! Admission, the transfer crate, feature negotiation, error messages and help texts all read it. See
 //! `docs/extending/add-a-backend.md`.
 
 mod capabilities;
 pub mod hf;
+mod providers;
 mod row;
 mod table;
 
 pub use self::capabilities::{Capabilities, ContentTags, Layout};
+pub use self::providers::Provider;
 pub use self::row::{
-    Authority, Backend, BackendOption, BucketRule, DefaultServer, OtherOptions, Permissions, Secrecy, Store, Writes,
+    Api, Authority, Backend, BackendOption, BucketRule, DefaultServer, OtherOptions, Permissions, Secrecy, Store,
+    Writes,
 };
 pub use self::table::{
     ABFS, ALL, AZBLOB, COS, FILE, GS, HF, HTTP, HTTPS, OBS, OSS, PVC, QUEUE_OPTION, S3, SFTP, WEBHDFS,
 };
 pub(crate) use self::table::{AWS_SERVER, AZURE_DOMAIN, GOOGLE_SERVER};
 
-/// OpenDAL's name for `sse_customer_key`. No backend reads it, but its value is a key all the same.
+/// OpenDAL's name for `sse_customer_key`. No backend reads this option, but its value must still be kept secret.
 const FOREIGN_SECRET: &str = "server_side_encryption_customer_key";
 
 /// The backend of a scheme or of an alias; `None` for another engine's scheme.
@@ -26,7 +29,7 @@ pub fn find(scheme: &str) -> Option<&'static Backend> {
     ALL.iter().find(|backend| backend.scheme == scheme || backend.aliases.contains(&scheme))
 }
 
-/// What the object store of a scheme has.
+/// The object store that a scheme names; `None` for other backends and unknown schemes.
 #[must_use]
 pub fn store(scheme: &str) -> Option<Store> {
     find(scheme)?.store
@@ -48,7 +51,7 @@ pub fn forms(which: impl Fn(&Backend) -> bool) -> String {
     ALL.iter().filter(|backend| which(backend)).map(|backend| backend.form).collect::<Vec<_>>().join(", ")
 }
 
-/// How secret an option of this name is in any backend, in upper or lower case.
+/// The highest secrecy that any backend gives to an option of this name. Case is ignored.
 #[must_use]
 pub fn secrecy(key: &str) -> Secrecy {
     if key.eq_ignore_ascii_case(FOREIGN_SECRET) {

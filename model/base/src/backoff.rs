@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// Delays that double from a first one up to a longest one.
+/// Delays that double after each attempt, from an initial delay up to a maximum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Backoff {
     first: Duration,
@@ -16,14 +16,14 @@ impl Backoff {
         Self { first, longest, next: first }
     }
 
-    /// The delay before the next attempt. The one after it is twice as long.
+    /// Returns the delay before the next attempt, and doubles the following delay.
     pub fn next_delay(&mut self) -> Duration {
         let delay = self.next;
         self.next = delay.saturating_mul(2).min(self.longest);
         delay
     }
 
-    /// The delay after this many earlier ones, for a caller that keeps the count itself.
+    /// The delay after `earlier` previous delays, for a caller that counts the attempts itself.
     #[must_use]
     pub fn delay_after(&self, earlier: u32) -> Duration {
         self.first.saturating_mul(2u32.saturating_pow(earlier)).min(self.longest)
@@ -34,7 +34,7 @@ impl Backoff {
         self.next = self.first;
     }
 
-    /// Makes the next delay at least this long, even beyond the longest.
+    /// Makes the next delay at least `delay`, even if that exceeds the maximum.
     pub fn raise_to(&mut self, delay: Duration) {
         self.next = self.next.max(delay);
     }

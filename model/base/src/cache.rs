@@ -1,4 +1,5 @@
-//! ⑤ What a cache engine is given and what it reports: a dataset's identity, the ranges that nodes share, and usage.
+//! ⑤ The types that cache engines receive and report: a dataset's identity, the file ranges that nodes share, and
+//! usage.
 
 use std::collections::BTreeSet;
 
@@ -7,12 +8,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::problem::Problem;
 
-/// Bytes of a range: large enough that a sequential reader seldom changes owners, small enough that a large model file is
-/// spread over a cluster.
+/// The size of the file ranges that are each owned by one node. It is large enough that a sequential reader seldom
+/// moves to another node, and small enough that a large model file is spread over a cluster.
 pub const RANGE_BYTES: u64 = 64 << 20;
 
-/// The end of the range that contains `offset`. A request to its owner must not go past it: two nodes that each fetch some
-/// of the other's range would wait for each other.
+/// The end of the range that contains `offset`. A request to the range's owner must not go past this end. Otherwise two
+/// nodes that each fetch part of the other's range would wait for each other.
 #[must_use]
 pub const fn range_end(offset: u64) -> u64 {
     (offset / RANGE_BYTES + 1).saturating_mul(RANGE_BYTES)
@@ -40,7 +41,7 @@ impl DatasetKey {
     }
 }
 
-/// Bytes of one storage medium (`MEM`, `SSD` or `HDD`).
+/// The cached bytes and the capacity of one storage medium (`MEM`, `SSD` or `HDD`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MediumUsage {
@@ -49,7 +50,7 @@ pub struct MediumUsage {
     pub capacity_bytes: u64,
 }
 
-/// The media of one node.
+/// The cache usage of one node, by storage medium.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeUsage {
@@ -113,38 +114,39 @@ pub struct CacheReport {
     pub cached_files: u64,
     pub total_files: u64,
     pub nodes: Vec<NodeUsage>,
-    /// The pinned versions that are held beside `root`. Their space counts in `nodes`.
+    /// The reports for the pinned versions that the cache holds in addition to `root`. Their space is included in
+    /// `nodes`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub versions: Vec<CacheReport>,
     /// A token that changes on every write through a volume.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub written: String,
-    /// Set if volumes may write.
+    /// Set if pods may write to the dataset through volumes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub writers: Option<Box<VolumeWriters>>,
     pub problem: Option<Problem>,
 }
 
-/// Where pods may write to a dataset, and whether they stand still for a cutover.
+/// The nodes whose pods may write to a dataset, and whether they have paused writing for a cutover.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct VolumeWriters {
-    /// The nodes that know where to write, connected or not.
+    /// The nodes that have been told where to write, whether or not they are connected now.
     pub nodes: BTreeSet<String>,
-    /// The hold that this machine and all those nodes have confirmed.
+    /// The id of the write hold that this machine and all of `nodes` have confirmed.
     pub held: Option<String>,
-    /// The first node that has not.
+    /// The first node that has not confirmed the write hold.
     pub waiting_for: Option<String>,
 }
 
 impl CacheReport {
-    /// The part of the report that describes a version.
+    /// The part of the report that describes the version with this root.
     #[must_use]
     pub fn of_root(&self, root: &str) -> Option<&Self> {
         std::iter::once(self).chain(&self.versions).find(|held| held.root == root)
     }
 
-    /// Whether the report is known to describe other paths than those with this digest.
+    /// Whether the report is known to be about a different set of paths than the set with this digest.
     #[must_use]
     pub fn describes_other_paths(&self, digest: &str) -> bool {
         !self.paths_digest.is_empty() && !digest.is_empty() && self.paths_digest != digest

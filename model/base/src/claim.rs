@@ -1,20 +1,23 @@
-//! Claims: the record, kept in a Storage outside the copy, of whose a copy is. It is a fencing token.
+//! Claims. A claim is a record that says which dataset and fleet own a copy. It is kept in the Storage, outside the
+//! copy, and acts as a fencing token.
 //!
-//! The hub counts up for each pass and for each change of a copy's role or tags. An agent writes the count into the record
-//! before it changes the copy, and changes nothing where the record is ahead of the hub or is somebody else's.
+//! The hub increases a counter for each pass, and for each change of a copy's role or tags. An agent writes the counter
+//! into the claim before it changes the copy. The agent changes nothing if the stored claim is ahead of the hub or has
+//! another owner.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The directory of a Storage that has Fluvial's own files: the claims, the descriptions, and the files of kept versions.
+/// The directory of a Storage that has Fluvial's own files: the claims, the descriptions, and the files of kept
+/// versions.
 pub const DIRECTORY: &str = ".fluvial-versions";
 
-/// A fleet, and one history of it.
+/// Identifies a fleet, and which restore of its hubs is meant.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Fleet {
     pub id: String,
-    /// Rises with each restore of its hubs.
+    /// Increases each time the fleet's hubs are restored from a snapshot.
     pub epoch: u64,
 }
 
@@ -26,19 +29,20 @@ pub struct TaggedVersion {
     pub root: String,
 }
 
-/// The record.
+/// The record in a Storage that says who owns a copy.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Claim {
     pub fleet: Fleet,
     pub namespace: String,
-    /// The uid of the namespace that had this name before; empty for the first.
+    /// The uid of the deleted namespace that had this name before; empty if there was none.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub predecessor: String,
     pub dataset: String,
-    /// Tells this copy from an earlier or later one at its path. It stays when the dataset is renamed.
+    /// Distinguishes this copy from earlier or later copies at the same path. It does not change when the dataset is
+    /// renamed.
     pub copy: String,
-    /// The copy's path in the Storage; empty for all of it.
+    /// The copy's path in the Storage; empty if the copy is the whole Storage.
     pub path: String,
     /// The dataset reads the copy as its source.
     pub is_source: bool,
@@ -50,31 +54,31 @@ pub struct Claim {
     pub changed_at: u64,
 }
 
-/// What an assignment knows of a copy's claim.
+/// The fencing token of an assignment: the claim that the agent must write, and what it may expect to find.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Token {
-    /// The record to write. Its counter is `known` if the work writes none.
+    /// The claim to write. If the work writes no claim, its counter equals `known`.
     pub claim: Claim,
     /// The highest counter that the hub has given to earlier work.
     pub known: u64,
-    /// A user has said to take the place, whoever has claimed it.
+    /// The user has asked to take over the location, whoever has claimed it.
     pub take_over: bool,
-    /// Write the record even if no file changes.
+    /// Write the claim even if no file changes.
     pub always: bool,
 }
 
-/// Why a token does not fit a record.
+/// Why a token conflicts with the claim that is stored in the Storage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Conflict {
     /// The copy has a history that the hub does not know.
     Ahead,
-    /// The place is somebody else's.
+    /// The location belongs to another dataset or fleet.
     Foreign,
 }
 
 impl Token {
-    /// Whether the work brings a new record.
+    /// Whether the work writes a new claim.
     #[must_use]
     pub const fn writes(&self) -> bool {
         self.claim.counter > self.known
@@ -85,13 +89,14 @@ impl Token {
         (&found.fleet.id, &found.copy) == (&self.claim.fleet.id, &self.claim.copy)
     }
 
-    /// Whether a deleted namespace of the same name has left the record.
+    /// Whether the stored claim was left by a deleted namespace of the same name.
     fn is_inherited(&self, found: &Claim) -> bool {
         let own = &self.claim;
         (&found.fleet.id, &found.namespace) == (&own.fleet.id, &own.namespace) && found.predecessor != own.predecessor
     }
 
-    /// Why the work must not change the copy, given a record at, above or below its path.
+    /// Why the work must not change the copy, given a stored claim at, above or below the copy's path. `None` if it
+    /// may.
     #[must_use]
     pub fn conflict(&self, found: &Claim) -> Option<Conflict> {
         let own = &self.claim;
@@ -102,8 +107,9 @@ impl Token {
             let is_ahead = found.fleet.epoch > own.fleet.epoch || (found.counter > self.known && !is_repeated);
             is_ahead.then_some(Conflict::Ahead)
         } else {
-            // A hub remembers all of its own history, so a copy that it does not name as a neighbour was given up. A source
-            // may still be in use without its dataset.
+            // The claim is for another copy. If this hub wrote the claim and still used that copy, the hub would have
+            // reported an overlap, so the copy was given up and may be overwritten. A former source is an exception,
+            // because programs may still use it after its dataset is deleted.
             (found.fleet != own.fleet || found.is_source || self.is_inherited(found)).then_some(Conflict::Foreign)
         }
     }
@@ -115,7 +121,7 @@ impl Token {
         self.is_own(found) && found.changed_at <= self.known && !found.is_source && self.claim.tags.iter().all(keeps)
     }
 
-    /// Says whose the place is, and what to do.
+    /// A message that says who owns the location, and what the user can do.
     #[must_use]
     pub fn describe(&self, conflict: Conflict, found: &Claim, place: &str) -> String {
         if conflict == Conflict::Foreign && self.is_inherited(found) {

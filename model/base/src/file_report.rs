@@ -1,7 +1,8 @@
-//! ⑦ The files that a scan or an operation names: those it left out, could not copy, found damaged or would change.
+//! ⑦ File reports: the files that a scan or an operation left out, could not copy, found damaged or would change.
 //!
-//! A report may name millions, so a status holds only its [`Summary`]. The rows are JSON lines, cut into the link targets
-//! of a manifest: hubs then replicate and collect a report as they do a version.
+//! A report may name millions of files, so a status holds only its [`Summary`]. The rows are JSON lines, which are cut
+//! into pieces and stored as the link targets of a manifest. Hubs can therefore replicate and garbage-collect a report
+//! in the same way as a version.
 
 use std::collections::BTreeMap;
 
@@ -12,44 +13,44 @@ use serde::{Deserialize, Serialize};
 use crate::manifest::block::MAX_TARGET_BYTES;
 use crate::manifest::{BlockHash, BuildError, Entry, ReadError, RelativePath, Root, TreeBuilder, walk};
 
-/// Files that a summary names. With [`MAX_EXAMPLE_BYTES`] it stays below 2 KiB.
+/// The number of example files in a summary. Together with [`MAX_EXAMPLE_BYTES`], this keeps a summary below 2 KiB.
 const EXAMPLES: usize = 5;
 const MAX_EXAMPLE_BYTES: usize = 360;
 
 /// Why a file is in a report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Reason {
-    /// It may not or cannot be read. For a directory, its contents are unknown.
+pub enum FileReason {
+    /// The file could not be read, for example for lack of permission. For a directory, its contents are unknown.
     Unreadable,
-    /// The store must restore it first.
+    /// The object is archived, and the store must restore it before it can be read.
     Archived,
-    /// The target does not take its name, or refused to write or remove it.
+    /// The target does not accept the file's name, or refused to write or remove the file.
     Refused,
-    /// It changed during every attempt to read it.
+    /// The file changed during every attempt to read it.
     Changing,
-    /// A copy lacks it.
+    /// The file is missing from a copy.
     Missing,
-    /// A copy has other contents.
+    /// The file has different contents in a copy.
     Different,
-    /// A dataset cannot hold it, or the source's options leave it out as unsupported.
+    /// A dataset cannot hold this kind of entry, or the source's options leave it out as unsupported.
     Unsupported,
-    /// It left the source between being listed and being read.
+    /// The file was removed from the source after it was listed and before it was read.
     Vanished,
-    /// It was copied without some of its metadata.
+    /// The file was copied without some of its metadata.
     MetadataDropped,
-    /// Somebody else put it at the target, where it stays.
+    /// The file is at the target, but Fluvial did not write it. It stays there.
     Foreign,
     Added,
     Changed,
     Renamed,
     Removed,
-    /// The target may have it already, which only its contents can show.
+    /// The target may already have the file. Only comparing the contents can tell.
     Compared,
     Repaired,
 }
 
-impl Reason {
-    /// Whether such a file keeps an operation from being Complete.
+impl FileReason {
+    /// Whether a file with this reason prevents an operation from ending as Complete.
     #[must_use]
     pub const fn is_failure(self) -> bool {
         matches!(
@@ -58,7 +59,7 @@ impl Reason {
         )
     }
 
-    /// Whether the source has or had such a file, and the result rightly does not.
+    /// Whether a file with this reason is, or was, at the source and is deliberately missing from the result.
     #[must_use]
     pub const fn is_left_out(self) -> bool {
         matches!(self, Self::Unsupported | Self::Vanished)
@@ -68,57 +69,58 @@ impl Reason {
 /// One row of a report.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportedFile {
-    /// It need not be a valid path. Bytes that are not UTF-8 are escaped.
+    /// The file's path, which need not be valid in a dataset. Bytes that are not UTF-8 are escaped.
     pub path: String,
-    pub reason: Reason,
+    pub reason: FileReason,
     pub message: String,
 }
 
 impl ReportedFile {
     #[must_use]
-    pub fn new(path: impl ToString, reason: Reason, message: impl ToString) -> Self {
+    pub fn new(path: impl ToString, reason: FileReason, message: impl ToString) -> Self {
         Self { path: path.to_string(), reason, message: message.to_string() }
     }
 }
 
-/// The counts of a report, and where its rows are.
+/// The summary of a file report: its counts, a few examples, and where the full list is stored.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Summary {
-    /// Files that could not be read or written, or are damaged.
+    /// The number of files that could not be read or written, or are damaged.
     pub failed: u64,
-    /// Entries that a dataset cannot hold, or that vanished.
+    /// The number of entries that a dataset cannot hold, or that vanished from the source.
     pub left_out: u64,
     /// The number of rows for each reason.
     pub reasons: BTreeMap<String, u64>,
-    /// The first few files that failed; if none did, the first that were left out.
+    /// The first few files that failed or, if none failed, the first few that were left out.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub examples: Vec<String>,
-    /// The blocks that hold all rows.
+    /// The root hash of the blocks that hold the full report.
     pub rows_root: String,
 }
 
 impl Summary {
     #[must_use]
-    pub fn count(&self, reason: Reason) -> u64 {
+    pub fn count(&self, reason: FileReason) -> u64 {
         self.reasons.get(&format!("{reason:?}")).copied().unwrap_or(0)
     }
 
-    /// `None` if the report has no rows.
+    /// Returns the summary, or `None` if the report has no rows.
     #[must_use]
     pub fn non_empty(self) -> Option<Self> {
         (!self.reasons.is_empty()).then_some(self)
     }
 
-    /// What an operation's result says about its report, with a separator before it; empty if there is nothing to say.
+    /// A remark about the report for an operation's result message, starting with a separator. Empty if there is
+    /// nothing to say.
     #[must_use]
     pub fn remark(&self, operation: &str) -> String {
         let count =
             |reason, what| Some(self.count(reason)).filter(|count| *count > 0).map(|count| format!("; {count} {what}"));
         let mut text =
             Some(self.line()).filter(|line| !line.is_empty()).map(|line| format!("; {line}")).unwrap_or_default();
-        text.extend(count(Reason::MetadataDropped, "without some of their metadata"));
-        text.extend(count(Reason::Foreign, "of other people kept at the target"));
+        text.extend(count(FileReason::MetadataDropped, "without some of their metadata"));
+        text.extend(count(FileReason::Foreign, "of other people kept at the target"));
         if text.is_empty() { text } else { format!("{text}; see `fluvial op report {operation}`") }
     }
 
@@ -179,7 +181,8 @@ pub fn write<E: std::error::Error + 'static>(
     Ok(Some(Summary { rows_root: tree.finish()?.root.to_string(), ..summary }))
 }
 
-/// The rows of a report, in the order in which they were written. They stay JSON, so that reasons of later releases pass.
+/// The rows of a report, in the order in which they were written. They are returned as JSON text, so that reasons from
+/// later releases are passed on unchanged.
 pub fn read<G: Fn(&BlockHash) -> Option<Bytes>>(root: Root, get: G) -> impl Iterator<Item = Result<String, ReadError>> {
     let (mut pieces, mut text) = (walk(root, get), String::new());
     std::iter::from_fn(move || {
@@ -205,8 +208,8 @@ mod tests {
 
     #[test]
     fn rows_of_any_length_and_text_read_back_and_failures_are_named_first() {
-        let mut files = vec![ReportedFile::new("a//b\n\0", Reason::Unsupported, "é".repeat(9000))];
-        files.extend((0..5000).map(|number| ReportedFile::new(number, Reason::Archived, "cold")));
+        let mut files = vec![ReportedFile::new("a//b\n\0", FileReason::Unsupported, "é".repeat(9000))];
+        files.extend((0..5000).map(|number| ReportedFile::new(number, FileReason::Archived, "cold")));
         let mut blocks = HashMap::new();
         let sink = |hash, bytes| {
             blocks.insert(hash, Bytes::from(bytes));
@@ -214,7 +217,7 @@ mod tests {
         };
         let summary = write(files.iter().cloned().map(Ok), sink).unwrap().unwrap();
         assert!(summary.line().starts_with("1 left out, 5000 failed: \"0\" (cold), "), "{}", summary.line());
-        assert_eq!(summary.count(Reason::Archived), 5000);
+        assert_eq!(summary.count(FileReason::Archived), 5000);
         let rows = read(summary.rows_root.parse().unwrap(), |hash| blocks.get(hash).cloned());
         assert_eq!(rows.map(|row| serde_json::from_str(&row.unwrap()).unwrap()).collect::<Vec<ReportedFile>>(), files);
     }

@@ -1,29 +1,31 @@
-//! ④ Which paths of an agent's machine a piece of work may name. The hub decides, and the agent enforces it after resolving links.
+//! ④ Which paths on an agent's machine an assignment may use. The hub decides this, and the agent enforces it after
+//! resolving symbolic links.
 
 use serde::{Deserialize, Serialize};
 
-/// The rights of whoever named a path.
+/// The folders that the user who specified a path may access.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum FolderAccess {
-    /// An administrator's. It is never serialized, so work of earlier releases has it too.
+    /// An administrator may access every path. This value is never serialized, so assignments from earlier releases get
+    /// it too.
     #[default]
     Unrestricted,
-    /// A user's who is granted every folder: all but data directories, cache tiers, and the keys and start-up files of the
-    /// agent's account.
+    /// A user who is granted every folder may access all paths except data directories, cache tiers, and the keys and
+    /// start-up files of the agent's account.
     Open,
-    /// As [`Self::Open`], and only at or below these absolute paths.
+    /// Like [`Self::Open`], but only at or below these absolute paths.
     Granted(Vec<String>),
 }
 
 impl FolderAccess {
-    /// Whether it is the default.
+    /// Whether access is unrestricted, which is the default.
     #[must_use]
     pub const fn is_unrestricted(&self) -> bool {
         matches!(self, Self::Unrestricted)
     }
 
-    /// The folders that it is limited to, if it is.
+    /// The folders to which access is limited; `None` if it is not limited to a list.
     #[must_use]
     pub fn granted(&self) -> Option<&[String]> {
         if let Self::Granted(folders) = self { Some(folders) } else { None }

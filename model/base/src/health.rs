@@ -1,4 +1,4 @@
-//! The state of the machine of a hub, an agent or a node, and what `fluvial doctor` finds wrong with it.
+//! The state of the machine that runs a hub, an agent or a node, and the problems that `fluvial doctor` finds in it.
 
 use std::collections::BTreeMap;
 
@@ -7,40 +7,40 @@ use serde::{Deserialize, Serialize};
 
 /// From this kernel on, reads of cached files bypass the mount process.
 const PASSTHROUGH_KERNEL: (u32, u32) = (6, 9);
-/// A smaller difference between clocks may be the time that the answer took.
+/// Clock offsets up to this size get no warning, because they may just be the delay of the answer.
 const CLOCK_WARNING: SignedDuration = SignedDuration::from_secs(5);
 const CLOCK_ERROR: SignedDuration = SignedDuration::from_mins(5);
 const FULL_BYTES: u64 = 32 << 20;
-/// With this much left, a disk is not nearly full, however large it is.
+/// A disk with this much free space never counts as nearly full, however large it is.
 const AMPLE_BYTES: u64 = 10 << 30;
-/// The same two limits for inodes.
+/// The limits for inodes that correspond to `FULL_BYTES` and `AMPLE_BYTES`.
 const FULL_INODES: u64 = 100;
 const AMPLE_INODES: u64 = 1_000_000;
 
-/// What a process has measured.
+/// What a hub, an agent or a node has measured about its own machine.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Machine {
     pub name: String,
     pub version: String,
     pub kernel: String,
-    /// Absent if it serves no mounts.
+    /// Absent if the process serves no mounts.
     pub mounts: Option<Mounts>,
     pub disks: Vec<Disk>,
-    /// Its clock, when it answered.
+    /// The machine's clock at the time of the answer.
     pub time: Timestamp,
-    /// How far its clock is ahead of that of the last process that passed this on.
+    /// How far the machine's clock is ahead of the clock of the last process that forwarded this report.
     pub clock_offset_ms: i64,
-    /// When its certificate was issued, and when it expires.
+    /// When the process's certificate was issued, and when it expires.
     pub certificate: Option<(Timestamp, Timestamp)>,
-    /// The addresses of hubs and nodes to which it cannot connect.
+    /// The addresses of the hubs and nodes to which the process cannot connect.
     pub unreachable: Vec<String>,
-    /// The hubs to which its proxy does not lead, and why.
+    /// The hubs that the process cannot reach through its proxy, each with the reason.
     pub proxy_failures: Vec<String>,
-    /// Of a cluster's agent: its nodes, and those of them that did not answer.
+    /// For a cluster's agent: the reports of its nodes, and (`silent_nodes`) the nodes that did not answer.
     pub nodes: Vec<Machine>,
     pub silent_nodes: Vec<String>,
-    /// The nodes that have lost their connection to it lately, and when.
+    /// The nodes that have recently lost their connection to this agent, each with the time of the loss.
     pub disconnected_nodes: BTreeMap<String, Timestamp>,
 }
 
@@ -51,7 +51,7 @@ pub struct Mounts {
     pub is_root: bool,
 }
 
-/// The file system of a directory. A size of 0 means that it did not answer.
+/// The space on the file system that holds a directory. A size of 0 means that the file system did not answer.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Disk {
@@ -59,7 +59,7 @@ pub struct Disk {
     pub available_bytes: u64,
     pub size_bytes: u64,
     pub available_inodes: u64,
-    /// 0 if the file system sets no limit, or the process is too old to say.
+    /// The total number of inodes; 0 if the file system sets no limit, or the process is too old to report it.
     pub inodes: u64,
 }
 
@@ -94,7 +94,7 @@ impl Machine {
         self
     }
 
-    /// What is wrong with this machine, not counting its nodes. `version` is that of the hub that was asked.
+    /// The problems of this machine, without those of its nodes. `version` is the release of the hub that was asked.
     #[must_use]
     pub fn findings(&self, subject: &str, version: &str) -> Vec<Finding> {
         use Severity::{Error, Note, Warning};

@@ -1,9 +1,10 @@
-//! Tells a namespace from earlier and later ones of the same name.
+//! Distinguishes a namespace from earlier and later namespaces of the same name.
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// Followed by a name, the store key of the uid of the last namespace that was deleted under that name.
+/// A store key prefix. With a namespace's name appended, the key holds the uid of the last deleted namespace of that
+/// name.
 pub const DELETED_NAMESPACES: &str = "/deleted-namespaces/";
 
 /// One namespace, from its creation to its deletion.
@@ -14,7 +15,8 @@ pub struct Incarnation {
 }
 
 impl Incarnation {
-    /// Whether something that was made under the namespace's name is its own. Where no maker was recorded, the time decides.
+    /// Whether something that was created under this namespace's name belongs to this incarnation. If its `maker` was
+    /// not recorded, its creation time decides.
     #[must_use]
     pub fn owns(&self, maker: Option<&Self>, made: Timestamp) -> bool {
         maker.map_or(made >= self.created, |maker| maker.uid == self.uid)

@@ -2,7 +2,8 @@
 //! descriptions, [`cache`] state and the table of storage [`backends`].
 //!
 //! The replicated store and the data path (transfer, engine, mount, backup) depend only on these, so a change to an API
-//! kind or a decision does not recompile them. All other crates use them through `fluvial-model`, which re-exports them.
+//! kind or a decision does not recompile them. All other crates use them through `fluvial-model`, which re-exports
+//! them.
 //!
 //! Deliberately absent: API kinds, decisions, I/O, clocks, randomness and logging.
 
@@ -19,11 +20,13 @@ pub mod health;
 pub mod incarnation;
 pub mod limits;
 pub mod manifest;
+pub mod old_messages;
 pub mod own_names;
 pub mod owner;
 pub mod place;
 pub mod problem;
 pub mod proxy;
+pub mod reason;
 pub mod source_filter;
 pub mod storage_check;
 pub mod store;

@@ -3,7 +3,8 @@
 /// Maximum body size: etcd's default request limit, familiar to Kubernetes users.
 pub const MAX_BODY: usize = 3 * 512 * 1024;
 
-/// Maximum nesting of an object. JSON parsers stop at 127 levels, and lists, watch events and assignments wrap it.
+/// The maximum nesting depth of an object. JSON parsers stop at 127 levels, and lists, watch events and assignments add
+/// levels around the object.
 pub const MAX_OBJECT_DEPTH: usize = 120;
 
 /// Maximum bracket nesting in YAML. The parser scans all open brackets for each following byte before it checks the

@@ -1,13 +1,13 @@
-//! The names that Fluvial gives to what it writes beside its users' files.
+//! The names of the files and directories that Fluvial itself writes next to its users' files.
 
-/// How the names of temporary files, of probes and of the directory [`crate::claim::DIRECTORY`] begin.
+/// The name prefix of Fluvial's temporary files, its probe files, and the directory [`crate::claim::DIRECTORY`].
 pub const PREFIX: &str = ".fluvial-";
 /// The directory of a Storage that has the exports of the catalog.
 pub const CATALOG_DIRECTORY: &str = "_catalog";
-/// How the metadata files begin that the relocation of an Iceberg table writes.
+/// The name prefix of the metadata files that are written when an Iceberg table is relocated.
 pub const RELOCATED_PREFIX: &str = "moved-";
 
-/// Whether a path or key is that of such a temporary file or probe, or is in that directory.
+/// Whether any component of a path or key starts with [`PREFIX`], so that it is one of Fluvial's own files.
 #[must_use]
 pub fn has_prefix(path: &str) -> bool {
     path.split('/').any(|name| name.starts_with(PREFIX))

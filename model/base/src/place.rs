@@ -1,8 +1,8 @@
-//! Places: a path in a store, judged by what it is and not by how it is spelt. Sources, copies, repositories and exports are
-//! all compared by [`Place::overlap`].
+//! Places. A place is a path in a store, in a form that does not depend on how its URI is spelt. Sources, copies,
+//! repositories and exports are all compared with [`Place::overlap`].
 //!
-//! Names alone cannot always tell: a folder may be a link, and two addresses may lead to one server. The answer is then
-//! [`Overlap::Possible`], and an agent looks.
+//! Names alone cannot always decide an overlap: a folder may be a link, and two addresses may lead to one server. The
+//! answer is then [`Overlap::Possible`], and an agent checks the store itself.
 
 use std::collections::BTreeMap;
 
@@ -25,11 +25,11 @@ pub enum StoreKind {
 pub struct Place {
     #[serde(default)]
     pub kind: StoreKind,
-    /// The server, or for a folder its machine or file system. Empty if it is not known.
+    /// The server or, for a folder, its machine or file system. Empty if unknown.
     pub server: String,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub bucket: String,
-    /// Empty for the top, otherwise with a leading and without a trailing slash.
+    /// The path, with a leading and without a trailing slash. Empty for the top of the store.
     pub path: String,
 }
 
@@ -37,14 +37,14 @@ pub struct Place {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Overlap {
     No,
-    /// Only the store can tell.
+    /// The names do not decide the question, so an agent has to check the store.
     Possible,
     Yes,
 }
 
 impl Place {
-    /// The place that a URI names, given the [`server`] of its options or the machine of a folder. `None` if Fluvial never
-    /// writes to stores of its scheme.
+    /// The place that a URI names. `server` is the [`server`] that the URI's options select or, for a folder, its
+    /// machine. `None` if Fluvial never writes to stores of this scheme.
     #[must_use]
     pub fn new(uri: &str, server: &str) -> Option<Self> {
         let backend = backends::of_uri(uri).filter(|backend| backend.is_writable())?;
@@ -62,7 +62,7 @@ impl Place {
         Some(Self { kind, server, bucket: bucket.to_owned(), path: path.trim_end_matches('/').to_owned() })
     }
 
-    /// Whether `other` is spelt as this path or one below it, on whichever server.
+    /// Whether the path of `other` equals this path or is below it. The servers are not compared.
     #[must_use]
     pub fn contains_path(&self, other: &Self) -> bool {
         (self.kind, &self.bucket) == (other.kind, &other.bucket) && is_within(&other.path, &self.path)
@@ -74,7 +74,7 @@ impl Place {
         self.contains_path(other) && self.overlap(other) == Overlap::Yes
     }
 
-    /// Whether one of the two paths is spelt as lying inside the other.
+    /// Whether either path equals or contains the other. The servers are not compared.
     #[must_use]
     pub fn is_nested_with(&self, other: &Self) -> bool {
         self.contains_path(other) || other.contains_path(self)
@@ -88,7 +88,7 @@ impl Place {
             _ if self.kind != other.kind => Overlap::No,
             _ if is_same_server && self.is_nested_with(other) => Overlap::Yes,
             StoreKind::Folder if is_known && !is_same_server => Overlap::No,
-            // Any path may be a link.
+            // Different paths may still overlap, because any path may be a symbolic link.
             StoreKind::Folder | StoreKind::Sftp => Overlap::Possible,
             StoreKind::Bucket if !self.is_nested_with(other) => Overlap::No,
             StoreKind::Bucket if is_cloud(&self.server) && is_cloud(&other.server) => Overlap::No,
@@ -107,8 +107,8 @@ fn is_cloud(server: &str) -> bool {
     [AWS_SERVER, GOOGLE_SERVER].contains(&server) || server.ends_with(AZURE_DOMAIN)
 }
 
-/// The server that the options of a bucket's location choose. Empty if a Secret does, whose value only agents know, and for
-/// other stores.
+/// The server that a bucket's options select. Empty if the location is not a bucket, or if the server is set in a
+/// Secret, whose value only agents know.
 #[must_use]
 pub fn server(uri: &str, options: &BTreeMap<String, String>, is_secret: impl Fn(&str) -> bool) -> String {
     let bucket = backends::of_uri(uri).filter(|backend| matches!(backend.authority, Authority::Bucket(_)));
@@ -127,7 +127,8 @@ pub fn server(uri: &str, options: &BTreeMap<String, String>, is_secret: impl Fn(
     }
 }
 
-/// An address without what does not tell servers apart: scheme, login, letter case, default port and region.
+/// Normalises a server's address by removing the differences that do not matter: scheme, login, letter case, default
+/// port and AWS region.
 fn canonical_server(address: &str) -> String {
     let address = address.trim().to_ascii_lowercase();
     let rest = address.split_once("://").map_or(&*address, |(_, rest)| rest);
@@ -141,13 +142,14 @@ fn canonical_server(address: &str) -> String {
     host.replace(".dfs.core.windows.net", AZURE_DOMAIN) + path.trim_end_matches('/')
 }
 
-/// Where a dataset's folder was found. It stays with that machine and file system.
+/// Where a dataset's source folder was found. The dataset stays bound to that machine and file system.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SourceFolder {
     pub uri: String,
     pub cluster: String,
-    /// The rest is empty until an agent has said it. This is the machine's boot and view of mounts.
+    /// Identifies the machine by its boot ID and mount namespace. This field and the following ones are empty until an
+    /// agent reports them.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub machine: String,
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -155,10 +157,10 @@ pub struct SourceFolder {
     /// The type of the file system, such as `ext4`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub file_system: String,
-    /// Its path in that file system.
+    /// The folder's path within that file system.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub place: Option<Place>,
-    /// The file system is on a server, so other machines may have the same folder.
+    /// The folder is on a network file system, so other machines may see the same folder.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_network: bool,
 }

@@ -2,19 +2,20 @@
 
 use serde::{Deserialize, Serialize, Serializer};
 
-/// A message may quote a user's input of any length, but a report must fit into one message to the hub.
+use crate::reason::Reason;
+
+/// Messages are truncated to this size. They may quote user input of any length, but a report must fit into one message
+/// to the hub.
 const MAX_MESSAGE_BYTES: usize = 16 * 1024;
 
-/// The message for [`Problem::SOURCE_EMPTY`].
+/// The message for [`Reason::SourceEmpty`].
 pub const UNEXPECTEDLY_EMPTY: &str = "the sources had files and are now empty: if they are on a volume, mount it; if \
                                       they were emptied on purpose, run `fluvial dataset rescan`";
 
 /// Why a piece of work cannot be done, as far as the agent can tell.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Problem {
-    /// One word that programs can branch on: `NotFound`, `AccessDenied`, `ReadOnly`, `NoSpace`, `Unreachable`,
-    /// `SourceChanged`, `Corrupt`, `Unsupported`, `Invalid`, `Internal`, `WrongPassword`, `Locked`.
-    pub reason: String,
+    pub reason: Reason,
     #[serde(serialize_with = "truncated")]
     pub message: String,
     /// Whether the agent retries automatically.
@@ -22,41 +23,17 @@ pub struct Problem {
 }
 
 impl Problem {
-    /// The reason when a source no longer has the version that was asked for.
-    pub const SOURCE_CHANGED: &str = "SourceChanged";
-    /// The reason when an agent has given up removing the output of a cancelled copy, or of a check.
-    pub const NOT_CLEANED_UP: &str = "NotCleanedUp";
-    /// The reason when some files could not be copied.
-    pub const INCOMPLETE: &str = "Incomplete";
-    /// The reason when the source of a mirror cannot be listed.
-    pub const SOURCE_UNREADABLE: &str = "SourceUnreadable";
-    /// The reason when a pass gives up the copy that it reads, because there is another.
-    pub const COPY_UNREADABLE: &str = "CopyUnreadable";
-    /// The reason when a pass would replace or remove more files than `maxReplace` allows.
-    pub const TOO_MANY_REPLACEMENTS: &str = "TooManyReplacements";
-    /// The reason when a server does not answer.
-    pub const UNREACHABLE: &str = "Unreachable";
-    /// The reason when a target has files in common with a source, a repository or another copy.
-    pub const OVERLAP: &str = "Overlap";
-    /// The reason when the claim of a copy is somebody else's, or ahead of the hub.
-    pub const NOT_OWNER: &str = "NotOwner";
-    /// The reason when sources that had files have none.
-    pub const SOURCE_EMPTY: &str = "SourceEmpty";
-    /// The reason when a running copy has left files out. It goes on, so this is no fault.
-    pub const SKIPPING: &str = "Skipping";
-    /// The reason while a copy waits for archived objects that it has asked for. That is no fault either.
-    pub const RESTORING: &str = "Restoring";
-
-    /// Whether anything has gone wrong.
+    /// Whether the problem is a real fault. Skipped files and waiting for archived objects are reported only for
+    /// information.
     #[must_use]
     pub fn is_fault(&self) -> bool {
-        ![Self::SKIPPING, Self::RESTORING].contains(&self.reason.as_str())
+        !matches!(self.reason, Reason::Skipping | Reason::Restoring)
     }
 
-    /// Whether the gate has refused the work, which has changed nothing.
+    /// Whether the agent has refused to write to the target, and so has changed nothing.
     #[must_use]
     pub fn is_refusal(&self) -> bool {
-        [Self::OVERLAP, Self::NOT_OWNER].contains(&self.reason.as_str())
+        matches!(self.reason, Reason::Overlap | Reason::NotOwner)
     }
 }
 

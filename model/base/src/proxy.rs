@@ -1,8 +1,9 @@
-//! Which requests to identity providers and collectors may take the proxy of the environment.
+//! Decides which requests to identity providers and collectors may use the proxy that the environment configures.
 
 use std::net::IpAddr;
 
-/// Whether a URL is asked directly whatever `NO_PROXY` says: a proxy could read plain HTTP, and cannot reach this machine.
+/// Whether a request bypasses the proxy, regardless of `NO_PROXY`. Plain HTTP does, because a proxy could read it.
+/// Loopback addresses do, because a proxy cannot reach them.
 #[must_use]
 pub fn is_bypassed(scheme: &str, host: Option<&str>) -> bool {
     let host = host.unwrap_or_default().trim_matches(['[', ']']);

@@ -3,7 +3,7 @@
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
 use serde::{Deserialize, Serialize};
 
-/// Limits of each list, which hubs compile at admission and send with every assignment.
+/// The limits of each list of patterns. Hubs compile the patterns at admission, and send them with every assignment.
 const MAX_PATTERNS: usize = 256;
 const MAX_PATTERN_BYTES: usize = 1024;
 
@@ -11,16 +11,16 @@ const MAX_PATTERN_BYTES: usize = 1024;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SourceFilter {
-    /// Only matching files and the contents of matching directories; everything if empty.
+    /// Selects only matching files and the contents of matching directories. If empty, everything is selected.
     pub include: Vec<String>,
-    /// Takes precedence over `include`.
+    /// The patterns to leave out. They take precedence over `include`.
     pub exclude: Vec<String>,
-    /// A symbolic link stands for its target.
+    /// Treat a symbolic link as the file or directory that it points to.
     pub follow_links: bool,
 }
 
 impl SourceFilter {
-    /// Whether the source is taken as it is.
+    /// Whether the filter has no settings, so that the source is used as it is.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
@@ -40,7 +40,7 @@ pub fn literal_pattern(path: &str) -> String {
     format!("/{}", escaped.collect::<String>())
 }
 
-/// The path of a [`literal_pattern`].
+/// The path that a [`literal_pattern`] matches.
 #[must_use]
 pub fn literal_path(pattern: &str) -> String {
     let mut rest = pattern.trim_matches('/').chars();
@@ -68,7 +68,8 @@ fn compile(field: &'static str, patterns: &[String]) -> Result<Option<Gitignore>
     builder.allow_unclosed_class(false);
     for pattern in patterns {
         let invalid = |why: &str| error(format!("invalid pattern {pattern:?}: {why}"));
-        // A `.gitignore` may have lines that match nothing. Here they are mistakes.
+        // A `.gitignore` may have blank lines and comments, which match nothing. Here such patterns are rejected as
+        // mistakes.
         let glob = pattern.strip_prefix('!').unwrap_or(pattern);
         if glob.trim().trim_matches('/').is_empty() || glob.contains(['\n', '\0']) {
             return Err(invalid("it must be one line with a name or a wildcard, such as *.tmp"));
@@ -98,7 +99,8 @@ pub struct Matcher {
 }
 
 impl Matcher {
-    /// Whether a listing passes over the entry and all below it. A directory that is merely not included is entered.
+    /// Whether a listing skips the entry and everything below it. A directory that `include` does not match is still
+    /// entered, because files inside it may match.
     #[must_use]
     pub fn skips(&self, path: &str, is_directory: bool) -> bool {
         let excludes = |patterns| verdicts(patterns, path, is_directory).any(|is_match| is_match);
@@ -112,7 +114,8 @@ impl Matcher {
     }
 }
 
-/// For the entry and then each directory above it that a pattern names: false if that pattern is negated.
+/// For the entry and then each parent directory, if a pattern matches it: `true`, or `false` if that pattern is
+/// negated.
 fn verdicts(patterns: &Gitignore, path: &str, is_directory: bool) -> impl Iterator<Item = bool> {
     let parents = path.rmatch_indices('/').map(move |(end, _)| (&path[..end], true));
     std::iter::once((path, is_directory)).chain(parents).filter_map(move |(path, is_directory)| {

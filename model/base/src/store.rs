@@ -42,7 +42,7 @@ impl Revision {
 pub struct KeyValue {
     pub key: String,
     pub value: Vec<u8>,
-    /// The revision that created the key, after its last absence.
+    /// The revision that created the key. If the key was deleted and created again, this is the latest creation.
     pub create_revision: Revision,
     /// The revision that last wrote the key.
     pub mod_revision: Revision,
@@ -100,7 +100,7 @@ impl Op {
     }
 }
 
-/// All compares hold, then all writes happen at one revision; or one fails, and nothing happens.
+/// A transaction. If all compares hold, all writes happen at one revision. Otherwise nothing is written.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Txn {
     pub compares: Vec<Compare>,
@@ -157,7 +157,7 @@ pub enum TxnOutcome {
     /// The writes were applied. A transaction that changed nothing (no ops, or deletes of absent keys) commits at the
     /// store's existing revision.
     Committed { revision: Revision },
-    /// A compare did not hold: the first one that failed, with what its key holds now.
+    /// A compare did not hold. `key` is that of the first failed compare, and `current` is the key's present value.
     Conflict { key: String, current: Option<KeyValue> },
 }
 
@@ -168,7 +168,8 @@ pub struct Event {
     pub key: String,
     /// The value written, or none if the key was deleted.
     pub value: Option<KeyValue>,
-    /// What the key held before, if it existed: selectors need it to tell "left the selection" from "never in it".
+    /// The key's previous value, if it existed. Watches with a selector need it to see whether an object has left the
+    /// selection.
     pub previous: Option<KeyValue>,
 }
 

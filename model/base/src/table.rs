@@ -12,9 +12,9 @@ type Stored<'a> = Option<&'a [u8]>;
 #[derive(Debug, Clone, Copy)]
 pub struct Projection {
     pub tables: &'static [Table],
-    /// Changes when `changes` computes other rows from the same values. All rows are then computed again.
+    /// Increase this when `changes` computes different rows from the same values. The store then rebuilds all rows.
     pub version: u32,
-    /// How the rows change when a key goes from the first value to the second.
+    /// Computes how the rows change, given a key, its old value and its new value.
     pub changes: fn(&str, Stored<'_>, Stored<'_>) -> RowChanges,
 }
 
@@ -57,28 +57,29 @@ impl ColumnType {
     }
 }
 
-/// A column: its name is a contract with users.
+/// A column of a table. Users' queries depend on its name, so the name must not change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Column {
     pub name: &'static str,
     pub kind: ColumnType,
     pub description: &'static str,
-    /// A subquery on the row `t` that stands in for a null, for a value that depends on another object. It runs with the
-    /// caller's rights. Empty if there is none.
+    /// A subquery that supplies the value when the stored value is null, for values that depend on another object. It
+    /// refers to the current row as `t`, and runs with the caller's rights. Empty if there is none.
     pub lookup: &'static str,
 }
 
-/// The resource that rows describe. A caller sees the rows of objects that they may list, or get by name.
+/// The API resource that a table's rows describe, for access control. Callers see the rows of the objects that they may
+/// list, or get by name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rows {
     pub group: &'static str,
     /// The plural name.
     pub resource: &'static str,
-    /// If so, the table has a `namespace` column.
+    /// Whether the resource is namespaced, in which case the table has a `namespace` column.
     pub is_namespaced: bool,
-    /// The column with the object's name. Without one, rights on single names show nothing.
+    /// The column with the object's name. If there is none, a permission for individual names shows no rows.
     pub name_column: Option<&'static str>,
-    /// An SQL condition that selects these rows, if the table has others.
+    /// An SQL condition that selects this resource's rows, if the table also has rows of other resources.
     pub condition: Option<&'static str>,
 }
 
@@ -115,8 +116,9 @@ pub struct Table {
     pub description: &'static str,
     pub rows: &'static [Rows],
     pub columns: &'static [Column],
-    /// The column list of each index. The first finds a row that is to be replaced, so it must be selective. Aggregated
-    /// columns follow the grouping column, so that the index covers such queries.
+    /// The columns of each index. The first index is used to find rows that are replaced, so it must be selective. In
+    /// an index for aggregate queries, the aggregated columns follow the grouping column, so that the index covers the
+    /// query.
     pub indexes: &'static [&'static [&'static str]],
     /// Whether the store keeps the rows. The other tables are computed from manifests.
     pub stored: bool,
@@ -164,7 +166,7 @@ pub struct RowChanges {
 }
 
 impl RowChanges {
-    /// What turns `old` into `new`. A row may occur several times.
+    /// The rows to remove and add to turn `old` into `new`. A row may occur several times.
     #[must_use]
     pub fn between(old: Vec<Row>, mut new: Vec<Row>) -> Self {
         let mut unmatched: BTreeMap<&Row, usize> = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! Keeps users' text from acting on a terminal or a spreadsheet.
+//! Escapes text from users, so that a terminal or a spreadsheet does not interpret it as commands.
 
 use std::fmt::Write as _;
 
@@ -23,7 +23,8 @@ pub fn plain(text: &str) -> String {
     out
 }
 
-/// Like [`plain`], but keeps newlines and tabs. The escapes are JSON's, so a JSON document keeps its value.
+/// Like [`plain`], but keeps newlines and tabs. It uses JSON's escapes, so an escaped JSON document still has the same
+/// value.
 #[must_use]
 pub fn plain_lines(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
@@ -44,7 +45,7 @@ pub fn printable(text: &str) -> String {
     text.char_indices().nth(MAX_LENGTH).map_or_else(|| plain(text), |(end, _)| plain(&text[..end]) + "…")
 }
 
-/// Text for a cell of CSV, with an apostrophe before what a spreadsheet would take for a formula.
+/// Escapes text for a CSV cell. Text that a spreadsheet would treat as a formula gets a leading apostrophe.
 #[must_use]
 pub fn csv_cell(text: &str) -> String {
     let mut cell = plain_lines(text);

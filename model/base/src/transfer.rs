@@ -3,11 +3,11 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The parallel streams that a restore has and a migration starts with, by default.
+/// The default number of parallel streams. A restore keeps this number, and a migration starts with it.
 pub const DEFAULT_STREAMS: u32 = 16;
 /// The default size of a part of a file.
 pub const DEFAULT_PART_SIZE: u64 = 8 << 20;
-/// No limit on a number of files, in a value that JSON's readers keep exact.
+/// Stands for "no limit" on a number of files. It is the largest integer that all JSON readers represent exactly.
 pub const UNLIMITED: u64 = (1 << 53) - 1;
 
 /// What limits the rate of a copy.
@@ -22,7 +22,7 @@ pub enum Bottleneck {
 }
 
 impl Bottleneck {
-    /// Its name in a status.
+    /// The bottleneck's name, as a status shows it.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -35,43 +35,47 @@ impl Bottleneck {
     }
 }
 
-/// How a copy differs from its source, in files and links: what a pass would do, or has done.
+/// How a copy differs from its source, counted in files and links. In a plan, this is what a pass would do. In a
+/// result, it is what the pass did.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Changes {
     pub added: u64,
     pub changed: u64,
-    /// Moved inside the target, without a transfer.
+    /// The files that were moved inside the target, without a transfer.
     pub renamed: u64,
     pub removed: u64,
-    /// In a plan: at the target with the right size, and yet to be compared. In a result: found equal, and not written.
+    /// In a plan: the files that the target has with the right size, and that must still be compared. In a result: the
+    /// files that were found equal, and so were not written.
     pub compared: u64,
     pub unchanged: u64,
     /// The size of the added and changed files.
     pub bytes: u64,
-    /// How many of those bytes the store copies by itself, with `serverSide`.
+    /// The part of `bytes` that the store copies by itself, with `serverSide`.
     #[serde(skip_serializing_if = "is_zero")]
     pub server_side: u64,
-    /// In a plan: the bytes that comparing reads from the source at most.
+    /// In a plan: the most bytes that comparing files reads from the source.
     pub compared_bytes: u64,
-    /// The files of the dataset that the target had before.
+    /// The number of the dataset's files that the target had before the pass.
     pub previous_files: u64,
-    /// Files that have left the source and stay at the target, because others could not be copied.
+    /// The files that were removed at the source but stay at the target, because other files could not be copied.
     pub held_back: u64,
-    /// Of the changed files, those that replace one that Fluvial did not write.
+    /// The changed files that replace a file which Fluvial did not write.
     pub replaced_foreign: u64,
-    /// Of the compared files, those that Fluvial did not write. In a plan they may yet turn out to differ.
+    /// The compared files that Fluvial did not write. In a plan, they may still turn out to differ from the source.
     pub taken_over: u64,
-    /// Of the removed files, those that the commits of their tables no longer need. Counted only if there are too many removals.
+    /// The removed files that belonged to a table whose commits no longer need them. They are counted only if there are
+    /// too many removals.
     #[serde(skip_serializing_if = "is_zero")]
     pub vacuumed: u64,
-    /// Files that have left a table at the source and stay at the target, because they are too many and may still be needed.
+    /// The files that were removed from a table at the source but stay at the target, because there are too many of
+    /// them and they may still be needed.
     #[serde(skip_serializing_if = "is_zero")]
     pub doubtful: u64,
     /// Files inside tables and marked directories that the source lacks and Fluvial did not write.
     #[serde(skip_serializing_if = "is_zero")]
     pub foreign_in_tables: u64,
-    /// Such files that are removed.
+    /// The files inside tables and marked directories that Fluvial did not write, and that the pass removes.
     #[serde(skip_serializing_if = "is_zero")]
     pub removed_foreign: u64,
     /// The tables to which nothing is written, because they have a commit that Fluvial did not write.
@@ -84,13 +88,13 @@ const fn is_zero(count: &u64) -> bool {
 }
 
 impl Changes {
-    /// Whether more files are removed than `max_delete` allows; without it, more than half.
+    /// Whether more files are removed than `max_delete` allows. The default limit is half of the previous files.
     #[must_use]
     pub fn removes_too_many(&self, max_delete: Option<u64>) -> bool {
         self.lost() > max_delete.unwrap_or(self.previous_files.saturating_sub(self.vacuumed) / 2)
     }
 
-    /// The removals that the limit on deletions counts.
+    /// The number of removals that count against the limit on deletions.
     #[must_use]
     pub const fn lost(&self) -> u64 {
         self.removed.saturating_sub(self.vacuumed)
@@ -107,23 +111,25 @@ impl Changes {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MirrorRules {
-    /// How many files may be removed; by default half.
+    /// How many files may be removed. The default is half of the mirror's files.
     pub max_delete: Option<u64>,
-    /// The files that a follower's recent passes have removed, less those they added. They count against the same limit.
+    /// The number of files that a follower's recent passes have removed, minus those they added. They count against
+    /// `max_delete` too.
     pub recently_removed: u64,
     /// A source without files may empty the mirror.
     pub allow_empty: bool,
     /// Files that Fluvial did not write are neither replaced nor taken over.
     pub keep_foreign: bool,
-    /// Removals come before the writes.
+    /// Remove files before writing new ones, to make room.
     pub delete_before: bool,
     /// Files that Fluvial did not write are removed from tables and marked directories.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub delete_foreign: bool,
-    /// Commits that Fluvial did not write stop only a table to which the source has something to add.
+    /// If a table in the mirror has commits that Fluvial did not write, stop only if the source has something to add to
+    /// that table.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub accepts_later_commits: bool,
-    /// Too many removals from tables wait, and do not stop the pass.
+    /// If too many files were removed from tables, postpone those removals instead of stopping the pass.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub defers_doubtful: bool,
 }
@@ -133,19 +139,19 @@ pub struct MirrorRules {
 pub enum Refusal {
     EmptySource,
     TooManyDeletions,
-    /// Too many only together with [`MirrorRules::recently_removed`].
+    /// The deletions exceed the limit only when [`MirrorRules::recently_removed`] is added.
     TooManyRecentDeletions,
     ForeignFiles,
 }
 
 impl MirrorRules {
-    /// No limit on removals.
+    /// Rules that allow any number of removals.
     #[must_use]
     pub fn unlimited() -> Self {
         Self { max_delete: Some(u64::MAX), allow_empty: true, ..Self::default() }
     }
 
-    /// Whether an option is set that the first agents with mirrors would ignore.
+    /// Whether an option is set that the oldest agents with mirror support would ignore.
     #[must_use]
     pub const fn has_options(&self) -> bool {
         self.allow_empty || self.keep_foreign || self.delete_before
@@ -171,7 +177,8 @@ impl MirrorRules {
         }
     }
 
-    /// By how many files the mirror shrinks in a pass and the recent ones together, and how many it had before them.
+    /// Combines a pass with the recent passes: `removed` is the net number of files that they remove, and
+    /// `previous_files` is the number that the mirror had before them.
     #[must_use]
     pub fn with_recent(&self, plan: &Changes) -> Changes {
         Changes {
@@ -182,7 +189,7 @@ impl MirrorRules {
     }
 }
 
-/// Contents of files, and the requests that carry them.
+/// An amount of file data: its bytes, and the requests that transfer them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Payload {
@@ -191,13 +198,14 @@ pub struct Payload {
 }
 
 impl Payload {
-    /// One file. With several parts it takes two more requests: to describe it, or to begin and complete its upload.
+    /// The payload of one file. A file with several parts needs two extra requests: to stat it, or to begin and
+    /// complete its upload.
     #[must_use]
     pub const fn of_file(bytes: u64, part_size: u64) -> Self {
         Self { bytes, requests: if bytes > part_size { bytes.div_ceil(part_size) + 2 } else { 1 } }
     }
 
-    /// Files of which only the totals are known, taken to be of one size.
+    /// The payload of files of which only the totals are known. All files are assumed to have the same size.
     #[must_use]
     pub fn of_totals(bytes: u64, files: u64) -> Self {
         Self { bytes, requests: files.saturating_mul(Self::of_file(bytes / files.max(1), DEFAULT_PART_SIZE).requests) }
@@ -218,24 +226,25 @@ impl std::ops::AddAssign for Payload {
     }
 }
 
-/// What a pass would move, without its listings and without reading back what it writes.
+/// The data that a pass would move. Listings, and reading back the written files, are not included.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Traffic {
-    /// From each source to the agent.
+    /// The data that the agent reads from each source.
     pub read: Vec<Payload>,
-    /// From the agent to the target.
+    /// The data that the agent writes to the target.
     pub written: Payload,
-    /// From the target to the agent, to compare files that are there already.
+    /// The data that the agent reads from the target, to compare files that are already there.
     pub compared: Payload,
-    /// From the source to the target, by their store.
+    /// The data that the store copies from the source to the target by itself.
     pub copied: Payload,
-    /// Inside the target's Storage: renamed, or taken from the previous copy.
+    /// The data that stays inside the target's Storage, because files are renamed or taken from the previous copy.
     pub reused: Payload,
-    /// At each source: the archived objects that the target lacks, with one request for each. Empty if there are none.
+    /// For each source: the archived objects that the target lacks, with one request per object. Empty if there are
+    /// none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub archived: Vec<Payload>,
-    /// At each source: how many of the bytes that are read may have a retrieval fee. Empty if there are none.
+    /// For each source: how many of the bytes read may have a retrieval fee. Empty if there are none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub retrieved: Vec<u64>,
 }
@@ -243,11 +252,11 @@ pub struct Traffic {
 /// A limit that stops a pass.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Limit {
-    /// It would read too much. Nothing was written.
+    /// The pass would read more bytes than allowed. Nothing was written.
     Bytes,
-    /// It would remove or replace files against its [`MirrorRules`], which say why. Nothing was written.
+    /// The pass would remove or replace files that its [`MirrorRules`] protect. Nothing was written.
     Deletions,
-    /// Files that seemed renamed were not, which left too many to remove. The others were copied.
+    /// Some files that seemed to be renamed were not, which left too many files to remove. The other files were copied.
     DeletionsAfterCopying,
 }
 

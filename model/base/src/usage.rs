@@ -1,4 +1,4 @@
-//! ⑦ Sums of reads, as mounts, nodes and agents pass them on towards the hub.
+//! ⑦ Read statistics, in the form in which mounts, nodes and agents forward them to the hub.
 
 use std::time::Duration;
 
@@ -7,11 +7,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::cache::DatasetKey;
 
-/// The longest time for which a connected agent holds back the reads of a dataset.
+/// The longest time that a connected agent waits before it reports a dataset's reads.
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(20);
-/// Entries in one batch.
+/// The maximum number of entries in one batch.
 pub const MAX_ENTRIES: usize = 500;
-/// The length of any name or id in a batch.
+/// The maximum length of a name or id in a batch.
 const MAX_NAME_BYTES: usize = 512;
 
 /// The dataset and user that reads are counted for.
@@ -24,7 +24,7 @@ pub struct Consumer {
 }
 
 impl Consumer {
-    /// A user whose name does not fit into a batch counts as unknown.
+    /// Creates a consumer. A user whose name is too long for a batch is recorded as unknown.
     #[must_use]
     pub fn new(dataset: &DatasetKey, reader: &str) -> Self {
         let reader = if reader.len() <= MAX_NAME_BYTES { reader } else { "" };
@@ -32,7 +32,7 @@ impl Consumer {
     }
 }
 
-/// How much was read. Both are zero for a file that only stays open.
+/// How much was read. Both counts are zero if a file merely stayed open.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Counts {
@@ -47,21 +47,21 @@ impl std::ops::AddAssign for Counts {
     }
 }
 
-/// The reads of one consumer, up to a time.
+/// The reads of one consumer, up to the time `at`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     pub consumer: Consumer,
-    /// `None` says only that pods have the dataset mounted.
+    /// `None` if the entry only reports that pods have the dataset mounted.
     pub counts: Option<Counts>,
     pub at: Timestamp,
 }
 
-/// Entries that are sent again, under the same id, until their receiver confirms them.
+/// A group of entries. The sender repeats it under the same id until the receiver confirms it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Batch {
     pub id: String,
-    /// The sender's clock at this attempt.
+    /// The sender's clock when it last sent the batch.
     pub sent_at: Timestamp,
     pub entries: Vec<Entry>,
 }
@@ -70,7 +70,7 @@ impl Batch {
     /// Checks a batch that has just arrived, and converts its times to the receiver's clock.
     ///
     /// # Errors
-    /// If it exceeds a limit.
+    /// If the batch has too many entries, or a name that is too long.
     pub fn received(mut self, now: Timestamp) -> Result<Self, String> {
         if self.entries.len() > MAX_ENTRIES {
             return Err(format!("it has {} entries; at most {MAX_ENTRIES} are allowed", self.entries.len()));

@@ -24,7 +24,7 @@ pub use self::rule::{Action, ActionTarget, PolicyRule};
 
 /// The API group of roles and bindings.
 pub const RBAC_GROUP: &str = "rbac.authorization.k8s.io";
-/// Followed by a dataset's name, the name of the Role and the RoleBinding that share it.
+/// The name prefix of the Role and the RoleBinding that share a dataset. The dataset's name follows it.
 pub const SHARE_PREFIX: &str = "fluvial:share:";
 /// Members of this group bypass all roles, so that a broken role can always be repaired.
 pub const MASTERS: &str = "system:masters";
@@ -85,7 +85,7 @@ pub struct Refusal {
     pub action: String,
 }
 
-/// Some objects of one resource, by namespace and name. An empty namespace or name stands for all.
+/// A set of objects of one resource, by namespace and name. An empty namespace or name matches all.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Reach(BTreeMap<String, BTreeSet<String>>);
 
@@ -95,7 +95,7 @@ impl Reach {
         ["", namespace].iter().filter_map(|it| self.0.get(*it)).any(|names| names.contains("") || names.contains(name))
     }
 
-    /// Each namespace and name.
+    /// All pairs of namespace and name in the set.
     pub fn entries(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.iter().flat_map(|(namespace, names)| names.iter().map(|name| (namespace.as_str(), name.as_str())))
     }
@@ -114,13 +114,13 @@ impl<'a> FromIterator<(&'a str, &'a str)> for Reach {
 /// Why something is allowed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Allowed {
-    /// By the group [`MASTERS`].
+    /// The caller is in the group [`MASTERS`].
     Master,
-    /// By a binding; its namespace is empty for a ClusterRoleBinding.
+    /// This binding allows the action. The namespace is empty for a ClusterRoleBinding.
     Binding { namespace: String, name: String },
 }
 
-/// A binding, of either kind.
+/// A RoleBinding or a ClusterRoleBinding.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Binding {
     name: String,
@@ -136,12 +136,12 @@ pub struct Policy {
 }
 
 impl Policy {
-    /// Adds a Role, or, without a namespace, a ClusterRole. One of the same name is replaced.
+    /// Adds a Role, or a ClusterRole if the namespace is empty. It replaces any role of the same name.
     pub fn put_role(&mut self, namespace: &str, name: &str, rules: Vec<PolicyRule>) {
         self.roles.entry(namespace.to_owned()).or_default().insert(name.to_owned(), rules);
     }
 
-    /// Adds a RoleBinding, or, without a namespace, a ClusterRoleBinding. One of the same name is replaced.
+    /// Adds a RoleBinding, or a ClusterRoleBinding if the namespace is empty. It replaces any binding of the same name.
     pub fn put_binding(&mut self, namespace: &str, name: &str, subjects: Vec<Subject>, role: RoleRef) {
         let bindings = self.bindings.entry(namespace.to_owned()).or_default();
         bindings.retain(|binding| binding.name != name);
@@ -168,7 +168,7 @@ impl Policy {
         }
     }
 
-    /// The rules that a binding in namespace `place` would grant, if the role exists. `place` is empty for a
+    /// The rules that a binding in `namespace` would grant, if the role exists. `namespace` is empty for a
     /// ClusterRoleBinding.
     #[must_use]
     pub fn rules_of(&self, namespace: &str, role: &RoleRef) -> Option<&[PolicyRule]> {
@@ -184,7 +184,8 @@ impl Policy {
             for rule in own.filter_map(|binding| self.role(namespace, &binding.role)).flatten() {
                 for name in rule.resource_names.iter().map(String::as_str).chain([""]) {
                     let on = ActionTarget::Resource { group, resource, subresource, namespace, name };
-                    // A rule for the empty name allows requests for the collection, and for no object.
+                    // A rule that lists the empty name applies to requests for the whole collection, but not to any
+                    // single object.
                     let is_meant = !name.is_empty() || rule.resource_names.is_empty() || verb == "list";
                     if is_meant && rule.allows(Action { verb, on }) {
                         entries.push((namespace.as_str(), name));
@@ -237,8 +238,8 @@ impl Policy {
         })
     }
 
-    /// Resolves the role of a binding in namespace `place`. A RoleBinding may refer to a ClusterRole; a
-    /// ClusterRoleBinding cannot refer to a Role.
+    /// Resolves the role of a binding in `namespace`. A RoleBinding may refer to a ClusterRole; a ClusterRoleBinding
+    /// cannot refer to a Role.
     fn role(&self, namespace: &str, role: &RoleRef) -> Option<&[PolicyRule]> {
         let home = match role.kind.as_str() {
             "ClusterRole" => "",

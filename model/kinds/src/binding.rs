@@ -1,9 +1,10 @@
-//! ①③ Binds an operation to the datasets that it was made for, so that it never works on a later one of the same name.
+//! ①③ Binds an operation to the datasets that it was created for, so that it never works on a later dataset of the same
+//! name.
 //!
 //! Admission records their uids in `status.datasetUids`, and the planner adds those of datasets that appear later. Runs,
 //! flow steps and the parts of a migration inherit the uids of their parent.
 //!
-//! Invariant: the uid of a name changes only to that of the same dataset, renamed.
+//! Invariant: the uid recorded for a name changes only when the same dataset gets a new uid by being renamed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,13 +13,11 @@ use serde_json::Value;
 use crate::kinds::{DataFlow, DataRestore, Dataset};
 use crate::resource::Resource as _;
 
-/// The status reason of an operation whose dataset was deleted.
-pub const DATASET_DELETED: &str = "DatasetDeleted";
-
 /// The uids of datasets, by name.
 pub type DatasetUids = BTreeMap<String, String>;
 
-/// The dataset that an operation of this kind and spec works on. A restore into a directory only names snapshots.
+/// The dataset that an operation of this kind and spec works on. A restore into a directory has none, because it uses
+/// the dataset's name only to find snapshots.
 fn dataset_of<'a>(kind: &str, spec: &'a Value) -> Option<&'a str> {
     if kind == DataRestore::INFO.kind && spec["storage"].as_str().is_none_or(str::is_empty) {
         return None;
@@ -27,8 +26,8 @@ fn dataset_of<'a>(kind: &str, spec: &'a Value) -> Option<&'a str> {
     fields.iter().find_map(|field| spec.pointer(field)?.as_str()).filter(|name| !name.is_empty())
 }
 
-/// The names of the datasets that an operation is bound to. Those of a flow are the ones that its steps name before any
-/// has run.
+/// The names of the datasets that an operation is bound to. For a flow, these are the names that are known before any
+/// step has run.
 #[must_use]
 pub fn names(kind: &str, operation: &Value) -> BTreeSet<String> {
     if kind != DataFlow::INFO.kind {
@@ -43,22 +42,23 @@ pub fn names(kind: &str, operation: &Value) -> BTreeSet<String> {
     named.collect()
 }
 
-/// Whether `dataset` is the one with this uid, or has taken over its copies and history.
+/// Whether `dataset` has this uid now, or had it before it was renamed.
 #[must_use]
 pub fn is_same(uid: &str, dataset: &Dataset) -> bool {
     dataset.metadata.uid == uid || dataset.status.iter().flat_map(|status| &status.earlier_uids).any(|it| it == uid)
 }
 
-/// What an operation is bound to.
+/// The datasets that an operation is bound to.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Binding {
     pub uids: DatasetUids,
-    /// Says which dataset is gone, if one is.
+    /// A message that names a bound dataset which was deleted, if there is one.
     pub lost: Option<String>,
 }
 
 impl Binding {
-    /// Adds one name: `known` is the uid that it had so far, and `found` the dataset that has it now.
+    /// Binds one dataset name. `known` is the uid that was recorded for the name so far, and `found` is the dataset
+    /// that has the name now.
     pub fn add(&mut self, name: &str, known: Option<&str>, found: Option<&Dataset>) {
         let found = found.filter(|dataset| dataset.metadata.deletion_timestamp.is_none());
         let same = found.filter(|dataset| known.is_none_or(|uid| is_same(uid, dataset)));

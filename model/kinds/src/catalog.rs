@@ -53,7 +53,8 @@ pub const TABLES: &[Table] = &[
     logs::AUDIT,
 ];
 
-/// The catalog of a hub. Raise its version with any change to the value of a column.
+/// The projection of a hub's objects into SQL rows. Increase its version whenever the computation of a column's value
+/// changes.
 pub const PROJECTION: Projection = Projection { tables: TABLES, version: 1, changes };
 
 /// The rows of the value stored at `key`. Unknown keys and invalid values have none.
@@ -86,7 +87,8 @@ pub fn rows(key: &str, value: &[u8]) -> Vec<Row> {
 }
 
 fn changes(key: &str, old: Option<&[u8]>, new: Option<&[u8]>) -> RowChanges {
-    // A status is written often, and most of a long history stays as it is.
+    // A dataset's status is written often, while most of its history stays the same. So skip the rows of unchanged
+    // versions.
     if let (Some(old), Some(new)) = (old, new)
         && kind_of_key(key).is_some_and(|kind| kind.info.kind == Dataset::INFO.kind)
         && let (Ok(old), Ok(new)) = (Dataset::from_bytes(old), Dataset::from_bytes(new))

@@ -15,7 +15,7 @@ const MAX_TYPE: usize = 256;
 /// One event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CloudEvent {
-    /// Its attribute `type`.
+    /// The event's attribute `type`.
     pub kind: String,
     /// A digest of the event's `source` and `id`.
     pub name: String,

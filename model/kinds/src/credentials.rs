@@ -1,7 +1,7 @@
 //! ③ Finds credentials that a spec contains in plain text.
 //!
-//! Validation refuses the known secret options, and passwords in locations of our own schemes. Those that an external
-//! engine reads are valid, so they get a warning, which never quotes the value.
+//! Validation rejects the known secret options, and passwords in URIs of the schemes that Fluvial reads. Credentials
+//! that an external engine reads are valid, so they only get a warning, which never quotes the value.
 
 use serde_json::Value;
 

@@ -81,17 +81,18 @@ const NAMES: [Name; 8] = [
 /// Prefixes of engine-specific options.
 const ENGINES: [&str; 3] = ["alluxio.", "fs.", "aws."];
 
-/// How many edits away from an alias a name is taken for a misspelling of it.
+/// The maximum edit distance at which a name counts as a misspelling of an alias.
 const MAX_TYPOS: usize = 2;
-/// Warnings of one kind for one object: clients limit the number of headers.
+/// The maximum number of warnings of one kind for one object. Warnings are sent as headers, and clients limit the
+/// number of headers.
 pub(crate) const MAX_WARNINGS: usize = 10;
 
 fn aliases() -> impl Iterator<Item = &'static str> {
     NAMES.into_iter().flat_map(|name| name.others.iter().copied())
 }
 
-/// A repository's secret option with the untrimmed text of its password file, which it may be encrypted with. The dot
-/// makes the S3 backend of an older agent ignore it.
+/// A secret option of a repository that holds the untrimmed text of its password file, because the repository may have
+/// been encrypted with that text. The dot in the name makes the S3 backend of an older agent ignore the option.
 pub const UNTRIMMED_PASSWORD: &str = "password.untrimmed";
 
 /// Whether `key` is a dotted name that no backend reads. It cannot be refused, because an external engine may know it.
@@ -99,7 +100,7 @@ pub(crate) fn is_ignored(key: &str) -> bool {
     key.contains('.') && key != UNTRIMMED_PASSWORD && !aliases().any(|alias| alias == key)
 }
 
-/// A hint, if `key` is ignored and nearly an alias.
+/// A "did you mean" hint, if `key` is ignored and is close to a known alias.
 #[must_use]
 pub fn misspelling(key: &str) -> Option<String> {
     if !is_ignored(key) {
@@ -137,7 +138,9 @@ pub fn is_secret(key: &str) -> bool {
 #[must_use]
 pub fn options(scheme: &str, given: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let mut read = translate(scheme, given.clone());
-    if let Some(endpoint) = read.get_mut("endpoint").filter(|_| !given.contains_key("endpoint")) {
+    if !given.contains_key("endpoint")
+        && let Some(endpoint) = read.get_mut("endpoint")
+    {
         *endpoint = url(endpoint);
     }
     read

@@ -25,7 +25,7 @@ pub fn age(then: Timestamp, now: Timestamp) -> String {
     }
 }
 
-/// The first few of some paths in quotes.
+/// The first few paths, quoted and joined by commas, for a message.
 #[must_use]
 pub fn first_paths(paths: &[impl AsRef<str>]) -> String {
     const SHOWN: usize = 5;
@@ -57,7 +57,8 @@ pub fn parse_duration(text: &str) -> Option<jiff::SignedDuration> {
     span.to_duration(jiff::SpanRelativeTo::days_are_24_hours()).ok().filter(jiff::SignedDuration::is_positive)
 }
 
-/// An amount of money: two decimals, or as many as a small one needs to differ from nothing.
+/// Formats an amount of money with two decimals, or with more if a small amount needs them to show two significant
+/// digits.
 #[must_use]
 pub fn amount(value: f64) -> String {
     let is_hidden = |decimals: &u8| value > 0.0 && value * 10f64.powi((*decimals).into()) < 10.0;

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
+
 use crate::names::printable;
 
 /// A field path, such as `spec.mounts[0].mountPoint`.
@@ -36,12 +38,20 @@ impl fmt::Display for Path {
 }
 
 /// The type of a validation error, for clients to act on.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Cause {
     Invalid,
     Required,
-    /// The field names an object that does not exist.
-    NotFound,
+    /// The field refers to something that does not exist. That is the given object or, with `None`, a part of an
+    /// object.
+    NotFound(Option<MissingObject>),
+}
+
+/// An object that a field names, and that does not exist.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MissingObject {
+    pub kind: String,
+    pub name: String,
 }
 
 /// One validation error.

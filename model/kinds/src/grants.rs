@@ -1,7 +1,8 @@
 //! ①③ Which clusters, Storages, repositories and folders a namespace may use.
 //!
-//! Invariants: grants only add; a store without [`SEEDED_KEY`] is older than grants, and allows everything; a selector never
-//! chooses a place that lacks its label; no message names a place other than those that were asked for or are granted.
+//! Invariants: grants only add permissions; a store without [`SEEDED_KEY`] is older than grants, and allows everything;
+//! a selector never matches a place that lacks the selector's label; messages name only places that were requested or
+//! are granted.
 
 mod fields;
 mod need;
@@ -24,11 +25,10 @@ use crate::meta::{ObjectMeta, TRUSTED};
 use crate::resource::Resource as _;
 use crate::selector::{LabelSelector, Labels, Operator};
 
-/// The store key which records that the fleet has got [`OPEN`], or began without it. It is never deleted.
+/// The store key that records that the fleet's initial grants were set up, with or without [`OPEN`]. It is never
+/// deleted.
 pub const SEEDED_KEY: &str = "/grants/seeded";
-/// The status reason of what lacks a grant.
-pub const NOT_GRANTED: &str = "NotGranted";
-/// The granted places that a refusal names.
+/// The maximum number of granted places that a refusal names as alternatives.
 const NAMED_PLACES: usize = 10;
 
 /// Whether an administrator made the object and no user has changed its places, so that it needs no grant.
@@ -43,7 +43,7 @@ pub fn is_exempt_value(object: &Value) -> bool {
     object["metadata"]["annotations"][TRUSTED] == "true"
 }
 
-/// The grants, and the labels of all that they can select, by name. The default allows everything.
+/// All AccessGrants, and the labels of all objects that they can select, by name. The default value allows everything.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Grants {
     /// Whether the store has [`SEEDED_KEY`].
@@ -56,14 +56,15 @@ pub struct Grants {
 }
 
 impl Grants {
-    /// The key prefixes that [`Self::apply`] reads. In this order, a reader never sees the seed without its grant.
+    /// The key prefixes that [`Self::apply`] reads. A reader that loads them in this order never sees [`SEEDED_KEY`]
+    /// without the grant that was written with it.
     #[must_use]
     pub fn prefixes() -> Vec<String> {
         let kinds = [AccessGrant::INFO, Namespace::INFO, Cluster::INFO, Storage::INFO, BackupRepository::INFO];
         [SEEDED_KEY.to_owned()].into_iter().chain(kinds.map(|info| info.prefix())).collect()
     }
 
-    /// Takes in a write or a deletion of any store key. Returns whether anything changed.
+    /// Applies a write or a deletion of any store key. Returns whether the grants or labels changed.
     pub fn apply(&mut self, key: &str, value: Option<&[u8]>) -> bool {
         if key == SEEDED_KEY {
             return std::mem::replace(&mut self.is_seeded, value.is_some()) != value.is_some();
@@ -95,7 +96,7 @@ impl Grants {
         self.any(namespace, AccessGrantSpec::is_unlimited)
     }
 
-    /// What would hold without this grant.
+    /// The grants as they would be if this grant were deleted.
     #[must_use]
     pub fn without(&self, grant: &str) -> Self {
         let mut rest = Self { is_seeded: true, ..self.clone() };
@@ -175,7 +176,8 @@ impl Grants {
         }
     }
 
-    /// A label by which a grant selects objects of this kind, and in which these two versions of one differ.
+    /// The key of a label that differs between `old` and `new`, and that some grant uses to select objects of this
+    /// kind.
     #[must_use]
     pub fn changed_label(&self, kind: &str, old: &Labels, new: &Labels) -> Option<&String> {
         let selectors = self.specs.values().filter_map(|spec| match kind {
@@ -190,13 +192,13 @@ impl Grants {
             .find(|key| old.get(*key) != new.get(*key))
     }
 
-    /// Those of the needs that the namespace is not granted.
+    /// The needs that the namespace is not granted.
     #[must_use]
     pub fn missing(&self, namespace: &str, needs: &[Need]) -> Vec<Need> {
         needs.iter().filter(|need| !self.allows(namespace, need)).map(|need| self.least(need.clone())).collect()
     }
 
-    /// The least that must be granted for a need.
+    /// The narrowest need that must be granted to satisfy `need`.
     #[must_use]
     pub fn least(&self, need: Need) -> Need {
         match need {
@@ -210,13 +212,14 @@ impl Grants {
     /// Checks that the namespace is granted all of the needs.
     ///
     /// # Errors
-    /// The [`Self::refusal`] of those that it lacks.
+    /// The [`Self::refusal`] for the needs that are not granted.
     pub fn check(&self, namespace: &str, needs: &[Need]) -> Result<(), String> {
         let missing = self.missing(namespace, needs);
         if missing.is_empty() { Ok(()) } else { Err(self.refusal(namespace, &missing)) }
     }
 
-    /// Says what the namespace lacks, which grants it has, and how to grant the rest. Without needs, it lacks a cluster.
+    /// A message that says what the namespace lacks, which grants it has, and how to grant the rest. If `missing` is
+    /// empty, the message says that it lacks a suitable cluster.
     #[must_use]
     pub fn refusal(&self, namespace: &str, missing: &[Need]) -> String {
         if missing.is_empty() {
@@ -226,13 +229,13 @@ impl Grants {
         }
     }
 
-    /// A [`Self::refusal`] that calls the needs `what`, for places that must not be named.
+    /// Like [`Self::refusal`], but describes the needs as `what`, for places whose names must not be revealed.
     #[must_use]
     pub fn refusal_of(&self, namespace: &str, what: &str, needs: &[Need]) -> String {
         self.refusal_with(namespace, what, needs, "")
     }
 
-    /// Like [`Self::check`], for a user of the namespace: the refusal says first what they may use instead.
+    /// Like [`Self::check`], but the refusal also tells the namespace's user which places they may use instead.
     ///
     /// # Errors
     /// If the namespace lacks any of the needs.
@@ -247,7 +250,7 @@ impl Grants {
         }
     }
 
-    /// What the namespace may use in place of something that it lacks.
+    /// A hint that names the granted places which the namespace may use instead of `need`.
     fn instead(&self, namespace: &str, need: &Need) -> Option<String> {
         let granted = |all: &BTreeMap<String, Labels>, allows: fn(&Self, &str, &str) -> bool| -> Vec<String> {
             all.keys().filter(|name| allows(self, namespace, name)).cloned().collect()

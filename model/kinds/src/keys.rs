@@ -15,10 +15,10 @@ pub enum SharedKey {
 }
 
 impl SharedKey {
-    /// All of them.
+    /// All shared keys.
     pub const ALL: [Self; 2] = [Self::Authority, Self::Secrets];
 
-    /// Its name in paths and commands.
+    /// The key's name in API paths and commands.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {

@@ -1,6 +1,5 @@
 //! ① The table of kinds. To add one, see `docs/extending/add-a-kind.md`.
 
-mod absence;
 pub mod accessgrant;
 pub mod backuprepository;
 pub mod cachelocation;
@@ -9,6 +8,7 @@ pub mod cacheruntimeclass;
 pub mod cachetiers;
 pub mod cluster;
 pub mod clusterissuer;
+mod common_spec;
 pub mod copyrule;
 pub mod core;
 pub mod databackup;
@@ -31,6 +31,7 @@ pub mod link;
 pub mod nodecacheruntime;
 pub mod operation;
 mod operation_ref;
+mod outage;
 pub mod placement;
 pub mod quota;
 pub mod rbac;
@@ -43,7 +44,6 @@ pub mod trigger;
 pub mod user;
 pub mod window;
 
-pub use self::absence::Absence;
 pub use self::accessgrant::{AccessGrant, AccessGrantSpec, GrantedFolder, GrantedPath};
 pub use self::backuprepository::{
     BackupRepository, BackupRepositorySpec, BackupRepositoryStatus, CheckResult, Retention, SnapshotInfo,
@@ -54,6 +54,7 @@ pub use self::cacheruntimeclass::CacheRuntimeClass;
 pub use self::cachetiers::LoadTier;
 pub use self::cluster::{Cluster, ClusterSpec, ClusterState, ClusterStatus};
 pub use self::clusterissuer::ClusterIssuer;
+pub use self::common_spec::CommonSpec;
 pub use self::copyrule::{CopyRule, CopyRuleSpec, CopyRuleStatus, StorageChoice};
 pub use self::core::{Event, Namespace, Secret};
 pub use self::databackup::{DataBackup, DataBackupSpec, DataBackupStatus};
@@ -82,6 +83,7 @@ pub use self::operation::{
     Operation, OperationKind, OperationPhase, OperationProblem, OperationStatus, Progress, Recurring, RunAfter,
     RunsStatus, WaitingFor,
 };
+pub use self::outage::Outage;
 pub use self::placement::{ClusterChoice, DatasetChoice, Placement, PlacementSpec, PlacementStatus};
 pub use self::quota::{Quota, QuotaSpec, QuotaStatus};
 pub use self::rbac::{ClusterRole, ClusterRoleBinding, Role, RoleBinding};

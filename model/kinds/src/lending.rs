@@ -1,8 +1,9 @@
 //! ① The options with which a location asks for the cloud identity of the agent that opens it.
 //!
-//! Only the plain option `credentials` asks. Beside it, nothing that affects where a request goes or who signs it may come
-//! from a Secret, which other people can edit. The lists below name the harmless options, so a new one is restricted until
-//! it is added. [`crate::loans`] decides who gets the identity.
+//! A location asks for the identity only with the plain option `credentials`. It may then take no option from a Secret
+//! that affects where a request goes or who signs it, because other people can edit Secrets. The lists below name the
+//! harmless options, so a new option is restricted until it is added there. [`crate::loans`] decides who gets the
+//! identity.
 
 use std::collections::BTreeMap;
 
@@ -12,14 +13,15 @@ use crate::uri::Uri;
 
 /// The option that asks for the agent's identity.
 pub const OPTION: &str = "credentials";
-/// Its value.
+/// The value of [`OPTION`] that asks for the agent's identity.
 const AGENT: &str = "agent";
-/// In a grant's list of names: all of them.
+/// The wildcard that matches every name in a grant's list.
 pub const ALL: &str = "*";
-/// `true` on the Clusters that `fluvial up` runs. They all have the identity of the administrator who started it.
+/// This annotation is `true` on the Clusters that `fluvial up` runs. They all share the identity of the administrator
+/// who started that command.
 pub const LOCAL_ANNOTATION: &str = "fluvial.io/local-identity";
 
-/// The plain options in which a user may differ from a grant.
+/// The plain options that a user may set differently from the grant.
 const FREE: &[&str] = &[OPTION, "storage_class", "skip_unsupported", "metadata"];
 /// The options that may come from a Secret.
 const FREE_SECRETS: &[&str] = &["password", dialect::UNTRIMMED_PASSWORD, "sse_customer_key"];
@@ -42,7 +44,7 @@ pub fn is_agent(options: &BTreeMap<String, String>) -> bool {
     options.get(OPTION).is_some_and(|value| value == AGENT)
 }
 
-/// The options, by their native names, that a grant must have too.
+/// The options that must be the same in a location and its grant, by their native names.
 #[must_use]
 pub fn restricted(options: &BTreeMap<String, String>) -> BTreeMap<&str, &str> {
     let kept = options.iter().filter(|(key, _)| !FREE.contains(&key.as_str()) && !dialect::is_ignored(key));
@@ -50,7 +52,8 @@ pub fn restricted(options: &BTreeMap<String, String>) -> BTreeMap<&str, &str> {
         .collect()
 }
 
-/// Why no grant can allow these options. `secrets` are the native names of those that come from Secrets.
+/// Why these options are invalid, whichever grants exist. `secrets` are the native names of the options that come from
+/// Secrets.
 pub fn misuse<'a>(
     uri: &Uri,
     options: &BTreeMap<String, String>,
@@ -62,7 +65,7 @@ pub fn misuse<'a>(
             .then(|| format!("option `{OPTION}` cannot come from a Secret: give {OPTION}={AGENT} as a plain option"));
     }
     if !is_agent(options) {
-        // The value is not quoted: it may be a key.
+        // The message does not quote the value, because it may be a key.
         return Some(format!("option `{OPTION}` must be `{AGENT}`"));
     }
     if has_disguised_parent(uri) {

@@ -31,6 +31,7 @@ pub mod selector;
 pub mod source_warnings;
 pub mod substitution;
 pub mod tolerant;
+mod untracked;
 pub mod uri;
 pub mod usage;
 mod value_deserializer;

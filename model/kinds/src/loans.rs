@@ -1,8 +1,9 @@
 //! ① Who may use which agent's cloud identity: a pure, default-deny function of what administrators have written.
 //!
-//! A Storage or BackupRepository with `credentials=agent` lends it for the locations that the hub derives from it. A location
-//! that a user wrote needs an IdentityGrant, even inside a Storage. A program on an agent's machine can take the identity for
-//! itself, so a cluster that lends it runs users' programs only with a grant for those.
+//! A Storage or BackupRepository with `credentials=agent` lends the identity for the locations that the hub derives
+//! from that object. A location that a user has specified needs an IdentityGrant, even inside a Storage. A program on
+//! an agent's machine could use the identity directly, so a cluster that lends its identity runs users' programs only
+//! if a grant allows programs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,10 +28,12 @@ pub struct IdentityGrantSpec {
     /// Storages with `credentials=agent` that these clusters may open too, for every namespace.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub storages: Vec<String>,
-    /// Let the namespaces run jobs and external engines on these clusters, although those may reach the whole identity.
+    /// Let the namespaces run jobs and external engines on these clusters, although such programs can use the identity
+    /// without restriction.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub programs: bool,
-    /// Set by the hub if it made the grant for one object of an administrator. The grant ends with that object.
+    /// Set by the hub if it created the grant automatically for an administrator's object. The grant ends when that
+    /// object is deleted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owner: Option<GrantOwner>,
 }
@@ -40,14 +43,14 @@ pub struct IdentityGrantSpec {
 #[serde(rename_all = "camelCase", default)]
 pub struct GrantedLocation {
     pub uri: String,
-    /// The options that users must give, such as `endpoint` or `role_arn`. They may add none that affects where a request
-    /// goes or who signs it.
+    /// The options that users must give, such as `endpoint` or `role_arn`. They may add none that affects where a
+    /// request goes or who signs it.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub options: BTreeMap<String, String>,
     /// Also allow writing and deleting.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub write: bool,
-    /// The only dataset that may use it; any if empty.
+    /// The only dataset that may use this location; any dataset if empty.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub dataset: String,
 }
@@ -70,7 +73,7 @@ pub enum Access {
     Write,
 }
 
-/// On whose word a location is opened. What does not apply is empty.
+/// On whose behalf a location is opened. Fields that do not apply are empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Borrower {
@@ -78,16 +81,17 @@ pub struct Borrower {
     pub storage: String,
     pub namespace: String,
     pub dataset: String,
-    /// The Kubernetes member in which the object was created. A grant must name it too: its namespaces have other users.
+    /// The Kubernetes cluster in which the object was created. A grant must name this cluster too, because its
+    /// namespaces have different users than the hub's.
     pub origin: String,
 }
 
-/// A wish to open a location with an agent's identity.
+/// A request to open a location with an agent's identity.
 #[derive(Debug, Clone, Copy)]
 pub struct Request<'a> {
     pub borrower: &'a Borrower,
     pub uri: &'a Uri,
-    /// By their native names.
+    /// The location's options, by their native names.
     pub options: &'a BTreeMap<String, String>,
     pub access: Access,
 }
@@ -97,7 +101,7 @@ pub struct Request<'a> {
 pub struct Lender {
     pub name: String,
     pub uri: Uri,
-    /// Empty for a repository that any agent may open.
+    /// The cluster whose agent lends its identity. Empty for a repository that any agent may open.
     pub cluster: String,
 }
 
@@ -128,7 +132,8 @@ impl Loans {
         self.lenders.iter().filter(is_own).any(lends) || grants().any(|grant| request.is_covered_by(grant))
     }
 
-    /// Why `cluster` runs no job or external engine that a user of `namespace` has written, and how to allow it.
+    /// If `cluster` may not run jobs or external engines for users of `namespace`: a message that says why, and how to
+    /// allow it.
     #[must_use]
     pub fn program_refusal(&self, cluster: &str, namespace: &str) -> Option<String> {
         let is_allowed = |grant: &IdentityGrantSpec| grant.programs && includes(&grant.namespaces, namespace);
@@ -160,13 +165,13 @@ impl Loans {
 }
 
 impl Request<'_> {
-    /// Whether the grant allows this on its clusters.
+    /// Whether the grant allows this request on the grant's clusters.
     #[must_use]
     pub fn is_covered_by(self, grant: &IdentityGrantSpec) -> bool {
         self.locations_in(grant).any(|location| (location.write || self.access == Access::Read) && self.fits(location))
     }
 
-    /// If a grant has this location with other options, a sentence that names them.
+    /// If the grant has this location but with different options: a sentence that names the granted options.
     #[must_use]
     pub fn other_options(self, grant: &IdentityGrantSpec) -> Option<String> {
         let location = self.locations_in(grant).find(|location| !self.fits(location))?;
@@ -190,7 +195,8 @@ impl Request<'_> {
             == lending::restricted(self.options)
     }
 
-    /// Says that this is not allowed on `cluster`, or on any, and how an administrator would allow it.
+    /// A message that refuses the request on `cluster`, or on all clusters if `None`, and says how an administrator can
+    /// allow it.
     #[must_use]
     pub fn refusal(self, cluster: Option<&str>) -> String {
         let (Borrower { storage, namespace, origin, .. }, uri) = (self.borrower, self.uri);
@@ -218,7 +224,7 @@ fn option_flags(options: &BTreeMap<String, String>) -> String {
     lending::restricted(options).into_iter().map(flag).collect()
 }
 
-/// A user's text as one word of a command that an administrator may paste into a shell.
+/// Quotes text from a user as one shell word, because an administrator may paste the command into a shell.
 fn quoted(text: &str) -> String {
     if text.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:=@".contains(c)) {
         return text.to_owned();

@@ -15,11 +15,12 @@ pub const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration
 pub const CREATOR: &str = "fluvial.io/creator";
 /// The annotation in which the hub records the namespaces, joined by commas, whose snapshots the creator may restore.
 pub const RESTORE_SCOPE: &str = "fluvial.io/restore-scope";
-/// The annotation in which the hub records whether an object that runs programs or names places is an administrator's: `true` or `false`.
+/// The annotation in which the hub records whether an administrator created an object that runs programs or names
+/// places: `true` or `false`.
 pub const TRUSTED: &str = "fluvial.io/trusted";
 /// What the hub records of an object's creator. Clients cannot set, change or remove these annotations.
 pub const OF_CREATOR: [&str; 3] = [CREATOR, RESTORE_SCOPE, TRUSTED];
-/// Labels, or their prefixes, by which deployment tools find the objects that they have applied, and prune.
+/// The labels, or label prefixes, by which deployment tools find and prune the objects that they have applied.
 const TRACKING_LABELS: [&str; 15] = [
     "app.kubernetes.io/instance",
     "app.kubernetes.io/managed-by",
@@ -42,7 +43,8 @@ pub const DESCRIPTION: &str = "fluvial.io/description";
 /// The maximum total size of an object's annotations, as in Kubernetes.
 pub const MAX_ANNOTATION_BYTES: usize = 256 * 1024;
 
-/// Standard object metadata. `resourceVersion` is never stored: it is the store's revision, filled in on the way out.
+/// Standard object metadata. `resourceVersion` is never stored: the hub fills in the store's revision when it returns
+/// an object.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ObjectMeta {
@@ -77,7 +79,7 @@ pub struct ObjectMeta {
     pub finalizers: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_empty")]
     pub owner_references: Vec<OwnerReference>,
-    /// Who owns which fields, from the first write that names its field manager on.
+    /// Records which field manager owns which fields. Tracking starts with the first write that names a field manager.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_empty")]
     #[schemars(skip)]
     pub managed_fields: Vec<serde_json::Value>,
@@ -92,7 +94,7 @@ fn is_zero(n: &i64) -> bool {
     *n == 0
 }
 
-/// Clients write `null` where they mean "none".
+/// Reads `null` as an empty collection, because clients write `null` to mean "none".
 fn null_is_empty<'de, D, T>(deserializer: D) -> Result<T, D::Error>
 where
     D: serde::Deserializer<'de>,
@@ -122,13 +124,14 @@ impl ObjectMeta {
         self.annotations.get(CREATOR).map(String::as_str)
     }
 
-    /// Whether the object is an administrator's. `None` if it is older than that record.
+    /// Whether the object counts as an administrator's. `None` if it was created before the hub recorded this.
     #[must_use]
     pub fn trusted(&self) -> Option<bool> {
         self.annotations.get(TRUSTED).map(|value| value == "true")
     }
 
-    /// Attributes an object that the hub makes to the creator of the one that asked for it.
+    /// Copies the creator's annotations from `from`, so that an object which the hub makes is attributed to the user
+    /// who caused it.
     pub fn inherit_creator(&mut self, from: &Self) {
         for key in OF_CREATOR {
             self.annotations.remove(key);
@@ -136,7 +139,8 @@ impl ObjectMeta {
         }
     }
 
-    /// The labels for an operation that this one starts. With a deployment tool's own, that tool would prune it.
+    /// The labels to pass on to an operation that this operation starts. The tracking labels of deployment tools are
+    /// left out, because those tools would otherwise prune the new operation.
     #[must_use]
     pub fn inheritable_labels(&self) -> BTreeMap<String, String> {
         let mut labels = self.labels.clone();

@@ -45,7 +45,7 @@ impl NameRule {
         Some(format!("{rule}, such as '{}'", self.closest(name).as_deref().unwrap_or("my-name")))
     }
 
-    /// The valid name that is most like a text, if that has any letter or digit of ASCII.
+    /// The valid name that is most similar to `text`. `None` if the text has no ASCII letter or digit.
     #[must_use]
     pub fn closest(self, text: &str) -> Option<String> {
         let words: Vec<&str> =

@@ -1,8 +1,9 @@
 //! ⑧ The conditions `Ready`, `Reconciling` and `Stalled`, and `status.observedGeneration`, as Kubernetes' kstatus library
 //! reads them. Helm and Flux judge health with it.
 //!
-//! They are derived from the rest of an object: by the hub when it answers, and by a cluster's operator when it writes.
-//! So the hub stores nothing for most kinds, and objects of earlier releases have them too.
+//! The conditions are derived from the rest of an object: by the hub when it answers a request, and by a cluster's
+//! operator when it writes a status. So for most kinds the hub does not store them, and objects from earlier releases
+//! get them too.
 //!
 //! Invariants: the result depends on nothing but the object; deriving twice changes nothing; `Reconciling` and `Stalled`
 //! are present only while true; an object that no controller has seen is not ready.
@@ -20,8 +21,8 @@ pub use self::rules::{Health, READY, RECONCILING, Readiness, STALLED, Server};
 use crate::meta::{Condition, ConditionStatus};
 use crate::resource::Kind;
 
-/// The `observedGeneration` that a cluster's API server gives an object without a status. kstatus would take that for
-/// healthy.
+/// The default `observedGeneration` that a cluster's API server gives an object without a status. Without this default,
+/// kstatus would consider such an object healthy.
 pub const UNOBSERVED: i64 = -1;
 
 /// Whether objects of this kind have the conditions.
@@ -31,7 +32,8 @@ pub fn applies_to(kind: &str) -> bool {
 }
 
 impl Readiness {
-    /// Stores the conditions, for a controller that knows more than the object shows. They follow the others.
+    /// Stores the readiness conditions, after all other conditions. This is for controllers that know more than can be
+    /// derived from the object.
     pub fn record(&self, conditions: &mut Vec<Condition>, observed_generation: i64, now: Timestamp) {
         let before: Vec<Condition> = conditions.extract_if(.., |it| is_derived(&it.kind)).collect();
         for (kind, status) in self.conditions() {
@@ -63,7 +65,10 @@ fn is_derived(kind: &str) -> bool {
 
 /// Adds the conditions and `observedGeneration` to an object's status.
 pub fn derive(kind: &str, server: Server, object: &mut Value) {
-    let Some(rule) = rules::of(kind).filter(|_| object.is_object()) else { return };
+    if !object.is_object() {
+        return;
+    }
+    let Some(rule) = rules::of(kind) else { return };
     let Finding { readiness, observed, hides_observed, since, outcome, is_stored } = rules::find(rule, server, object);
     let condition = |kind: &str, status: ConditionStatus, since: &str| {
         json!({
@@ -87,12 +92,12 @@ pub fn derive(kind: &str, server: Server, object: &mut Value) {
     conditions.extend(missing.map(|(kind, status)| condition(kind, status, &since)));
     status["conditions"] = conditions.into();
     status["observedGeneration"] = observed.into();
-    if let Some(fields) = status.as_object_mut().filter(|_| hides_observed) {
+    if hides_observed && let Some(fields) = status.as_object_mut() {
         fields.remove("observedGeneration");
     }
 }
 
-/// What [`derive()`] says of an object.
+/// The readiness that [`derive()`] would report for an object.
 #[must_use]
 pub fn of(kind: &str, server: Server, object: &Value) -> Option<Readiness> {
     Some(rules::find(rules::of(kind)?, server, object).readiness)
@@ -104,7 +109,7 @@ pub fn is_derived_field(kind: &str, path: &str) -> bool {
     applies_to(kind) && ["status.conditions", "status.observedGeneration"].contains(&path)
 }
 
-/// A kind's schema, with those fields.
+/// A kind's schema, extended with the fields that [`derive()`] adds.
 #[must_use]
 pub fn schema(kind: &Kind) -> Value {
     let mut schema = (kind.schema)().to_value();

@@ -1,7 +1,8 @@
-//! ⑧ Which of a dataset's copies count, and whether it is at risk. SQL, and through it `status`, the page and the metrics, go by
-//! this.
+//! ⑧ Decides which of a dataset's copies count, and whether the dataset is at risk. The SQL catalog uses this, and so
+//! do `fluvial status`, the web page and the metrics, which query the catalog.
 //!
-//! Invariants: one place is one copy, whatever it is called; a place counts only while it is neither absent nor damaged.
+//! Invariants: one place counts as one copy, even under several names; a place counts only while it has no outage and
+//! is not damaged.
 
 use jiff::Timestamp;
 
@@ -9,18 +10,20 @@ use crate::kinds::dataset::history::Version;
 use crate::kinds::dataset::scanned;
 use crate::kinds::{Dataset, DatasetStatus, Home, HomeState};
 
-/// How many tags a reason names.
+/// The maximum number of tags that a risk message names.
 const NAMED_TAGS: usize = 5;
 
-/// The places that have a dataset.
+/// How many places hold a dataset, and whether that is enough.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Redundancy {
-    /// Those from which the current version can be read: the source, if it can, and `copies`.
+    /// The number of places from which the current version can be read: `copies`, plus the source if it is readable and
+    /// has that version.
     pub places: u32,
     pub copies: u32,
-    /// The copies that a rule asks for.
+    /// The number of copies that a CopyRule asks for.
     pub wanted: Option<u32>,
-    /// Why it is at risk: a rule is not met, or a loss has left one place or none for it or for a tagged version.
+    /// Why the dataset is at risk: a rule is not met, or a loss has left the current version or a tagged version in at
+    /// most one place.
     pub risk: Option<String>,
     pub tags_at_risk: Vec<String>,
 }
@@ -29,7 +32,7 @@ pub struct Redundancy {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Recency {
     is_current: bool,
-    /// When the sources last had it, as far as the history says.
+    /// When the sources last had the version, according to the history.
     last_seen: Timestamp,
     number: u64,
 }
@@ -47,20 +50,21 @@ impl DatasetStatus {
         let failed = || {
             self.conditions.iter().find(|it| it.kind == scanned::CONDITION && it.reason == scanned::SOURCE_UNREADABLE)
         };
-        self.source_absence.as_ref().map(|it| it.message.as_str()).or_else(|| Some(&failed()?.message))
+        self.source_outage.as_ref().map(|it| it.message.as_str()).or_else(|| Some(&failed()?.message))
     }
 
-    /// Whether a copy has the files of the current version as its own, and can be read.
+    /// Whether a copy's own files are the current version, and the copy can be read.
     #[must_use]
     pub fn has_current(&self, home: &Home) -> bool {
         let is_current =
             self.current_version().map_or(self.root.as_ref() == Some(&home.root), |it| it.has_root(&home.root));
-        is_current && home.state == HomeState::Ready && home.absence.is_none()
+        is_current && home.state == HomeState::Ready && home.outage.is_none()
     }
 }
 
 impl Dataset {
-    /// The homes that are not its source, each place once.
+    /// The dataset's copies, without any that is its source or is being removed. Copies at the same place are listed
+    /// once.
     #[must_use]
     pub fn distinct_copies(&self) -> Vec<&Home> {
         let mut homes: Vec<&Home> = self.status.iter().flat_map(|status| &status.homes).collect();
@@ -70,14 +74,15 @@ impl Dataset {
         homes.into_iter().enumerate().filter(|(at, _)| is_first(*at)).map(|(_, home)| home).collect()
     }
 
-    /// The copies that could replace a lost source, each with its version: the latest first, and of equal ones the sound ones and
-    /// those that keep the most. One whose pass was interrupted may still have all files, or get them from another.
+    /// The copies that could replace a lost source, each with its version, best first. Later versions come first. Among
+    /// equal versions, healthy copies come first, and then those that keep the most versions. A copy whose pass was
+    /// interrupted is included, because it may still have all files or get them from another copy.
     #[must_use]
     pub fn successors(&self) -> Vec<(&Home, &Version)> {
         let Some(status) = &self.status else { return Vec::new() };
-        let is_usable =
-            |home: &&Home| home.absence.is_none() && (home.claim.conflict.is_none() || home.claim.caught_up);
-        // The files that a failed pass has left are no version, but the copy may have kept the one before.
+        let is_usable = |home: &&Home| home.outage.is_none() && (home.claim.conflict.is_none() || home.claim.caught_up);
+        // The files that a failed pass leaves behind are not a version, but the copy may have kept the previous
+        // version.
         let latest = |home: &Home| {
             let kept = status.versions.iter().filter(|version| home.has_files_of(version));
             status.version_of(&home.root).or_else(|| kept.max_by_key(|version| status.recency(version)))
@@ -91,7 +96,8 @@ impl Dataset {
         found
     }
 
-    /// Counts the places of the current version and of the tagged ones.
+    /// Counts the places that hold the current version and the tagged versions, and decides whether the dataset is at
+    /// risk.
     #[must_use]
     pub fn redundancy(&self) -> Redundancy {
         let Some(status) = self.status.as_ref().filter(|status| status.root.is_some()) else {
@@ -108,7 +114,7 @@ impl Dataset {
         let places = copies + u32::from(is_source_sound && at_source == status.version);
         let wanted = status.protection.as_ref().and_then(|protection| protection.wanted());
 
-        // The copy that has become the source still has the files that were set aside in it.
+        // A copy that has become the source still keeps the earlier versions whose files were set aside in it.
         let in_source = |version: &Version| {
             let keeps = |home: &Home| home.root != version.root && home.supplies(version) && self.has_source_in(home);
             (is_source_sound && at_source == version.number) || status.homes.iter().any(keeps)
@@ -154,7 +160,7 @@ fn unmet_rule(status: &DatasetStatus) -> Option<String> {
 
 fn loss(home: &Home) -> Option<String> {
     let state = home.state_name();
-    (home.absence.is_some() || home.state == HomeState::Damaged)
+    (home.outage.is_some() || home.state == HomeState::Damaged)
         .then(|| format!("the copy in {} is {}", home.storage, state.to_lowercase()))
 }
 
@@ -174,11 +180,11 @@ mod tests {
         home
     }
 
-    fn judged(source: &str, source_absence: &Value, tags: &[&str], homes: &[Value]) -> Redundancy {
+    fn judged(source: &str, source_outage: &Value, tags: &[&str], homes: &[Value]) -> Redundancy {
         let versions =
             json!([{ "number": 1, "root": "one", "tags": tags }, { "number": 2, "root": "two", "listing": "two" }]);
         let status = json!({
-            "root": "two", "scannedRoot": "two", "version": 2, "versions": versions, "homes": homes, "sourceAbsence": source_absence,
+            "root": "two", "scannedRoot": "two", "version": 2, "versions": versions, "homes": homes, "sourceAbsence": source_outage,
         });
         let dataset = json!({ "spec": { "mounts": [{ "mountPoint": source, "path": "/" }] }, "status": status });
         Dataset::from_value(&dataset).unwrap().redundancy()
@@ -189,7 +195,7 @@ mod tests {
         let gone = json!({ "reason": "Unreachable", "message": "no answer", "since": "2026-01-02T00:00:00Z" });
         let (sound, absent) = (json!({}), json!({ "absence": gone }));
         let shown = |found: Redundancy| (found.places, found.risk.unwrap_or_default());
-        let of = |source_absence: &Value, homes: &[Value]| shown(judged("s3://raw/d", source_absence, &[], homes));
+        let of = |source_outage: &Value, homes: &[Value]| shown(judged("s3://raw/d", source_outage, &[], homes));
         assert_eq!(of(&Value::Null, &[]), (1, String::new()));
         assert_eq!(of(&Value::Null, &[home("one", &absent), home("two", &sound)]), (2, String::new()));
         let one_left = "only one copy of version 2 can be read; the copy in one is unreachable";

@@ -23,7 +23,8 @@ pub const CLUSTER_LABEL: &str = "fluvial.io/cluster";
 pub const SHARED_WITH: &str = "fluvial.io/shared-with";
 /// The annotations of a cluster's Dataset that the hub acts on.
 const FORWARDED: [&str; 4] = [crate::meta::DESCRIPTION, EVERY, REQUESTED, FREE_REQUESTED];
-/// Lists the annotations copied from the cluster, so that they are removed when the cluster removes them.
+/// The annotation that lists which annotations were copied from the cluster, so that they are removed when the cluster
+/// removes them.
 const FORWARDED_KEYS: &str = "fluvial.io/cluster-annotations";
 /// The key prefix of dataset registration records.
 const REGISTRATIONS: &str = "/offers/";
@@ -65,7 +66,8 @@ pub struct RegistrationRecord {
 }
 
 impl DatasetRegistration {
-    /// Decodes a registration. It is not generic, so that it shares the code that decodes a Dataset.
+    /// Decodes a registration. This function is not generic, so that it reuses the compiled code that decodes a
+    /// Dataset.
     ///
     /// # Errors
     /// If `json` is not a registration.
@@ -154,9 +156,9 @@ pub fn is_shared_with(object: &ObjectMeta, name: &str) -> bool {
 
 /// Whether `cluster` registered the dataset and Fluid serves it there.
 #[must_use]
-pub fn is_adopted(dataset: &Dataset, cluster: &str) -> bool {
-    let is_adopted = |runtime: &BoundRuntime| runtime.adopted == Some(true);
-    cluster_of(dataset) == Some(cluster) && dataset.spec.runtimes.iter().any(is_adopted)
+pub fn is_served_by_fluid(dataset: &Dataset, cluster: &str) -> bool {
+    let is_served_by_fluid = |runtime: &BoundRuntime| runtime.served_by_fluid == Some(true);
+    cluster_of(dataset) == Some(cluster) && dataset.spec.runtimes.iter().any(is_served_by_fluid)
 }
 
 #[cfg(test)]

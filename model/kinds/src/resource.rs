@@ -42,11 +42,11 @@ pub struct PrinterColumn {
     pub kind: &'static str,
     /// Path into the object, a JSON pointer.
     pub pointer: &'static str,
-    /// 0 is always shown; more only with `-o wide`.
+    /// With 0 the column is always shown. With a higher value it is shown only with `-o wide`.
     pub priority: i32,
 }
 
-/// Where `/scale` finds its numbers, as JSON pointers.
+/// The JSON pointers to the replica counts of the `/scale` subresource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Scale {
     pub wanted: &'static str,
@@ -125,7 +125,7 @@ pub struct Decoded {
 /// A kind of the API.
 pub trait Resource: Serialize + DeserializeOwned + JsonSchema + Clone + Send + Sync + 'static {
     const INFO: KindInfo;
-    /// Where `/scale` finds its numbers.
+    /// The fields of the `/scale` subresource; `None` if the kind has no such subresource.
     const SCALE: Option<Scale> = None;
 
     fn meta(&self) -> &ObjectMeta;
@@ -157,6 +157,14 @@ pub trait Resource: Serialize + DeserializeOwned + JsonSchema + Clone + Send + S
     /// If the value does not match the kind's schema.
     fn from_value(value: &Value) -> Result<Self, DecodeError>;
 
+    /// The unknown fields of a spec that has a flattened struct. Ordinary decoding does not report them.
+    ///
+    /// # Errors
+    /// If a field of the flattened struct has an invalid value.
+    fn unknown_flattened(_value: &Value) -> Result<Vec<String>, DecodeError> {
+        Ok(Vec::new())
+    }
+
     /// Decodes stored bytes.
     ///
     /// # Errors
@@ -177,7 +185,7 @@ pub trait Resource: Serialize + DeserializeOwned + JsonSchema + Clone + Send + S
 }
 
 /// Decodes a value and returns the paths of unknown fields.
-fn read<R: DeserializeOwned>(value: &Value) -> Result<(R, Vec<String>), DecodeError> {
+pub(crate) fn read<R: DeserializeOwned>(value: &Value) -> Result<(R, Vec<String>), DecodeError> {
     let diagnostics = Diagnostics::default();
     let read = ValueDeserializer { value, position: &JsonPosition::root(&diagnostics) }.read(PhantomData::<R>);
     let path = || diagnostics.mismatch.take().unwrap_or_default();
@@ -209,7 +217,7 @@ pub struct Kind {
 }
 
 impl Kind {
-    /// The row of a type.
+    /// The table row for the kind `R`.
     #[must_use]
     pub const fn of<R: Resource>() -> Self {
         Self { info: R::INFO, scale: R::SCALE, decode: decode::<R>, validate: validate::<R>, schema: schema::<R> }
@@ -217,7 +225,9 @@ impl Kind {
 }
 
 fn decode<R: Resource>(value: &Value) -> Result<Decoded, DecodeError> {
-    let (object, unknown) = read::<R>(value)?;
+    let flattened = R::unknown_flattened(value)?;
+    let (object, mut unknown) = read::<R>(value)?;
+    unknown.extend(flattened);
     let object = object.to_value().map_err(|e| DecodeError::Type { path: ".".to_owned(), problem: e.to_string() })?;
     Ok(Decoded { object, unknown })
 }

@@ -1,6 +1,7 @@
 //! ① Label selectors, in both of Kubernetes' forms: the object in a spec and the text in a request.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -95,6 +96,29 @@ impl LabelSelector {
     }
 }
 
+/// Writes the text form, which [`LabelSelector::parse`] reads.
+impl fmt::Display for LabelSelector {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let labels = self.match_labels.iter().map(|(key, value)| format!("{key}={value}"));
+        let parts: Vec<String> = labels.chain(self.match_expressions.iter().map(Requirement::to_string)).collect();
+        f.write_str(&parts.join(","))
+    }
+}
+
+impl fmt::Display for Requirement {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let key = &self.key;
+        match (self.operator, &self.values[..]) {
+            (Operator::In, [value]) => write!(f, "{key}={value}"),
+            (Operator::NotIn, [value]) => write!(f, "{key}!={value}"),
+            (Operator::In, values) => write!(f, "{key} in ({})", values.join(",")),
+            (Operator::NotIn, values) => write!(f, "{key} notin ({})", values.join(",")),
+            (Operator::Exists, _) => f.write_str(key),
+            (Operator::DoesNotExist, _) => write!(f, "!{key}"),
+        }
+    }
+}
+
 /// Splits at commas that stand outside parentheses.
 fn split_top_level(text: &str) -> impl Iterator<Item = &str> {
     let mut depth = 0_i32;
@@ -148,6 +172,12 @@ mod tests {
 
     fn labels(pairs: &[(&str, &str)]) -> Labels {
         pairs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect()
+    }
+
+    #[test]
+    fn the_text_form_is_written_as_it_is_read() {
+        let text = "a=b,c!=d,e in (f,g),h notin (i,j),k,!l";
+        assert_eq!(LabelSelector::parse(text).unwrap().to_string(), text);
     }
 
     #[test]

@@ -23,7 +23,7 @@ pub fn warnings(spec: &Value) -> Vec<String> {
     if mounts().next().is_some() && mounts().all(is_folder) {
         keys.extend(option_names(&spec["sharedOptions"], &spec["sharedEncryptOptions"]));
     }
-    // Dotted names have their warning from `dialect`.
+    // Skip names with a dot, because `dialect` already warns about them.
     keys.retain(|key| backends::FILE.option(key).is_none() && *key != UNTRIMMED_PASSWORD && !is_ignored(key));
     let mut warnings: Vec<String> = keys.into_iter().take(MAX_WARNINGS).map(unknown_option).collect();
     warnings.extend(mounts().filter_map(|mount| left_to_engines(mount["mountPoint"].as_str()?)).take(MAX_WARNINGS));
@@ -46,12 +46,12 @@ pub fn warnings(spec: &Value) -> Vec<String> {
     warnings
 }
 
-/// A warning if a location has an option for which its backend will refuse to open it.
+/// A warning if a location has an option that will make its backend refuse to open the location.
 fn refused_option(location: &Value, spec: &Value) -> Option<String> {
     let backend = backends::of_uri(location["mountPoint"].as_str().or(location["uri"].as_str())?)?;
     let own = option_names(&location["options"], &location["encryptOptions"]);
     let names = own.chain(option_names(&spec["sharedOptions"], &spec["sharedEncryptOptions"]));
-    // Dotted names have their warning from `dialect`.
+    // Skip names with a dot, because `dialect` already warns about them.
     let names = names.filter(|name| !name.contains('.')).map(|name| (printable(name), ()));
     let why = backend.check_options(translate(backend.scheme, names).keys().map(String::as_str)).err()?;
     let unless = if location["mountPoint"].is_string() { ", except by an external engine" } else { "" };

@@ -1,7 +1,7 @@
-//! ① How clients read a status that a newer hub wrote: a state that they do not know is no error.
+//! ① Lets clients read a status that a newer hub wrote, without failing on enum values that they do not know.
 //!
-//! The type's schema says where its enums are. An unknown value is read as one that claims nothing, such as `Pending`, or
-//! as absent, and is returned beside the result so that it can be shown.
+//! The type's schema says which fields are enums. An unknown value is replaced by a neutral stand-in such as `Pending`,
+//! or is left out. The original value is returned with the result, so that the client can show it.
 //!
 //! Invariants: specs are read strictly; hubs never read this way, so they cannot write a stand-in back.
 
@@ -14,13 +14,13 @@ use serde_json::Value;
 use crate::names::printable;
 use crate::resource::{DecodeError, Resource, read_value, schema};
 
-/// What an unknown value is read as: the first of these that its enum has.
+/// The stand-ins for an unknown value. The first one that the enum has is used.
 const STAND_INS: [&str; 3] = ["Unknown", "Pending", "Incomplete"];
 
 /// A value that this release does not know.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Unknown {
-    /// Such as `status.homes[0].state`.
+    /// The path of the field, such as `status.homes[0].state`.
     pub path: String,
     pub value: String,
 }
@@ -56,7 +56,7 @@ pub fn answer<T: DeserializeOwned + JsonSchema>(answer: &Value) -> Result<(T, Ve
     })
 }
 
-/// A schema and those that it combines.
+/// A schema, and all schemas that it combines with `allOf`, `anyOf` or `oneOf`.
 fn branches(schema: &Value) -> Vec<&Value> {
     let inner = ["allOf", "anyOf", "oneOf"].into_iter().filter_map(|key| schema[key].as_array()).flatten();
     std::iter::once(schema).chain(inner.flat_map(branches)).collect()
@@ -72,7 +72,8 @@ fn stand_in(variants: &[&str]) -> Option<&'static str> {
     STAND_INS.into_iter().find(|stand_in| variants.contains(stand_in))
 }
 
-/// Returns false if `value` itself is unknown and has no stand-in, so that it must be left out.
+/// Replaces the unknown enum values in `value`, and adds them to `unknown`. Returns false if `value` itself is unknown
+/// and has no stand-in, so that the caller must leave it out.
 fn replace_unknown(schema: &Value, value: &mut Value, path: &str, unknown: &mut Vec<Unknown>) -> bool {
     let inner = |find: &dyn Fn(&Value) -> Option<&Value>| branches(schema).into_iter().find_map(find);
     match value {

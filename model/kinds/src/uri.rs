@@ -1,8 +1,8 @@
 //! ① Storage URIs, such as `file:///dir` or `s3://bucket/prefix`, checked against the table of [`backends`].
 //!
 //! Invariants: a parsed URI has a known scheme, no password, query or fragment, and a path without `..`, NUL or empty
-//! segments. Its string form is canonical: it uses no alias of a scheme, and has no trailing slash except for HTTP, where
-//! that marks a directory.
+//! segments. Its string form is canonical: it uses no alias of a scheme, and has no trailing slash except for HTTP,
+//! where that marks a directory.
 
 use std::fmt;
 
@@ -49,23 +49,24 @@ pub enum UriError {
 pub const ENGINE_URI: &str = "engine://mount";
 const MAX_URI: usize = 1024;
 
-/// Whether a mount point of this scheme must be a valid [`Uri`]. Any other may be meant for an external engine.
+/// Whether a mount point with this scheme must be a valid [`Uri`]. Other schemes may be meant for an external engine.
 #[must_use]
 pub fn is_reserved_scheme(scheme: &str) -> bool {
     backends::find(scheme).is_some_and(|backend| !backend.is_shared_with_engines())
 }
 
-/// A location of any scheme as a message may quote it: without a user, password, query or fragment.
+/// Removes the user, password, query and fragment from a location of any scheme, so that a message can quote it.
 #[must_use]
 pub fn redacted(text: &str) -> String {
     let (scheme, rest) = text.split_at(text.find("://").map_or(0, |at| at + "://".len()));
     let backend = backends::of_uri(text);
-    // These characters are ordinary in the name of a directory.
+    // A local path needs no redaction: `@`, `?` and `#` are ordinary characters in the name of a directory.
     if rest.starts_with('/') && (scheme.is_empty() || backend.is_some_and(|it| matches!(it.authority, Authority::None)))
     {
         return text.to_owned();
     }
-    // People paste passwords with `/`, `?` or `@` unescaped, so what looks like a port may begin one.
+    // People paste passwords with an unescaped `/`, `?` or `@`. So text after a colon may be the start of a password,
+    // even if it looks like a port.
     let may_have_login = rest.split('/').next().is_some_and(|authority| authority.contains([':', '@']));
     let is_login = |(login, _): &(&str, &str)| may_have_login && !backend.is_some_and(|it| it.is_name_before_at(login));
     let (login, rest) = rest.rsplit_once('@').filter(is_login).map_or(("", rest), |(_, rest)| ("…@", rest));
@@ -131,13 +132,13 @@ impl Uri {
         &self.scheme
     }
 
-    /// Its row in the table of backends; `None` for [`Self::engine`].
+    /// The URI's row in the table of backends; `None` for [`Self::engine`].
     #[must_use]
     pub fn backend(&self) -> Option<&'static Backend> {
         backends::find(&self.scheme)
     }
 
-    /// Whether it is in an object store.
+    /// Whether the location is in an object store.
     #[must_use]
     pub fn is_object_store(&self) -> bool {
         self.backend().is_some_and(|backend| !backend.capabilities.has_directories())
@@ -155,7 +156,7 @@ impl Uri {
         &self.path
     }
 
-    /// Whether only the machines of one cluster can reach it.
+    /// Whether only the machines of one cluster can reach the location.
     #[must_use]
     pub fn is_local(&self) -> bool {
         self.is_folder() || self.is_claim() || self.is_engine()
@@ -167,7 +168,7 @@ impl Uri {
         self.scheme == "file"
     }
 
-    /// Whether it is a PersistentVolumeClaim of a Kubernetes cluster, in the dataset's namespace.
+    /// Whether the location is a PersistentVolumeClaim of a Kubernetes cluster, in the dataset's namespace.
     #[must_use]
     pub fn is_claim(&self) -> bool {
         self.scheme == "pvc"
@@ -203,13 +204,13 @@ impl Uri {
     }
 }
 
-/// A host name or address, with or without a port.
+/// Whether `authority` is a host name or address, with or without a port.
 fn host(authority: &str) -> bool {
     let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_' | ':' | '[' | ']');
     !authority.is_empty() && !authority.starts_with(':') && authority.chars().all(plain)
 }
 
-/// `[USER@]HOST[:PORT]`.
+/// Whether `authority` has the form `[USER@]HOST[:PORT]`.
 fn user_at_host(authority: &str) -> bool {
     let (user, server) = authority.rsplit_once('@').map_or((None, authority), |(user, server)| (Some(user), server));
     let port = server.rsplit(']').next().and_then(|end| end.split_once(':'));
@@ -222,7 +223,8 @@ fn has_credentials(backend: &Backend, authority: &str, path: &str) -> bool {
     if let Some((login, _)) = authority.rsplit_once('@') {
         return !backend.is_name_before_at(login);
     }
-    // A secret may contain `/`, so a colon that precedes no port begins one.
+    // A password may contain `/`, which moves its `@` into the path. So a colon that cannot introduce a port is taken
+    // as the start of a password.
     let may_have_port = match backend.authority {
         Authority::Bucket(_) | Authority::BucketAtHost(_) | Authority::Repository => false,
         Authority::UserAtHost => user_at_host(authority),

@@ -1,7 +1,7 @@
 //! ② What one cluster has read of one dataset, as the store keeps it for the tables `usage` and `readers`.
 //!
-//! It is not an API object, so a write wakes no watcher and no controller. Invariants: a record is bounded; its newest
-//! day is never dropped; a batch counts once.
+//! A usage record is not an API object, so writing it wakes no watcher and no controller. Invariants: a record's size
+//! is bounded; its newest day is never dropped; each batch is counted once.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,15 +14,16 @@ use serde::{Deserialize, Serialize};
 use crate::field::{FieldErrors, Path};
 use crate::meta::ObjectMeta;
 
-/// Followed by `NAMESPACE/DATASET/CLUSTER`, the key of a record.
+/// The key prefix of usage records. `NAMESPACE/DATASET/CLUSTER` follows it.
 pub const PREFIX: &str = "/usage/";
-/// The Dataset annotation that, if `true`, has its readers recorded.
+/// If this annotation of a Dataset is `true`, the hub records who reads the dataset.
 pub const RECORD_READERS: &str = "fluvial.io/record-readers";
-/// Days with reads in a record.
+/// The maximum number of days with reads that a record keeps.
 const MAX_DAYS: usize = 92;
-/// Readers in a record.
+/// The maximum number of readers that a record keeps.
 const MAX_READERS: usize = 256;
-/// Batches that a record remembers. An agent repeats only its latest, but a slow hub may write an earlier one late.
+/// How many batch ids a record remembers, to detect duplicates. An agent repeats only its latest batch, but a slow hub
+/// may write an earlier batch late.
 const MAX_BATCHES: usize = 8;
 
 /// The prefix of a dataset's records.
@@ -75,10 +76,11 @@ pub struct Usage {
     pub dataset: String,
     pub uid: String,
     pub cluster: String,
-    /// By day in UTC.
+    /// The reads of each day, in UTC.
     pub days: BTreeMap<Date, Total>,
     pub readers: BTreeMap<String, Total>,
-    /// When pods last had it mounted. Kept current only while a Placement of the dataset can expire when idle.
+    /// When pods last had the dataset mounted. It is updated only while the dataset has a Placement that can expire
+    /// when idle.
     mounted_at: Option<Timestamp>,
     batches: VecDeque<String>,
 }
@@ -113,7 +115,8 @@ impl Usage {
         self.days.last_key_value().map(|(_, total)| total.last_used_at).max(self.mounted_at)
     }
 
-    /// Adds what a [received](Batch::received) batch says about the dataset. Returns false if it was added before.
+    /// Adds the dataset's entries from a [received](Batch::received) batch. Returns false if the batch was added
+    /// before.
     pub fn add(&mut self, dataset: &ObjectMeta, batch: &Batch) -> bool {
         if self.batches.contains(&batch.id) {
             return false;

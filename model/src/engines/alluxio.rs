@@ -24,7 +24,7 @@ pub(super) const ENGINE: Definition = Definition {
     usage,
 };
 
-// Offsets from a node's first port, which is the master's for RPC.
+// Offsets from a node's first port. The first port itself is the master's RPC port.
 const MASTER_WEB: u16 = 1;
 const WORKER_RPC: u16 = 2;
 const WORKER_WEB: u16 = 3;
@@ -71,7 +71,7 @@ const DEFAULTS: [(&str, &str); 17] = [
     ("alluxio.master.lost.worker.detection.interval", "2s"),
     ("alluxio.master.update.check.enabled", "false"),
     ("alluxio.fuse.update.check.enabled", "false"),
-    // Fluvial's mount checks permissions.
+    // Alluxio's permission checks are off, because Fluvial's mount checks permissions itself.
     ("alluxio.security.authorization.permission.enabled", "false"),
     ("alluxio.user.file.writetype.default", "CACHE_THROUGH"),
     ("alluxio.user.file.metadata.sync.interval", "5s"),
@@ -86,7 +86,8 @@ const KEYS: [(&str, &str); 3] = [
     ("secret_access_key", "AWS_SECRET_ACCESS_KEY"),
     ("session_token", "AWS_SESSION_TOKEN"),
 ];
-/// Chooses a UTF-8 locale that exists. In any other, Java leaves out files whose names are not ASCII.
+/// Shell code that chooses an installed UTF-8 locale. In any other locale, Java leaves out files whose names are not
+/// ASCII.
 const CHOOSE_LOCALE: &str = r#"command -v java >/dev/null || { echo 'java is not in PATH' >&2; exit 1; }
 for LC_ALL in C.UTF-8 en_US.UTF-8 $(locale -a 2>/dev/null | grep -i 'utf-*8') none; do
   [ "$LC_ALL" != none ] || { echo 'Alluxio needs a UTF-8 locale, such as C.UTF-8, and there is none' >&2; exit 1; }
@@ -204,7 +205,8 @@ impl Renderer<'_> {
         script = script.line(&format!("[ -e formatted ] || {{ {java} alluxio.cli.Format MASTER; : >formatted; }}"));
         let shell = self.java("shell", &[])? + " -XX:TieredStopAtLevel=1 alluxio.cli.fs.FileSystemShell";
         let mut mounting = vec![wait_for_master(node)];
-        for (index, mount) in self.work.mounts.iter().enumerate().filter(|_| root.is_none()) {
+        let below_root = if root.is_none() { &self.work.mounts[..] } else { &[] };
+        for (index, mount) in below_root.iter().enumerate() {
             let path = &mount.endpoint.path;
             let mut find_parent = String::new();
             if let Some((parent, _)) = path.rsplit_once('/') {

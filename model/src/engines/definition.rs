@@ -1,4 +1,4 @@
-//! What an engine module defines.
+//! The definition that each engine module provides.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,11 +9,11 @@ use crate::endpoint::Endpoint;
 /// How applications reach an engine's data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
-    /// Its mount is the source of the native cache.
+    /// The engine's mount is the source of the native cache.
     Cached,
-    /// It has its own cache, and Fluvial's mounts forward to its mount.
+    /// The engine has its own cache, and Fluvial's mounts forward to the engine's mount.
     Direct,
-    /// It has no files. A mount is a directory with its socket.
+    /// The engine has no files. A mount is a directory that contains the engine's socket.
     Socket,
 }
 
@@ -27,7 +27,7 @@ pub enum Sources {
     Native(Check),
     /// The dataset's mounts as written. Scans, migrations and backups read them through the engine.
     Own(Check),
-    /// None at all.
+    /// The engine mounts no sources.
     Nothing,
 }
 
@@ -46,7 +46,7 @@ pub struct Usage {
 #[derive(Debug)]
 pub struct Definition {
     pub name: &'static str,
-    /// The runtime kind that asks for it.
+    /// The runtime kind that asks for this engine.
     pub kind: &'static str,
     /// The runtime's field that names a profile or class, if the engine is defined by one.
     pub template_field: Option<&'static str>,
@@ -58,7 +58,7 @@ pub struct Definition {
     pub distributed: bool,
     /// Whether a field of the runtime has an effect. List indexes are written `[]`.
     pub honours: fn(&str) -> bool,
-    /// What runs on a node, or why nothing can.
+    /// Renders what runs on a node, or says why the engine cannot run there.
     pub render: fn(&EngineWork, &Node<'_>) -> Result<Plan, String>,
     /// Parses the answers to [`Plan::usage`].
     pub usage: fn(&[String]) -> Option<Usage>,
@@ -79,7 +79,7 @@ impl Definition {
     /// Checks that the engine can mount these sources.
     ///
     /// # Errors
-    /// The reason why it cannot.
+    /// The reason why the engine cannot mount them.
     pub fn check(&self, mounts: &[EngineMount]) -> Result<(), String> {
         match self.sources {
             Sources::Nothing if mounts.is_empty() => Ok(()),

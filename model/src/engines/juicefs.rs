@@ -36,10 +36,11 @@ const MOUNT_OPTIONS: &str = "attr-cache entry-cache dir-entry-cache negative-ent
 /// Options that are passed in the environment.
 const KEYS: [(&str, &str); 3] =
     [("access-key", "ACCESS_KEY"), ("secret-key", "SECRET_KEY"), ("session-token", "SESSION_TOKEN")];
-/// The parameters of a `metaurl` for MySQL, TiKV or etcd. Others name files of the node, or let the server read them.
+/// The allowed parameters of a `metaurl` for MySQL, TiKV or etcd. Other parameters name files on the node, or let the
+/// server read such files.
 const METADATA_PARAMETERS: &str = "tls timeout readTimeout writeTimeout charset table_prefix max_open_conns \
     max_idle_conns max_idle_time max_life_time gc-interval";
-/// What the cache counts for each block beyond its data.
+/// The bytes that JuiceFS's cache counts for each block in addition to its data.
 const BLOCK_OVERHEAD: u64 = 4096;
 
 fn is_in(list: &str, option: &str) -> bool {
@@ -73,7 +74,7 @@ fn check(mounts: &[EngineMount]) -> Result<(), String> {
 
 /// The metadata database.
 struct Metadata {
-    /// Without the password.
+    /// The database's URL, without the password.
     url: String,
     password: Option<String>,
     /// The directory of an SQLite database.
@@ -93,7 +94,7 @@ impl Metadata {
             _ if rest.contains("password=") => {
                 return Err("write the password in \"metaurl\" as SCHEME://USER:PASSWORD@HOST".to_owned());
             }
-            // Their clients would take a password only from the command line, which every user can read.
+            // The TiKV and etcd clients take a password only from the command line, which every user can read.
             "tikv" | "etcd" if rest.contains('@') => {
                 return Err(format!("\"metaurl\" cannot have a user or password with {scheme}://"));
             }
@@ -173,9 +174,10 @@ fn render(work: &EngineWork, node: &Node<'_>) -> Result<Plan, String> {
     let fixed = "--no-usage-report --no-syslog --prefix-internal --hide-internal";
     let client = format!("{juicefs} mount {fixed} {} {}", flags(&options, MOUNT_OPTIONS), command(arguments));
     let internal = |name| Probe::File(format!("{}/.jfs.{name}", node.mount_point()));
+    let local_bucket = if is_local { bucket.cloned() } else { None };
     Ok(Plan {
         components: vec![script.exec(Role::Client, &client, Some(Probe::Mounted(1)))],
-        folders: folder.into_iter().chain(bucket.filter(|_| is_local).cloned()).collect(),
+        folders: folder.into_iter().chain(local_bucket).collect(),
         usage: vec![internal("stats"), internal("config")],
         control_file: Some(".jfs.control"),
         ..Plan::default()

@@ -11,7 +11,7 @@ pub fn last_line(log: &str, is_cut: bool) -> Option<&str> {
     log.lines().skip(is_cut.into()).filter(|line| line.starts_with(|c: char| !c.is_whitespace())).last()
 }
 
-/// Replaces every line of every secret, and the password of each that is a URL.
+/// Redacts every line of every secret in `text`. For a secret that is a URL, the password alone is redacted too.
 #[must_use]
 pub fn redact<'a>(text: String, secrets: impl Iterator<Item = &'a str>) -> String {
     let mut hidden = Vec::new();

@@ -18,11 +18,11 @@ pub const MASTER_READY: &str = "master.ready";
 /// The node that an engine is rendered for.
 pub struct Node<'a> {
     pub name: &'a str,
-    /// The address at which the other nodes reach it.
+    /// The address at which the other nodes reach this node.
     pub host: &'a str,
-    /// Whether other machines can join its cluster.
+    /// Whether other machines can join this node's cluster.
     pub has_peers: bool,
-    /// The first of its [`PORTS`].
+    /// The first of the [`PORTS`] ports that the engine has on this node.
     pub port: u16,
     /// The engine's private directory, and the working directory of its components.
     pub directory: &'a str,
@@ -97,7 +97,7 @@ pub struct Plan {
     pub files: BTreeMap<String, String>,
     /// Other directories of the machine that the components use.
     pub folders: Vec<String>,
-    /// Succeeds once the master serves, if other components wait for that.
+    /// A probe that succeeds once the master serves. Set if other components must wait for the master.
     pub master: Option<Probe>,
     /// The node begins to serve only when each probe's output contains the paired text.
     pub startup: Vec<(Probe, String)>,
@@ -108,7 +108,7 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Changes whenever a component must restart. `salt` keeps the hash from revealing a weak secret.
+    /// A hash that changes whenever a component must restart. `salt` keeps the hash from revealing a weak secret.
     #[must_use]
     pub fn revision(&self, component: &Component, salt: &str) -> String {
         short_hash(&serde_json::json!([salt, component.script, component.arguments, self.files]).to_string(), 16)
@@ -120,14 +120,14 @@ pub struct Component {
     pub role: Role,
     pub script: String,
     pub arguments: Vec<String>,
-    /// Succeeds while the component serves. Without one, it is ready while it runs.
+    /// A probe that succeeds while the component serves. Without a probe, the component counts as ready while it runs.
     pub readiness: Option<Probe>,
 }
 
 /// A health check or query of a running engine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Probe {
-    /// A file system answers at the mount point, or this many do below it.
+    /// A file system answers at the mount point, or this many file systems answer below it.
     Mounted(usize),
     /// `HOST:PORT` accepts connections.
     Connect(String),

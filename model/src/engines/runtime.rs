@@ -41,12 +41,13 @@ pub fn holds_objects(engine: &str) -> bool {
 pub struct Runtime {
     pub kind: String,
     pub name: String,
-    /// The external engine that it asks for, if any.
+    /// The external engine that the runtime asks for, if any.
     pub engine: Option<String>,
-    /// The only cluster that it applies to, from the label `fluvial.io/cluster`.
+    /// The only cluster to which the runtime applies, from the label `fluvial.io/cluster`.
     pub cluster: Option<String>,
     pub settings: Settings,
-    /// Whether it is an administrator's, so that it needs no grant where an identity is lent.
+    /// Whether an administrator wrote the runtime. Its engine may then run without a grant in a cluster that lends its
+    /// identity.
     pub is_trusted: bool,
 }
 
@@ -78,7 +79,8 @@ impl Runtime {
         })
     }
 
-    /// The status of this runtime on the hub, whose Dataset has the given status; null if it has no engine to report on.
+    /// The status of this runtime on the hub, whose Dataset has the given status; null if it has no engine to report
+    /// on.
     #[must_use]
     pub fn status(&self, dataset: &DatasetStatus) -> Value {
         let condition = dataset.conditions.iter().find(|condition| condition.kind == CONDITION);
@@ -89,7 +91,8 @@ impl Runtime {
         status.into()
     }
 
-    /// Whether this runtime on the hub is ready: its Dataset is, and its engine wherever that runs.
+    /// The readiness of this runtime on the hub. It is ready if its Dataset is ready, and its engine is ready in every
+    /// cluster that runs it.
     #[must_use]
     pub fn readiness(&self, dataset: Option<&Dataset>) -> Readiness {
         let of_dataset = dataset.and_then(|it| readiness::of(Dataset::INFO.kind, Server::Hub, &it.to_value().ok()?));

@@ -15,7 +15,7 @@ pub(super) fn command(words: impl IntoIterator<Item = impl AsRef<str>>) -> Strin
     words.into_iter().map(|word| quote(word.as_ref())).collect::<Vec<_>>().join(" ")
 }
 
-/// Shell code that waits for the master. Meanwhile the engine's status says why that is not ready.
+/// Shell code that waits for the master. Meanwhile the engine's status says why the master is not ready.
 pub(super) fn wait_for_master(node: &Node<'_>) -> String {
     format!("until [ -e {}/{MASTER_READY} ]; do sleep 0.3; done;", quote(node.directory))
 }

@@ -47,7 +47,7 @@ impl Settings {
         self.0.get(field).map(String::as_str)
     }
 
-    /// The entries of a map, without its path.
+    /// The entries of the map at the path `map`, with that path removed from their keys.
     pub(super) fn below<'a>(&'a self, map: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
         self.0.iter().filter_map(move |(key, value)| Some((key.strip_prefix(map)?.strip_prefix('.')?, value.as_str())))
     }
@@ -60,7 +60,7 @@ impl Settings {
         Self(kept)
     }
 
-    /// The names of the fields that have none.
+    /// The names of the fields that have no effect.
     #[must_use]
     pub fn ignored(&self, honours: impl Fn(&str) -> bool) -> Vec<String> {
         let fields: BTreeSet<String> = self.0.keys().map(|field| without_indexes(field)).collect();

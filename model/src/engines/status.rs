@@ -8,12 +8,12 @@ use super::plan::address;
 use super::topology::{Role, Topology};
 use super::work::EngineWork;
 
-/// An engine's state on one node or, from the cluster agent, on all that run it.
+/// An engine's state on one node or, in the cluster agent's report, on all nodes that run the engine.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct EngineReport {
     pub engine: String,
-    /// The cluster agent's choice.
+    /// The topology that the cluster's agent has chosen.
     pub topology: Option<Topology>,
     pub nodes: Vec<NodeReport>,
     /// Why the engine cannot run at all.
@@ -25,16 +25,16 @@ pub struct EngineReport {
 #[serde(default)]
 pub struct NodeReport {
     pub node: String,
-    /// The [`EngineWork::revision`] that it has applied.
+    /// The [`EngineWork::revision`] that the node has applied.
     pub revision: String,
     pub host: String,
-    /// The first of its ports.
+    /// The first of the engine's ports on the node.
     pub port: u16,
     /// The engine's directory on the node.
     pub directory: String,
     /// Other directories of the node that the components use.
     pub folders: Vec<String>,
-    /// What should run here. In Kubernetes, the cluster agent creates a pod for each.
+    /// The components that should run on the node. In Kubernetes, the cluster agent creates a pod for each.
     pub components: Vec<ComponentReport>,
     /// Whether something on the node reads through the engine.
     pub in_use: bool,
@@ -45,11 +45,11 @@ pub struct NodeReport {
     pub exits: Option<Exits>,
 }
 
-/// The exits of a node's components that nobody asked for.
+/// The unexpected exits of a node's components.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Exits {
     pub count: u32,
-    /// The time, component and cause of the latest.
+    /// The time of the latest exit. `role` and `cause` describe the same exit.
     pub time: Timestamp,
     pub role: Role,
     pub cause: String,
@@ -70,7 +70,7 @@ impl Exits {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ComponentReport {
     pub role: Role,
-    /// A new value restarts it.
+    /// The component's revision. A new value restarts the component.
     pub revision: String,
     pub ready: bool,
 }
@@ -114,7 +114,7 @@ impl EngineReport {
         workers.map(|node| u32::from(node.problem.is_none() && !node.components.is_empty())).sum()
     }
 
-    /// What the engine lacks to serve as `work` asks; `None` if it is ready.
+    /// What the engine is still waiting for before it serves as `work` asks; `None` if it is ready.
     #[must_use]
     pub fn waiting_for(&self, work: &EngineWork) -> Option<String> {
         if self.problem.is_some() {

@@ -10,7 +10,7 @@ use crate::kinds::Dataset;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mismatch {
     pub message: String,
-    /// Nothing else can serve the dataset either.
+    /// Whether nothing else can serve the dataset either.
     pub is_fatal: bool,
 }
 
@@ -30,7 +30,7 @@ impl Definition {
     /// Checks that the engine can mount a dataset's own sources.
     ///
     /// # Errors
-    /// The reason why it cannot.
+    /// The reason why the engine cannot mount them.
     pub fn check_dataset(&self, dataset: &Dataset) -> Result<(), String> {
         let mounts = match self.sources {
             Sources::Native(_) if dataset.spec.unsupported_mount().is_none() => {
@@ -43,7 +43,7 @@ impl Definition {
     }
 }
 
-/// Checks one of a dataset's runtimes; `all` are the stored ones.
+/// Checks whether a runtime's engine can mount the dataset. `all` are the dataset's stored runtimes.
 #[must_use]
 pub fn mismatch(dataset: &Dataset, runtime: &Runtime, all: &[Runtime]) -> Option<Mismatch> {
     let engine_of = |runtime: &Runtime| definition(runtime.engine.as_deref()?);
@@ -51,9 +51,10 @@ pub fn mismatch(dataset: &Dataset, runtime: &Runtime, all: &[Runtime]) -> Option
     let why = engine.check_dataset(dataset).err()?;
     let is_unreadable = dataset.spec.unsupported_mount().is_some();
     let has_other_engine = all.iter().filter_map(engine_of).any(|other| other.check_dataset(dataset).is_ok())
-        || dataset.spec.runtimes.iter().any(|bound| bound.engine.is_some() || bound.adopted == Some(true));
+        || dataset.spec.runtimes.iter().any(|bound| bound.engine.is_some() || bound.served_by_fluid == Some(true));
     let has_copy = dataset.status.as_ref().is_some_and(|status| !status.homes.is_empty());
-    // A runtime for one cluster may arrive before the one that reads the sources in another.
+    // A runtime that is limited to one cluster is accepted, because it may be created before the runtime that reads the
+    // sources in another cluster.
     let serves_copies = matches!(engine.sources, Sources::Native(_));
     let is_fatal = is_unreadable && !(has_other_engine || has_copy || (serves_copies && runtime.cluster.is_some()));
     let text = if is_fatal {

@@ -1,6 +1,6 @@
 //! Engines that are defined in YAML: a ThinRuntimeProfile (any mount program) or a CacheRuntimeClass (any cache).
 //!
-//! Their programs get the configuration file and the variables that Fluid gives them, so Fluid's add-ons apply.
+//! Their programs get the same configuration file and variables as under Fluid, so Fluid's add-ons work with them.
 
 use std::collections::BTreeMap;
 
@@ -100,7 +100,8 @@ fn probed_port(container: &Value) -> Option<u16> {
     named.map_or(port, |named| &named["containerPort"]).as_u64()?.try_into().ok()
 }
 
-/// Whether a mount program would show the dataset's only source at the root, and the native cache below its name.
+/// Whether a ThinRuntime's mount program would show the dataset's only source at the root, while the native cache shows
+/// it in a directory with the source's name.
 #[must_use]
 pub fn mounts_at_root(dataset: &Dataset) -> bool {
     matches!(&dataset.spec.mounts[..], [only] if only.path.is_empty() && !only.tree_path().is_empty())
@@ -228,8 +229,9 @@ fn expand(text: &str, env: &[(String, String)]) -> String {
     expanded + rest
 }
 
-/// Shell code that repeats `mountUFS` in the background, once the master is ready. If the command prints Fluid's list
-/// `mounted`, that must have every path: Fluid's own sample succeeds after a failed mount.
+/// Shell code that repeats the command `mountUFS` in the background until it succeeds, once the master is ready. If the
+/// command prints Fluid's list `mounted`, the list must contain every path, because Fluid's own sample exits
+/// successfully after a failed mount.
 fn mount_sources(work: &EngineWork, node: &Node<'_>, template: &Template) -> String {
     let (mount, done) = (command(&template.mount_sources), quote(&format!("{}/mounted", node.cache(work))));
     let paths = command(work.mounts.iter().map(|mount| json!(format!("/{}", mount.endpoint.path)).to_string()));
@@ -272,7 +274,7 @@ fn component(work: &EngineWork, node: &Node<'_>, template: &Template, role: Role
     if role != Role::Worker && !workers.is_empty() {
         script = script.env([("ENGINE_WORKER_ADDRESSES", workers.join(","))]);
     }
-    // With one mount, a command needs no JSON parser.
+    // A single mount is also passed in variables, so that the command need not parse the JSON configuration.
     if let [mount] = &work.mounts[..] {
         let options = node.options(mount)?.into_iter();
         let options = options.map(|(name, value)| (format!("MOUNT_OPTION_{}", name.to_ascii_uppercase()), value));
@@ -301,10 +303,10 @@ fn render(work: &EngineWork, node: &Node<'_>) -> Result<Plan, String> {
     Ok(Plan {
         components: roles.map(|role| component(work, node, template, role)).collect::<Result<_, _>>()?,
         files: files(work, node, template)?,
-        master: template
-            .master_port
-            .filter(|_| is_here(&Role::Master))
-            .map(|port| Probe::Connect(address(node.host, port))),
+        master: match template.master_port {
+            Some(port) if is_here(&Role::Master) => Some(Probe::Connect(address(node.host, port))),
+            _ => None,
+        },
         startup: output(&template.mount_sources, "mounted").into_iter().map(|probe| (probe, String::new())).collect(),
         usage: output(&template.report_summary, "summary").into_iter().collect(),
         ..Plan::default()

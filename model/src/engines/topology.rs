@@ -62,14 +62,14 @@ impl Topology {
 #[serde(default)]
 pub struct Template {
     pub components: BTreeMap<Role, Command>,
-    /// Mounts the sources; repeated beside the master until it has mounted all.
+    /// The command that mounts the sources. It runs beside the master, and is repeated until all sources are mounted.
     pub mount_sources: Vec<String>,
     /// The port or command of the master's readiness probe, if `mount_sources` waits for it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub master_port: Option<u16>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub master_check: Vec<String>,
-    /// Prints the cache's usage; run beside the master.
+    /// The command that prints the cache's usage. It runs beside the master.
     pub report_summary: Vec<String>,
 }
 

@@ -36,12 +36,13 @@ const FIELDS: &[&str] = &[
 const ETCD_CLIENT: u16 = 0;
 const ETCD_PEER: u16 = 1;
 const RPC: u16 = 2;
-/// With less, `vineyardd` does not start; zero would mean all of the machine's memory.
+/// The smallest memory size. With less, `vineyardd` does not start, and zero would mean all of the machine's memory.
 const MIN_SIZE: u64 = 1 << 20;
 /// The maximum number of names that are counted.
 const MAX_NAMES: u32 = 100_000;
-/// Makes glibc zero what it allocates. `vineyardd` 0.24 leaves its etcd member ID uninitialized when it uses an existing
-/// etcd. Unless that is zero, every instance replaces its etcd client when one joins, and crashes if it is in use.
+/// Makes glibc fill allocated memory with zeros. `vineyardd` 0.24 leaves its etcd member ID uninitialized when it uses
+/// an existing etcd. Unless that ID is zero, every instance replaces its etcd client when another instance joins, and
+/// crashes if the client is in use.
 const ZEROED_HEAP: (&str, &str) = ("GLIBC_TUNABLES", "glibc.malloc.perturb=255:glibc.malloc.tcache_count=0");
 
 fn etcd(work: &EngineWork, node: &Node<'_>) -> Component {
@@ -66,14 +67,14 @@ fn render(work: &EngineWork, node: &Node<'_>) -> Result<Plan, String> {
     let levels = || settings.0.iter().filter_map(|(field, medium)| Some((field.strip_suffix(".mediumtype")?, medium)));
     let memory = levels().find(|(_, medium)| *medium == "MEM").map_or("", |(level, _)| level);
     let role = if node.runs(Role::Worker) { Role::Worker } else { Role::Client };
-    let client_size = settings.get("fuse.options.size").and_then(bytes).filter(|_| role == Role::Client);
+    let client_size = if role == Role::Client { settings.get("fuse.options.size").and_then(bytes) } else { None };
     let size = client_size.unwrap_or_else(|| settings.quota_bytes(memory)).max(MIN_SIZE);
     let external = settings.get("master.endpoint.uri");
     let endpoint = external.map_or_else(|| node.master_address(ETCD_CLIENT), str::to_owned);
     let cache = node.cache(work);
     let mut arguments = vec![
         node.program.to_owned(),
-        // Relative, because a socket's path is limited to 107 bytes.
+        // The path is relative, because a socket's path is limited to 107 bytes.
         format!("--socket=mount/{SOCKET}"),
         format!("--size={size}"),
         format!("--etcd_endpoint={}{endpoint}", if endpoint.contains("://") { "" } else { "http://" }),
@@ -96,7 +97,7 @@ fn render(work: &EngineWork, node: &Node<'_>) -> Result<Plan, String> {
     };
     let status = json!({ "type": "instance_status_request" });
     let names = json!({ "type": "list_name_request", "pattern": "*", "regex": false, "limit": MAX_NAMES });
-    // Whoever can enter a mount of the dataset may connect.
+    // The umask opens the socket to everyone who can enter a mount of the dataset.
     let server = script.line("umask 0").exec(role, &command(arguments), Some(ask(None)));
     let master = (external.is_none() && node.runs(Role::Master)).then(|| etcd(work, node));
     Ok(Plan {

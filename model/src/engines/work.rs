@@ -15,7 +15,7 @@ use crate::uri::Uri;
 #[serde(default)]
 pub struct EngineWork {
     pub dataset: DatasetKey,
-    /// Such as `juicefs` or `thin/s3fs`.
+    /// The engine's name, such as `juicefs` or `thin/s3fs`.
     pub engine: String,
     /// The runtime's name, which is also the Dataset's name in the cluster that registered it.
     pub runtime: String,
@@ -27,7 +27,8 @@ pub struct EngineWork {
     pub worker_nodes: Option<WorkerNodes>,
     /// A new value empties the cache.
     pub free_request: String,
-    /// The cluster agent's last choice. It passes through the hub so that it is durable and reaches every node.
+    /// The topology that the cluster's agent has last chosen. It passes through the hub so that it is durable and
+    /// reaches every node.
     pub topology: Option<Topology>,
 }
 
@@ -39,20 +40,21 @@ impl EngineWork {
         fields.filter_map(|field| self.settings.get(field)?.parse().ok()).fold(1, u32::max)
     }
 
-    /// The name of one of its parts. All engines of a cluster share a namespace, and a Service's name is a DNS label.
+    /// The Kubernetes name of one of the engine's parts. It includes a hash because all engines of a cluster share a
+    /// namespace, and is short because a Service's name is a DNS label.
     #[must_use]
     pub fn component_name(&self, part: &str) -> String {
         let runtime: String = self.runtime.replace('.', "-").chars().take(32).collect();
         format!("{runtime}-{}-{part}", short_hash(&self.dataset.uid, 8))
     }
 
-    /// Identifies this configuration, so that a report on an earlier one is not taken for readiness.
+    /// Identifies this configuration, so that a report on an earlier configuration is not mistaken for readiness.
     #[must_use]
     pub fn revision(&self) -> String {
         short_hash(&serde_json::json!(self.unconfined()).to_string(), 16)
     }
 
-    /// The work without the limits of its folders, which the hub fills in after planning and older agents do not know.
+    /// The work without its folder limits, which the hub fills in after planning and which older agents do not know.
     #[must_use]
     pub fn unconfined(&self) -> Self {
         let mut work = self.clone();
@@ -97,7 +99,7 @@ impl EngineMount {
         dataset.spec.mounts.iter().map(|mount| convert(dataset.spec.with_shared_options(mount))).collect()
     }
 
-    /// A location that Fluvial reads too.
+    /// An engine's mount of a location that Fluvial can also read by itself.
     #[must_use]
     pub fn native(endpoint: &Endpoint, read_only: bool) -> Self {
         Self { mount_point: endpoint.uri.to_string(), name: String::new(), read_only, endpoint: endpoint.clone() }

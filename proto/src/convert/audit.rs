@@ -22,7 +22,7 @@ impl From<Entry> for v1::AuditEntry {
             count,
             message,
         } = entry;
-        // Fits until the year 2262.
+        // Nanoseconds since the epoch fit in an i64 until the year 2262.
         let time_ns = i64::try_from(time.as_nanosecond()).unwrap_or(i64::MAX);
         Self {
             time_ns,

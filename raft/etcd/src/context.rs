@@ -24,7 +24,7 @@ pub(crate) struct Inner {
     pub fleet: String,
     pub meta: watch::Sender<Meta>,
     pub leadership: watch::Sender<Leadership>,
-    /// Whether the catalog is at least as new as before the last stop.
+    /// Whether the catalog has again reached the revision that it had before this hub last stopped.
     pub caught_up: watch::Sender<bool>,
     /// Makes the running watch request a progress notification.
     pub asked: watch::Sender<()>,
@@ -40,7 +40,8 @@ impl Inner {
         Instant::now() + self.request
     }
 
-    /// Identifies this fleet's history in the given etcd cluster.
+    /// The name of this fleet's history in the given etcd cluster. The catalog stores the name to detect a change of
+    /// cluster.
     pub fn source(&self, cluster: u64) -> String {
         format!("etcd {cluster:x} {}", self.keys.prefix())
     }

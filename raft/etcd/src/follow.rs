@@ -21,7 +21,7 @@ use tokio::time::{Instant, timeout};
 use crate::context::Inner;
 use crate::link::{Current, status};
 use crate::meta::Meta;
-use crate::wire::{Key, decode_audit, header, key_value, revision, signed};
+use crate::wire::{Key, KeyRange, decode_audit, header, key_value, revision, signed};
 
 /// The timeout for starting a watch and for progress requests.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -44,7 +44,7 @@ pub(crate) async fn run(inner: Arc<Inner>) {
 
 /// Reads the metadata and etcd's cluster id.
 async fn read_meta(inner: &Inner) -> Result<(Meta, u64), StoreError> {
-    let (key, range_end) = inner.keys.all_meta();
+    let KeyRange { start: key, end: range_end } = inner.keys.all_meta();
     let answer = inner.range(&key, &GetOptions::new().with_range(range_end)).await?;
     let header = header(answer.header())?;
     let mut meta = Meta { at: revision(header.revision()), ..Meta::default() };
@@ -73,7 +73,7 @@ async fn follow(inner: &Inner) -> Result<(), StoreError> {
     let (mut meta, mut source) = checked_meta(inner).await?;
     while inner.replica.source() != source {
         fill(inner, &source).await?;
-        // The watch starts after the resync, so reread the metadata in case it changed meanwhile.
+        // The watch starts after the resync, so read the metadata again: it may have changed during the resync.
         (meta, source) = checked_meta(inner).await?;
     }
     let (forget, newest) = (meta.compacted, meta.at);
@@ -152,7 +152,7 @@ async fn request_progress(requests: &mut WatchRequestSender) {
 }
 
 async fn begin(inner: &Inner, current: &Current, after: Revision) -> Result<WatchStream, StoreError> {
-    let (key, range_end) = inner.keys.all();
+    let KeyRange { start: key, end: range_end } = inner.keys.all();
     let options = WatchOptions::new()
         .with_range(range_end)
         .with_start_revision(signed(after.next()))
@@ -177,7 +177,7 @@ impl Feed<'_> {
             if answer.created() {
                 return Ok(());
             }
-            // Progress: nothing up to here is missing.
+            // A progress notification: all events up to this revision have been delivered.
             let upto = revision(header(answer.header())?.revision());
             return self.inner.replica.apply(Vec::new(), Vec::new(), upto, None).await;
         }
@@ -235,7 +235,7 @@ async fn fill(inner: &Inner, source: &str) -> Result<(), StoreError> {
     let (mut at, mut count) = (0, 0);
     let mut filling = inner.replica.fill().await?;
     for range in [inner.keys.all_data(), inner.keys.all_audit()] {
-        let (mut key, range_end) = range;
+        let KeyRange { start: mut key, end: range_end } = range;
         let mut limit = PAGE;
         loop {
             let options = GetOptions::new().with_range(range_end.clone()).with_limit(limit).with_revision(at);

@@ -3,9 +3,9 @@
 //! Reads, writes and the watch use the same member, to keep watch lag low. If etcd requires authentication, a token is
 //! fetched for each connection and again when it is rejected.
 //!
-//! Invariants: every call has a deadline; a write is resent only if it was certainly not applied; a connection
-//! carries calls only after the member has answered on it, and is not too old. The kernel also accepts connections for a
-//! member that is hung or dying, and a write sent on one would have an unknown outcome.
+//! Invariants: every call has a deadline; a write is resent only if it was certainly not applied; a connection carries
+//! calls only after the member has answered on it, and is not too old. The kernel also accepts connections for a member
+//! that is hung or dying, and a write sent on one would have an unknown outcome.
 
 use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -43,8 +43,8 @@ const REQUEST_BYTES: usize = 1536 << 10;
 const REQUEST_OPS: usize = 128;
 /// The retry delay after a refusal that needs an administrator's action.
 const REFUSED_RETRY: Duration = Duration::from_secs(5);
-/// The oldest supported etcd. Earlier ones report a watch's progress ahead of its events, which are then lost, or not at
-/// all.
+/// The oldest supported etcd. Earlier ones report a watch's progress ahead of its events, which are then lost, or not
+/// at all.
 const MIN_VERSION: [u64; 3] = [3, 5, 13];
 
 /// A connection to one member.
@@ -58,7 +58,7 @@ pub(crate) struct Current {
 struct State {
     /// The index of the current member.
     at: usize,
-    /// Connections are numbered, so that the failure of an old one does not end its successor.
+    /// The number of the latest connection. With it, a late failure of an old connection cannot close a newer one.
     number: u64,
     current: Option<Arc<Current>>,
 }
@@ -136,7 +136,7 @@ impl Link {
         let late = |_| Fault::NotDone(format!("member {member} did not answer in time"));
         let answer = timeout_at(deadline.min(Instant::now() + READ), Box::pin(client.status())).await.map_err(late)?;
         match answer.map_err(status) {
-            // Not final: during an upgrade, the next member may be new enough.
+            // This error is retried, because during an upgrade the next member may be new enough.
             Ok(answer) if is_too_old(answer.version()) => {
                 let (version, [major, minor, patch]) = (answer.version(), MIN_VERSION);
                 Err(Fault::NotDone(format!(
@@ -236,8 +236,11 @@ impl Link {
                 (Fault::NotDone(reason) | Fault::Unknown(reason) | Fault::Token(reason), _) => reason,
             };
             if Instant::now() + PAUSE > deadline {
-                // An attempt that the deadline cut short says less than the one before it.
-                let reason = previous.filter(|_| Instant::now() >= deadline).unwrap_or(reason);
+                // If the deadline cut the last attempt short, the error of the previous attempt is more informative.
+                let reason = match previous {
+                    Some(previous) if Instant::now() >= deadline => previous,
+                    _ => reason,
+                };
                 return Err(StoreError::unavailable(format!("etcd: {reason}")));
             }
             previous = Some(reason);
@@ -246,7 +249,7 @@ impl Link {
     }
 }
 
-/// Whether a version such as `3.6.0-rc.1` is before [`MIN_VERSION`]. One of another form is not an old etcd's.
+/// Whether a version such as `3.6.0-rc.1` is older than [`MIN_VERSION`]. A version that cannot be parsed is accepted.
 fn is_too_old(version: &str) -> bool {
     let numbers: Vec<u64> = version.split(['.', '-', '+']).take(3).map_while(|part| part.parse().ok()).collect();
     <[u64; 3]>::try_from(numbers).is_ok_and(|version| version < MIN_VERSION)
@@ -268,7 +271,8 @@ fn channel(target: &Target, tls: Option<Arc<ClientConfig>>) -> Result<Channel, t
     let (host, port) = (target.host.clone(), target.port);
     let mut unused = Some(host);
     let mut host_once = move || unused.take().ok_or_else(|| std::io::Error::other("the connection was closed"));
-    let Some(tls) = tls.filter(|_| target.tls) else {
+    let tls = if target.tls { tls } else { None };
+    let Some(tls) = tls else {
         return Ok(endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
             let host = host_once();
             async move { limited(connect(&host?, port)).await.map(TokioIo::new) }

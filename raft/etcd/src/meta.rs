@@ -33,7 +33,7 @@ pub(crate) struct Meta {
     pub compacted: Revision,
     pub hubs: BTreeMap<u64, HubEntry>,
     pub leader: Option<Leader>,
-    /// The revision at which this was read; older events are ignored.
+    /// The revision at which the metadata was read. Older events are ignored.
     pub at: Revision,
 }
 
@@ -59,7 +59,7 @@ impl Meta {
     }
 }
 
-/// A number as it is stored: decimal digits.
+/// Parses a number that is stored in decimal digits.
 pub(crate) fn number(value: &[u8]) -> Option<u64> {
     std::str::from_utf8(value).ok()?.parse().ok()
 }

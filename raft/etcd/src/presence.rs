@@ -44,7 +44,7 @@ pub(crate) async fn run(inner: Arc<Inner>, cancel: CancellationToken) {
     }
 }
 
-/// Gets a lease and keeps it. Ends with an error when it is lost.
+/// Acquires a lease and keeps renewing it. Returns an error if the lease is lost.
 async fn hold(inner: &Inner, cancel: &CancellationToken) -> Result<(), StoreError> {
     let asked_at = Instant::now();
     let lease = grant(inner).await?;
@@ -72,7 +72,7 @@ async fn keep_lease_alive(
     loop {
         publish(inner, (Instant::now() < *good_until).then_some(lease));
         let leader = meta.borrow_and_update().leader;
-        // An unknown outcome is learned from the watch.
+        // If the outcome of the campaign is unknown, the watch will show who became leader.
         match campaign(inner, leader, lease, *good_until).await {
             Ok(()) | Err(StoreError::UnknownOutcome { .. }) => {}
             Err(error) => tracing::debug!(%error, "cannot acquire leadership"),
@@ -146,7 +146,7 @@ async fn campaign(inner: &Inner, leader: Option<Leader>, lease: i64, deadline: I
 /// Publishes the leadership locally. This hub counts as leader only while it holds `lease`. Without a lease it
 /// knows no leader, since it would not hear of a change.
 fn publish(inner: &Inner, lease: Option<i64>) {
-    let leader = inner.meta.borrow().leader.filter(|_| lease.is_some());
+    let leader = if lease.is_some() { inner.meta.borrow().leader } else { None };
     let now = Leadership {
         leader: leader.map(|leader| leader.id),
         is_self: leader.is_some_and(|leader| leader.id == inner.id && Some(leader.lease) == lease),

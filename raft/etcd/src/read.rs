@@ -78,7 +78,8 @@ pub(crate) async fn run(inner: Arc<Inner>, mut queue: mpsc::Receiver<Waiting>) {
 
 /// etcd's current revision, confirmed by a quorum.
 pub(crate) async fn newest(inner: &Inner) -> Result<Revision, StoreError> {
-    // Taken before the request: while it is under way, the watch can move the catalog past the response's revision.
+    // Read the catalog's revision before the request, because the watch can advance the catalog past the response's
+    // revision while the request is in flight.
     let here = inner.replica.revision();
     let key = inner.keys.meta("fleet");
     let answer = inner.range(&key, &GetOptions::new().with_keys_only()).await?;

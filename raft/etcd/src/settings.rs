@@ -20,7 +20,7 @@ pub struct Settings {
     pub endpoints: Vec<String>,
     /// The CA certificate of the members, in PEM. Required for `https`.
     pub ca: Option<PathBuf>,
-    /// This hub's certificate and key: PEM. Both or none.
+    /// The PEM files of this hub's client certificate and its key.
     pub identity: Option<(PathBuf, PathBuf)>,
     /// User name and password, if etcd requires authentication.
     pub user: Option<(String, SecretString)>,
@@ -55,7 +55,7 @@ pub enum SettingsError {
     Tls(#[source] rustls::Error),
 }
 
-/// One member, as it is dialled.
+/// The address of one etcd member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Target {
     pub tls: bool,

@@ -24,7 +24,7 @@ use crate::settings::{Settings, SettingsError};
 use crate::wire::{Keys, Write, absent, delete, first_failed, header, key_value, put, revision, unchanged};
 use crate::{follow, presence, read};
 
-/// How many changes of history a hub keeps in its catalog: as many revisions as a hub over Raft keeps.
+/// The number of changes that a hub keeps in its catalog's history. It matches the default of the Raft store.
 const HISTORY: usize = 100_000;
 
 /// The store's startup configuration.
@@ -33,19 +33,19 @@ pub struct Config {
     pub settings: Settings,
     /// This hub's id, never reused.
     pub id: u64,
-    /// Where the others reach it, `HOST:PORT`.
+    /// The address at which other hubs reach this hub, as `HOST:PORT`.
     pub address: String,
     /// The fleet's id: a prefix that holds another fleet is refused.
     pub fleet: String,
     /// Whether this hub creates the fleet, and may claim an unused prefix.
     pub first: bool,
-    /// Where the catalog is kept; created if absent.
+    /// The directory of the catalog. It is created if it is missing.
     pub data_dir: PathBuf,
     /// The SQL tables to keep up to date.
     pub projection: Projection,
     /// How long a call waits for etcd before it gives up.
     pub request: Duration,
-    /// How long the disk may take to answer one write of the catalog.
+    /// The time limit for one disk write of the catalog.
     pub disk: Duration,
 }
 
@@ -113,7 +113,7 @@ impl EtcdStore {
         Ok(Self { inner, cancel, tasks: Arc::new(Mutex::new(tasks)), presence: Arc::new(Mutex::new(Some(presence))) })
     }
 
-    /// The live hubs known to this one. All are listed as voters, although etcd does the voting.
+    /// The live hubs that this hub knows of. All are listed as voters, although etcd does the voting.
     #[must_use]
     pub fn members(&self) -> Vec<Member> {
         let meta = self.inner.meta.borrow();
@@ -181,7 +181,7 @@ impl EtcdStore {
         let Some(own) = inner.meta.borrow().leader.filter(|leader| leader.id == inner.id && !alone) else {
             return true;
         };
-        // The others campaign when the leader key disappears; this hub holds back.
+        // The other hubs campaign when the leader key disappears. This hub does not campaign until the time is up.
         let until = Instant::now() + within;
         inner.yields_until.send_replace(Some(until));
         let key = inner.keys.meta("leader");
@@ -255,7 +255,7 @@ impl EtcdStore {
         let key = failed.key().to_owned();
         let stored = self.inner.keys.data(&key);
         let found = match self.inner.range(&stored, &GetOptions::new().with_revision(at)).await {
-            // Compacted meanwhile: read the current value.
+            // The revision has been compacted in the meantime, so read the current value from etcd.
             Err(StoreError::Compacted { .. }) => self.inner.range(&stored, &GetOptions::new()).await?,
             found => found?,
         };
@@ -281,7 +281,7 @@ impl Store for EtcdStore {
             Consistency::Stale => self.caught_up().await?,
         }
         if request.revision.is_some_and(|revision| revision > self.revision()) {
-            // This hub may just be lagging.
+            // The revision may exist although this hub has not applied it yet, so catch up first.
             self.barrier().await?;
         }
         self.inner.replica.list(request).await

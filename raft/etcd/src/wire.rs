@@ -25,6 +25,12 @@ pub(crate) struct Keys {
     data: String,
 }
 
+/// The etcd keys from `start` up to, but not including, `end`.
+pub(crate) struct KeyRange {
+    pub start: Vec<u8>,
+    pub end: Vec<u8>,
+}
+
 /// A parsed key below the prefix.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Key<'a> {
@@ -34,7 +40,7 @@ pub(crate) enum Key<'a> {
     Compacted,
     Hub(u64),
     Leader,
-    /// Written by a newer version.
+    /// A key that this release does not know, written by a newer release.
     Other,
 }
 
@@ -78,17 +84,17 @@ impl Keys {
     }
 
     /// The range of all keys of the fleet.
-    pub fn all(&self) -> (Vec<u8>, Vec<u8>) {
+    pub fn all(&self) -> KeyRange {
         range(&self.prefix)
     }
 
     /// The range of the metadata.
-    pub fn all_meta(&self) -> (Vec<u8>, Vec<u8>) {
+    pub fn all_meta(&self) -> KeyRange {
         range(&format!("{}meta/", self.prefix))
     }
 
     /// The range of the data.
-    pub fn all_data(&self) -> (Vec<u8>, Vec<u8>) {
+    pub fn all_data(&self) -> KeyRange {
         range(&self.data)
     }
 
@@ -115,7 +121,7 @@ impl Keys {
     }
 
     /// The range of the audit trail.
-    pub fn all_audit(&self) -> (Vec<u8>, Vec<u8>) {
+    pub fn all_audit(&self) -> KeyRange {
         range(&format!("{}audit/", self.prefix))
     }
 
@@ -166,9 +172,9 @@ impl Keys {
     }
 }
 
-fn range(prefix: &str) -> (Vec<u8>, Vec<u8>) {
-    // A prefix begins with '/', so that it has an end.
-    (prefix.to_owned().into(), prefix_end(prefix).unwrap_or_default())
+fn range(prefix: &str) -> KeyRange {
+    // Every prefix begins with '/', so its key range always has an upper bound.
+    KeyRange { start: prefix.to_owned().into(), end: prefix_end(prefix).unwrap_or_default() }
 }
 
 fn keys_only(key: Vec<u8>) -> TxnOp {
@@ -256,9 +262,9 @@ mod tests {
         assert_eq!(keys.read(&keys.meta("leader")).unwrap(), Key::Leader);
         assert_eq!(keys.read(b"/fluvial/meta/hubs/x").unwrap(), Key::Other);
         assert!(keys.read(&[b"/fluvial/data".as_slice(), &[0xff]].concat()).is_err());
-        let (from, to) = keys.all();
+        let KeyRange { start: from, end: to } = keys.all();
         assert!(from <= keys.data("") && keys.meta("x") < to && b"/fluvial1".as_slice() >= to.as_slice());
-        let (from, to) = keys.all_data();
+        let KeyRange { start: from, end: to } = keys.all_data();
         assert!(!(from..to).contains(&keys.meta("leader")));
     }
 

@@ -9,14 +9,14 @@ use std::time::Duration;
 use fluvial_certs::tls::ALPN_H2;
 use fluvial_certs::{Reloadable, TrustDomain};
 use fluvial_member_agent::UplinkState;
-use fluvial_member_agent::denied::Denials;
-use fluvial_member_agent::dial::Dialler;
-use fluvial_member_agent::identity::DataDir;
-use fluvial_member_agent::ledger::{Assignment, Entry, Error, Ledger};
-use fluvial_member_agent::processes::Processes;
-use fluvial_member_agent::rates::Rates;
+use fluvial_member_agent::machine::processes::Processes;
+use fluvial_member_agent::network::denied::Denials;
+use fluvial_member_agent::network::dial::Dialler;
+use fluvial_member_agent::state::identity::DataDir;
+use fluvial_member_agent::state::ledger::{Assignment, Entry, Error, Ledger};
+use fluvial_member_agent::state::rates::Rates;
 use fluvial_member_agent::uplink::{Logs, Uplink};
-use fluvial_model::report::{AgentReport, CachePhase, CacheReport, Report};
+use fluvial_model::protocol::report::{AgentReport, CachePhase, CacheReport, Report};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -69,7 +69,7 @@ impl Agent {
         self.started = Started::default();
     }
 
-    /// Its ledger, once it has started; or why it could not.
+    /// The agent's ledger once the agent has started, or the reason why it could not start.
     #[must_use]
     pub fn ledger(&self) -> Option<Result<Ledger, String>> {
         self.started.lock().unwrap_or_else(PoisonError::into_inner).clone()
@@ -178,11 +178,11 @@ impl Worker {
     fn note_stored(&self, entries: &[Entry]) {
         let unsent = self.ledger.unsent(usize::MAX, &HashSet::new());
         for Entry { assignment, last_report, .. } in entries {
-            let Some(last) = last_report.as_ref().filter(|_| !unsent.iter().any(|unsent| unsent.id == assignment.id))
-            else {
+            let Some(last) = last_report.as_ref() else { continue };
+            if unsent.iter().any(|unsent| unsent.id == assignment.id) {
                 continue;
-            };
-            // This holds even if the agent has a newer report.
+            }
+            // A confirmed report must stay in the store, even if the agent has a newer report by now.
             let mut promises = self.promises.lock().unwrap_or_else(PoisonError::into_inner);
             let newest = promises.stored.entry(assignment.id.clone()).or_default();
             *newest = number(last).max(*newest);
@@ -202,7 +202,7 @@ impl Worker {
             return Ok(());
         }
         let last = self.ledger.last_report(&id).filter(|last| last.generation == generation);
-        // No report follows the final one, so its loss cannot be masked.
+        // Send no report after the final one, so that a later report cannot hide the loss of the final one.
         let over = last
             .as_ref()
             .is_some_and(|last| matches!(&last.report, Report::Cache(reported) if reported.phase == CachePhase::Ready));

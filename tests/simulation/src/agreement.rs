@@ -7,10 +7,10 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use fluvial_hub::objects::Objects;
-use fluvial_member_agent::ledger::{Assignment, Ledger, Secrets};
-use fluvial_model::desired::{Endpoint, Work, assignments_prefix, split_assignment_key};
+use fluvial_member_agent::state::ledger::{Assignment, Ledger, Secrets};
 use fluvial_model::kinds::Secret;
-use fluvial_model::report::{StoredReport, reports_prefix, split_report_key};
+use fluvial_model::protocol::desired::{Endpoint, Work, assignments_prefix, split_assignment_key};
+use fluvial_model::protocol::report::{StoredReport, reports_prefix, split_report_key};
 use fluvial_model::store::KeyValue;
 use fluvial_raft::{Consistency, ListRequest};
 
@@ -64,13 +64,13 @@ fn same<T: PartialEq + std::fmt::Debug>(
     })
 }
 
-/// A stored assignment as the agent should have it.
+/// Converts an assignment in the store to the form that the agent should have.
 fn wanted(kv: &KeyValue, secret: Option<&(u64, String)>) -> Option<(String, Assignment)> {
     let (_, id) = split_assignment_key(&kv.key)?;
     let work: Work = serde_json::from_slice(&kv.value).ok()?;
     let names: Vec<String> =
         work.endpoints().flat_map(|endpoint| endpoint.secrets.values()).map(Endpoint::secret_id).collect();
-    let secret = secret.filter(|_| !names.is_empty());
+    let secret = if names.is_empty() { None } else { secret };
     let generation = kv.mod_revision.0.max(secret.map_or(0, |(revision, _)| *revision));
     let secrets = Secrets(names.into_iter().zip(secret.map(|(_, text)| text.clone())).collect());
     Some((id.to_owned(), Assignment { id: id.to_owned(), generation, work, secrets, unassigned: false }))

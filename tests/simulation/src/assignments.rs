@@ -8,9 +8,9 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use fluvial_hub::vault::Vault;
-use fluvial_model::desired::{CacheWork, DatasetKey, Endpoint, Work, assignment_key, assignments_prefix};
 use fluvial_model::kinds::{Secret, SecretKeySelector};
-use fluvial_model::report::report_key;
+use fluvial_model::protocol::desired::{CacheWork, DatasetKey, Endpoint, Work, assignment_key, assignments_prefix};
+use fluvial_model::protocol::report::report_key;
 use fluvial_model::resource::Resource as _;
 use fluvial_model::store::{Op, Revision, Txn, TxnOutcome};
 use fluvial_model::uri::Uri;
@@ -20,7 +20,7 @@ use crate::clients::ask;
 use crate::promises::{Change, Promises, version};
 use crate::shared::{ServingNode, SharedState};
 
-/// Datasets that a cluster may hold.
+/// The number of datasets that a cluster may hold.
 const DATASETS: u64 = 5;
 /// The name and key of the Secret that some datasets use.
 pub const SECRET: (&str, &str) = ("opens", "word");

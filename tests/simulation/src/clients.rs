@@ -14,7 +14,7 @@ use fluvial_raft::{Consistency, ListRequest, Store as _, StoreError};
 use crate::history::{Kind, Operation};
 use crate::shared::{ServingNode, SharedState, Watched};
 
-/// How many registers there are beside the pair.
+/// The number of single-key registers, in addition to the pair of keys.
 const REGISTERS: u64 = 3;
 /// The two keys that are always written together, as one register.
 const PAIR: [&str; 2] = ["r/pair-a", "r/pair-b"];
@@ -22,7 +22,7 @@ const PAIR_NAME: &str = "r/pair";
 /// The request timeout.
 const TIMEOUT: Duration = Duration::from_secs(6);
 
-/// Runs `request` at the node; none if it died with the node, or took too long.
+/// Runs `request` on the node. Returns `None` if the node died or the request timed out.
 pub async fn ask<T: Send + 'static>(
     serving_node: &ServingNode,
     request: impl Future<Output = T> + Send + 'static,

@@ -35,7 +35,7 @@ struct Seeds {
     /// Run fresh seeds for this many minutes.
     #[arg(long)]
     minutes: Option<f64>,
-    /// About how many virtual seconds faults last in each.
+    /// The approximate number of virtual seconds for which faults are injected in each run.
     #[arg(long, default_value_t = 30)]
     seconds: u64,
     /// Inject this known bug.
@@ -87,7 +87,7 @@ pub fn main() -> ExitCode {
         Some(Command::Bugs { seeds, seconds, bugs }) => {
             let bugs = if bugs.is_empty() { Bug::ALL.to_vec() } else { bugs };
             let runner = runner();
-            // All of them, even after one that is not found.
+            // Try every bug, even after one was not detected.
             bugs.into_iter().filter(|bug| !find(&runner, *bug, seeds, seconds)).count() == 0
         }
         None => simulate(&runner(), &seeds),
@@ -101,7 +101,7 @@ fn simulate(runner: &Runner, arguments: &Seeds) -> bool {
     let end = arguments.minutes.map(|minutes| started + Duration::from_secs_f64(minutes * 60.0));
     let mut given = arguments.seeds.iter().copied();
     let clock = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_secs());
-    // Two runs get distinct seeds unless they use over a million per second.
+    // Derive the seeds from the clock. Two runs get distinct seeds unless they use over a million per second.
     let mut fresh = clock * 1_000_000;
     if end.is_some() {
         println!("fresh seeds from {fresh}");

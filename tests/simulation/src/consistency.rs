@@ -28,7 +28,7 @@ pub fn judge(records: &Records) -> Result<(), String> {
     Ok(())
 }
 
-/// No write reported as failed was ever observed.
+/// Checks that no write that was reported as failed was ever observed.
 fn refused(records: &Records) -> Result<(), String> {
     let notifications = records.watched.iter().flat_map(|watched| &watched.notifications);
     if let Some(notifications) = notifications.clone().find(|(_, _, value)| records.refused.contains(value)) {
@@ -42,7 +42,7 @@ fn refused(records: &Records) -> Result<(), String> {
     read.map_or(Ok(()), |read| Err(format!("a write reported as failed was read: {read}")))
 }
 
-/// All watchers received the same events, in order, once and without gaps.
+/// Checks that all watchers received the same events, in order, once and without gaps.
 fn watched(records: &Records) -> Result<(), String> {
     let all: BTreeSet<&(u64, String, u64)> =
         records.watched.iter().flat_map(|watched| &watched.notifications).collect();

@@ -12,13 +12,13 @@ pub struct Disk {
 /// What a power failure lost.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Lost {
-    /// Writes, whole or in part.
+    /// The number of writes that were lost, in whole or in part.
     pub writes: u64,
-    /// Directory entries.
+    /// The number of directory entries that were lost.
     pub names: u64,
 }
 
-/// `ENOSPC`, `EIO`, and none.
+/// The errno values that the disk can inject: `ENOSPC`, `EIO`, and no error.
 pub const FULL: i32 = 28;
 pub const BROKEN: i32 = 5;
 pub const HEALTHY: i32 = 0;
@@ -46,7 +46,7 @@ impl Disk {
         numbers.split_whitespace().filter_map(|number| number.parse().ok()).collect()
     }
 
-    /// After `operations` more writes and syncs below `dir` nothing reaches the disk.
+    /// Schedules a power failure: after `operations` more writes and syncs below `dir`, nothing more reaches the disk.
     pub fn arm(&self, dir: &Path, operations: u64) {
         self.ask(&format!("arm {} {operations}", dir.display()));
     }

@@ -52,7 +52,10 @@ impl World {
             Fault::LeaderDeposed => self.depose(),
             Fault::Pause => {
                 // Prefer the leader, whose pauses are the most dangerous.
-                let node = self.leader().filter(|_| self.random.below(2) == 0).unwrap_or(node);
+                let node = match self.leader() {
+                    Some(leader) if self.random.below(2) == 0 => leader,
+                    _ => node,
+                };
                 if let Some(machine) = self.machines.get_mut(&node) {
                     machine.asleep_until = self.now + long;
                     self.figures.count("pauses");
@@ -160,9 +163,12 @@ impl World {
         }
     }
 
-    /// A node joins or leaves, if no other change is under way.
+    /// Adds a node to the cluster or removes one, unless another membership change is running.
     fn change_members(&mut self) {
-        let Some(asked) = self.shared.serving_node().filter(|_| self.change.is_none()) else { return };
+        let Some(asked) = self.shared.serving_node() else { return };
+        if self.change.is_some() {
+            return;
+        }
         let voters = asked.store.probe().voters;
         let joins = voters.len() <= 3 || (voters.len() < 7 && self.random.below(2) == 0);
         let known = |world: &Self, id: &u64| world.hosts.get(id).is_some_and(|host| !host.gone);

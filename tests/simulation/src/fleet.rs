@@ -11,7 +11,7 @@ use fluvial_certs::authority::LEAF_LIFETIME;
 use fluvial_certs::{Authority, TrustDomain};
 use fluvial_hub::data_dir::{DataDirectory, HubRecord};
 use fluvial_hub::vault::{DataKey, Vault};
-use fluvial_member_agent::identity::{AgentFile, DataDir};
+use fluvial_member_agent::state::identity::{AgentFile, DataDir};
 use jiff::Timestamp;
 
 use crate::network;
@@ -38,7 +38,8 @@ impl Fleet {
         Self { authority, data_key, vault, root: root.to_owned() }
     }
 
-    /// The data directory of hub `id`. Its store is on the disk `disk`, which may fail; the rest is beside it and does not.
+    /// Creates the data directory of hub `id`. Its store is on the simulated disk `disk`, which may fail. Its other
+    /// files are outside that disk and never fail.
     #[must_use]
     pub fn hub(&self, id: u64, disk: &Path) -> PathBuf {
         let path = self.root.join(format!("home-{id}"));

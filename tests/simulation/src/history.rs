@@ -17,7 +17,8 @@ use std::time::Duration;
 pub enum Kind {
     /// An unconditional write.
     Write { value: u64 },
-    /// The value becomes `value` if it is `expected`. `done`: whether it did, if that is known.
+    /// A compare-and-swap, which writes `value` if the register holds `expected`. `done` says whether the swap
+    /// happened, if that is known.
     Swap { expected: u64, value: u64, done: Option<bool> },
     /// A read that returned this value.
     Read { value: u64 },
@@ -28,7 +29,7 @@ pub enum Kind {
 pub struct Operation {
     pub client: usize,
     pub kind: Kind,
-    /// Since the beginning of the run.
+    /// When the operation was invoked, measured from the start of the run.
     pub called: Duration,
     /// `None` if the outcome is unknown; the operation may then take effect at any time after its call. Unanswered
     /// reads are not recorded.

@@ -17,14 +17,14 @@ type Started = Arc<Mutex<Option<Result<Arc<RunningHub>, String>>>>;
 #[derive(Default)]
 pub struct Host {
     started: Started,
-    /// Whether clients know of it.
+    /// Whether clients may send requests to this hub.
     pub is_serving: bool,
-    /// It left the cluster and never comes back.
+    /// Whether the hub has left the cluster for good.
     pub gone: bool,
 }
 
 impl Host {
-    /// Starts the hub; it opens its files as time goes on.
+    /// Starts the hub. Its startup continues as virtual time advances.
     pub fn start(&mut self, id: u64, mut config: HubConfig, runtime: &Handle, network: &Network) {
         (self.started, self.is_serving) = (Started::default(), false);
         network.power_on(id);
@@ -42,7 +42,7 @@ impl Host {
         self.started = Started::default();
     }
 
-    /// The hub's store and objects, once it has started; or why it could not.
+    /// The hub's store and objects once the hub has started, or the reason why it could not start.
     #[must_use]
     pub fn hub(&self) -> Option<Result<(RaftStore, Objects), String>> {
         let started = self.started.lock().unwrap_or_else(PoisonError::into_inner);

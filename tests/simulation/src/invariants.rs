@@ -24,7 +24,8 @@ struct Outcome {
     at: At,
     revision: u64,
     digest: u32,
-    /// The highest vote of the first node to apply it: an upper bound on the committing leader's vote.
+    /// The highest vote of the first node that applied the entry. It is an upper bound on the vote of the leader that
+    /// committed the entry.
     under: (u64, u64),
 }
 

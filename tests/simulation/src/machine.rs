@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use tokio::runtime::{Builder, Handle, Runtime};
 
-/// A machine more than this many ticks behind was paused; a fast clock accounts for less.
+/// A machine that is more than this many ticks behind must have been paused. A fast clock alone causes a smaller
+/// backlog.
 const PAUSE_THRESHOLD: u64 = 10;
 
 /// A machine, running or stopped.
@@ -15,13 +16,13 @@ pub struct Machine {
     pub dir: PathBuf,
     boots: u64,
     runtime: Option<Runtime>,
-    /// It sleeps until this tick.
+    /// The tick until which the machine is paused.
     pub asleep_until: u64,
-    /// Elapsed time that it has not yet simulated, in thousandths of a tick.
+    /// The elapsed time that the machine has not simulated yet, in thousandths of a tick.
     pending_milliticks: u64,
-    /// How fast its clock runs, in thousandths.
+    /// The speed of the machine's clock, in thousandths of the normal speed.
     clock: u64,
-    /// A disk fault was injected since it started, so failures are expected.
+    /// Whether a disk fault was injected since the machine started. If so, failures are expected.
     pub disk_fault_injected: bool,
 }
 
@@ -68,7 +69,7 @@ impl Machine {
         handle
     }
 
-    /// Aborts all its tasks. `left` has the surviving disk contents.
+    /// Stops the machine and aborts all its tasks. `left` is the directory with the disk contents that survive.
     pub fn stop(&mut self, left: PathBuf) {
         self.runtime = None;
         let _ = std::fs::remove_dir_all(&self.dir);

@@ -41,9 +41,9 @@ struct Direction {
 }
 
 struct Stream {
-    /// The client and the server.
+    /// The machine ids of the client and the server.
     ends: [u64; 2],
-    /// What each end writes.
+    /// The data written by each of the two ends.
     directions: [Direction; 2],
     reset: bool,
     /// One end has rebooted, and answers any data with a reset.
@@ -115,7 +115,7 @@ pub fn name(node: u64) -> String {
     format!("node-{node}:{PORT}")
 }
 
-/// The machine of this name.
+/// The id of the machine with this address.
 fn named(address: &str) -> Option<u64> {
     address.strip_prefix("node-")?.strip_suffix(&format!(":{PORT}"))?.parse().ok()
 }
@@ -156,14 +156,14 @@ impl Network {
         lock(&self.0).calls = calls;
     }
 
-    /// The node has no power: its streams are silent, it accepts nothing.
+    /// Cuts a node's power: its streams go silent and it accepts no connections.
     pub fn power_off(&self, node: u64) {
         let mut inner = lock(&self.0);
         inner.silent.insert(node);
         inner.listeners.remove(&node);
     }
 
-    /// The node's process is gone: its streams break, and its address refuses.
+    /// Simulates the death of a node's process: its streams break and new connections are refused.
     pub fn killed(&self, node: u64) {
         let mut inner = lock(&self.0);
         inner.listeners.remove(&node);
@@ -184,7 +184,7 @@ impl Network {
         }
     }
 
-    /// Every stream between the two nodes breaks.
+    /// Breaks every stream between the two nodes.
     pub fn reset(&self, one: u64, other: u64) {
         let inner = lock(&self.0);
         for stream in &inner.streams {

@@ -34,9 +34,9 @@ pub enum Fault {
     Reset,
     /// RPCs are delayed or reordered, or their requests or responses are dropped.
     UnkindCalls,
-    /// A node joins, or leaves.
+    /// A node joins or leaves the cluster.
     Membership,
-    /// A snapshot is made now.
+    /// A node is asked to build a snapshot immediately.
     Snapshot,
 }
 
@@ -59,11 +59,11 @@ impl Fault {
     ];
 }
 
-/// One run.
+/// The parameters of one run.
 #[derive(Debug, Clone)]
 pub struct Plan {
     pub nodes: u64,
-    /// Clusters with an agent.
+    /// The number of member clusters, each with an agent.
     pub clusters: u64,
     pub clients: usize,
     pub watchers: usize,
@@ -74,7 +74,7 @@ pub struct Plan {
     pub faults: Vec<Fault>,
     /// The maximum normal network latency, in milliseconds.
     pub slowest: u64,
-    /// How fast the clocks of machines run, in thousandths, by id.
+    /// The speed of each machine's clock, by machine id, in thousandths of the normal speed.
     pub clocks: [u64; 16],
     pub snapshot_after: u64,
     pub keep_log: u64,
@@ -86,8 +86,13 @@ impl Plan {
     /// The plan for this seed, for a run of about `seconds` virtual seconds.
     #[must_use]
     pub fn new(random: &mut Random, seconds: u64) -> Self {
-        let mut faults: Vec<Fault> = Fault::ALL.into_iter().filter(|_| random.below(10) < 6).collect();
-        // Without any of these a run would test nothing.
+        let mut faults: Vec<Fault> = Vec::new();
+        for fault in Fault::ALL {
+            if random.below(10) < 6 {
+                faults.push(fault);
+            }
+        }
+        // Ensure at least one fault that stops or isolates a node, or the run would test nothing.
         if !faults.iter().any(|fault| *fault <= Fault::Pause) {
             faults.push(Fault::ALL[usize::try_from(random.below(8)).unwrap_or(0)]);
         }
@@ -113,7 +118,7 @@ impl Plan {
         plan
     }
 
-    /// The settings of the hub whose data directory this is.
+    /// The configuration of the hub whose data directory is `home`.
     #[must_use]
     pub fn config(&self, home: PathBuf) -> HubConfig {
         let mut config = HubConfig::new(home);

@@ -10,8 +10,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use fluvial_member_agent::ledger::Assignment;
-use fluvial_model::desired::Work;
+use fluvial_member_agent::state::ledger::Assignment;
+use fluvial_model::protocol::desired::Work;
 
 /// A revision's effect on an assignment: a version was written or removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,7 +36,7 @@ pub struct Promises {
     pub forgotten: BTreeMap<String, u64>,
     /// The latest report on each assignment that was confirmed as stored: see [`crate::stored`].
     pub stored: BTreeMap<String, (u64, u64)>,
-    /// Generations at the last check.
+    /// The generation of each assignment that the agent held at the last check.
     held: BTreeMap<String, u64>,
 }
 
@@ -94,7 +94,7 @@ impl Promises {
         self.check_complete(ledger, cursor)
     }
 
-    /// Whether the last change up to `cursor` of each assignment has arrived.
+    /// Checks that the agent has received each assignment's last change up to `cursor`.
     fn check_complete(&mut self, ledger: &[Assignment], cursor: u64) -> Result<(), String> {
         for (id, changes) in &mut self.changes {
             let Some((revision, change)) = changes.range(..=cursor).next_back().map(|(at, change)| (*at, *change))
@@ -125,7 +125,7 @@ impl Promises {
 
 #[cfg(test)]
 mod tests {
-    use fluvial_member_agent::ledger::Secrets;
+    use fluvial_member_agent::state::ledger::Secrets;
 
     use super::*;
     use crate::assignments::work;

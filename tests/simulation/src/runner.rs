@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 use crate::disk::Disk;
 use crate::world::{self, Options};
 
-/// A seed fails after this timeout. A normal one takes up to a minute of CPU time, but in CI it has a low priority and may
-/// get almost none for minutes.
+/// A seed fails after this timeout. A normal one takes up to a minute of CPU time, but in CI it has a low priority and
+/// may get almost none for minutes.
 const LIMIT: Duration = Duration::from_secs(900);
 
 /// The result of one seed.
@@ -133,8 +133,8 @@ impl Runner {
         report
     }
 
-    /// Runs seed after seed on all cores, as long as `next` gives some, and hands each report to `each`, which says
-    /// whether to go on.
+    /// Runs the seeds that `next` returns on all cores, and passes each report to `each`, which returns whether to
+    /// continue.
     pub fn run_all(
         &self,
         next: impl FnMut() -> Option<Options> + Send,

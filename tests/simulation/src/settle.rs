@@ -57,8 +57,8 @@ impl World {
         loop {
             let states: Result<Vec<_>, _> = members.iter().map(|(_, store)| store.state_digest()).collect();
             let states = states.map_err(|error| format!("the state cannot be read: {error}"))?;
-            if states.windows(2).all(|pair| pair[0].0 == pair[1].0) {
-                if states.windows(2).any(|pair| pair[0].1 != pair[1].1) {
+            if states.windows(2).all(|pair| pair[0].entries == pair[1].entries) {
+                if states.windows(2).any(|pair| pair[0].digest != pair[1].digest) {
                     return Err(format!("replicas differ at the same index: {states:?}"));
                 }
                 break;
@@ -102,7 +102,7 @@ impl World {
         Ok(())
     }
 
-    /// The members, if each of them takes a write and every register can be read.
+    /// Returns the cluster's members once each of them accepts a write and every register can be read.
     fn serves(&mut self) -> Result<Option<Vec<(u64, RaftStore)>>, String> {
         let Some(leader) = self.leader().and_then(|leader| self.shared.serving_nodes().get(&leader).cloned()) else {
             return Ok(None);

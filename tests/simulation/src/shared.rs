@@ -51,14 +51,14 @@ pub struct Watched {
     pub from: u64,
     /// The revision up to which the watch reports that it is complete.
     pub upto: u64,
-    /// Revision, key and value.
+    /// The revision, key and value of each event.
     pub notifications: Vec<(u64, String, u64)>,
 }
 
 /// What the clients know at the end.
 #[derive(Debug, Default)]
 pub struct Records {
-    /// By register.
+    /// The history of operations on each register.
     pub operations: BTreeMap<String, Vec<Operation>>,
     pub watched: Vec<Watched>,
     /// Values of writes that were reported as definitely failed.

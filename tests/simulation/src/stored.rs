@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use fluvial_model::desired::assignment_key;
-use fluvial_model::report::{Report, StoredReport, report_key};
+use fluvial_model::protocol::desired::assignment_key;
+use fluvial_model::protocol::report::{Report, StoredReport, report_key};
 use fluvial_model::store::KeyValue;
 use fluvial_raft::{Consistency, RaftStore, Store as _, StoreError};
 
@@ -24,7 +24,7 @@ pub fn number(report: &StoredReport) -> (u64, u64) {
     }
 }
 
-/// Checks until the run ends.
+/// Repeats the check until the run ends.
 pub async fn watch(shared: Arc<SharedState>, promises: Arc<Mutex<Promises>>) {
     while !shared.stopping() {
         tokio::time::sleep(Duration::from_millis(100 + shared.below(600))).await;
@@ -50,7 +50,8 @@ async fn missing(
 ) -> Result<Option<String>, StoreError> {
     for (id, reported) in reported {
         let report = store.get(&report_key(&cluster, &id), Consistency::Linearizable).await?;
-        // Read this second: if the assignment is unchanged, it existed throughout, so its report must have too.
+        // Read the assignment after the report. If the assignment is unchanged, it existed throughout, so its report
+        // must have existed too.
         let assigned = store.get(&assignment_key(&cluster, &id), Consistency::Linearizable).await?;
         let found = report.as_ref().and_then(read).map(|report| number(&report));
         let concerned = assigned.is_some_and(|kv| kv.create_revision.0 <= reported.0);

@@ -61,7 +61,7 @@ pub struct Outcome {
     pub trace: String,
 }
 
-/// The part of the world that the code under test calls.
+/// The part of the simulation that the code under test calls into.
 pub(crate) struct Within {
     shared: Arc<SharedState>,
     network: Network,
@@ -147,7 +147,7 @@ pub(crate) struct World {
     pub(crate) shared: Arc<SharedState>,
     pub(crate) within: Rc<Within>,
     fleet: Fleet,
-    /// Of hubs and agents.
+    /// The machines of hubs and agents, by id.
     pub(crate) machines: BTreeMap<u64, Machine>,
     pub(crate) hosts: BTreeMap<u64, Host>,
     pub(crate) agents: BTreeMap<u64, Agent>,
@@ -161,7 +161,8 @@ pub(crate) struct World {
     pub(crate) figures: Figures,
 }
 
-/// Runs one seed in this process, which must have the preloaded library and nothing else to do.
+/// Runs one seed in this process. The process must have the simulated disk's library preloaded, and must run nothing
+/// else.
 #[must_use]
 pub fn run(options: Options, disk: Disk) -> Outcome {
     let mut random = Random::of_run(options.seed);
@@ -359,7 +360,7 @@ impl World {
         }
     }
 
-    /// One virtual millisecond.
+    /// Advances the simulation by one virtual millisecond.
     pub(crate) fn tick(&mut self) -> Result<(), String> {
         self.now += 1;
         self.shared.set_tick(self.now);
@@ -488,7 +489,8 @@ impl World {
     }
 
     pub(crate) fn any_up(&mut self) -> Option<u64> {
-        // Agents need hubs more than hubs need agents.
+        // Include agents among the candidates only half of the time, because agents depend more on hubs than hubs on
+        // agents.
         let agents = self.random.below(2) == 0;
         let up = self.up(agents);
         let skip = usize::try_from(self.random.below((up.len() as u64).max(1))).unwrap_or(0);

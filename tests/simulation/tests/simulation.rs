@@ -129,7 +129,7 @@ const FOUND_BY: [(Bug, u64); Bug::ALL.len()] = [
     (Bug::InstallUnannounced, 2),
     (Bug::AcknowledgeBeforeLedger, 9),
     (Bug::ReportTakenForStored, 12),
-    (Bug::FeedSkipsAbsence, 1),
+    (Bug::FeedSkipsOfflineChanges, 1),
 ];
 
 #[test]

@@ -1,5 +1,5 @@
-/* A wall clock that a test moves: it shows so many seconds more as the file $FLUVIAL_TEST_CLOCK says (8 bytes, of this
-   machine's order), in every process that loads this. The monotonic clock is left alone. */
+/* Shifts the wall clock of every process that loads this library. The file $FLUVIAL_TEST_CLOCK holds the offset in
+   seconds, as 8 bytes in this machine's byte order. The monotonic clock is left alone. */
 #define _GNU_SOURCE
 #include <fcntl.h>
 #include <stdlib.h>

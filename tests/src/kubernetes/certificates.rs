@@ -23,7 +23,7 @@ impl Authority {
         Self(CertifiedIssuer::self_signed(params, key).expect("failed to create a CA"))
     }
 
-    /// Its certificate, in PEM.
+    /// The CA's certificate, in PEM.
     pub fn pem(&self) -> String {
         self.0.pem()
     }

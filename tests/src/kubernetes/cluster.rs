@@ -142,7 +142,7 @@ impl Cluster {
         let mut command = self.machine.command(bed_bin(program));
         // Some programs read or write files in the home directory.
         command.env("HOME", self.folder.path()).args(arguments);
-        // Less garbage collection, for more memory.
+        // Use more memory to spend less time on garbage collection.
         command.env("GOGC", "300");
         let process = Process::start(&mut command, &self.log_file(program));
         self.servers.push(process);
@@ -191,7 +191,7 @@ impl Cluster {
             ("service-account-signing-key-file", &key),
             ("service-cluster-ip-range", SERVICES),
             ("authorization-mode", "Node,RBAC"),
-            // OpenShift enables the second.
+            // OpenShift enables OwnerReferencesPermissionEnforcement, so the tests do too.
             ("enable-admission-plugins", "NodeRestriction,OwnerReferencesPermissionEnforcement"),
             ("allow-privileged", "true"),
             ("audit-policy-file", &policy),

@@ -1,4 +1,5 @@
-//! Images without a registry: a folder becomes the only layer of one, in the format of `docker save`.
+//! Builds container images without a registry: a folder becomes the single layer of an image in the format of
+//! `docker save`.
 
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
@@ -92,7 +93,7 @@ impl Image {
         image
     }
 
-    /// [`BUSYBOX`].
+    /// Builds the image [`BUSYBOX`].
     #[track_caller]
     pub fn busybox() -> Self {
         let mut image = Self::of(Path::new("/bin/busybox"));
@@ -104,7 +105,7 @@ impl Image {
         image
     }
 
-    /// Busybox with these cache engines and mount programs, of the test bed or of the machine.
+    /// A busybox image with these cache engines and mount programs, taken from the test bed or from this machine.
     #[track_caller]
     pub fn engines(programs: &[&str]) -> Self {
         let image = Self::busybox();
@@ -134,7 +135,7 @@ impl Image {
     /// Adds Alluxio and Java.
     #[track_caller]
     fn add_alluxio(&self) {
-        // Alluxio loads libraries at run time that need these.
+        // Alluxio loads native libraries at run time, which need these system libraries.
         let needed = ["/libfuse", "/libdl.", "/libpthread.", "/librt."];
         let libraries = succeed(Command::new("/sbin/ldconfig").arg("-p"));
         for library in libraries.split_whitespace().filter(|word| needed.iter().any(|name| word.contains(name))) {

@@ -36,7 +36,7 @@ pub struct Installation {
     pub federation: Federation,
     pub node: Node,
     pub cluster: Cluster,
-    /// Where the agents run, for their logs in failure messages.
+    /// The namespace in which the agents run. Failure messages show their logs from there.
     pub namespace: &'static str,
 }
 

@@ -46,7 +46,7 @@ impl Machine {
         Self { first: Pid::from_raw(first), starter }
     }
 
-    /// A command that runs `program` on it.
+    /// A command that runs `program` on this machine.
     pub fn command(&self, program: impl AsRef<OsStr>) -> Command {
         let mut command = Command::new("nsenter");
         command.arg(format!("--target={}", self.first)).args(["--pid", "--mount", "--net"]).arg(program);

@@ -1,4 +1,5 @@
-//! A real cluster that is a member of a federation: one hub, one real node, and the agent beside its kubelet.
+//! A real Kubernetes cluster that is a member of a federation: one hub, one real node, and the agent running on that
+//! node.
 
 use super::Node;
 use super::cluster::Cluster;
@@ -8,7 +9,7 @@ use crate::wait::wait_for;
 
 /// A cluster with one real node, whose agent runs there, and a hub.
 pub struct Member {
-    // Field order drops the agent before its machine.
+    // The agent comes first, so that it is dropped before the machine that it runs on.
     pub agent: Option<Process>,
     pub federation: Federation,
     pub node: Node,

@@ -18,22 +18,22 @@ use crate::bed::bed_bin;
 
 /// Where the control groups are.
 const CONTROL_GROUPS: &str = "/sys/fs/cgroup";
-/// Control groups whose processes have just ended are busy for a moment.
+/// How long to retry removing a control group, which stays busy for a moment after its processes have ended.
 const REMOVAL_DEADLINE: Duration = Duration::from_secs(20);
 
 /// A node. Dropping it kills all its processes.
 #[derive(Debug)]
 pub struct Node {
     pub name: String,
-    /// Its address, for the cluster and the test.
+    /// The address at which the cluster and the test reach the node.
     pub address: String,
     machine: Machine,
-    // Dropped after the machine that uses them.
+    // Declared after `machine`, so that the control groups are removed after its processes have ended.
     _groups: Groups,
     folder: TempDir,
 }
 
-/// The control groups of its pods, by name; gone when dropped.
+/// The name of the control group of a node's pods. The group is removed on drop.
 #[derive(Debug)]
 struct Groups(String);
 
@@ -51,7 +51,7 @@ pub struct Plan<'a> {
     pub files: Vec<(&'static str, String)>,
 }
 
-/// The folders of a control group, one for each hierarchy that there is.
+/// The folders of a control group: one with cgroup v2, or one for each hierarchy with v1.
 fn folders_of(group: &str) -> Vec<PathBuf> {
     let root = Path::new(CONTROL_GROUPS);
     if root.join("cgroup.controllers").exists() {

@@ -1,4 +1,4 @@
-//! Objects, stored or generated.
+//! The objects of a bucket: stored ones, and generated ones that take no memory.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
@@ -19,10 +19,10 @@ pub(super) const RESTORED: &str = r#"ongoing-request="false""#;
 pub(super) struct Object {
     parts: Vec<Bytes>,
     crc: u64,
-    /// Without quotes.
+    /// The ETag, without quotes.
     pub(super) etag: String,
     pub(super) modified: Timestamp,
-    /// Its user metadata, content type, storage class and the state of its restore.
+    /// The object's user metadata, content type, storage class and restore state.
     pub(super) headers: HeaderMap,
 }
 
@@ -62,7 +62,7 @@ impl Object {
         self.class() == "GLACIER" && self.headers.get(RESTORE).is_none_or(|state| state != RESTORED)
     }
 
-    /// The object with this one's metadata and the contents of `parts`.
+    /// Builds the result of a multipart upload: this object's metadata with the contents of `parts`.
     pub(super) fn with_parts(&self, parts: &[&Self]) -> Self {
         let digests: Vec<u8> = parts.iter().flat_map(|part| hex::decode(&part.etag).unwrap_or_default()).collect();
         let append = |crc, part: &&Self| checksum_combine(CrcAlgorithm::Crc64Nvme, crc, part.crc, part.size() as u64);
@@ -94,7 +94,7 @@ impl Object {
     }
 }
 
-/// Equal objects whose keys are computed.
+/// Objects that all have the same contents, and whose keys are computed from their numbers.
 pub(super) struct Generated {
     pub(super) count: u64,
     pub(super) key: fn(u64) -> String,
@@ -114,7 +114,7 @@ impl Generated {
 
 #[derive(Default)]
 pub(super) struct Bucket {
-    /// These hide generated objects of the same keys.
+    /// The stored objects. They hide generated objects with the same keys.
     pub(super) objects: BTreeMap<String, Object>,
     pub(super) generated: Option<Generated>,
 }

@@ -15,7 +15,7 @@ use super::list;
 
 const CHECKSUM: &str = "x-amz-checksum-crc64nvme";
 const SMALLEST_PART: usize = 5 << 20;
-/// A throttled store takes the requests of this much time at once.
+/// A throttled store accepts a burst of as many requests as its rate allows in this time.
 const BURST: Duration = Duration::from_millis(200);
 const NO_UPLOAD: Refusal = (404, "NoSuchUpload");
 const NOT_IMPLEMENTED: Refusal = (501, "NotImplemented");
@@ -33,7 +33,7 @@ pub struct Requests {
     pub put: u64,
     /// Deletions, and the starts and ends of uploads.
     pub other: u64,
-    /// Those that got `SlowDown`, which count nowhere else.
+    /// The requests that were refused with `SlowDown`. The other counters leave them out.
     pub throttled: u64,
 }
 
@@ -53,9 +53,9 @@ pub(super) struct Store {
     buckets: BTreeMap<String, Bucket>,
     uploads: BTreeMap<String, Upload>,
     pub(super) requests: Requests,
-    /// Requests a second.
+    /// The limit of requests per second, if the store is throttled.
     pub(super) rate: Option<u32>,
-    /// Until when the admitted requests have used up the rate.
+    /// The time until which the requests admitted so far use up the rate limit.
     booked: Option<Instant>,
     pub(super) is_traced: bool,
 }
@@ -140,7 +140,7 @@ impl Store {
                 let number = query.get("partNumber").ok_or((400, "InvalidArgument"))?;
                 write(head, body, number, &mut self.uploads.get_mut(id).ok_or(NO_UPLOAD)?.parts)
             }
-            // Says only whether the upload exists.
+            // ListParts only tells whether the upload exists, and lists no parts.
             ("GET", _, Some(id)) => self.uploads.get(id).ok_or(NO_UPLOAD).and(xml("ListPartsResult", "")),
             ("DELETE", _, Some(id)) => self.uploads.remove(id).ok_or(NO_UPLOAD).and(empty(204)),
             ("POST", _, Some(id)) => {
@@ -165,7 +165,7 @@ fn xml(root: &str, contents: &str) -> Reply {
     Ok((Response::builder().header("content-type", "application/xml"), document.into()))
 }
 
-/// The object's checksum, unless the request names another.
+/// Returns the object's checksum. Fails with `BadDigest` if the request has a different one.
 fn verified(head: &Parts, object: &Object) -> Result<String, Refusal> {
     let checksum = object.checksum();
     if header(head, CHECKSUM).is_none_or(|sent| sent == checksum) { Ok(checksum) } else { Err((400, "BadDigest")) }

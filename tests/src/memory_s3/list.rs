@@ -30,7 +30,7 @@ pub(super) fn page(bucket: &Bucket, query: &BTreeMap<String, String>) -> String 
 
     let mut objects = bucket.starting_at(prefix.max(&first));
     let (mut xml, mut prefixes, mut last, mut count) = (String::new(), String::new(), String::new(), 0);
-    // Generated objects share their description.
+    // Generated objects all have the same XML fields apart from the key, so the text is reused.
     let (mut described, mut description) = (None, String::new());
     let is_truncated = loop {
         let Some((key, object)) = objects.next().filter(|(key, _)| key.starts_with(prefix)) else { break false };

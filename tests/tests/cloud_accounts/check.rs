@@ -49,7 +49,7 @@ fn restricted_storage(api: &Api, minio: &Minio, name: &str, without: &[&str]) {
     api.until_checked(name);
 }
 
-/// Whether it passed, and the result of the one cluster.
+/// Runs `fluvial storage check`. Returns whether the check passed, and the result for the only cluster.
 fn check(api: &Api, name: &str) -> (bool, Value) {
     let output = api.command().args(["storage", "check", name, "-o", "json"]).output().unwrap();
     let answer: Value = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
@@ -80,7 +80,7 @@ fn the_documented_policy_is_enough_and_each_missing_permission_is_named() {
     for (number, (without, passes)) in cases.into_iter().enumerate() {
         let name = format!("case{number}");
         restricted_storage(&up.api, &minio, &name, without);
-        // The hub's own check does not repeat itself where it would leave a file each time.
+        // The hub does not repeat its own check if it cannot delete the probe file, since each run would leave one.
         let probes = minio.keys("archive").into_iter().filter(|key| key.starts_with(&name)).collect::<Vec<_>>();
         let reason = up.api.get("storage", &name).unwrap()["status"]["conditions"][0]["reason"].clone();
         assert_eq!((reason == "CannotDelete", probes.len()), (number == 3, usize::from(number == 3)), "{reason}");

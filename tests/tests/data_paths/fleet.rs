@@ -21,7 +21,7 @@ use super::table::Row;
 
 const HOSTS: [&str; 2] = ["annex", "lab"];
 
-/// All that the user was told, whether it worked or not.
+/// All the output that the user saw, on success or on failure.
 type Outcome = Result<String, String>;
 
 pub struct Fleet {

@@ -34,11 +34,12 @@ pub struct Row {
     pub then: String,
     /// The team's own value, which must work.
     pub own: Value,
-    /// Other values, each with words of its refusal. Without words it must work, but have no effect on the other team.
+    /// Other values, each with text that its refusal must contain. A value without such text must be accepted, but have
+    /// no effect on the other team.
     pub others: Vec<(Value, Option<String>)>,
-    /// What must work is only admitted, as a dry run of the last object.
+    /// Whether allowed values are checked only for admission, by a dry run of the last object.
     pub admit_only: bool,
-    /// It needs the Kubernetes member. Objects with `in: kubernetes` are created there.
+    /// Whether the row needs the Kubernetes member. Objects with `in: kubernetes` are created there.
     pub kubernetes: bool,
 }
 

@@ -70,7 +70,7 @@ fn readers_bypass_the_mount_process_beside_writers_and_across_restarts() {
     wait_for(DEADLINE, "the engine to have no open file", || {
         let stats = fs::read_to_string(own.join(".jfs.stats")).unwrap();
         let handles = stats.lines().find_map(|line| line.strip_prefix("juicefs_fuse_open_handlers ")).unwrap();
-        // One is that of the statistics, and one the top directory.
+        // Two handles may remain: the statistics file and the top directory.
         if handles.parse::<u32>().unwrap() <= 2 { Ok(()) } else { Err(handles.to_owned()) }
     });
 

@@ -103,7 +103,7 @@ fn assignment_or_report_that_is_too_large_does_not_end_the_session() {
         log if log.contains("more than 4 MiB") => Ok(()),
         log => Err(log),
     });
-    // The next session meets it again.
+    // After a restart, the agent's new session meets the oversized assignment again.
     federation.kill_member("a");
     federation.run_member("a");
     scans(&api, "other", &uri);

@@ -4,8 +4,8 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::Path;
 
-use fluvial_model::metrics::families::{AGENT, COMMON, FLEET, HUB};
-use fluvial_model::metrics::{Family, Kind};
+use fluvial_model::fleet::metrics::families::{AGENT, COMMON, FLEET, HUB};
+use fluvial_model::fleet::metrics::{Family, Kind};
 use fluvial_tests::bed::free_port;
 use fluvial_tests::federation::{Api, DEADLINE, Federation};
 use fluvial_tests::tree;
@@ -13,7 +13,7 @@ use fluvial_tests::wait::wait_for;
 
 #[test]
 fn the_reference_page_is_generated_from_the_code_and_names_follow_the_conventions() {
-    const MARKER: &str = "<!-- Generated from model/src/metrics/families.rs; do not edit below. -->\n";
+    const MARKER: &str = "<!-- Generated from model/src/fleet/metrics/families.rs; do not edit below. -->\n";
     const BOUNDED: &[&str] = &[
         "code", "engine", "from", "kind", "medium", "member", "phase", "protocol", "result", "role", "state",
         "storage", "version",

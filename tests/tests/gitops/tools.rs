@@ -36,7 +36,7 @@ fn flux_applies_waits_undoes_edits_and_prunes() {
     }
     assert_eq!(api.get("dataset", "bad"), None, "it was pruned");
 
-    // Flux tries both before it writes either. No agent ever connects, so the wait would not end.
+    // Flux dry-runs both objects before it writes either. No agent ever connects, so the wait must time out.
     let both = "apiVersion: fluvial.io/v1alpha1\nkind: Storage\nmetadata: {name: far, namespace: default}\n\
                 spec: {cluster: edge, uri: 'file:///far'}\n---\n\
                 apiVersion: fluvial.io/v1alpha1\nkind: Cluster\nmetadata: {name: edge}\n";

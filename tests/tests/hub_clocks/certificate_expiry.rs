@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use fluvial_member_agent::identity::{DataDir, verified};
+use fluvial_member_agent::state::identity::{DataDir, verified};
 use fluvial_tests::clock::Clock;
 use fluvial_tests::federation::{Api, DEADLINE, Federation, Up, stdout_of};
 use fluvial_tests::wait::wait_for;

@@ -57,7 +57,7 @@ pub fn run(bed: &mut Bed, values: &str) {
     until_event(cluster, "train", "Nominated", "warm (images: reads the rest from");
     until_nominated(cluster, "compute", &["second", "warm"]);
     until_nominated(cluster, "patient", &["warm"]);
-    // The CRD refuses this unless it removes the nomination.
+    // The CRD refuses to set `clusterName` unless the same write removes the nomination.
     status["clusterName"] = json!("warm");
     set_status(cluster, &["train"], &status);
 

@@ -11,7 +11,8 @@ use super::{LONG, dataset, until_bound};
 /// Matches the command lines of the mount processes that serve CSI volumes.
 pub const NODE_MOUNT_PROCESSES: &str = "serve-mount --data-dir /var/lib/";
 
-/// Reads the round through the whole volume and through the subPath, and then that round's own file, which nobody has cached.
+/// The readers' script. It reads the round number through the whole volume and through the subPath, and then that
+/// round's own file, which nobody has cached.
 const READ: &str = r#"trap exit TERM; while sleep 1; do
     if a=$(cat /data/train/round) && b=$(cat /train/round) && c=$(cat /train/of-round/$b); then echo "$a $b $c"; else echo FAILED; fi
 done 2>&1"#;
@@ -27,7 +28,7 @@ pub fn resources() -> Value {
 /// A pod, and how many of its failures are accounted for.
 struct Workload {
     pod: String,
-    /// Where its counter is in the bucket, if it writes.
+    /// The bucket key of the pod's counter, if the pod is a writer.
     key: Option<String>,
     excused: usize,
 }

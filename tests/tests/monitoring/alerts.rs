@@ -5,7 +5,7 @@ use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
-use fluvial_model::metrics::families::{AGENT, COMMON, FLEET, HUB};
+use fluvial_model::fleet::metrics::families::{AGENT, COMMON, FLEET, HUB};
 use fluvial_tests::bed::{bed_bin, free_port};
 use fluvial_tests::federation::{Federation, Process, stdout_of};
 use fluvial_tests::kubernetes::deployed;

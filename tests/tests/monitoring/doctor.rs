@@ -14,7 +14,7 @@ fn doctor_asks_every_machine_and_its_archive_has_no_secret() {
     fleet.member_arguments = vec![format!("--listen=127.0.0.1:{}", free_port())];
     fleet.add_member("a");
     fleet.add_node("a", "sound");
-    // Its firewall, as it were, lets nobody in.
+    // The node advertises a port on which nothing listens, as if a firewall blocked it.
     fleet.node_arguments = vec![format!("--advertise=127.0.0.1:{}", free_port())];
     fleet.add_node("a", "walled");
     let report = wait_for(DEADLINE, "the nodes to be checked", || {

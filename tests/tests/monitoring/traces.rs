@@ -10,7 +10,8 @@ use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
 use serde_json::Value;
 
-/// Returns its URL and the spans that it gets, each with its `service`. It is busy at its first request.
+/// Starts a collector that answers its first request with "busy". Returns its URL and the spans that it receives, each
+/// with its `service`.
 fn collector() -> (String, Arc<Mutex<Vec<Value>>>) {
     let (listener, spans) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::<Mutex<Vec<Value>>>::default());
     let (url, received) = (format!("http://{}", listener.local_addr().unwrap()), spans.clone());

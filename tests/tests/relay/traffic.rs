@@ -72,7 +72,7 @@ fn twelve_connections_share_the_cap_whichever_side_dials() {
             bytes += traffic.bytes_to_client + traffic.bytes_to_server;
             if connections >= 12 && bytes > 2 << 20 { Ok(()) } else { Err((connections, bytes)) }
         });
-        // A slow machine only raises this bound.
+        // The bound grows with the elapsed time, so a slow machine cannot fail this check.
         assert!(bytes <= (start.elapsed().as_secs() + 2) * 262_144 + (1 << 20), "{bytes} in {:?}", start.elapsed());
         api.fluvial(&["delete", "link", "slow"]).unwrap();
         api.complete("over");
@@ -100,7 +100,7 @@ fn text_is_compressed_and_noise_does_not_grow() {
 #[test]
 fn only_changed_chunks_cross_for_a_mirror_a_repair_and_a_new_copy() {
     promised("migrations/relay-chunks");
-    // The first is compared in two segments.
+    // The 70 MiB file is large enough to be compared in two segments.
     for (listener, verb, size) in [("b", "sync", 70 * MIB), ("a", "migrate", 12 * MIB)] {
         let mut data = tree::bytes(3, size);
         let (ends, copy) = (Ends::start(listener, &data), format!("{verb} d --to there --wait"));

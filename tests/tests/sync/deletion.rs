@@ -1,4 +1,4 @@
-//! Copies are removed only on the strength of a source or a copy that was checked just then.
+//! Copies are removed only if a source or another copy has just been checked.
 
 use std::fs;
 

@@ -32,7 +32,7 @@ fn until_states(api: &Api, expected: &[&str]) {
     });
 }
 
-/// `used` measures the Storage `cold`.
+/// `used` returns the space used in the Storage `cold`.
 fn tag_outlasts_ten_syncs(up: &Up, used: impl Fn() -> u64) {
     const SIZE: usize = 100_000;
     const LARGE: usize = 9 << 20;

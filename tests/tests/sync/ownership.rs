@@ -1,4 +1,4 @@
-//! Nothing is written to a place, or removed from it, that is somebody else's.
+//! Fluvial neither writes to nor removes from a location that belongs to somebody else.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -109,7 +109,8 @@ fn same_bucket_name_at_another_provider_is_another_place_and_claims_cost_few_req
     old.put_object("lake", "data/0", b"second");
     run(api, "sync d --to new --wait", 0, "1 changed");
     api.until_described("d");
-    // One listing; and two listings, the object, reading and writing the claim, and the description.
+    // An idle sync makes one listing. One change takes six requests: two listings, the object, reading and writing the
+    // claim, and the description.
     assert_eq!((idle, line.take_requests()), (1, 6));
 
     run(api, "dataset tag d paper", 0, "kept in new");

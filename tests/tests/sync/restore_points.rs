@@ -1,4 +1,5 @@
-//! The bad days of a protected dataset: a damaged source, rot, volumes that go and return, and a hub that is restored.
+//! Failures that a protected dataset must survive: a damaged source, bit rot, volumes that disappear and return, and a
+//! hub restore.
 
 use std::fs;
 use std::path::Path;

@@ -13,11 +13,11 @@ interface Target extends Children {
   kind: string;
   namespace?: string;
   name: string;
-  /** What users call it. */
+  /** The word that users know this kind of object by. */
   noun: string;
   /** The address to show afterwards. */
   then?: string;
-  /** It is a dataset with copies, which may be removed with it. */
+  /** Whether the object is a dataset with copies, which may be removed together with it. */
   hasCopies?: boolean;
 }
 

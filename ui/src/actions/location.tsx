@@ -18,7 +18,7 @@ export interface SecretName {
 
 export const uriOf = (text: string) => text.trim().replace(/^\//, 'file:///');
 
-/** A line without a key has an empty one. */
+/** Splits KEY=VALUE lines into pairs. A line without a key gets an empty key. */
 const pairs = (lines: string) =>
   lines
     .split('\n')

@@ -13,7 +13,7 @@ function creation({ namespace, name }: DatasetName, spec: object) {
   return { path: `${pathOf('DataMigrate', namespace)}?requireReferences=true`, body };
 }
 
-/** Starts one and shows it. */
+/** Creates a DataMigrate and goes to its screen. */
 export async function start(dataset: DatasetName, spec: object) {
   const { path, body } = creation(dataset, spec);
   const { metadata } = await write<Operation>('POST', path, body);

@@ -8,17 +8,23 @@ import { Action, ActionDialog, AMOUNT, Check, type Closable, Field } from '../pa
 import { go, operationHref } from '../route.ts';
 import { SyncDialog } from './sync.tsx';
 
-/** Fields that held for that run only. */
+/** Clears the spec fields that applied only to the earlier run. */
 const ONE_TIME = { pause: undefined, cancel: undefined, takeOver: undefined, attempt: undefined };
 
-/** A schedule runs again by itself, a part with its whole, and what a member cluster created is created again there. */
+/**
+ * Whether the user can retry a failed or cancelled operation here. Scheduled operations run again by themselves, parts
+ * are retried with their parent, and operations that a member cluster created must be created again there.
+ */
 function canRetry({ metadata: { labels = {}, ownerReferences = [] }, spec, status }: Operation): boolean {
   const isPart = 'fluvial.io/target-of' in labels || ownerReferences.some(({ kind }) => kind === 'DataFlow');
   const isOwn = !isPart && !('fluvial.io/cluster' in labels) && !['Cron', 'OnEvent'].includes(spec.policy ?? '');
   return isOwn && ['Failed', 'Cancelled'].includes(status?.phase ?? '');
 }
 
-/** A rule's limits are for a sync that nobody watches, and would refuse it again. Here the user sees the plan. */
+/**
+ * The settings for retrying a sync. A CopyRule's limits are dropped: they protect unattended syncs and would refuse the
+ * retry too, whereas here the user reviews the plan.
+ */
 function syncSettings({ metadata, spec }: Operation): Operation['spec'] {
   const { to, version, keepForeign } = spec;
   const isOfRule = metadata.annotations?.['fluvial.io/copy-rule'] !== undefined;

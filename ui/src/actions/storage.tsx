@@ -18,7 +18,7 @@ const check = (name: string) =>
     method: 'POST',
   }).catch((error: unknown) => ({ writable: null, message: messageOf(error) }));
 
-/** The first clusters, as suggestions for a field. */
+/** The names of up to 200 clusters, ready ones first, as suggestions for a form field. */
 export const useClusterNames = () =>
   useSql<{ name: string }>(`select name from clusters order by state != 'Ready', name limit 200`, ONCE).data?.map(
     ({ name }) => name,

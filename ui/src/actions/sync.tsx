@@ -43,7 +43,7 @@ async function dryRun(dataset: DatasetName, spec: Spec, signal: AbortSignal, rep
       report(message);
       if (!hasEnded(operation)) continue;
       if (phase !== 'Complete' || !plan) throw new Error(message);
-      // Naming the files needs a right of its own.
+      // Reading the report of files needs a separate permission, so the plan is shown even if that fails.
       const files = await lines<ReportedFile>(`${path}/report`, signal, MAX_REPORTED).catch(() => []);
       return {
         plan,
@@ -117,7 +117,7 @@ function Targets({ target, choose }: { target: string; choose: (name: string) =>
   );
 }
 
-/** What the copy loses comes first. `size` is a query for the bytes of the version. */
+/** Shows the plan of a sync, with the copy's losses first. `size` is a query for the bytes of the version. */
 function Plan({
   result,
   size,
@@ -134,7 +134,7 @@ function Plan({
   ).data?.[0]?.cost;
   const loss = (tone: string, files = 0) => files > 0 && <span class={`loss ${tone}`}>{plural(files, 'file')}</span>;
   const rank = ({ reason }: ReportedFile) => ['Changed', 'Removed'].indexOf(reason);
-  // After the words that every dry run has: other people's files, and a source that could not be listed.
+  // Skip the message's standard first clause. The rest warns of foreign files, or of a source that could not be listed.
   const remarks = refusal ? '' : message.split('; ').slice(1).join('; ');
   return (
     <section class="panel plan" aria-label="Plan" aria-live="polite" aria-busy={!isCurrent}>

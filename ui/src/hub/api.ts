@@ -50,7 +50,7 @@ async function attempt(path: string, { method, body, headers, signal }: Options,
   }
 }
 
-/** Repeats only what the hub has refused unseen: with an expired token, or while it was busy. */
+/** Sends a request. It is retried only if the hub refused it unprocessed: for an expired token, or while busy. */
 export async function request(path: string, options: Options = {}): Promise<Response> {
   for (let retries = 0, renewed = false; ;) {
     const { tokens } = session.value;

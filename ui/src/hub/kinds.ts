@@ -1,6 +1,6 @@
 // The fields of the API's objects that the page reads. The hub omits empty fields.
 
-/** The group and the path of the routes that are no kinds: queries, hubs and tokens. */
+/** The API group and path of the routes that are not object kinds: queries, hubs and tokens. */
 export const FLEET_GROUP = 'fluvial.io';
 export const FLEET = `/apis/${FLEET_GROUP}/v1alpha1`;
 
@@ -161,7 +161,7 @@ export interface Plan {
   unpriced?: string[];
   legs?: { kind: string; from: Site; to: Site; bytes: number; link?: string; pricePerGB?: number; cost?: number }[];
   requests?: Requests[];
-  /** What a follower asks of the stores in 30 days without a change. */
+  /** The requests that a continuous sync sends to the stores in 30 days if nothing changes. */
   idleMonth?: { listings?: number; requests?: Requests[]; queueRequests?: number };
   reasons?: string[];
   archived?: { files?: number; bytes?: number; cost?: number };
@@ -243,7 +243,7 @@ export interface Operation {
 export const hasEnded = (operation?: Operation) =>
   ['Complete', 'Failed', 'Cancelled'].includes(operation?.status?.phase ?? '');
 
-/** Whether the bytes and files of its progress measure its work. */
+/** Whether operations of this kind measure their progress in bytes and files. */
 export const movesFiles = (kind: string) => kind !== 'DataFlow' && kind !== 'DataProcess';
 
 export const datasetOf = ({ spec }: Operation) =>
@@ -270,7 +270,7 @@ export const MODE_NAMES: Record<string, string> = {
   'verify-old-source': 'Old-source check',
 };
 
-/** What an operation does, in the word of its command. */
+/** The display name of an operation, in the word that its command uses. */
 export const kindName = (kind: string, mode?: string | null) => MODE_NAMES[mode ?? ''] ?? KIND_NAMES[kind] ?? kind;
 export const verbOf = ({ kind, spec }: { kind: string; spec?: { mode?: string } }) =>
   kindName(kind, kind === 'DataMigrate' ? (spec?.mode ?? 'copy') : null);

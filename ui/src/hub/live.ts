@@ -1,13 +1,13 @@
 // Keeps an answer of the hub up to date by asking again.
 //
-// A view asks only while its tab is visible, and the longer the hub needs, the less often.
+// A view polls only while its tab is visible, and less often when the hub answers slowly.
 import { useEffect, useState } from 'preact/hooks';
 import { json, writes } from './api.ts';
 
 export interface Live<T> {
   data?: T;
   error?: unknown;
-  /** The data answers an earlier question. */
+  /** Whether the data is still the result of an earlier request key. */
   outdated?: boolean;
 }
 
@@ -21,7 +21,7 @@ const MAX_PAUSE = 600_000;
 const recent = new Map<string, unknown>();
 const MAX_RECENT = 100;
 
-/** `key` identifies the question; with null nothing is asked. */
+/** Polls `load` and returns its latest result. `key` identifies the request; if it is null, nothing is loaded. */
 export function useLive<T>(key: string | null, load: (signal: AbortSignal) => Promise<T>, every = NORMAL): Live<T> {
   const [state, setState] = useState<Live<T> & { key?: string }>({});
   useEffect(() => {

@@ -7,7 +7,7 @@ export interface Provider {
   scopes: string;
 }
 
-/** What a new ID token can be had with. */
+/** The values needed to renew an ID token. */
 export interface Renewal {
   endpoint: string;
   clientId: string;

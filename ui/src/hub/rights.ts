@@ -14,13 +14,13 @@ interface Rule {
 export interface Right {
   verb: string;
   resource: string;
-  /** Only for a route that is no kind. */
+  /** The API group. Needed only for routes that are not object kinds. */
   group?: string;
   namespace?: string;
   name?: string;
 }
 
-/** The reviews under way, which all controls of a screen share. */
+/** The pending SelfSubjectRulesReview requests by namespace, shared by all controls of a screen. */
 const asked = new Map<string, Promise<Rule[]>>();
 
 export function rulesIn(namespace: string): Promise<Rule[]> {

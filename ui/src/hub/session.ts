@@ -20,7 +20,10 @@ interface Session {
 const KEY = 'fluvial.session';
 export const session = new Store<Session>({ config: { providers: [] } });
 
-/** The token of `fluvial ui` ends with that process. Others end with the last tab that has them. */
+/**
+ * Where the token is stored. A token of `fluvial ui` expires with that process, so it can go in `localStorage`. Other
+ * tokens go in `sessionStorage`, and are forgotten when the last tab that has them closes.
+ */
 const storage = () => (session.value.config.local ? localStorage : sessionStorage);
 
 function keep(tokens?: oidc.Tokens, problem?: string) {
@@ -29,7 +32,10 @@ function keep(tokens?: oidc.Tokens, problem?: string) {
   session.set({ config: session.value.config, tokens, problem });
 }
 
-/** A new tab asks for the sign-in. A change applies in the tabs that have the token which it `replaces`, or like it none. */
+/**
+ * A message between tabs. A new tab sends 'ask' to get the current tokens. A change of tokens applies in the tabs whose
+ * token equals `replaces`, or in those without a token if `replaces` is absent.
+ */
 type Message = 'ask' | { replaces?: string; tokens?: oidc.Tokens; problem?: string };
 
 /** Only pages of this origin can listen. */
@@ -84,7 +90,10 @@ export async function restore() {
 /** Time for the other tabs to hear of a new token. */
 const HANDOVER = 250;
 
-/** Replaces a token that the hub has refused, or signs out. A refresh token may work only once, so one request of one tab does it. */
+/**
+ * Replaces a token that the hub has refused, or signs out. A refresh token may work only once, so only one request in
+ * one tab performs the renewal.
+ */
 export async function recover(refused: oidc.Tokens, problem: string) {
   const isCurrent = () => session.value.tokens === refused;
   const { renewal } = refused;

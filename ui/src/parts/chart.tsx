@@ -18,7 +18,7 @@ export function Chart({
   const values = points.map(([, value]) => value);
   const low = Math.min(0, ...values);
   const high = Math.max(0, ...values) || (low < 0 ? 0 : 1);
-  /** In percent from the top. */
+  /** The vertical position of a value, in percent from the top. */
   const y = (value: number) => (100 * (high - value)) / (high - low);
   const stride = points.length > MAX_LABELS ? Math.ceil(points.length / 5) : 1;
   return (

@@ -16,7 +16,7 @@ export function useSettled(value: string): string {
   return settled;
 }
 
-/** A text filter in the address. */
+/** A search field whose text is kept in the URL. */
 export function Search({ name = 'q', label }: { name?: string; label: string }) {
   const value = useRoute().query[name] ?? '';
   return (
@@ -57,7 +57,7 @@ export function Select({
   );
 }
 
-/** A choice in the address. */
+/** A drop-down filter whose selection is kept in the URL. */
 export function Filter({ name, label, options }: { name: string; label: string; options: Option[] }) {
   const value = useRoute().query[name] ?? '';
   const all: Option[] = options.some(([known]) => known === value) ? options : [...options, [value, value]];
@@ -149,7 +149,7 @@ export function Modal({ label, close, style, children }: Children & Closable & {
   useLayoutEffect(() => {
     const element = dialog.current;
     element?.showModal();
-    // Closing it before it is removed gives the focus back.
+    // Closing the dialog before it is removed returns the focus to the element that had it before.
     return () => element?.close();
   }, []);
   return (

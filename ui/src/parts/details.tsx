@@ -112,7 +112,7 @@ export function ReportedFiles({ rows }: { rows: ReportedFile[] }) {
   );
 }
 
-/** The files that a scan or an operation names. `summary` changes when they do. */
+/** The files in the report of a scan or an operation. `summary` changes whenever the report does. */
 export function Report({
   title,
   path,

@@ -23,7 +23,7 @@ function layOut(nodes: GraphNode[]) {
   const depths = new Map<string, number>();
   const depth = (id: string): number => {
     if (!depths.has(id)) {
-      // Set first, because content that comes back makes lineage cyclic.
+      // Set a provisional depth to end the recursion: lineage has cycles when earlier content reappears.
       depths.set(id, 0);
       depths.set(id, Math.max(-1, ...(byId.get(id)?.after ?? []).filter((it) => byId.has(it)).map(depth)) + 1);
     }

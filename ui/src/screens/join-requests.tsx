@@ -9,7 +9,10 @@ import { Panel, Time } from '../parts/basics.tsx';
 import { Action, ActionDialog } from '../parts/controls.tsx';
 import { clusterHref } from '../route.ts';
 
-/** SQL does not tell them from other clusters whose agents have yet to connect, so the objects of these are read. */
+/**
+ * Clusters that may await approval. SQL cannot tell join requests from other clusters whose agents have not connected
+ * yet, so the Cluster object of each candidate is read.
+ */
 const CANDIDATES = `select name from clusters where coalesce(state, 'Pending') = 'Pending' order by name limit 25`;
 
 export const awaitsApproval = (cluster: Cluster) => cluster.spec?.approval === 'Pending';

@@ -11,7 +11,7 @@ import { Attention } from './overview/attention.tsx';
 import { DataMap } from './overview/map.tsx';
 import { Moving, useActive } from './overview/moving.tsx';
 
-/** Those who may not list Storages see the sum of their own copies. */
+/** Users who may not list Storages see the total of their own copies. */
 const FLEET_TOTALS = `select
   (select count(*) from clusters) as clusters,
   (select count(*) from clusters where state = 'Ready') as ready,

@@ -31,7 +31,7 @@ export interface StorageRow {
 export const STORAGES = `select name, uri, cluster, cloud, region, state, problem, unreachable_since, draining, homes as copies,
   used_bytes, used_bytes / 1e9 * price_per_gb_month as monthly from storages`;
 
-/** A Storage's outage comes before its drain. */
+/** The state to show for a Storage. An outage takes precedence over draining. */
 export const storageState = ({ state, draining, copies }: StorageRow) =>
   state !== 'Ready' || !draining ? state : copies ? 'Draining' : 'Drained';
 

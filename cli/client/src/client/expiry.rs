@@ -1,6 +1,7 @@
-//! Says when the certificate in a kubeconfig expires, and how to get another.
+//! Tells the user when the certificate in a kubeconfig expires, and how to get a new one.
 //!
-//! A hub ends the handshake of an expired client, which looks like a hub that cannot be reached.
+//! A hub aborts the TLS handshake of a client with an expired certificate. Without this check, the user would only see
+//! that the hub cannot be reached.
 
 use std::path::Path;
 
@@ -19,7 +20,8 @@ pub(crate) struct Expiry {
 }
 
 impl Expiry {
-    /// Checks the current user of `file`, which was read from `path`.
+    /// Checks the certificate of the current user in `file`, which was read from `path`. `None` unless it expires soon
+    /// or has expired.
     pub(crate) fn of(file: &Kubeconfig, path: &Path, now: Timestamp) -> Option<Self> {
         let user = current_user(file)?;
         let certificate = match &user.client_certificate_data {

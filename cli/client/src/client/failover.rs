@@ -1,6 +1,6 @@
 //! Sends each request to a hub that answers.
 //!
-//! Invariant: a request goes to a second hub only if it changes nothing, or did not reach the first.
+//! Invariant: a request is repeated at a second hub only if it is a read, or if it never reached the first hub.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,7 +14,7 @@ use tower::BoxError;
 
 use super::known_hubs::KnownHubs;
 
-/// Asks the hub for the fleet's addresses, and carries them in the response.
+/// The header with which a request asks for the addresses of the fleet's hubs, and in which the response lists them.
 const HUBS_HEADER: &str = "fluvial-hubs";
 /// How long to wait for a connection while there is another hub to try.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -28,7 +28,7 @@ enum Unreachable {
     Broken { url: String, source: BoxError },
 }
 
-/// The hubs of one fleet; clones share them.
+/// Chooses among the hubs of one fleet. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct Failover {
     config: Arc<Config>,
@@ -37,12 +37,19 @@ pub(crate) struct Failover {
 
 struct State {
     hubs: KnownHubs,
-    /// Where the next request goes first.
+    /// The URL of the hub that the next request tries first.
     current: String,
-    /// The hubs that the user was told of as not answering.
+    /// The unreachable hubs that the user has been warned about, so that each is reported only once.
     reported: HashSet<String>,
-    /// By URL, and whether they wait long for a connection.
-    clients: HashMap<(String, bool), Client>,
+    clients: HashMap<ClientKey, Client>,
+}
+
+/// Identifies a cached client.
+#[derive(PartialEq, Eq, Hash)]
+struct ClientKey {
+    url: String,
+    /// Whether the client keeps the default connect timeout instead of the short [`CONNECT_TIMEOUT`].
+    is_patient: bool,
 }
 
 impl Failover {
@@ -62,7 +69,7 @@ impl Failover {
         Client::new(service, self.config.default_namespace.clone())
     }
 
-    /// The hub that answered last.
+    /// The URL of the hub that the next request tries first: normally the hub that answered last.
     pub(crate) fn current(&self) -> String {
         self.state().current.clone()
     }
@@ -76,7 +83,7 @@ impl Failover {
     }
 
     fn client_for(&self, url: &str, is_patient: bool) -> Result<Client, BoxError> {
-        let key = (url.to_owned(), is_patient);
+        let key = ClientKey { url: url.to_owned(), is_patient };
         if let Some(client) = self.state().clients.get(&key) {
             return Ok(client.clone());
         }
@@ -130,7 +137,8 @@ impl Failover {
         }
     }
 
-    /// Stays with a hub, unless it may be cut off from the others: then the caller's retry goes to the next.
+    /// Records a hub's response, and learns the addresses in it. Later requests stay with this hub, unless it answered
+    /// 503 or 504: it may then be cut off from the other hubs, so the caller's retry goes to `next`.
     fn answered(&self, url: &str, next: &str, response: &Response<Body>) {
         let mut state = self.state();
         let is_unwell = matches!(response.status(), StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT);

@@ -1,7 +1,7 @@
-//! The other hubs of a kubeconfig's fleet: those that it lists, and those that a hub has named since.
+//! The addresses of a fleet's hubs: those that the kubeconfig lists, and those learned from the hubs' responses.
 //!
-//! What hubs name is kept in the user's cache directory, which the Python SDK shares, so the kubeconfig is never
-//! rewritten. Each address is verified against the kubeconfig's CA before credentials go to it.
+//! Learned addresses are kept in the user's cache directory, which the Python SDK shares, so the kubeconfig is never
+//! rewritten. Each hub is verified against the kubeconfig's CA before it receives credentials.
 
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -24,7 +24,7 @@ pub(crate) struct KnownHubs {
 }
 
 impl KnownHubs {
-    /// Only this hub.
+    /// A list that has only `server`, and caches no further addresses.
     pub(crate) fn only(server: &str) -> Self {
         Self { server: server.trim_end_matches('/').to_owned(), ..Self::default() }
     }
@@ -38,7 +38,8 @@ impl KnownHubs {
         if let Some(ours) = cluster.extensions.iter().flatten().find(|extension| extension.name == EXTENSION) {
             hubs.listed = serde_json::from_value(ours.extension["servers"].clone()).unwrap_or_default();
         }
-        // Without the fleet's own CA, nothing would show that another address is of the same fleet.
+        // Cache addresses only if the kubeconfig has the fleet's CA. Without it, nothing would prove that another
+        // address belongs to the same fleet.
         let authority = cluster.certificate_authority_data.as_ref().or(cluster.certificate_authority.as_ref());
         let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
         let folder = variable("XDG_CACHE_HOME").or_else(|| Some(variable("HOME")?.join(".cache")));
@@ -50,7 +51,7 @@ impl KnownHubs {
         hubs
     }
 
-    /// Every hub once, the kubeconfig's own first.
+    /// The URLs of all known hubs, without duplicates. The kubeconfig's own server comes first.
     pub(crate) fn all(&self) -> Vec<String> {
         let mut all = vec![self.server.clone()];
         for url in self.learned.iter().chain(&self.listed).map(|url| url.trim_end_matches('/')) {
@@ -61,12 +62,15 @@ impl KnownHubs {
         all
     }
 
-    /// Remembers the addresses that a hub has named, separated by commas.
+    /// Remembers the comma-separated addresses from a hub's response, and saves them in the cache file.
     pub(crate) fn learn(&mut self, addresses: &str) {
         let urls =
             addresses.split(',').filter(|address| !address.is_empty()).map(|address| format!("https://{address}"));
         let urls: Vec<String> = urls.filter(|url| *url != self.server).collect();
-        let Some(file) = self.cache.as_ref().filter(|_| urls != self.learned) else { return };
+        let Some(file) = &self.cache else { return };
+        if urls == self.learned {
+            return;
+        }
         let save = || {
             let folder = file.parent()?;
             std::fs::create_dir_all(folder).ok()?;
@@ -74,12 +78,12 @@ impl KnownHubs {
             part.write_all(urls.join("\n").as_bytes()).ok()?;
             part.persist(file).ok()
         };
-        // Without a writable home directory, they are known only to this process.
+        // If the cache file cannot be written, only this process knows the addresses.
         let _ = save();
         self.learned = urls;
     }
 
-    /// A kubeconfig of this fleet that lists its hubs, for use on another machine.
+    /// Adds the list of known hubs to the text of a kubeconfig, so that it can fail over on another machine too.
     pub(crate) fn listed_in(&self, kubeconfig: &str) -> Result<String> {
         let servers = self.all();
         if servers.len() == 1 {

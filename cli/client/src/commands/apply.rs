@@ -16,14 +16,14 @@ use fluvial_kinds::meta::LAST_APPLIED;
 use fluvial_kinds::resource::Scope;
 use http::Method;
 use kube::Client;
-use kube::core::Status;
 use serde_json::{Map, Value, json};
 
 use crate::args::Namespace;
 use crate::client::{self, Failure, JSON, MERGE_PATCH};
-use crate::documents;
+use crate::documents::{self, Loaded};
 use crate::kinds::{Kind, Kinds};
 use crate::output;
+use crate::status::Status;
 
 /// Maximum attempts when racing with another writer.
 const ROUNDS: usize = 4;
@@ -59,9 +59,9 @@ impl Done {
     }
 }
 
-/// A document that names a kind of the hub and an object.
+/// A manifest document whose kind the hub serves, with the namespace and name of its object.
 pub(super) struct Document<'a> {
-    /// File and number, for errors.
+    /// The file and the document's number in it, for error messages.
     pub(super) at: String,
     pub(super) kind: &'a Kind,
     pub(super) namespace: String,
@@ -78,8 +78,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     apply(&client, arguments.namespace.of(&client), found, arguments.dry_run, output::print).await
 }
 
-/// The documents of all files, of which there must be one. `verb` is what the command would do with them.
-pub(super) fn load(files: &[PathBuf], verb: &str) -> Result<Vec<(String, Value)>> {
+/// Loads the documents of all files, and fails if there are none. `verb` names the command in that error.
+pub(super) fn load(files: &[PathBuf], verb: &str) -> Result<Vec<Loaded>> {
     let found = files.iter().map(|file| documents::load(file)).collect::<Result<Vec<_>>>()?.concat();
     if found.is_empty() {
         bail!("the input contains no document: nothing to {verb}");
@@ -87,9 +87,9 @@ pub(super) fn load(files: &[PathBuf], verb: &str) -> Result<Vec<(String, Value)>
     Ok(found)
 }
 
-/// Says which documents do not go to the namespace on the command line.
-fn warn_of_other_namespaces(found: &[(String, Value)], namespace: &str) {
-    for (at, body) in found {
+/// Warns of each document whose own namespace overrides the one on the command line.
+fn warn_of_other_namespaces(found: &[Loaded], namespace: &str) {
+    for Loaded { at, body } in found {
         let has_namespace = KINDS.iter().any(|it| body["kind"] == it.info.kind && it.info.scope == Scope::Namespaced);
         let own = body["metadata"]["namespace"].as_str().unwrap_or_default();
         if has_namespace && !own.is_empty() && own != namespace {
@@ -106,13 +106,13 @@ fn warn_of_other_namespaces(found: &[(String, Value)], namespace: &str) {
 pub(crate) async fn apply(
     client: &Client,
     namespace: &str,
-    found: Vec<(String, Value)>,
+    found: Vec<Loaded>,
     dry_run: bool,
     report: fn(&str) -> Result<()>,
 ) -> Result<()> {
     let kinds = Kinds::discover(client).await?;
     let found =
-        found.into_iter().map(|(at, body)| parse_document(&kinds, namespace, at, body)).collect::<Result<Vec<_>>>()?;
+        found.into_iter().map(|loaded| parse_document(&kinds, namespace, loaded)).collect::<Result<Vec<_>>>()?;
     let mut outcomes = Vec::new();
     for (position, document) in found.iter().enumerate() {
         outcomes.push(dry_run_document(client, document, &found[..position], &found).await?);
@@ -130,12 +130,8 @@ pub(crate) async fn apply(
     Ok(())
 }
 
-pub(super) fn parse_document<'a>(
-    kinds: &'a Kinds,
-    namespace: &str,
-    at: String,
-    mut body: Value,
-) -> Result<Document<'a>> {
+pub(super) fn parse_document<'a>(kinds: &'a Kinds, namespace: &str, loaded: Loaded) -> Result<Document<'a>> {
+    let Loaded { at, mut body } = loaded;
     let text = |pointer: &str| body.pointer(pointer).and_then(Value::as_str).unwrap_or_default().to_owned();
     let (api_version, kind, name) = (text("/apiVersion"), text("/kind"), text("/metadata/name"));
     for (field, value) in [("apiVersion", &api_version), ("kind", &kind), ("metadata.name", &name)] {
@@ -158,7 +154,7 @@ pub(super) fn parse_document<'a>(
     if kind.namespaced {
         metadata.insert("namespace".to_owned(), json!(namespace));
     } else {
-        // Overlays add one to every object.
+        // Tools such as Kustomize add a namespace to every object, even to kinds that have none.
         metadata.remove("namespace");
     }
     // Drop server-managed fields.
@@ -185,8 +181,8 @@ pub(super) fn parse_document<'a>(
     Ok(Document { at, kind, namespace, name, body })
 }
 
-/// Dry-runs a document. It may refer to objects that earlier documents will create; an operation or a Storage also to
-/// those of later ones.
+/// Validates a document with a dry run. A reference to a missing object is accepted if an `earlier` document creates
+/// that object. Operations and Storages may also refer to objects of later documents.
 async fn dry_run_document(
     client: &Client,
     document: &Document<'_>,
@@ -219,14 +215,12 @@ async fn dry_run_document(
 fn waits_for(status: &Status, document: &Document<'_>, earlier: &[Document<'_>]) -> bool {
     let created =
         |kind: &str, name: &str| earlier.iter().any(|e| e.kind.kind.eq_ignore_ascii_case(kind) && e.name == name);
-    let Some(details) = &status.details else { return false };
+    let details = &status.details;
     if status.code == 404 {
         return details.kind == "namespaces" && created("Namespace", &document.namespace);
     }
-    let promised =
-        |text: &str| earlier.iter().any(|e| text.starts_with(&format!("no {} named {};", e.kind.kind, e.name)));
-    !details.causes.is_empty()
-        && details.causes.iter().all(|cause| cause.reason == "FieldValueNotFound" && promised(&cause.message))
+    let mut missing = details.causes.iter().map(|cause| cause.missing_object());
+    !details.causes.is_empty() && missing.all(|object| object.is_some_and(|(kind, name)| created(kind, name)))
 }
 
 /// Creates or patches the object.
@@ -290,7 +284,8 @@ fn plain_into_data(secret: &mut Value) {
     }
 }
 
-/// Adds to a merge patch what `desired` changes in `live`, and removes what `before` had and `desired` lacks.
+/// Adds to the merge patch `patch` the fields in which `desired` differs from `live`. Fields that `before` had and
+/// `desired` lacks are set to null, which removes them.
 pub(super) fn differences(before: &Value, live: &Value, desired: &Value, patch: &mut Map<String, Value>) {
     let Some(desired) = desired.as_object() else { return };
     for (key, value) in desired {

@@ -79,7 +79,7 @@ async fn list(client: &Client, arguments: &Arguments) -> Result<()> {
     }
 }
 
-/// The newest records of a user since a time, oldest first.
+/// The SQL query for the newest `limit` audit records, optionally of one user and since a time, oldest first.
 fn selection(after: Option<Timestamp>, user: Option<&str>, limit: u32) -> String {
     let mut conditions = vec!["TRUE".to_owned()];
     conditions.extend(after.map(|after| format!("time >= {}", quoted(&after.to_string()))));

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use fluvial_kinds::kinds::dataset::reference::split_reference;
-use fluvial_kinds::kinds::{DataBackup, DataBackupSpec, DataRestore, DataRestoreSpec, MemberDirectory};
+use fluvial_kinds::kinds::{CommonSpec, DataBackup, DataBackupSpec, DataRestore, DataRestoreSpec, MemberDirectory};
 use fluvial_kinds::resource::Resource;
 use kube::Client;
 
@@ -73,18 +73,14 @@ pub struct Restore {
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Backup) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
     let Backup { dataset, repository, check, dry_run, schedule, start } = arguments;
-    let (policy, schedule, trigger) = schedule.fields();
+    let operation::ScheduleFields { policy, schedule, trigger } = schedule.fields();
     let (dataset, version) = split_reference(&dataset);
     let spec = DataBackupSpec {
         dataset: dataset.to_owned(),
         version: version.unwrap_or_default().to_owned(),
         repository,
         check,
-        priority: start.priority,
-        dry_run,
-        policy,
-        schedule,
-        trigger,
+        common: CommonSpec { priority: start.priority, dry_run, policy, schedule, trigger, ..CommonSpec::default() },
         ..DataBackupSpec::default()
     };
     let start = operation::StartArgs { wait: start.wait || dry_run, ..start };
@@ -102,7 +98,7 @@ pub(crate) async fn restore(kubeconfig: Option<PathBuf>, arguments: Restore) -> 
         }
         _ => None,
     };
-    let (policy, schedule, trigger) = arguments.schedule.fields();
+    let operation::ScheduleFields { policy, schedule, trigger } = arguments.schedule.fields();
     let spec = DataRestoreSpec {
         dataset: arguments.dataset.clone(),
         repository: arguments.repository,
@@ -112,12 +108,14 @@ pub(crate) async fn restore(kubeconfig: Option<PathBuf>, arguments: Restore) -> 
         storage: arguments.to.unwrap_or_default(),
         directory,
         parallelism: arguments.parallelism,
-        dry_run: arguments.dry_run,
-        priority: arguments.start.priority,
-        policy,
-        schedule,
-        trigger,
-        ..DataRestoreSpec::default()
+        common: CommonSpec {
+            dry_run: arguments.dry_run,
+            priority: arguments.start.priority,
+            policy,
+            schedule,
+            trigger,
+            ..CommonSpec::default()
+        },
     };
     let start = operation::StartArgs { wait: arguments.start.wait || arguments.dry_run, ..arguments.start };
     let operation = DataRestore::new(start.namespace.of(&client), "", spec);
@@ -136,6 +134,6 @@ async fn create<R: Resource>(
         Some(name) => request.meta_mut().name.clone_from(name),
         None => request.meta_mut().generate_name = format!("{dataset}-"),
     }
-    let (name, created) = operation::make(client, &request).await?;
+    let operation::Made { name, stored: created } = operation::make(client, &request).await?;
     operation::report_created(client, (&R::INFO, &namespace, &name), &created, start).await
 }

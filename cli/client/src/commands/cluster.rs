@@ -133,7 +133,7 @@ async fn approve(client: &Client, name: &str) -> Result<()> {
     })
 }
 
-/// The clusters whose agents wait for approval, as rows of `fluvial status`.
+/// The clusters whose agents wait for approval, as rows for `fluvial status`.
 pub(super) async fn waiting(client: &Client) -> Result<Vec<Value>> {
     let sql = "select name from clusters where state = 'Pending' order by name limit 20";
     let names = query::ask(client, sql, query::Form::Json, "linearizable").await?;
@@ -156,8 +156,8 @@ async fn list<R: Resource>(client: &Client, path: &str) -> Result<Vec<R>> {
     items.map(objects::decode).collect()
 }
 
-/// Removes a cluster, and waits for that if `within` is set. Reports what is cleaned up and what remains through
-/// `on_progress`.
+/// Removes a cluster and, if `within` is set, waits that long until it is gone. Tells `on_progress` which caches are
+/// removed and which Storages remain.
 ///
 /// # Errors
 /// If an API call fails, or on timeout, in which case the removal continues.

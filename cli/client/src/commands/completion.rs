@@ -14,9 +14,9 @@ use super::hubs;
 use crate::kinds::Kinds;
 use crate::{client, nouns, objects, output};
 
-/// An unreachable hub must not block the shell for longer.
+/// How long to wait for the hub, so that an unreachable hub does not block the shell.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// Names fetched of each kind.
+/// The maximum number of names that are fetched for each kind.
 const MAX_NAMES: usize = 5000;
 
 const BASH: &str = r#"
@@ -74,7 +74,8 @@ pub struct Names {
 /// What an unfinished command line expects next.
 #[derive(Default)]
 struct Expected<'a> {
-    /// A kind; or `op` for operations of all kinds, `kind` for the kinds themselves, `hub` for hubs.
+    /// The kind whose names are expected. Special values: `op` for operations of any kind, `kind` for the names of
+    /// kinds, and `hub` for hubs.
     noun: &'a str,
     namespace: Option<&'a str>,
     kubeconfig: Option<PathBuf>,
@@ -106,10 +107,14 @@ fn expected<'a>(mut command: &'a clap::Command, words: &'a [String]) -> Option<E
                 None => positionals.push(word),
             }
         }
-        match option.take_if(|_| value.is_some()).map(|option| option.get_id().as_str()) {
-            Some("namespace") => expected.namespace = value,
-            Some("kubeconfig") => expected.kubeconfig = value.map(PathBuf::from),
-            _ => {}
+        if value.is_some()
+            && let Some(completed) = option.take()
+        {
+            match completed.get_id().as_str() {
+                "namespace" => expected.namespace = value,
+                "kubeconfig" => expected.kubeconfig = value.map(PathBuf::from),
+                _ => {}
+            }
         }
     }
     let argument = option.or_else(|| command.get_positionals().nth(positionals.len()))?;
@@ -159,7 +164,7 @@ pub(crate) async fn names(
         anyhow::Ok(names)
     };
     let mut names = tokio::time::timeout(TIMEOUT, fetch).await??;
-    // A role may have any name, and the shell would put it on the command line unquoted.
+    // Drop names with special characters: a role may have any name, and the shell would insert it unquoted.
     names.retain(|name| name.chars().all(|c| c.is_ascii_alphanumeric() || "-._:".contains(c)));
     output::print(&names.join("\n"))
 }

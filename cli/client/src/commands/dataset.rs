@@ -24,8 +24,8 @@ use http::Method;
 use kube::Client;
 use serde_json::json;
 
+use self::common::{RequestedScan, request_scan, wait_for_scan};
 pub(crate) use self::common::{name_and_version, options_secret, path, scanned, totals};
-use self::common::{request_scan, wait_for_scan};
 pub(crate) use self::mounts::target_uri;
 use super::options::{self, Options, SplitOptions};
 use super::{delete, report};
@@ -210,7 +210,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
 async fn rescan(client: &Client, arguments: Rescan) -> Result<()> {
     let Rescan { name, namespace, no_wait, timeout, .. } = arguments;
     let namespace = namespace.of(client);
-    let (request, before) = request_scan(client, namespace, &name).await?;
+    let RequestedScan { request, before } = request_scan(client, namespace, &name).await?;
     if no_wait {
         return output::print(&format!("dataset.data.fluid.io/{name} is listed again"));
     }
@@ -249,11 +249,11 @@ pub(crate) struct CreateParams {
     pub labels: BTreeMap<String, String>,
     /// The interval for periodic scans.
     pub rescan_every: Option<String>,
-    /// The clusters that have its folders.
+    /// The clusters that can read the dataset's local folders.
     pub clusters: Vec<String>,
     /// The access modes for mounts.
     pub access_modes: Vec<String>,
-    /// Applied to every non-local mount, or to all mounts if all are local.
+    /// The backend options. They apply to every non-local mount, or to all mounts if all are local.
     pub options: SplitOptions,
 }
 

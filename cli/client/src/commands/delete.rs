@@ -60,10 +60,12 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     if let Some((kind, name)) = arguments.kind.as_ref().zip(arguments.name.as_ref()) {
         return Box::pin(delete(&client, &arguments, kinds.named(kind)?, namespace, name)).await;
     }
-    let documents = found.into_iter().map(|(at, body)| apply::parse_document(&kinds, namespace, at, body));
+    let documents = found.into_iter().map(|loaded| apply::parse_document(&kinds, namespace, loaded));
     let documents = documents.collect::<Result<Vec<_>>>()?;
     let is_elsewhere = |it: &&apply::Document<'_>| it.kind.namespaced && it.namespace != namespace;
-    if let Some(other) = documents.iter().find(is_elsewhere).filter(|_| arguments.namespace.namespace.is_some()) {
+    if arguments.namespace.namespace.is_some()
+        && let Some(other) = documents.iter().find(is_elsewhere)
+    {
         let own = output::plain(&other.namespace);
         bail!("{}: its namespace \"{own}\" does not match --namespace {namespace}; nothing was deleted", other.at);
     }
@@ -120,8 +122,8 @@ pub(crate) async fn remove(client: &Client, path: &str) -> Result<Option<Value>>
     Ok((!done).then_some(answer))
 }
 
-/// Deletes an object that was just created if `outcome` says that it is [`Unusable`], so that the corrected command can
-/// create it again.
+/// Returns `outcome`, the result of waiting for a new object. If that is an [`Unusable`] error, first deletes the
+/// object, so that the user can run the corrected command.
 pub(crate) async fn undo_if_unusable<R: Resource, T>(
     client: &Client,
     object: &R,

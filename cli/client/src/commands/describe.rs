@@ -44,7 +44,7 @@ pub(crate) async fn show(client: &Client, kind: &str, namespace: &str, name: &st
     output::print(&format!("{}{}", text(&object)?, events.unwrap_or_else(|| "Events: none\n".to_owned())))
 }
 
-/// The table of events about an object, indented; none if nothing happened.
+/// The indented table of an object's events; `None` if it has no events.
 async fn events(client: &Client, kinds: &Kinds, object: &Value) -> Result<Option<String>> {
     let Ok(kind) = kinds.named("events") else { return Ok(None) };
     let meta = |field: &str| {
@@ -52,7 +52,7 @@ async fn events(client: &Client, kinds: &Kinds, object: &Value) -> Result<Option
     };
     let (name, uid, namespace) = (meta("name"), meta("uid"), meta("namespace"));
     let fields = format!("involvedObject.name={name},involvedObject.uid={uid}");
-    // An object without a namespace may have events in any.
+    // The events of a cluster-scoped object may be in any namespace.
     let namespace = Some(namespace.as_str()).filter(|namespace| !namespace.is_empty());
     let which = ObjectFilter { namespace, fields: Some(&fields), ..ObjectFilter::default() };
     let table = get::fetch(client, kind, which, TABLE).await?;
@@ -60,7 +60,7 @@ async fn events(client: &Client, kinds: &Kinds, object: &Value) -> Result<Option
     Ok(get::text(&table, kind, shown, false, false).map(|text| format!("Events:\n{}", indented(&text))))
 }
 
-/// Metadata, spec and status, in the usual order.
+/// Formats an object's metadata, spec, status and conditions.
 fn text(object: &Value) -> Result<String> {
     let empty = Map::new();
     let fields = object.as_object().unwrap_or(&empty);

@@ -1,6 +1,7 @@
 //! `fluvial doctor`: asks every hub, agent and node about its machine, and says what is wrong.
 //!
-//! Invariant: it works without a majority, and whatever it could not check is a finding too.
+//! Invariants: the command works even if the hubs have no majority; a check that could not be made is reported as a
+//! finding.
 
 mod bundle;
 mod data;
@@ -22,7 +23,7 @@ use super::{hubs, query};
 use crate::client::{self, JSON};
 use crate::output;
 
-/// Clusters that are asked at a time.
+/// How many clusters are asked at a time.
 const CONCURRENCY: usize = 32;
 
 #[derive(Debug, Args)]
@@ -121,7 +122,7 @@ async fn examine(client: &Client, only: &[String], examination: &mut Examination
     }
 }
 
-/// Findings that differ only in their subject are shown together.
+/// Formats the findings. Findings that differ only in their subject are shown together.
 fn text(findings: &[Finding]) -> String {
     const NAMED: usize = 3;
     let mut groups: Vec<(&Finding, Vec<&str>)> = Vec::new();

@@ -1,7 +1,7 @@
 //! `fluvial edit` and `fluvial label`: change one object in place.
 //!
-//! Invariants: only the edited fields are sent, and never over somebody else's change of the same section; an edit that
-//! the hub refuses is kept in a file.
+//! Invariants: only the edited fields are sent; they never overwrite somebody else's change to the same section, such
+//! as `spec`; an edit that the hub refuses is kept in a file.
 
 use std::path::{Path, PathBuf};
 
@@ -15,11 +15,11 @@ use serde_json::{Map, Value, json};
 use super::apply::differences;
 use crate::args::{Namespace, pair};
 use crate::client::{self, JSON, MERGE_PATCH};
-use crate::documents;
+use crate::documents::{self, Loaded};
 use crate::kinds::Kinds;
 use crate::output;
 
-/// Attempts to save while the hub keeps writing the object's status.
+/// How many times a save is tried. It conflicts whenever the hub writes the object's status at the same time.
 const ATTEMPTS: usize = 8;
 
 #[derive(Debug, Args)]
@@ -104,7 +104,9 @@ async fn save(client: &Client, path: &str, original: &Value, file: &Path) -> Res
     let mut changes = Map::new();
     match documents::load(file)?.as_slice() {
         [] => {}
-        [(_, edited)] if edited["metadata"].is_object() => differences(original, original, edited, &mut changes),
+        [Loaded { body: edited, .. }] if edited["metadata"].is_object() => {
+            differences(original, original, edited, &mut changes)
+        }
         _ => bail!("the file must hold one object with its metadata"),
     }
     if changes.is_empty() {

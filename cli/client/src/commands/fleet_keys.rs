@@ -1,6 +1,7 @@
 //! Where the keys of Storages and repositories are kept, and `fluvial storage move-keys`.
 //!
-//! Invariant: each step of a move leaves every reference valid, so it can be interrupted and repeated.
+//! Invariant: each step of a move leaves every reference to a Secret valid, so the move can be interrupted and
+//! repeated.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,9 +23,9 @@ use crate::client::{self, JSON, MERGE_PATCH};
 use crate::kinds::in_path;
 use crate::{objects, output};
 
-/// Where earlier releases put the keys, and where a reference without a namespace leads.
+/// The namespace in which earlier releases stored the keys. A Secret reference without a namespace also means this one.
 pub(super) const OLD_NAMESPACE: &str = "default";
-/// The label of a Secret that has been copied, and is yet to be deleted.
+/// The label of a Secret that has been copied to the system namespace, and is yet to be deleted.
 const MOVED: &str = "fluvial.io/moved";
 /// The pause between two attempts to delete a Secret that work still uses.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -39,7 +40,8 @@ pub struct MoveKeys {
     timeout: Duration,
 }
 
-/// The namespace for new keys. A hub of an earlier release has no system namespace, and a narrow role may not reach it.
+/// The namespace in which to store new keys: the system namespace if the user can write there, otherwise
+/// [`OLD_NAMESPACE`]. An older hub has no system namespace, and the user's role may not cover it.
 pub(super) async fn namespace(client: &Client) -> Result<&'static str> {
     let path = client::with_query(&objects::path(&Secret::INFO, SYSTEM_NAMESPACE, None), [("dryRun", "All")]);
     let trial = json!({ "metadata": { "generateName": "trial-" } });
@@ -58,7 +60,7 @@ pub(super) async fn namespace(client: &Client) -> Result<&'static str> {
 struct Exposed {
     info: &'static KindInfo,
     object: Value,
-    /// The JSON pointer of each such reference, and the name of its Secret.
+    /// For each reference to a Secret in that namespace: its JSON pointer in the object, and the name of the Secret.
     references: Vec<(String, String)>,
 }
 
@@ -84,10 +86,11 @@ impl Exposed {
         Vec::from_iter(self.references.iter().map(|(_, name)| name.as_str()).collect::<BTreeSet<_>>())
     }
 
-    /// Copies its Secrets, and makes it refer to the copies.
+    /// Copies the object's Secrets to the system namespace, and makes the object refer to the copies.
     async fn relocate(&self, client: &Client) -> Result<()> {
         let name = name_of(&self.object);
-        // Any change of the spec counts as the administrator's consent to that retention.
+        // A restored hub pauses a repository's retention until its spec changes, which counts as the administrator's
+        // consent. Moving the keys must not give that consent by accident.
         ensure!(
             self.info.kind == Storage::INFO.kind
                 || !objects::decode::<BackupRepository>(&self.object)?.is_retention_paused(),
@@ -123,7 +126,8 @@ async fn exposed(client: &Client, query: &str) -> Result<Vec<Exposed>> {
     Ok(found)
 }
 
-/// For `fluvial doctor`. It reads the hub's own replica, which needs no majority.
+/// The findings of `fluvial doctor` about keys in [`OLD_NAMESPACE`]. Reads the hub's own replica, which needs no
+/// majority.
 pub(super) async fn findings(client: &Client) -> Result<Vec<Finding>> {
     let finding = |it: &Exposed| Finding {
         severity: Severity::Warning,
@@ -146,11 +150,12 @@ async fn set_moved(client: &Client, path: &str, value: Option<&str>) -> Result<(
 async fn copy(client: &Client, name: &str) -> Result<()> {
     let [from, to] = [OLD_NAMESPACE, SYSTEM_NAMESPACE].map(|it| objects::path(&Secret::INFO, it, Some(name)));
     let old = match client::get(client, &from, JSON).await {
-        // A manifest has brought the old reference back.
+        // The Secret has been moved already, and applying a manifest has brought the old reference back.
         Err(failure) if failure.is_not_found() && client::get(client, &to, JSON).await.is_ok() => return Ok(()),
         old => old?,
     };
-    // An owner in the old namespace would count as gone, and take the copy with it.
+    // Keep only cluster-scoped owners. An owner in the old namespace would not be found from the new one, so the copy
+    // would be garbage-collected.
     let is_of_fleet =
         |owner: &&Value| owner["kind"] == Storage::INFO.kind || owner["kind"] == BackupRepository::INFO.kind;
     let owners: Vec<_> =
@@ -170,7 +175,7 @@ async fn copy(client: &Client, name: &str) -> Result<()> {
     set_moved(client, &from, Some("true")).await
 }
 
-/// Deletes a Secret that was copied, once no work uses it. Returns what became of it.
+/// Deletes the original of a copied Secret, once no work uses it. Returns the outcome as a text for the user.
 async fn retire(client: &Client, name: &str, deadline: Instant) -> Result<&'static str> {
     let path = objects::path(&Secret::INFO, OLD_NAMESPACE, Some(name));
     let if_unused = client::with_query(&path, [("requireUnused", "true")]);

@@ -15,8 +15,9 @@ use serde_json::{Value, json};
 use super::{apply, operation};
 use crate::args::{Namespace, duration, pair};
 use crate::client::{self, MERGE_PATCH};
+use crate::documents::{self, Loaded};
 use crate::kinds::in_path;
-use crate::{documents, objects, output};
+use crate::{objects, output};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -61,7 +62,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     match command {
         Command::Run { file, parameters, dry_run, start } => {
             let namespace = in_path("namespace", start.namespace.of(&client))?.to_owned();
-            let (mut flow, others) = read(&file)?;
+            let FlowFile { mut flow, others } = read(&file)?;
             for (name, value) in parameters {
                 let Some(known) = flow.spec.parameters.get_mut(&name) else {
                     let known: Vec<&str> = flow.spec.parameters.keys().map(String::as_str).collect();
@@ -69,16 +70,16 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
                 };
                 *known = value;
             }
-            flow.spec.dry_run |= dry_run;
+            flow.spec.common.dry_run |= dry_run;
             if !others.is_empty() {
                 // Stdout is kept for the flow, which may be printed as JSON.
                 let report = |line: &str| {
                     eprintln!("{line}");
                     Ok(())
                 };
-                apply::apply(&client, &namespace, others, flow.spec.dry_run, report).await?;
+                apply::apply(&client, &namespace, others, flow.spec.common.dry_run, report).await?;
             }
-            flow.spec.priority = start.priority.or(flow.spec.priority);
+            flow.spec.common.priority = start.priority.or(flow.spec.common.priority);
             flow.metadata.namespace.clone_from(&namespace);
             if let Some(name) = &start.name {
                 flow.metadata.name.clone_from(name);
@@ -86,7 +87,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
                 // Generate a unique name, so that the same file can be run repeatedly.
                 flow.metadata.generate_name = format!("{}-", std::mem::take(&mut flow.metadata.name));
             }
-            let (name, created) = operation::make(&client, &flow).await?;
+            let operation::Made { name, stored: created } = operation::make(&client, &flow).await?;
             operation::report_created(&client, (&DataFlow::INFO, &namespace, &name), &created, &start).await
         }
         Command::Get { name, namespace, output } => show(&client, namespace.of(&client), &name, output).await,
@@ -104,18 +105,27 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     }
 }
 
-/// The DataFlow of a file, and the other objects in it.
-fn read(file: &std::path::Path) -> Result<(DataFlow, Vec<(String, Value)>)> {
+/// The contents of the file that `flow run` is given.
+struct FlowFile {
+    flow: DataFlow,
+    /// The other objects in the file, which are applied before the flow starts.
+    others: Vec<Loaded>,
+}
+
+fn read(file: &std::path::Path) -> Result<FlowFile> {
     let (flows, others): (Vec<_>, Vec<_>) =
-        documents::load(file)?.into_iter().partition(|(_, object)| object["kind"] == DataFlow::INFO.kind);
+        documents::load(file)?.into_iter().partition(|object| object.body["kind"] == DataFlow::INFO.kind);
     match flows.as_slice() {
-        [(at, flow)] => Ok((DataFlow::from_value(flow).with_context(|| format!("reading {at}"))?, others)),
+        [Loaded { at, body }] => {
+            let flow = DataFlow::from_value(body).with_context(|| format!("reading {at}"))?;
+            Ok(FlowFile { flow, others })
+        }
         [] => bail!("{} does not contain a DataFlow: create other objects with `fluvial apply`", file.display()),
         _ => bail!("{} has {} DataFlows instead of one: start them with `fluvial apply`", file.display(), flows.len()),
     }
 }
 
-/// The flow as the hub has it.
+/// Fetches a flow as raw JSON.
 async fn fetch(client: &Client, namespace: &str, name: &str) -> Result<Value> {
     let path = objects::path(&DataFlow::INFO, in_path("namespace", namespace)?, Some(in_path("flow", name)?));
     match client::get(client, &path, client::JSON).await {

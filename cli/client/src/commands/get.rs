@@ -53,7 +53,7 @@ pub struct Arguments {
     output: Form,
 }
 
-/// Selects objects of a kind.
+/// Which objects of a kind to fetch.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct ObjectFilter<'a> {
     pub namespace: Option<&'a str>,
@@ -130,9 +130,9 @@ pub(crate) async fn show(client: &Client, kinds: &[&Kind], which: ObjectFilter<'
 }
 
 fn place(kind: &Kind, which: ObjectFilter<'_>) -> String {
-    match which.namespace.filter(|_| kind.namespaced) {
-        Some(namespace) => format!(" in namespace {namespace}"),
-        None => String::new(),
+    match which.namespace {
+        Some(namespace) if kind.namespaced => format!(" in namespace {namespace}"),
+        _ => String::new(),
     }
 }
 
@@ -150,7 +150,7 @@ fn meta<'a>(row: &'a Value, field: &str) -> &'a str {
     row.pointer("/object/metadata").and_then(|meta| meta.get(field)).and_then(Value::as_str).unwrap_or_default()
 }
 
-/// [`fetch`], except that a user who may not list datasets gets those that they may read.
+/// Like [`fetch_as`], but a user who may not list datasets gets the datasets that they may read.
 async fn fetch_visible(
     client: &Client,
     kind: &Kind,
@@ -170,7 +170,7 @@ async fn fetch_visible(
     if names.is_empty() {
         return Err(refusal);
     }
-    names.retain(|(namespace, _)| which.namespace.is_none_or(|wanted| wanted == namespace));
+    names.retain(|dataset| which.namespace.is_none_or(|wanted| wanted == dataset.namespace));
     if names.is_empty() {
         anyhow::bail!("your datasets are in other namespaces: choose one with -n, or add -A for all ({refusal:#})");
     }
@@ -190,7 +190,7 @@ pub(crate) async fn fetch(
     fetch_as(client, kind, which, accept, Ok).await
 }
 
-/// [`fetch`], with each page converted before the next is read.
+/// Like [`fetch`], but converts each page before the next one is read.
 async fn fetch_as(
     client: &Client,
     kind: &Kind,
@@ -205,8 +205,10 @@ async fn fetch_as(
     }
     let path = kind.collection(which.namespace)?;
     let mut query = vec![("limit", PAGE)];
-    // The catalog knows more of a user's datasets: also those that are shared one by one.
-    query.extend((kind.kind != Dataset::INFO.kind).then_some(client::VISIBLE));
+    // For datasets, `fetch_visible` asks the catalog instead, which also knows the individually shared ones.
+    if kind.kind != Dataset::INFO.kind {
+        query.push(client::VISIBLE);
+    }
     query.extend(which.labels.map(|labels| ("labelSelector", labels)));
     query.extend(which.fields.map(|fields| ("fieldSelector", fields)));
     let mut all = convert(client::get(client, &client::with_query(&path, query.clone()), accept).await?)?;
@@ -214,7 +216,7 @@ async fn fetch_as(
     while let Some(next) = all.pointer("/metadata/continue").and_then(Value::as_str).map(str::to_owned) {
         let pairs = query.iter().copied().chain([("continue", next.as_str())]);
         let mut page = convert(client::get(client, &client::with_query(&path, pairs), accept).await?)?;
-        // A selector can leave a page empty, and so without columns.
+        // A selector can leave the first pages empty. An empty page may have no columns, so start over with this page.
         if all[field][0].is_null() {
             all = page;
             continue;
@@ -223,7 +225,7 @@ async fn fetch_as(
         if let (Some(Value::Array(held)), Some(Value::Array(more))) = (all.get_mut(field), more) {
             held.extend(more);
         }
-        // The token of the next page, or its absence.
+        // Take over the page's metadata, which has the token of the next page if there is one.
         if let (Some(fields), Some(metadata)) = (all.as_object_mut(), page.get_mut("metadata")) {
             fields.insert("metadata".to_owned(), metadata.take());
         }
@@ -233,13 +235,13 @@ async fn fetch_as(
 
 /// Renders the hub's table; `None` if it has no rows. `full` prefixes names with their kind.
 pub(crate) fn text(table: &Value, kind: &Kind, which: ObjectFilter<'_>, wide: bool, full: bool) -> Option<String> {
-    let columns: Vec<(usize, &str, bool)> = columns(table, wide);
+    let columns = columns(table, wide);
     let everywhere = kind.namespaced && which.namespace.is_none();
     let mut lines = Vec::new();
     for row in rows(table) {
         let cells = row.get("cells").and_then(Value::as_array);
-        let mut line: Vec<String> = everywhere.then(|| output::plain(meta(row, "namespace"))).into_iter().collect();
-        line.extend(columns.iter().map(|(index, ..)| {
+        let mut line = if everywhere { vec![output::plain(meta(row, "namespace"))] } else { Vec::new() };
+        line.extend(columns.iter().map(|Column { index, .. }| {
             let cell = cells.and_then(|cells| cells.get(*index)).unwrap_or(&Value::Null);
             let text = match cell.as_u64().zip(byte_unit(&table["columnDefinitions"][*index])) {
                 Some((bytes, unit)) if !wide => format!("{}{unit}", output::bytes(bytes)),
@@ -256,28 +258,39 @@ pub(crate) fn text(table: &Value, kind: &Kind, which: ObjectFilter<'_>, wide: bo
     let right: Vec<usize> = columns
         .iter()
         .enumerate()
-        .filter(|(_, (_, _, number))| *number)
+        .filter(|(_, column)| column.is_number)
         .map(|(position, _)| position + shift)
         .collect();
-    let names = everywhere.then_some("NAMESPACE").into_iter().map(str::to_owned);
-    let headings: Vec<String> = names.chain(columns.iter().map(|(_, name, _)| name.to_uppercase())).collect();
+    let mut headings = if everywhere { vec!["NAMESPACE".to_owned()] } else { Vec::new() };
+    headings.extend(columns.iter().map(|column| column.name.to_uppercase()));
     Some(if wide { output::full_table(&headings, lines, &right) } else { output::table(&headings, lines, &right) })
 }
 
 /// The suffix for a column that counts bytes. A column's description names its field, such as `status.usedBytes`.
 fn byte_unit(column: &Value) -> Option<&'static str> {
     let field = column["description"].as_str()?.to_ascii_lowercase();
-    field.contains("bytes").then_some(if field.contains("persecond") { "/s" } else { "" })
+    if !field.contains("bytes") {
+        return None;
+    }
+    Some(if field.contains("persecond") { "/s" } else { "" })
 }
 
-/// Position and name of each column that is shown, and whether it holds numbers.
-fn columns(table: &Value, wide: bool) -> Vec<(usize, &str, bool)> {
+/// A column of the hub's table.
+struct Column<'a> {
+    /// The position of the column's cell in each row.
+    index: usize,
+    name: &'a str,
+    is_number: bool,
+}
+
+/// The columns to show: all if `wide` is set, otherwise those of priority 0.
+fn columns(table: &Value, wide: bool) -> Vec<Column<'_>> {
     let definitions = table.get("columnDefinitions").and_then(Value::as_array).into_iter().flatten().enumerate();
     definitions
         .filter(|(_, column)| wide || column.get("priority").and_then(Value::as_i64).unwrap_or(0) == 0)
         .filter_map(|(index, column)| {
-            let number = matches!(column.get("type").and_then(Value::as_str), Some("integer" | "number"));
-            Some((index, column.get("name")?.as_str()?, number))
+            let is_number = matches!(column.get("type").and_then(Value::as_str), Some("integer" | "number"));
+            Some(Column { index, name: column.get("name")?.as_str()?, is_number })
         })
         .collect()
 }

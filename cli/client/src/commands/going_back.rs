@@ -1,4 +1,5 @@
-//! What `fluvial cutover NAME@REF --source-lost` says beforehand: the files that the dataset loses by going back.
+//! Before `fluvial cutover NAME@REF --source-lost`, lists the files that the dataset loses by going back to that
+//! version.
 
 use anyhow::Result;
 use fluvial_kinds::kinds::dataset::history::VersionInfo;
@@ -10,10 +11,11 @@ use super::dataset::path;
 use crate::client::{self, Call, JSON};
 use crate::{lines, objects, output};
 
-/// The files that are named.
+/// The maximum number of files that are listed by name.
 const NAMED: usize = 20;
 
-/// Compares the version with the last that the source was seen to have. Returns its number, since a time may name another later.
+/// Prints the files that were added or changed since the version `reference`. Returns that version's number, because a
+/// reference by time could mean another version later.
 pub(super) async fn show_loss(client: &Client, namespace: &str, name: &str, reference: &str) -> Result<Option<u64>> {
     let dataset = path(namespace, name)?;
     let url = client::with_query(&format!("{dataset}/versions"), [("version", reference)]);
@@ -26,9 +28,11 @@ pub(super) async fn show_loss(client: &Client, namespace: &str, name: &str, refe
     let (mut named, mut lost) = (Vec::new(), 0);
     let count = |change: &Value| {
         let is_file = change["change"] != "removed" && change["after"]["type"] != "directory";
-        if let Some(path) = change["path"].as_str().filter(|_| is_file) {
+        if is_file && let Some(path) = change["path"].as_str() {
             let what = if change["change"] == "added" { "added since" } else { "changed since" };
-            named.extend((named.len() < NAMED).then(|| format!("  {} ({what})", output::plain(path))));
+            if named.len() < NAMED {
+                named.push(format!("  {} ({what})", output::plain(path)));
+            }
             lost += 1;
         }
         Ok(String::new())
@@ -38,7 +42,7 @@ pub(super) async fn show_loss(client: &Client, namespace: &str, name: &str, refe
         let call = Call { method: Method::GET, path: &url, content: None, accept: "*/*" };
         lines::print(client::open(client, call).await?.into_body(), &url, "diff", count).await
     };
-    // The way back must stay open for a user who may not list files, or if a manifest is gone.
+    // Only warn: the cutover must still work for a user who may not list files, or if a manifest is gone.
     if let Err(error) = compared.await {
         eprintln!("warning: the files that are lost by going back cannot be listed: {error:#}");
         return Ok(Some(version.number));

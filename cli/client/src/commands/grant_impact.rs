@@ -1,4 +1,4 @@
-//! What would stop without an AccessGrant, for `fluvial delete --dry-run` and `fluvial doctor`.
+//! Shows which work would stop if an AccessGrant were deleted, for `fluvial delete --dry-run` and `fluvial doctor`.
 
 use std::collections::BTreeMap;
 
@@ -33,7 +33,9 @@ pub(super) async fn print(client: &Client, grant: &str) -> Result<()> {
     for Impact { namespace, objects, more, .. } in &impacts {
         lines.push(format!("Work in namespace {namespace} would stop."));
         lines.extend(objects.iter().map(|(object, lacks)| format!("  {object} needs {lacks}")));
-        lines.extend(more.then(|| "  and more".to_owned()));
+        if *more {
+            lines.push("  and more".to_owned());
+        }
     }
     let advice = "To let it go on, check that these places are the teams' own, and run:";
     lines.push(if impacts.is_empty() { "Nothing would stop." } else { advice }.to_owned());
@@ -41,7 +43,7 @@ pub(super) async fn print(client: &Client, grant: &str) -> Result<()> {
     lines.iter().try_for_each(|line| output::print(&output::plain(line)))
 }
 
-/// A note for each namespace that relies on `open`; none for a caller who may not delete it.
+/// A note for each namespace that relies on the AccessGrant `open`. A user who may not delete that grant gets no notes.
 pub(super) async fn findings(client: &Client) -> Result<Vec<Finding>> {
     let note = |Impact { namespace, command, .. }| Finding {
         severity: Severity::Note,

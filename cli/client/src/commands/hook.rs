@@ -19,7 +19,7 @@ use crate::{client, objects, output};
 
 /// The key of the token in the Secret.
 const KEY: &str = "token";
-/// 256 bits, which cannot be guessed.
+/// The length of a token: 256 bits, which cannot be guessed.
 const TOKEN_BYTES: usize = 32;
 
 #[derive(Debug, Subcommand)]
@@ -47,7 +47,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     let namespace = namespace.of(&client);
     in_path("namespace", namespace)?;
     in_path("hook", &name)?;
-    let (server, ca) = hub(&path)?;
+    let HubEndpoint { server, ca } = hub(&path)?;
     let token: SecretString = URL_SAFE_NO_PAD.encode(rand::random::<[u8; TOKEN_BYTES]>()).into();
     let values = BTreeMap::from([(KEY.to_owned(), token.clone())]);
     let secret = format!("{name}-hook-token");
@@ -66,8 +66,16 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     print.print_value(&line, &format!("sourcehook.fluvial.io/{name}"), || Ok(answer))
 }
 
-/// The hub's URL and PEM CA certificates from a kubeconfig.
-pub(super) fn hub(path: &std::path::Path) -> Result<(String, Vec<u8>)> {
+/// Where a hub listens, and how a client verifies it.
+pub(super) struct HubEndpoint {
+    /// The hub's URL, without a trailing slash.
+    pub server: String,
+    /// The CA certificates, in PEM format.
+    pub ca: Vec<u8>,
+}
+
+/// Reads the hub of the current context from the kubeconfig at `path`.
+pub(super) fn hub(path: &std::path::Path) -> Result<HubEndpoint> {
     let shown = || format!("reading {}", path.display());
     let file = fluvial_kube::read_kubeconfig(path).with_context(shown)?;
     let context = file.contexts.iter().find(|context| Some(&context.name) == file.current_context.as_ref());
@@ -77,5 +85,5 @@ pub(super) fn hub(path: &std::path::Path) -> Result<(String, Vec<u8>)> {
         cluster.and_then(|cluster| cluster.server.clone()).context("it names no server").with_context(shown)?;
     let ca = cluster.and_then(|cluster| cluster.certificate_authority_data.as_deref()).unwrap_or_default();
     let ca = STANDARD.decode(ca).context("certificate-authority-data is not valid base64").with_context(shown)?;
-    Ok((server.trim_end_matches('/').to_owned(), ca))
+    Ok(HubEndpoint { server: server.trim_end_matches('/').to_owned(), ca })
 }

@@ -80,12 +80,12 @@ async fn dispatch(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
     }
 }
 
-/// The list of hubs, with what each says of itself.
+/// Lists the hubs, with the details that each hub reports about itself.
 pub(super) async fn details(client: &Client) -> Result<Value, Failure> {
     client::get(client, &format!("{HUBS}?details=true"), JSON).await
 }
 
-/// The hubs, as the one that answers knows them.
+/// Lists the hubs that are known to the hub that answers.
 ///
 /// # Errors
 /// See [`Failure`].

@@ -31,14 +31,14 @@ pub struct Kubectl {
 /// Replaces this process with kubectl, which sees the hub's kubeconfig and no other.
 pub(crate) async fn kubectl(kubeconfig: Option<PathBuf>, Kubectl { arguments }: Kubectl) -> Result<()> {
     let path = client::kubeconfig(kubeconfig)?;
-    let (_, hubs) = client::connect_with_hubs(Some(path.clone()), None).await?;
-    // kubectl knows only one server.
+    let hubs = client::connect_with_hubs(Some(path.clone()), None).await?.hubs;
+    // kubectl cannot fail over, so pass it the hub that answered if that is not the kubeconfig's server.
     let other = Some(hubs.current()).filter(|url| *url != hubs.known().server).map(|url| format!("--server={url}"));
     let error = std::process::Command::new("kubectl").env("KUBECONFIG", path).args(other).args(arguments).exec();
     Err(error).context("starting kubectl, which must be on the PATH")
 }
 
-/// A kubeconfig whose current context uses another server.
+/// Returns the text of a kubeconfig with `server` as the server of its current context.
 fn with_server(text: &str, server: &str) -> Result<String> {
     let mut config: Value = serde_yaml_ng::from_str(text).context("reading the kubeconfig")?;
     let current = config["contexts"]
@@ -59,7 +59,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     if let Some(server) = arguments.set_server {
         ensure!(server.starts_with("https://"), "--set-server {server}: expected https://HOST:PORT");
         client::connect_to(Some(path.clone()), Some(&server)).await?;
-        // The default kubeconfig may be a link, which must stay one.
+        // The default kubeconfig may be a symbolic link. Write to its target, so that the link stays.
         let target = arguments.output.unwrap_or_else(|| path.canonicalize().unwrap_or(path));
         client::write_private(&target, &with_server(&text, &server)?)?;
         return output::print(&format!("{} now points at {server}", target.display()));

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, ValueEnum};
 use fluvial_kinds::kinds::{
-    DataLoad, DataLoadSpec, DataLoadStatus, Dataset, DatasetMount, DatasetRef, LoadTarget, LoadTier, OperationPhase,
-    Placement,
+    CommonSpec, DataLoad, DataLoadSpec, DataLoadStatus, Dataset, DatasetMount, DatasetRef, LoadTarget, LoadTier,
+    OperationPhase, Placement,
 };
 use fluvial_kinds::registration::CLUSTER_LABEL;
 use fluvial_kinds::resource::Resource as _;
@@ -59,8 +59,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     let client = client::connect(kubeconfig).await?;
     let namespace = in_path("namespace", arguments.start.namespace.of(&client))?.to_owned();
     let load = new_operation(&namespace, &arguments)?;
-    let (name, created) = operation::make(&client, &load).await?;
-    // Without these rights, the load's status says what it lacks.
+    let operation::Made { name, stored: created } = operation::make(&client, &load).await?;
+    // A user who may not create the Placement gets no warning here: the load's status says that a cache is missing.
     if arguments.start.wait
         && let Err(error) = Box::pin(ensure_cache(&client, &load)).await
         && !client::is_forbidden(&error)
@@ -76,18 +76,34 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     operation::report_created(&client, named, &created, &arguments.start).await
 }
 
-/// Gives a dataset that nothing places or mounts a cache, for which the load would otherwise wait.
+/// Creates a Placement if nothing caches the wanted version in the wanted cluster, since the load would otherwise wait for one.
 async fn ensure_cache(client: &Client, load: &DataLoad) -> Result<()> {
     let (namespace, spec) = (&load.metadata.namespace, &load.spec);
     let dataset = objects::require::<Dataset>(client, namespace, &spec.dataset.name).await?;
     let (meta, status) = (&dataset.metadata, dataset.status.clone().unwrap_or_default());
-    let is_placed =
-        objects::list::<Placement>(client, namespace).await?.iter().any(|it| it.spec.datasets.includes(meta));
-    let is_mounted =
-        objects::list::<DatasetMount>(client, namespace).await?.iter().any(|it| it.spec.dataset == meta.name);
-    let is_cached = is_placed || is_mounted || !status.engines.is_empty() || meta.labels.contains_key(CLUSTER_LABEL);
-    let cluster = if spec.cluster.is_empty() { status.source_cluster } else { Some(spec.cluster.clone()) };
-    let (false, Some(cluster)) = (is_cached, cluster) else { return Ok(()) };
+    // The clusters that cache the wanted version. A Placement that has chosen none yet has an empty name here.
+    let mut holders: Vec<String> = Vec::new();
+    if spec.version.is_empty() {
+        holders.extend(meta.labels.get(CLUSTER_LABEL).cloned());
+        holders.extend(status.engines.iter().map(|engine| engine.cluster.clone()));
+    }
+    for DatasetMount { spec: mount, status, .. } in objects::list(client, namespace).await? {
+        let is_writable = status.is_some_and(|status| status.mode == "read-write");
+        if mount.dataset == meta.name && mount.version == spec.version && !is_writable {
+            holders.push(mount.cluster);
+        }
+    }
+    for Placement { spec: placement, status, .. } in objects::list(client, namespace).await? {
+        if placement.datasets.includes(meta) && placement.version == spec.version {
+            let chosen = status.map(|status| status.clusters).filter(|clusters| !clusters.is_empty());
+            holders.extend(chosen.unwrap_or_else(|| [placement.clusters.names, vec![String::new()]].concat()));
+        }
+    }
+    let cluster = match status.source_cluster {
+        _ if !spec.cluster.is_empty() && !holders.contains(&spec.cluster) => spec.cluster.clone(),
+        Some(cluster) if holders.is_empty() => cluster,
+        _ => return Ok(()),
+    };
     let placement = json!({
         "apiVersion": Placement::INFO.api_version(), "kind": Placement::INFO.kind,
         "metadata": {
@@ -106,7 +122,7 @@ async fn ensure_cache(client: &Client, load: &DataLoad) -> Result<()> {
 fn new_operation(namespace: &str, arguments: &Arguments) -> Result<DataLoad> {
     let (dataset, version) = name_and_version(&arguments.dataset, None)?;
     let target = |path: &String| LoadTarget { path: path.clone(), replicas: None };
-    let (policy, schedule, trigger) = arguments.schedule.fields();
+    let operation::ScheduleFields { policy, schedule, trigger } = arguments.schedule.fields();
     let spec = DataLoadSpec {
         dataset: DatasetRef { name: dataset.to_owned(), ..DatasetRef::default() },
         version: version.unwrap_or_default().to_owned(),
@@ -117,12 +133,15 @@ fn new_operation(namespace: &str, arguments: &Arguments) -> Result<DataLoad> {
             Tier::Disk => LoadTier::Disk,
             Tier::PageCache => LoadTier::PageCache,
         },
-        priority: arguments.start.priority,
-        dry_run: arguments.dry_run,
-        policy,
-        schedule,
-        trigger,
-        ttl_seconds_after_finished: arguments.dry_run.then_some(operation::DRY_RUN_TTL_SECONDS),
+        common: CommonSpec {
+            priority: arguments.start.priority,
+            dry_run: arguments.dry_run,
+            policy,
+            schedule,
+            trigger,
+            ttl_seconds_after_finished: arguments.dry_run.then_some(operation::DRY_RUN_TTL_SECONDS),
+            ..CommonSpec::default()
+        },
         ..DataLoadSpec::default()
     };
     let mut operation = DataLoad::new(namespace, arguments.start.name.as_deref().unwrap_or_default(), spec);

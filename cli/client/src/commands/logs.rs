@@ -15,7 +15,8 @@ use crate::output;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const INTERRUPTED: &str = "the log was interrupted";
 
-/// Escapes a piece of a log, except the carriage returns of progress bars. A character that is cut off stays in `unprinted`.
+/// Escapes the control characters in a piece of a log, except carriage returns, which progress bars need. An incomplete
+/// UTF-8 character at the end stays in `unprinted` for the next call.
 fn for_terminal(unprinted: &mut Vec<u8>, data: &[u8]) -> String {
     unprinted.extend_from_slice(data);
     let end = unprinted.len() - unprinted.utf8_chunks().last().map_or(0, |chunk| chunk.invalid().len());
@@ -24,7 +25,7 @@ fn for_terminal(unprinted: &mut Vec<u8>, data: &[u8]) -> String {
     parts.join("\r")
 }
 
-/// Prints what the process at this API path has written; with `follow`, until it ends.
+/// Prints the log of the DataProcess at the API path `process`. With `follow`, keeps printing until the process ends.
 pub(super) async fn print(client: &Client, process: &str, follow: bool) -> Result<()> {
     let path = client::with_query(&format!("{process}/log"), follow.then_some(("follow", "true")));
     let call = Call { method: Method::GET, path: &path, content: None, accept: "*/*" };
@@ -35,7 +36,7 @@ pub(super) async fn print(client: &Client, process: &str, follow: bool) -> Resul
             answer => break answer?.into_body(),
         }
     };
-    // A quiet process and a dead connection look the same, until the process ends or the hub fails another call.
+    // A quiet process looks like a dead connection. So after each silence, ask the hub whether the process still runs.
     let mut is_running = follow;
     let mut unprinted = stdout().is_terminal().then(Vec::new);
     loop {
@@ -61,7 +62,7 @@ pub(super) async fn print(client: &Client, process: &str, follow: bool) -> Resul
     }
 }
 
-/// Follows the output from the moment a cluster runs the process. The caller sets the deadline.
+/// Waits until a cluster runs the process, and then prints its log until it ends. The caller enforces the timeout.
 pub(super) async fn follow_from_start(client: &Client, process: &str) -> Result<()> {
     loop {
         let status = match client::get(client, process, JSON).await {

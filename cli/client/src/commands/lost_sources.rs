@@ -1,4 +1,5 @@
-//! `fluvial cutover --source-lost` for all datasets of a cluster or cloud: shows the plan, and then cuts each over.
+//! `fluvial cutover --source-lost` for all datasets of a cluster or cloud: shows the plan, and then makes a copy the
+//! source of each dataset.
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal as _;
@@ -6,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
+use fluvial_base::reason::Reason;
 use fluvial_kinds::kinds::{
     Cluster, DataMigrate, DataMigrateSpec, Dataset, MigrateMode, OperationPhase, Site, Storage,
 };
@@ -21,7 +23,7 @@ use super::progress::Progress;
 use crate::client::{self, JSON};
 use crate::{objects, output};
 
-/// The cutovers that run at a time.
+/// How many cutovers run at a time.
 const CONCURRENCY: usize = 16;
 const PAGE: &str = "500";
 
@@ -41,8 +43,8 @@ pub(super) struct Place {
 }
 
 impl Place {
-    /// Whether a dataset's source is there. One that nothing locates, and that cannot be read, counts as being with the cluster that
-    /// listed it.
+    /// Whether a dataset has a source in this cluster or cloud. A folder, or an unreadable source whose cluster is
+    /// unknown, counts as being in the cluster that last listed it.
     fn has_source(
         &self,
         dataset: &Dataset,
@@ -73,7 +75,7 @@ impl Place {
     }
 }
 
-/// The datasets of a namespace, or of all, that `is_chosen` accepts.
+/// Lists the datasets that `is_chosen` accepts, in one namespace or in all.
 async fn datasets(
     client: &Client,
     namespace: Option<&str>,
@@ -90,7 +92,10 @@ async fn datasets(
                 .await;
         let page = page.context("listing the datasets; name one namespace with -n if you may not see all")?;
         for item in page["items"].as_array().into_iter().flatten() {
-            found.extend(Some(objects::decode::<Dataset>(item)?).filter(&is_chosen));
+            let dataset = objects::decode::<Dataset>(item)?;
+            if is_chosen(&dataset) {
+                found.push(dataset);
+            }
         }
         page["metadata"]["continue"].as_str().unwrap_or_default().clone_into(&mut token);
         if token.is_empty() {
@@ -152,7 +157,7 @@ pub(super) async fn run(
     let cutovers: Vec<_> =
         planned.iter().map(|(dataset, storage)| cut_over(client, dataset, storage, timeout)).collect();
     let (mut outcomes, mut done, mut readable) = (futures::stream::iter(cutovers).buffer_unordered(CONCURRENCY), 0, 0);
-    while let Some((name, outcome)) = outcomes.next().await {
+    while let Some(Finished { dataset: name, outcome }) = outcomes.next().await {
         let message = match outcome {
             Ok(Some(message)) => {
                 done += 1;
@@ -167,7 +172,9 @@ pub(super) async fn run(
         eprintln!("{name}: {}", output::plain(&message));
     }
     let mut summary = format!("{done} of {} datasets of {} have a new source", lost.len(), output::plain(&named));
-    summary.extend((readable > 0).then(|| format!("; the sources of {readable} are not lost")));
+    if readable > 0 {
+        summary += &format!("; the sources of {readable} are not lost");
+    }
     if done + readable < lost.len() {
         bail!("{summary}");
     }
@@ -187,26 +194,29 @@ async fn confirm(count: usize) -> Result<()> {
     }
 }
 
-/// Returns the dataset's name with the result, which is `None` if its source is not lost after all.
-async fn cut_over(
-    client: &Client,
-    dataset: &Dataset,
-    storage: &str,
-    timeout: Duration,
-) -> (String, Result<Option<String>>) {
+/// How the cutover of one dataset ended.
+struct Finished {
+    /// `NAMESPACE/NAME`.
+    dataset: String,
+    /// The operation's last message, or `None` if the dataset's source turned out not to be lost.
+    outcome: Result<Option<String>>,
+}
+
+/// Makes the dataset's copy in `storage` its source, and waits for the cutover to end.
+async fn cut_over(client: &Client, dataset: &Dataset, storage: &str, timeout: Duration) -> Finished {
     let meta = &dataset.metadata;
     let spec =
         DataMigrateSpec { source_lost: true, ..migrate::spec(&meta.name, Some(storage), None, MigrateMode::Cutover) };
     let mut request = DataMigrate::new(&meta.namespace, "", spec);
     request.metadata.generate_name = format!("{}-", meta.name);
     let outcome = async {
-        let (name, _) = operation::make(client, &request).await?;
+        let name = operation::make(client, &request).await?.name;
         let ended = migrate::follow(client, &meta.namespace, &name, timeout, &mut Progress::silent()).await?.operation;
         match ended.phase {
             OperationPhase::Complete => Ok(Some(ended.message)),
-            _ if ended.reason == "SourceNotLost" => Ok(None),
+            _ if ended.reason == Reason::SourceNotLost => Ok(None),
             _ => bail!("{name} failed: {}: {}", ended.reason, ended.message),
         }
     };
-    (format!("{}/{}", meta.namespace, meta.name), outcome.await)
+    Finished { dataset: format!("{}/{}", meta.namespace, meta.name), outcome: outcome.await }
 }

@@ -10,8 +10,8 @@ use clap::{Args, ValueEnum};
 use fluvial_base::archive::RestoreTier;
 use fluvial_kinds::kinds::dataset::reference::{reference_problem, split_reference};
 use fluvial_kinds::kinds::{
-    DataEnd, DataMigrate, DataMigrateSpec, DataMigrateStatus, DatasetRef, MigrateMode, MigrateVerify, OperationStatus,
-    StorageRef,
+    CommonSpec, DataEnd, DataMigrate, DataMigrateSpec, DataMigrateStatus, DatasetRef, MigrateMode, MigrateVerify,
+    OperationStatus, StorageRef,
 };
 use fluvial_kinds::resource::Resource as _;
 use http::Method;
@@ -26,9 +26,9 @@ use crate::location::is_location;
 use crate::objects;
 use crate::output;
 
-/// A dry run lists source and target.
+/// The default timeout of a dry run. It is long because a dry run lists both the source and the target.
 const DRY_RUN_TIMEOUT: Duration = Duration::from_hours(1);
-/// A batch of archived objects can take two days.
+/// The default timeout with `--restore-archived`. Restoring a single batch of archived objects can take two days.
 const RESTORE_TIMEOUT: Duration = Duration::from_hours(30 * 24);
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
@@ -145,8 +145,7 @@ impl CopyArgs {
             max_delete,
             restore_archived: restore_archived.map(Into::into),
             storage_class: storage_class.clone().unwrap_or_default(),
-            dry_run,
-            ttl_seconds_after_finished,
+            common: CommonSpec { dry_run, ttl_seconds_after_finished, ..spec.common },
             ..spec
         }
     }
@@ -162,7 +161,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     start(kubeconfig, spec, &arguments.schedule, &arguments.start).await
 }
 
-/// Checks `NAME` or `NAME@REF`. In a spec, the empty reference of `NAME@` would mean the newest data.
+/// Validates an argument `NAME` or `NAME@REF`. `NAME@` is refused, because in a spec an empty reference would mean the
+/// newest data.
 pub(super) fn dataset_or_version(text: &str) -> Result<String, String> {
     if is_location(text) {
         return Err(format!(
@@ -177,7 +177,7 @@ pub(super) fn dataset_or_version(text: &str) -> Result<String, String> {
     }
 }
 
-/// The value of `--path` as a spec has it.
+/// Normalizes the value of `--path` for a spec: `.` becomes `/`, and a leading `./` is dropped.
 pub(super) fn storage_path(path: &str) -> &str {
     if matches!(path, "" | "." | "./") { "/" } else { path.trim_start_matches("./") }
 }
@@ -194,7 +194,7 @@ pub(crate) fn spec<'a>(
     spec_with_paths(dataset, storages.collect(), mode)
 }
 
-/// [`spec`], with a path of its own in each Storage.
+/// Like [`spec`], but each Storage has its own path.
 pub(super) fn spec_with_paths(dataset: &str, mut storages: Vec<StorageRef>, mode: MigrateMode) -> DataMigrateSpec {
     let (dataset, version) = split_reference(dataset);
     DataMigrateSpec {
@@ -230,7 +230,7 @@ pub(super) struct Created {
     request: Box<DataMigrate>,
     name: String,
     stored: Value,
-    /// Its path in the API.
+    /// The operation's API path.
     pub path: String,
 }
 
@@ -241,13 +241,16 @@ pub(super) async fn create(
     start: &operation::StartArgs,
 ) -> Result<Created> {
     let namespace = in_path("namespace", start.namespace.of(client))?;
-    let (policy, schedule, trigger) = schedule.fields();
-    let spec = DataMigrateSpec { priority: start.priority, policy, schedule, trigger, ..spec };
+    let operation::ScheduleFields { policy, schedule, trigger } = schedule.fields();
+    let spec = DataMigrateSpec {
+        common: CommonSpec { priority: start.priority, policy, schedule, trigger, ..spec.common },
+        ..spec
+    };
     let mut request = Box::new(DataMigrate::new(namespace, start.name.as_deref().unwrap_or_default(), spec));
     if request.metadata.name.is_empty() {
         request.metadata.generate_name = format!("{}-", in_path("dataset", request.dataset().unwrap_or_default().1)?);
     }
-    let (name, stored) = operation::make(client, &*request).await?;
+    let operation::Made { name, stored } = operation::make(client, &*request).await?;
     Ok(Created { path: operation::path(&DataMigrate::INFO, namespace, &name)?, request, name, stored })
 }
 
@@ -255,7 +258,7 @@ pub(super) async fn create(
 pub(super) async fn report(client: &Client, created: &Created, start: &operation::StartArgs) -> Result<()> {
     let Created { request, name, stored, path } = created;
     let namespace = request.metadata.namespace.as_str();
-    if request.spec.dry_run {
+    if request.spec.common.dry_run {
         let shown = async {
             let within = start.timeout.unwrap_or(DRY_RUN_TIMEOUT);
             let planned = follow(client, namespace, name, within, &mut Progress::silent()).await?;

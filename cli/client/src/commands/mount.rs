@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use fluvial_base::manifest::Digest;
+use fluvial_base::reason::Reason;
 use fluvial_kinds::kinds::dataset::annotations;
 use fluvial_kinds::kinds::{
     CacheLocation, Cluster, ClusterState, Dataset, DatasetMount, DatasetMountPhase, DatasetMountSpec,
@@ -13,8 +14,8 @@ use fluvial_kinds::kinds::{
 };
 use fluvial_kinds::resource::Resource as _;
 use fluvial_mount::device::{FS_TYPE, MountLine, mount_point, mounted_at, mounted_below};
-use fluvial_mount::guard::is_guard;
 use fluvial_mount::machine;
+use fluvial_mount::placeholder::is_placeholder;
 use http::Method;
 use kube::Client;
 use tokio::time::Instant;
@@ -33,7 +34,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const UNMOUNT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// An agent retries a mount forever. The command gives up when the same problem has lasted this long.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(15);
-/// Digits of the hash in a mount's name: enough for the mounts of one dataset.
+/// How many digits of a hash a mount's name has: enough to tell the mounts of one dataset apart.
 const NAME_DIGITS: usize = 8;
 
 #[derive(Debug, Args)]
@@ -99,7 +100,9 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Mount) -> Result
     if here.contains(&cluster) && arguments.node.is_none() {
         check_directory(&directory)?;
     }
-    if let Some(problem) = scan_problem(&client, &namespace, dataset).await.filter(|_| version.is_none()) {
+    if let Some(problem) = scan_problem(&client, &namespace, dataset).await
+        && version.is_none()
+    {
         eprintln!("dataset \"{}\": {}", arguments.dataset, output::plain(&problem));
     }
     let spec = DatasetMountSpec {
@@ -112,7 +115,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Mount) -> Result
     };
     let name = name_of(&spec);
     let is_forced_read_only = match create(&client, &namespace, &name, &spec).await {
-        // A shared dataset may only be mounted read-only.
+        // A user with whom the dataset is only shared may not write to it, so try again read-only.
         Err(error) if client::is_forbidden(&error) && !spec.read_only => {
             create(&client, &namespace, &name, &DatasetMountSpec { read_only: true, ..spec.clone() }).await?;
             true
@@ -181,7 +184,7 @@ pub(crate) async fn unmount(kubeconfig: Option<PathBuf>, arguments: Unmount) -> 
         }
         let here = local_clusters(&client, &namespace, &mount.spec.dataset, States::Any).await?;
         let local = here.contains(&mount.spec.cluster);
-        // Of several mounts for one directory, the one that occupies it is meant.
+        // If several DatasetMounts name this directory, choose the one that is actually mounted there.
         if named || (local && (found.is_none() || is_occupied(&directory, &mount.metadata.uid)?)) {
             found = Some((mount, local));
         }
@@ -202,7 +205,8 @@ pub(crate) async fn unmount(kubeconfig: Option<PathBuf>, arguments: Unmount) -> 
     output::print(&format!("{} is unmounted from {}", mount.spec.dataset, mount.spec.directory))
 }
 
-/// Waits until what a mount may have written is in the dataset's version. The mount is gone either way, so this only warns.
+/// Waits until the writes of an unmounted mount are in a version of the dataset. A failure is only a warning, since the
+/// unmount itself has succeeded.
 async fn until_readable(client: &Client, mount: &DatasetMount, limit: Duration) {
     let could_write = |status: &DatasetMountStatus| {
         status.phase == DatasetMountPhase::Mounted && status.mode == "read-write" && status.read_only_reason.is_empty()
@@ -214,11 +218,14 @@ async fn until_readable(client: &Client, mount: &DatasetMount, limit: Duration) 
     }
 }
 
-/// Asks for a scan, since the last writes may never have been reported, and waits for it.
+/// Requests a scan and waits for it, because the mount's last writes may never have been reported to the hub.
 async fn scan_writes(client: &Client, namespace: &str, dataset: &str, limit: Duration) -> Result<()> {
     let status = objects::get::<Dataset>(client, namespace, dataset).await?.and_then(|dataset| dataset.status);
-    // A restored version is not replaced without cause.
-    if status.is_none_or(|status| status.scanned_root.is_none() && status.source_changes == status.listed_changes) {
+    // Skip the scan if the dataset's version does not come from a scan, as after a restore, and no change was reported
+    // since: a scan would replace that version.
+    if status
+        .is_none_or(|status| status.scanned_root.is_none() && status.scan.source_changes == status.scan.listed_changes)
+    {
         return Ok(());
     }
     let request = jiff::Timestamp::now().to_string();
@@ -236,12 +243,13 @@ fn name_of(spec: &DatasetMountSpec) -> String {
     format!("{}-{}", spec.dataset, &hash[..NAME_DIGITS])
 }
 
-/// Finds mounts by name or directory, for a user who may not list mounts. The mount table names the dataset.
+/// Finds mounts by name or directory, for a user who may not list DatasetMounts. For a directory, the kernel's mount
+/// table gives the dataset, from which the mount's name is derived.
 async fn own_mounts(client: &Client, namespace: &str, what: &str, directory: &Path) -> Result<Vec<DatasetMount>> {
     let resolved = mount_point(directory).unwrap_or_else(|_| directory.to_owned());
     let line = mounted_at(&resolved).context("reading the mount table")?.filter(is_ours);
     let mut names = Vec::new();
-    // The source is `NAMESPACE/DATASET@UID`.
+    // In the mount table, the source of a mount is `NAMESPACE/DATASET@UID`.
     if let Some(dataset) = line.as_ref().and_then(|line| line.source.split(['/', '@']).nth(1)) {
         let plain = directory.to_string_lossy().trim_end_matches('/').to_owned();
         for cluster in local_clusters(client, namespace, dataset, States::Any).await? {
@@ -288,7 +296,7 @@ enum States {
 async fn local_clusters(client: &Client, namespace: &str, dataset: &str, states: States) -> Result<Vec<String>> {
     let (machine, any_state) = (machine::id(), states == States::Any);
     let mut here = match objects::list::<Cluster>(client, "").await {
-        // A user who may read the dataset may still look up these cluster names.
+        // A user who may not list clusters can still get these names through a dataset that they may read.
         Err(error) if client::is_forbidden(&error) => {
             let path = format!("{}/clusters", super::dataset::path(namespace, dataset)?);
             let query = [("machine", machine.as_str()), ("anyState", if any_state { "true" } else { "false" })];
@@ -303,7 +311,8 @@ async fn local_clusters(client: &Client, namespace: &str, dataset: &str, states:
     Ok(here.into_iter().map(|cluster| cluster.metadata.name).collect())
 }
 
-/// Those of the clusters on which the user may mount in a directory, or all of them if that holds for none.
+/// Narrows `clusters` to those on which the user may mount in `directory`, by dry runs. If none allows it, returns all,
+/// so that the real request reports the refusal.
 async fn with_folder(
     client: &Client,
     namespace: &str,
@@ -311,9 +320,12 @@ async fn with_folder(
     directory: &str,
     clusters: &[String],
 ) -> Vec<String> {
+    if clusters.len() <= 1 {
+        return clusters.to_vec();
+    }
     let path = client::with_query(&objects::path(&DatasetMount::INFO, namespace, None), [("dryRun", "All")]);
     let mut granted = Vec::new();
-    for cluster in clusters.iter().filter(|_| clusters.len() > 1) {
+    for cluster in clusters {
         let (dataset, directory) = (dataset.to_owned(), directory.to_owned());
         let spec =
             DatasetMountSpec { dataset, cluster: cluster.clone(), directory, read_only: true, ..Default::default() };
@@ -384,9 +396,10 @@ async fn until_mounted(client: &Client, namespace: &str, name: &str, limit: Dura
             DatasetMountPhase::Failed => bail!("{}", std::mem::take(&mut last)),
             phase => {
                 let lasted = waiting.update(&last);
-                // An engine can take minutes to start, and has failed only once a component exits.
-                let is_starting =
-                    last.is_empty() || (last.starts_with("EngineNotReady: ") && !last.contains(" exited"));
+                // An engine can take minutes to start. That counts as a failure only once one of its components has
+                // exited.
+                let is_starting = last.is_empty()
+                    || (status.effective_reason() == Reason::EngineNotReady && !last.contains(" exited"));
                 if phase == DatasetMountPhase::Mounting && !is_starting && lasted > GIVE_UP_AFTER {
                     bail!("it has been failing for {GIVE_UP_AFTER:?}");
                 }
@@ -399,10 +412,10 @@ async fn until_mounted(client: &Client, namespace: &str, name: &str, limit: Dura
 }
 
 fn is_ours(line: &MountLine) -> bool {
-    line.fs_type == FS_TYPE || is_guard(line)
+    line.fs_type == FS_TYPE || is_placeholder(line)
 }
 
-/// Whether the mount with this uid, or its guard, is at the directory. An empty uid stands for any mount.
+/// Whether the mount with this uid, or its placeholder, is at the directory. An empty uid stands for any mount.
 fn is_occupied(directory: &Path, uid: &str) -> Result<bool> {
     let resolved = mount_point(directory).unwrap_or_else(|_| directory.to_owned());
     let lines = mounted_below(&resolved).context("reading the mount table")?;

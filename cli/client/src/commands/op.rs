@@ -155,8 +155,9 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     }
 }
 
-/// The API paths of the operations that have this one's report: itself, the last run of a schedule, or the steps of a
-/// flow. Other kinds take all files or fail.
+/// The API paths of the operations whose reports make up the report of `name`: the operation itself, the last run of a
+/// schedule, or the steps of a flow. Only migrations, backups and restores have reports; other kinds handle all files
+/// or fail.
 async fn reporters(client: &Client, namespace: &str, name: &str) -> Result<Vec<String>> {
     let info = operation::find(client, namespace, name).await?;
     let mut object = client::get(client, &operation::path(info, namespace, name)?, JSON).await?;
@@ -214,7 +215,7 @@ async fn list(client: &Client, kinds: &[&Kind], which: ObjectFilter<'_>, wide: b
                 created.map(|created| age(created, Timestamp::now().max(created))).unwrap_or_default(),
                 reason.join(": "),
             ];
-            // Creation times are whole seconds; within one, the last change decides.
+            // Creation times are whole seconds. Operations from the same second are ordered by their last change.
             let revision = metadata["resourceVersion"].as_str().and_then(|text| text.parse::<u64>().ok());
             rows.push(((created, revision), row));
         }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
+use fluvial_base::reason::Reason;
 use fluvial_diagnostics::traces;
-use fluvial_kinds::kinds::datamigrate::FOLLOWING;
 use fluvial_kinds::kinds::{DataProcess, OPERATIONS, OperationPhase, OperationStatus, Trigger};
 use fluvial_kinds::resource::{KindInfo, Resource};
 use http::Method;
@@ -68,12 +68,27 @@ impl ScheduleArgs {
         self.schedule.is_some()
     }
 
-    /// The spec fields `policy`, `schedule` and `trigger`.
-    pub(crate) fn fields(&self) -> (String, String, Option<Trigger>) {
-        let Some(schedule) = self.schedule.clone() else { return Default::default() };
-        let zone = self.time_zone.clone();
-        ("Cron".to_owned(), schedule, zone.map(|time_zone| Trigger { time_zone, ..Trigger::default() }))
+    pub(crate) fn fields(&self) -> ScheduleFields {
+        let Some(schedule) = self.schedule.clone() else { return ScheduleFields::default() };
+        let trigger = self.time_zone.clone().map(|time_zone| Trigger { time_zone, ..Trigger::default() });
+        ScheduleFields { policy: "Cron".to_owned(), schedule, trigger }
     }
+}
+
+/// The fields of a spec that make an operation recur. All are empty for an operation that runs once.
+#[derive(Default)]
+pub(crate) struct ScheduleFields {
+    pub policy: String,
+    pub schedule: String,
+    pub trigger: Option<Trigger>,
+}
+
+/// An operation that the hub has just created.
+pub(crate) struct Made {
+    /// The operation's name, which the hub may have generated.
+    pub name: String,
+    /// The object as the hub has stored it.
+    pub stored: Value,
 }
 
 /// An operation: its kind, namespace and name.
@@ -83,7 +98,7 @@ pub(crate) type Named<'a> = (&'a KindInfo, &'a str, &'a str);
 ///
 /// # Errors
 /// If the API call fails.
-pub(crate) async fn make<R: Resource>(client: &Client, request: &R) -> Result<(String, Value)> {
+pub(crate) async fn make<R: Resource>(client: &Client, request: &R) -> Result<Made> {
     let mut object = request.to_value().context("writing the operation as JSON")?;
     if traces::is_enabled() {
         object["metadata"]["annotations"][traces::TRACED_SINCE] = jiff::Timestamp::now().to_string().into();
@@ -95,7 +110,7 @@ pub(crate) async fn make<R: Resource>(client: &Client, request: &R) -> Result<(S
     if let Some(trace) = created["metadata"]["uid"].as_str().and_then(traces::Trace::of) {
         trace.created();
     }
-    Ok((name, created))
+    Ok(Made { name, stored: created })
 }
 
 /// Waits for a dry run, deletes it, and returns its status.
@@ -188,7 +203,7 @@ pub(crate) async fn wait(
         }
     };
     let mut ended = common_status(&status)?;
-    // They have had lines of their own.
+    // The warnings were already printed on lines of their own, so drop them from the message.
     for warning in warnings(&status) {
         ended.message = ended.message.replace(&format!("; warning: {warning}"), "");
     }
@@ -228,8 +243,11 @@ async fn follow_with_output(client: &Client, named: Named<'_>, within: Duration)
 
 /// For the dry run of a backup or restore: lines that say which cluster would write where, and why.
 fn dry_run_plan(status: &Value) -> String {
+    if status["reason"] != "DryRun" {
+        return String::new();
+    }
     let target = status.get("uri").or_else(|| status.pointer("/infos/BackupLocationPath"));
-    let Some(target) = target.filter(|_| status["reason"] == "DryRun") else { return String::new() };
+    let Some(target) = target else { return String::new() };
     let mut text = format!(
         "\nCluster:    {}\nTo:         {}\nConsidered:",
         output::cell(&status["executor"]),
@@ -252,7 +270,7 @@ pub(crate) fn dataset_of(operation: &Value) -> Option<&str> {
 /// # Errors
 /// The phase and reason, if it did not.
 pub(crate) fn complete(name: &str, status: &CommonStatus) -> Result<()> {
-    if status.phase == OperationPhase::Complete || status.reason == FOLLOWING {
+    if status.phase == OperationPhase::Complete || status.reason == Reason::Following {
         return Ok(());
     }
     bail!("operation \"{name}\" is {}: {}: {}", status.phase_text(), status.reason, status.message)
@@ -304,15 +322,17 @@ pub(crate) async fn follow(
                     }
                 }
                 progress.show(&now);
-                // A sync that follows its source never ends, so the result is that of its latest pass.
+                // A sync with --follow never ends. Stop waiting once it has finished a pass and is waiting for the
+                // next.
                 if now.phase.is_final() || (status["follow"].is_object() && status["passes"]["nextTime"].is_string()) {
                     break Ok(status);
                 }
-                // The follower of a busy folder may never be seen at rest.
+                // If the source changes all the time, no poll may find the sync idle. So also stop when another pass
+                // has succeeded.
                 let passes = status["follow"]["passes"].as_u64().unwrap_or_default();
                 if passes > *first_passes.get_or_insert(passes) && status["follow"]["failures"] == 0 {
                     let mut status = status;
-                    status["reason"] = FOLLOWING.into();
+                    status["reason"] = Reason::Following.as_str().into();
                     status["message"] = "a pass is complete, and the next is due".into();
                     break Ok(status);
                 }
@@ -351,7 +371,7 @@ pub(crate) fn path(info: &KindInfo, namespace: &str, name: &str) -> Result<Strin
     Ok(objects::path(info, namespace, Some(in_path("operation", name)?)))
 }
 
-/// How an operation ended, in a line.
+/// A one-line summary of an operation's result.
 fn summary(name: &str, status: &CommonStatus) -> String {
     let done = &status.progress;
     let took = if status.duration.is_empty() { String::new() } else { format!(" in {}", status.duration) };
@@ -368,7 +388,7 @@ fn summary(name: &str, status: &CommonStatus) -> String {
 fn common_status(status: &Value) -> Result<CommonStatus> {
     let OperationStatus { phase, reason, message, progress, duration, finished_time, problem, .. } =
         objects::decode_answer(status)?;
-    // Between two attempts, the message may not have the problem.
+    // While the operation waits to retry, its message may not mention the problem, so show the problem instead.
     let message = match problem.filter(|problem| !phase.is_final() && !message.contains(&problem.message)) {
         Some(problem) => format!("{}: {}", problem.reason, problem.message),
         None => message,
@@ -377,7 +397,7 @@ fn common_status(status: &Value) -> Result<CommonStatus> {
     let phase = match (unknown_phase, finished_time) {
         (None, _) => phase,
         (Some(_), None) => OperationPhase::Executing,
-        // It has ended, and only Complete is a success.
+        // The operation has ended in a phase that this release does not know. Only Complete counts as a success.
         (Some(_), Some(_)) => OperationPhase::Failed,
     };
     Ok(CommonStatus { phase, unknown_phase: unknown_phase.map(output::plain), reason, message, progress, duration })
@@ -407,7 +427,7 @@ mod tests {
     fn only_complete_is_a_success() {
         let status = |phase| CommonStatus {
             phase,
-            reason: "NoSpace".to_owned(),
+            reason: Reason::NoSpace,
             message: "full".to_owned(),
             ..CommonStatus::default()
         };

@@ -66,7 +66,7 @@ impl Options {
     }
 }
 
-/// Keys and values; none if one is malformed or repeated.
+/// Parses `KEY=VALUE` arguments; `None` if one is malformed or a key is repeated.
 fn pairs(texts: &[String]) -> Option<BTreeMap<String, String>> {
     let mut found = BTreeMap::new();
     for text in texts {
@@ -114,12 +114,13 @@ pub(crate) fn sort(plain: BTreeMap<String, String>, hidden: BTreeMap<String, Str
 #[derive(Debug)]
 pub struct SecretValue {
     pub value: SecretString,
-    /// The file's text with its byte order mark and spaces, if it has any. Existing data may be encrypted with that.
+    /// The file's text before trimming, if it has a byte order mark or surrounding white space. Existing data may have
+    /// been encrypted with this form of the password.
     pub untrimmed: Option<SecretString>,
 }
 
-/// The value of a secret: itself, or what `env:NAME`, `file:PATH` or `@PATH` names. A file is read as restic reads a
-/// password file.
+/// Reads a secret argument: the text itself, or the contents of `env:NAME`, `file:PATH` or `@PATH`. A file is trimmed
+/// and decoded as restic does with a password file.
 ///
 /// # Errors
 /// If the file or variable cannot be read.
@@ -165,7 +166,7 @@ pub(crate) struct OptionsSecret {
 }
 
 impl OptionsSecret {
-    /// For `owner`, such as `dataset.NAME`.
+    /// `owner` is the value of the owner label, such as `dataset.NAME`.
     pub(crate) fn new(namespace: &str, name: String, owner: String, values: BTreeMap<String, SecretString>) -> Self {
         Self { namespace: namespace.to_owned(), name, owner, values }
     }
@@ -196,7 +197,9 @@ impl OptionsSecret {
             Err(failure) if failure.is_not_found() => Value::Null,
             secret => secret?,
         };
-        let data = secret["data"].as_object().filter(|_| secret["metadata"]["labels"][OWNER_LABEL] == self.owner);
+        if secret["metadata"]["labels"][OWNER_LABEL] != self.owner {
+            return Ok(BTreeMap::new());
+        }
         let decode = |(key, value): (&String, &Value)| -> Result<(String, SecretString)> {
             let text = value.as_str().and_then(|text| String::from_utf8(STANDARD.decode(text).ok()?).ok());
             Ok((
@@ -204,10 +207,10 @@ impl OptionsSecret {
                 text.with_context(|| format!("key {key} of secret \"{}\" is not text", self.name))?.into(),
             ))
         };
-        data.into_iter().flatten().map(decode).collect()
+        secret["data"].as_object().into_iter().flatten().map(decode).collect()
     }
 
-    /// Whether it has values, and they differ from the stored ones.
+    /// Whether this Secret has values, and they differ from those that the hub has stored.
     pub(crate) async fn is_news(&self, client: &Client) -> Result<bool> {
         fn exposed(values: &BTreeMap<String, SecretString>) -> Vec<(&String, &str)> {
             values.iter().map(|(key, value)| (key, value.expose_secret())).collect()
@@ -241,7 +244,7 @@ impl OptionsSecret {
             Err(Failure::Refused(status)) if status.reason == "AlreadyExists" => {}
             created => return Ok(created.map(|_| ())?),
         }
-        // The Secret of an owner that was just deleted can vanish at any moment.
+        // If the owner was just deleted, the garbage collector may delete its Secret at any moment.
         match self.remove_leftover(client).await {
             Err(error) if error.downcast_ref().is_some_and(Failure::is_not_found) => {}
             removed => removed?,

@@ -26,8 +26,14 @@ use crate::{objects, output};
 
 /// The poll interval while caches fill.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a cache must stay failed to end the wait: its status may be from before the placement.
+/// How long a cache must stay failed before the wait fails, because its status may be older than the placement.
 const FAILURE_GRACE: Duration = Duration::from_secs(3);
+
+/// A placement whose caches are all ready.
+pub(crate) struct Filled {
+    pub status: PlacementStatus,
+    pub locations: Vec<CacheLocation>,
+}
 
 /// Why a placement is not complete.
 enum Incomplete {
@@ -98,8 +104,8 @@ pub struct Create {
 
 fn future_time(text: &str) -> Result<Timestamp, String> {
     let now = Timestamp::now();
-    // A bare number could be meant as a year.
-    let from_now = duration(text).ok().filter(|_| text.ends_with(char::is_alphabetic));
+    // A duration needs a unit here, because a bare number could be meant as a year.
+    let from_now = if text.ends_with(char::is_alphabetic) { duration(text).ok() } else { None };
     let from_now = from_now.and_then(|it| Timestamp::from_second(now.as_second() + 1).ok()?.checked_add(it).ok());
     match from_now.or_else(|| text.parse().ok()).or_else(|| format!("{text}T00:00:00Z").parse().ok()) {
         Some(time) if time > now => Ok(time),
@@ -146,7 +152,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         output::print(&created)?;
     }
     let filling = Box::pin(filled(&client, &namespace, &arguments.name, arguments.timeout));
-    let (status, locations) = interruptible(&format!("placement {} -n {namespace}", arguments.name), filling).await?;
+    let Filled { status, locations } =
+        interruptible(&format!("placement {} -n {namespace}", arguments.name), filling).await?;
     if arguments.print.is_object() {
         return arguments.print.print("", &Placement { status: Some(status), ..made });
     }
@@ -178,7 +185,10 @@ fn names_and_version(datasets: &[String]) -> Result<(Vec<String>, String)> {
 
 /// Fails if a scanned dataset lacks the placement's version.
 async fn check_version(client: &Client, namespace: &str, spec: &PlacementSpec) -> Result<()> {
-    for name in spec.datasets.names.iter().filter(|_| !spec.version.is_empty()) {
+    if spec.version.is_empty() {
+        return Ok(());
+    }
+    for name in &spec.datasets.names {
         if let Ok(Some(Dataset { status: Some(status), .. })) = objects::get(client, namespace, name).await
             && !status.versions.is_empty()
             && let Err(unknown) = status.resolve_at(&spec.version, Timestamp::now())
@@ -223,12 +233,7 @@ pub(crate) async fn create(client: &Client, namespace: &str, name: &str, spec: P
 ///
 /// # Errors
 /// If a cache fails or on timeout; the other caches keep filling.
-pub(crate) async fn filled(
-    client: &Client,
-    namespace: &str,
-    name: &str,
-    within: Duration,
-) -> Result<(PlacementStatus, Vec<CacheLocation>)> {
+pub(crate) async fn filled(client: &Client, namespace: &str, name: &str, within: Duration) -> Result<Filled> {
     let path = objects::path(&Placement::INFO, namespace, Some(in_path("placement", name)?));
     let deadline = Instant::now() + within;
     let mut waiting = WaitReason::new();
@@ -253,12 +258,8 @@ pub(crate) async fn filled(
     }
 }
 
-/// The caches when all are filled, or what is missing.
-async fn cache_progress(
-    client: &Client,
-    namespace: &str,
-    path: &str,
-) -> Result<Result<(PlacementStatus, Vec<CacheLocation>), Incomplete>> {
+/// Returns the placement's caches if all are filled, and otherwise the reason why the placement is incomplete.
+async fn cache_progress(client: &Client, namespace: &str, path: &str) -> Result<Result<Filled, Incomplete>> {
     let placement = objects::decode::<Placement>(&client::get(client, path, JSON).await?)?;
     let status = placement.status.clone().unwrap_or_default();
     if status.observed_generation != placement.metadata.generation {
@@ -279,7 +280,8 @@ async fn cache_progress(
         wanted.extend(status.clusters.iter().map(|cluster| ((dataset.clone(), cluster.clone()), None)));
     }
     for mut location in all {
-        // Locations are updated shortly after the placement's status.
+        // CacheLocations are updated shortly after the placement's status. Ignore a status that does not reflect this
+        // placement yet.
         location.status = location.status.and_then(|status| status.for_placement(&placement));
         if location.status.is_some()
             && let Some(slot) = wanted.get_mut(&(location.spec.dataset.clone(), location.spec.cluster.clone()))
@@ -310,10 +312,10 @@ async fn cache_progress(
             }
         }
     }
-    Ok(Ok((status, ready)))
+    Ok(Ok(Filled { status, locations: ready }))
 }
 
-/// The names of the datasets that are chosen.
+/// The names of the datasets in the namespace that `choice` selects.
 async fn chosen(client: &Client, namespace: &str, choice: &DatasetChoice) -> Result<Vec<String>> {
     let all = objects::list::<Dataset>(client, namespace).await?;
     let chosen = all.into_iter().filter(|dataset| choice.includes(&dataset.metadata));

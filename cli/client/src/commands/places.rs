@@ -1,7 +1,7 @@
 //! Lets `sync` and `protect` take folders and URIs: finds or registers the Datasets and Storages that these stand for.
 //!
-//! Invariants: an object that a user has made is never changed; a dry run, and a command that fails before there is a copy,
-//! remove what they have registered.
+//! Invariants: an object that a user has created is never changed; a dry run removes the objects that it registered,
+//! and so does a command that fails before it has made a copy.
 
 mod access;
 mod source;
@@ -28,7 +28,8 @@ use crate::location::{self, is_location};
 use crate::objects;
 use crate::wait::Unusable;
 
-/// The label of the objects that were registered here. Their keys follow those of the user's environment.
+/// The label of the objects that were registered automatically. Later commands update their keys from the user's
+/// environment.
 const REGISTERED: &str = "fluvial.io/registered";
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -47,19 +48,19 @@ pub(super) struct Registrar<'a> {
     registered: Vec<(KindInfo, ObjectMeta)>,
 }
 
-/// The names that the arguments of a command stand for.
+/// The datasets and Storages that the arguments of a command stand for.
 pub(super) struct Resolved {
     pub datasets: Vec<String>,
-    /// The path of a Storage that was given by name is empty.
+    /// The target Storages. The path is empty for a Storage that was given by name.
     pub storages: Vec<StorageRef>,
 }
 
-/// What a target stands for.
+/// How a target location is interpreted.
 #[derive(Clone, Copy)]
 enum Role<'a> {
-    /// The place of this dataset's copy.
+    /// The location is the exact place of this dataset's copy.
     CopyOf(&'a Dataset),
-    /// A Storage with the copies of several datasets.
+    /// The location is a Storage, which holds the copies of several datasets.
     Storage,
 }
 
@@ -73,7 +74,7 @@ fn mirrors_at<'a>(dataset: &'a Dataset, uri: &'a Uri) -> impl Iterator<Item = &'
     homes.filter(|home| home.mirror && location::path_within(&home.uri, uri).is_some_and(|path| path.is_empty()))
 }
 
-/// Refuses names of folders here that are not also names of objects, with the spelling that was probably meant.
+/// Fails if an argument names no dataset or Storage but does name a local folder, and suggests writing `./NAME`.
 pub(super) async fn refuse_bare_folders(
     client: &Client,
     namespace: &str,
@@ -108,7 +109,8 @@ impl<'a> Registrar<'a> {
         Ok(Self { client, namespace, given, is_dry_run, clusters, machine, is_own_fleet, registered: Vec::new() })
     }
 
-    /// Replaces locations by names. With a single dataset, each target is the place of its copy. Otherwise each is a Storage.
+    /// Resolves locations to datasets and Storages, and registers the missing ones. With a single dataset, each target
+    /// is the exact place of its copy. Otherwise each target is a Storage.
     pub(super) async fn resolve(
         &mut self,
         sources: &[String],
@@ -133,7 +135,8 @@ impl<'a> Registrar<'a> {
         let mut storages: Vec<StorageRef> =
             named.map(|name| StorageRef { name: name.clone(), path: String::new() }).collect();
         for (position, uri) in uris.iter().enumerate() {
-            if let Some(uri) = uri.as_ref().filter(|_| !uris[..position].contains(uri)) {
+            let is_repeated = uris[..position].contains(uri);
+            if !is_repeated && let Some(uri) = uri {
                 let storage =
                     self.storage_at(uri, only.as_ref().map_or(Role::Storage, Role::CopyOf), &storages).await?;
                 storages.push(storage);
@@ -168,7 +171,7 @@ impl<'a> Registrar<'a> {
         Ok(())
     }
 
-    /// Removes what was registered, unless a copy or an operation that has not ended needs it.
+    /// Removes the objects that this command registered, newest first. Stops at the first one that has a copy.
     pub(super) async fn remove_unused(mut self) {
         while let Some((info, meta)) = self.registered.last() {
             let (kind, name) = (info.singular, meta.name.clone());
@@ -225,7 +228,8 @@ impl<'a> Registrar<'a> {
         Ok(access::options(uri, &self.given, self.is_own_fleet, |name| std::env::var(name).ok()))
     }
 
-    /// Gives an object that was registered earlier the keys of this command. `spec` refers to them.
+    /// Updates the keys of an object that an earlier command registered, if this command has different keys. `spec` is
+    /// the patch that makes the object refer to them.
     async fn renew_keys<R: Resource>(&self, object: &R, secret: &OptionsSecret, spec: Value) -> Result<()> {
         let meta = object.meta();
         if self.is_dry_run || !meta.labels.contains_key(REGISTERED) || !secret.is_news(self.client).await? {

@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use fluvial_kinds::kinds::dataprocess::{JobProcessor, MountedDataset, ScriptProcessor};
 use fluvial_kinds::kinds::embedded::{EnvVar, PodSpec, Volume, VolumeMount};
-use fluvial_kinds::kinds::{DataProcess, DataProcessSpec, Operation as _, Processor};
+use fluvial_kinds::kinds::{CommonSpec, DataProcess, DataProcessSpec, Operation as _, Processor};
 use fluvial_kinds::resource::Resource as _;
 use kube::Client;
 use serde_json::{Value, json};
@@ -75,7 +75,8 @@ pub struct Arguments {
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
     let namespace = in_path("namespace", arguments.start.namespace.of(&client))?.to_owned();
-    let (name, created) = operation::make(&client, &new_operation(&namespace, &arguments)?).await?;
+    let operation::Made { name, stored: created } =
+        operation::make(&client, &new_operation(&namespace, &arguments)?).await?;
     let named = (&DataProcess::INFO, namespace.as_str(), name.as_str());
     if !arguments.dry_run {
         return operation::report_created(&client, named, &created, &arguments.start).await;
@@ -122,7 +123,7 @@ fn new_operation(namespace: &str, arguments: &Arguments) -> Result<DataProcess> 
             Processor { job: Some(JobProcessor { pod_spec: pod }), ..Processor::default() }
         }
     };
-    let (policy, schedule, trigger) = arguments.schedule.fields();
+    let operation::ScheduleFields { policy, schedule, trigger } = arguments.schedule.fields();
     let seconds = |limit: Duration| u32::try_from(limit.as_secs()).unwrap_or(u32::MAX);
     let spec = DataProcessSpec {
         dataset: MountedDataset {
@@ -136,12 +137,15 @@ fn new_operation(namespace: &str, arguments: &Arguments) -> Result<DataProcess> 
         cluster: arguments.cluster.clone().unwrap_or_default(),
         retries: Some(arguments.retries),
         timeout_seconds: arguments.time_limit.map(seconds),
-        priority: arguments.start.priority,
-        dry_run: arguments.dry_run,
-        ttl_seconds_after_finished: arguments.dry_run.then_some(operation::DRY_RUN_TTL_SECONDS),
-        policy,
-        schedule,
-        trigger,
+        common: CommonSpec {
+            priority: arguments.start.priority,
+            dry_run: arguments.dry_run,
+            ttl_seconds_after_finished: arguments.dry_run.then_some(operation::DRY_RUN_TTL_SECONDS),
+            policy,
+            schedule,
+            trigger,
+            ..CommonSpec::default()
+        },
         ..DataProcessSpec::default()
     };
     let mut operation = DataProcess::new(namespace, arguments.start.name.as_deref().unwrap_or_default(), spec);
@@ -179,7 +183,8 @@ pub(crate) async fn logs(client: &Client, namespace: &str, name: &str, follow: b
     super::logs::print(client, &operation::path(info, namespace, name)?, follow).await
 }
 
-/// Waits while a process is queued, and says why. For one that will never begin, the hub refuses the log with a reason.
+/// Waits while a process is queued, and prints the reason. Returns at once for a process that will never begin, such as
+/// a schedule; the hub then refuses the log and says why.
 async fn until_begun(client: &Client, namespace: &str, name: &str) -> Result<()> {
     let mut reason = WaitReason::new();
     let has_begun = |process: Option<DataProcess>| {

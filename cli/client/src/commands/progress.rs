@@ -3,6 +3,7 @@
 use std::io::{IsTerminal as _, stderr};
 use std::time::Duration;
 
+use fluvial_base::reason::Reason;
 use fluvial_kinds::kinds::{OperationPhase, Progress as Done};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use tokio::time::Instant;
@@ -17,9 +18,10 @@ const LINE_INTERVAL: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, Default)]
 pub(crate) struct CommonStatus {
     pub phase: OperationPhase,
-    /// A phase of a newer release. `phase` then only says whether the operation has ended.
+    /// The phase, if it is from a newer release and unknown to this one. `phase` then only says whether the operation
+    /// has ended.
     pub unknown_phase: Option<String>,
-    pub reason: String,
+    pub reason: Reason,
     pub message: String,
     pub progress: Done,
     pub duration: String,
@@ -73,7 +75,9 @@ impl Progress {
             bar.set_message(output::plain(&phase_rate_and_eta(status)));
         } else if self.lines && !status.phase.is_final() {
             self.line(line(status));
-        } else if let Some(reason) = self.reason.as_mut().filter(|_| !status.phase.is_final()) {
+        } else if !status.phase.is_final()
+            && let Some(reason) = &mut self.reason
+        {
             reason.update(&status.message);
         }
     }
@@ -115,7 +119,7 @@ impl Progress {
 
 /// Phase, rate, and the time that is left.
 fn phase_rate_and_eta(status: &CommonStatus) -> String {
-    let step = if status.reason.is_empty() { status.phase_text() } else { status.reason.as_str() };
+    let step = if status.reason.is_unset() { status.phase_text() } else { status.reason.as_str() };
     let mut parts = vec![step.to_owned()];
     let rate = status.progress.bytes_per_second;
     if rate >= 1.0 {
@@ -163,7 +167,7 @@ mod tests {
         };
         let status = CommonStatus {
             phase: OperationPhase::Executing,
-            reason: "Copying".to_owned(),
+            reason: Reason::Copying,
             progress,
             ..CommonStatus::default()
         };

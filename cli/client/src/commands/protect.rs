@@ -31,9 +31,10 @@ use crate::location::is_location;
 use crate::wait::{WaitReason, interruptible};
 use crate::{objects, output};
 
-/// How long a wait goes on while the rule needs a user. A Storage that has just been created needs a moment too.
+/// How long `--wait` continues while the rule cannot be met without the user. A newly created Storage causes that state
+/// for a moment too.
 const STALLED_FOR: Duration = Duration::from_secs(5);
-/// The datasets whose reasons a plan shows.
+/// The maximum number of datasets for which the command explains why the rule cannot be met.
 const EXPLAINED: usize = 3;
 const NAMED_LOSSES: usize = 10;
 
@@ -93,7 +94,7 @@ pub struct Arguments {
     output: output::Form,
 }
 
-/// The name of a rule for these datasets. The same command leads to the same rule.
+/// The default name of a rule for these datasets. It is deterministic, so repeating a command updates the same rule.
 fn default_name(datasets: &DatasetChoice) -> String {
     match (&datasets.names[..], &datasets.selector) {
         ([only], None) => only.clone(),
@@ -109,7 +110,7 @@ fn default_name(datasets: &DatasetChoice) -> String {
 }
 
 impl Arguments {
-    /// Whether a folder or a URI is among them.
+    /// Whether any source or target is a folder or a URI.
     pub(crate) fn has_locations(&self) -> bool {
         self.datasets.iter().chain(&self.to).any(|text| is_location(text))
     }
@@ -140,8 +141,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, mut arguments: Arguments) -
     Box::pin(apply(&client, namespace, &arguments)).await
 }
 
-/// Registers the locations, and makes the rule. A rule keeps the copies that it finds, so syncs first put them where they
-/// were asked for.
+/// Registers the locations and creates the rule. A rule cannot name a path, but keeps the copies that exist, so a
+/// sync first puts the copies at the requested paths.
 async fn protect_locations(client: &Client, namespace: &str, arguments: &mut Arguments) -> Result<()> {
     let mut registrar = Registrar::new(client, namespace, arguments.options.sorted()?, arguments.dry_run).await?;
     let is_single = arguments.datasets.len() == 1 && arguments.dataset_selector.is_none();
@@ -188,11 +189,11 @@ async fn first_sync(client: &Client, namespace: &str, arguments: &Arguments, sto
         (DataMigrateSpec { server_side: arguments.server_side, ..spec }, arguments.timeout.unwrap_or(DAY));
     let mut request = DataMigrate::new(namespace, "", spec);
     request.metadata.generate_name = format!("{name}-");
-    let (name, _) = operation::make(client, &request).await?;
+    let name = operation::make(client, &request).await?.name;
     migrate::complete(&name, &migrate::follow(client, namespace, &name, within, &mut Progress::stderr()).await?)
 }
 
-/// Stores the rule or shows its plan. All arguments are names by now.
+/// Stores the rule or shows its plan. Any locations in the arguments have been replaced by names.
 async fn apply(client: &Client, namespace: &str, arguments: &Arguments) -> Result<()> {
     let spec = CopyRuleSpec {
         datasets: DatasetChoice { names: arguments.datasets.clone(), selector: arguments.dataset_selector.clone() },
@@ -219,13 +220,13 @@ async fn apply(client: &Client, namespace: &str, arguments: &Arguments) -> Resul
             form => output::value(&plan, form),
         };
     }
-    let (stored, outcome) = store(client, &path, &mut rule).await?;
+    let Stored { object: stored, outcome } = store(client, &path, &mut rule).await?;
     let is_table = arguments.output == output::Form::Table;
     if is_table {
         output::print(&format!("copyrule.fluvial.io/{name} {outcome}"))?;
     }
     if !arguments.wait {
-        // A user who may not see the plan learns of problems from the rule's status.
+        // Ignore errors: a user who may not see the plan can still find the problems in the rule's status.
         let planned = plan(client, &path, &rule).await.and_then(|plan| objects::decode_answer(&plan));
         planned.iter().flat_map(problems).for_each(|line| eprintln!("warning: {line}"));
         return if is_table { Ok(()) } else { output::value(&stored, arguments.output) };
@@ -250,7 +251,7 @@ fn problems(plan: &RulePlan) -> Vec<String> {
     plan.items.iter().filter_map(line).take(EXPLAINED).map(|line| output::plain(&line)).collect()
 }
 
-/// Says which copies and restore points a rule gives up.
+/// One line for each copy that the rule would remove, and for each dataset that would lose restore points.
 fn losses(plan: &RulePlan) -> Vec<String> {
     let mut lines = Vec::new();
     for DatasetPlan { dataset, removes, expiring_restore_points: expiring, .. } in &plan.items {
@@ -265,31 +266,44 @@ fn losses(plan: &RulePlan) -> Vec<String> {
     }
     let more = lines.len().saturating_sub(NAMED_LOSSES);
     lines.truncate(NAMED_LOSSES);
-    lines.extend((more > 0).then(|| format!("and {more} more; --dry-run -o json lists them")));
+    if more > 0 {
+        lines.push(format!("and {more} more; --dry-run -o json lists them"));
+    }
     lines.iter().map(|line| output::plain(line)).collect()
 }
 
+/// A rule as the hub has stored it.
+struct Stored {
+    object: Value,
+    /// The word for the user: `created`, `configured` or `unchanged`.
+    outcome: &'static str,
+}
+
 /// Creates the rule, or replaces the spec of the one that exists.
-async fn store(client: &Client, path: &str, rule: &mut CopyRule) -> Result<(Value, &'static str)> {
+async fn store(client: &Client, path: &str, rule: &mut CopyRule) -> Result<Stored> {
     const ATTEMPTS: usize = 8;
     let (namespace, name) = (rule.metadata.namespace.clone(), rule.metadata.name.clone());
     for attempt in 1.. {
         let known = if name.contains('@') { None } else { objects::get::<CopyRule>(client, &namespace, &name).await? };
         let (method, path, outcome) = match &known {
-            Some(known) if known.spec == rule.spec => return Ok((known.to_value()?, "unchanged")),
+            Some(known) if known.spec == rule.spec => {
+                return Ok(Stored { object: known.to_value()?, outcome: "unchanged" });
+            }
             Some(_) => (Method::PUT, path.to_owned(), "configured"),
             None => (Method::POST, objects::path(&CopyRule::INFO, &namespace, None), "created"),
         };
         if known.is_some() && attempt == 1 {
-            // The change is made also for a user who may not see its plan.
+            // Ignore errors: a user who may not see the plan may still change the rule.
             let planned = plan(client, &path, rule).await.and_then(|plan| objects::decode_answer(&plan));
             planned.iter().flat_map(losses).for_each(|line| eprintln!("warning: {line}"));
         }
-        known.into_iter().for_each(|known| rule.metadata = known.metadata);
+        if let Some(known) = known {
+            rule.metadata = known.metadata;
+        }
         match client::write(client, method, &path, Some((JSON, &rule.to_value()?))).await {
-            // The hub has written its status meanwhile.
+            // The hub has updated the rule's status meanwhile, so read the rule again and retry.
             Err(failure) if failure.code() == Some(409) && attempt < ATTEMPTS => {}
-            written => return Ok((written?, outcome)),
+            written => return Ok(Stored { object: written?, outcome }),
         }
     }
     bail!("rule \"{name}\" keeps changing")
@@ -302,7 +316,10 @@ async fn wait(client: &Client, namespace: &str, name: &str, limit: Duration) -> 
         let status = rule.status.clone().filter(|status| status.observed_generation == rule.metadata.generation);
         let conditions = status.map(|status| status.conditions).unwrap_or_default();
         let holds = |kind: &str| conditions.iter().any(|it| it.kind == kind && it.status == ConditionStatus::True);
-        let Some(ready) = conditions.first().filter(|_| !holds(READY)) else { return Ok(holds(READY).then_some(rule)) };
+        if holds(READY) {
+            return Ok(Some(rule));
+        }
+        let Some(ready) = conditions.first() else { return Ok(None) };
         if reason.update(&ready.message) > STALLED_FOR && (holds(STALLED) || ready.reason != "Copying") {
             bail!("rule \"{name}\" is not met, and stays in force: {}", output::plain(&ready.message));
         }
@@ -311,12 +328,12 @@ async fn wait(client: &Client, namespace: &str, name: &str, limit: Duration) -> 
     objects::until(client, namespace, name, limit, &format!("rule \"{name}\""), judge).await
 }
 
-/// Says what a rule that is met keeps.
+/// The closing line for a rule that is met: how many copies it keeps and, for a single dataset, where.
 async fn summary(client: &Client, rule: &CopyRule) -> String {
     let (datasets, copies) =
         (rule.status.as_ref().map_or(0, |it| it.protected), output::count(rule.spec.copies.into(), "copy", "copies"));
-    let only = rule.spec.datasets.names.first().filter(|_| datasets == 1);
-    if let Some(name) = only
+    if datasets == 1
+        && let Some(name) = rule.spec.datasets.names.first()
         && let Ok(Some(Dataset { status: Some(status), .. })) =
             objects::get(client, &rule.metadata.namespace, name).await
         && let Some(state) = status.protection.iter().flat_map(|it| &it.rules).find(|it| it.rule == rule.metadata.name)
@@ -386,6 +403,8 @@ fn show_plan(plan: &RulePlan) -> Result<()> {
         output::count(plan.datasets, "dataset", "datasets"),
         output::bytes(plan.bytes),
     ));
-    lines.extend((plan.unmet > 1).then(|| format!("the rule cannot be met for {} of them", plan.unmet)));
+    if plan.unmet > 1 {
+        lines.push(format!("the rule cannot be met for {} of them", plan.unmet));
+    }
     output::print(&lines.join("\n"))
 }

@@ -18,7 +18,7 @@ use crate::output;
 pub(crate) const QUERY: &str = "/apis/fluvial.io/v1alpha1/query";
 /// The endpoint that lists tables and columns.
 const SCHEMA: &str = "/apis/fluvial.io/v1alpha1/query/schema";
-/// The hub refuses a longer statement.
+/// The hub's limit for the length of a statement.
 const MAX_STATEMENT_BYTES: usize = 64 * 1024;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -63,7 +63,7 @@ fn read_statement(input: impl Read) -> Result<String> {
 }
 
 impl Arguments {
-    /// The statement, wherever it was given. Exits with a usage error if there is none.
+    /// Reads the statement from the argument, the file or standard input. Exits with a usage error if there is none.
     fn sql(&self) -> Result<String> {
         let sql = match (&self.sql, &self.file) {
             (Some(sql), _) if sql != "-" => return Ok(sql.clone()),
@@ -96,7 +96,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         Consistency::Linearizable => "linearizable",
         Consistency::Stale => "stale",
     };
-    // Scripts keep SQLite's rules. An earlier hub ignores `rules`, and warns of a difference.
+    // Ask for PostgreSQL's rules only on a terminal, so that scripts keep SQLite's. An older hub ignores `rules`, and
+    // only warns if the results would differ.
     let path = format!("{QUERY}?compare=true{}", if terminal { "&rules=postgresql" } else { "" });
     let response = client::open(&client, call(&path, &sql, form, consistency)).await?;
     client::print_warnings(response.headers());
@@ -130,7 +131,7 @@ fn call<'a>(path: &'a str, sql: &str, form: Form, consistency: &str) -> Call<'a>
     Call { method: Method::POST, path, content: Some((JSON, body)), accept: "*/*" }
 }
 
-/// An answer of the form `table` as aligned text: `{"columns": [{name, type}], "rows": [[…]]}`.
+/// Formats a response of the form `table`, `{"columns": [{name, type}], "rows": [[…]]}`, as aligned text.
 pub(crate) fn table(answer: &Value) -> String {
     let list = |field: &str| answer.get(field).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
     let text = |column: &Value, field: &str| column.get(field).and_then(Value::as_str).unwrap_or_default().to_owned();

@@ -1,4 +1,5 @@
-//! `fluvial op report` and `dataset report`: every file that an operation or a scan names, with its reason.
+//! `fluvial op report` and `dataset report`: lists the files that an operation or a scan has reported, each with the
+//! reason.
 
 use anyhow::{Context as _, Result};
 use clap::ValueEnum;
@@ -21,7 +22,7 @@ pub enum Form {
     Json,
 }
 
-/// Prints the reports of the objects at these API paths as one, without holding it in memory.
+/// Prints the reports of the objects at these API paths as a single list. The rows are streamed, not held in memory.
 pub(crate) async fn print(client: &Client, paths: &[String], form: Form) -> Result<()> {
     let mut rows = 0_u64;
     if form == Form::Csv {
@@ -47,7 +48,7 @@ pub(crate) async fn print(client: &Client, paths: &[String], form: Form) -> Resu
     Ok(())
 }
 
-/// Prints the rows with the chosen reasons beside a command's result; nothing for a user who may not list files.
+/// Prints the rows of a report whose reason `is_shown` accepts. Prints nothing for a user who may not list files.
 pub(super) async fn print_lines(client: &Client, path: &str, is_shown: impl Fn(&str) -> bool) -> Result<()> {
     match print_rows(client, path, |row| Ok(if is_shown(text(row, "reason")) { line(row) } else { String::new() }))
         .await

@@ -255,7 +255,8 @@ async fn read(client: &Client, name: &str) -> Result<BackupRepository> {
     }
 }
 
-/// The status, once it includes the last finished backup: an agent lists the repository shortly after each one.
+/// Returns the repository's status once it includes the last finished backup. An agent lists the repository shortly
+/// after each backup.
 async fn listed_since_last_backup(client: &Client, name: &str, within: Duration) -> Result<BackupRepositoryStatus> {
     let info = &DataBackup::INFO;
     let everywhere = format!("/apis/{}/{}/{}?visible=true", info.group, info.version, info.plural);
@@ -270,8 +271,16 @@ async fn listed_since_last_backup(client: &Client, name: &str, within: Duration)
     let last = written.filter_map(|status| status["finishedTime"].as_str()?.parse::<jiff::Timestamp>().ok()).max();
     let deadline = Instant::now() + within;
     loop {
-        let status = read(client, name).await?.status.unwrap_or_default();
-        // A listing is named `list/GENERATION/END OF THE LAST BACKUP/REQUEST`.
+        let status = match read(client, name).await {
+            Err(error)
+                if Instant::now() < deadline && error.downcast_ref().is_some_and(client::Failure::is_transient) =>
+            {
+                tokio::time::sleep(POLL_INTERVAL).await;
+                continue;
+            }
+            repository => repository?.status.unwrap_or_default(),
+        };
+        // The id of the last listing is `list/GENERATION/END OF THE LAST BACKUP/REQUEST`.
         let covered = status.list_handled.split('/').nth(2).and_then(|time| time.parse::<jiff::Timestamp>().ok());
         if covered >= last {
             return Ok(status);
@@ -286,7 +295,7 @@ async fn listed_since_last_backup(client: &Client, name: &str, within: Duration)
     }
 }
 
-/// Sets an annotation, and waits until the request is handled.
+/// Requests work on a repository by setting an annotation, and waits until `handled` says that it is done.
 async fn request_and_wait(
     client: &Client,
     name: &str,

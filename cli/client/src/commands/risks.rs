@@ -1,6 +1,8 @@
-//! What endangers the data, as `fluvial status` and `fluvial doctor` list it.
+//! The risks to the data that `fluvial status` and `fluvial doctor` list, such as unreachable Storages and failing
+//! schedules.
 //!
-//! Invariant: all of it comes from SQL, so it shows only what the user may list, and nothing from a hub that is too old for it.
+//! Invariant: everything comes from SQL queries, so users see only what they may list. A list whose columns an older
+//! hub lacks is left out.
 
 use anyhow::{Context as _, Result};
 use fluvial_kinds::catalog::attention;
@@ -14,18 +16,18 @@ use crate::client::Failure;
 /// Rows shown in each list.
 pub(super) const MAX_ROWS: usize = 10;
 
-/// A list of objects, each with a `name` and a `reason`.
+/// One kind of risk. Its query lists the affected objects, each with a `name` and a `reason`.
 pub(super) struct Risk {
-    /// Its key in the JSON of `status`, and its check in `doctor`.
+    /// The key in the JSON output of `status`, and the name of the check in `doctor`.
     pub key: &'static str,
     pub title: &'static str,
-    /// What one of its objects is called.
+    /// The word for one affected object, such as `dataset`.
     pub noun: &'static str,
     pub advice: &'static str,
     pub sql: String,
 }
 
-/// The lists, the gravest first.
+/// All kinds of risk, the gravest first.
 pub(super) fn lists() -> [Risk; 5] {
     let operations = |condition: &str| {
         format!(
@@ -76,7 +78,7 @@ pub(super) fn lists() -> [Risk; 5] {
     ]
 }
 
-/// The first rows of a list, and one more if there are more.
+/// Runs a query for at most [`MAX_ROWS`] rows plus one. The extra row tells the caller that there are more.
 pub(super) async fn first_rows(client: &Client, sql: &str, consistency: &str) -> Result<Vec<Value>> {
     let sql = format!("{sql} limit {}", MAX_ROWS + 1);
     let ask = || query::ask(client, &sql, query::Form::Json, consistency);
@@ -88,7 +90,7 @@ pub(super) async fn first_rows(client: &Client, sql: &str, consistency: &str) ->
     serde_json::from_slice(&answer).context("reading the hub's response")
 }
 
-/// The same, or `None` from an older hub that lacks a table or column.
+/// Like [`first_rows`], but returns `None` if an older hub lacks a table or column of the query.
 pub(super) async fn if_known(client: &Client, sql: &str, consistency: &str) -> Result<Option<Vec<Value>>> {
     match first_rows(client, sql, consistency).await {
         Err(error) if error.downcast_ref().and_then(Failure::code) == Some(400) => Ok(None),
@@ -96,20 +98,23 @@ pub(super) async fn if_known(client: &Client, sql: &str, consistency: &str) -> R
     }
 }
 
-/// When something last succeeded.
+/// The time of the last successful backup, check or hub snapshot.
 pub(super) struct LastSuccess {
     pub key: &'static str,
-    /// Such as `backup`.
+    /// The name for the user, such as `backup`.
     pub what: &'static str,
     pub time: Option<Timestamp>,
 }
 
 /// The last backup, the last check and, for a user who `sees_hubs`, the last hub snapshot.
 pub(super) async fn last_successes(client: &Client, sees_hubs: bool, consistency: &str) -> Result<Vec<LastSuccess>> {
-    let of_data = [("backup", "backup", attention::LAST_BACKUP), ("check", "check of a copy", attention::LAST_CHECK)];
-    let of_hubs = sees_hubs.then_some(("hubSnapshot", "hub snapshot", attention::LAST_HUB_SNAPSHOT));
+    let mut queries =
+        vec![("backup", "backup", attention::LAST_BACKUP), ("check", "check of a copy", attention::LAST_CHECK)];
+    if sees_hubs {
+        queries.push(("hubSnapshot", "hub snapshot", attention::LAST_HUB_SNAPSHOT));
+    }
     let mut found = Vec::new();
-    for (key, what, sql) in of_data.into_iter().chain(of_hubs) {
+    for (key, what, sql) in queries {
         if let Some(rows) = if_known(client, sql, consistency).await? {
             found.push(LastSuccess {
                 key,

@@ -42,7 +42,8 @@ fn literal(text: &str) -> String {
     format!("'{}'", text.replace('\'', "''"))
 }
 
-/// The condition that `column` contains `text`. Only a pattern without escapes can use the file index, so there are two.
+/// The SQL condition that `column` contains `text`. It has two patterns: a loose one without escapes, which can use the
+/// file index, and an exact one.
 fn contains(column: &str, text: &str) -> String {
     let pattern = |text: &str| literal(&format!("%{}%", text.replace('*', "%")));
     // LIKE ignores the case of ASCII letters only.
@@ -80,7 +81,8 @@ fn describes_dataset(text: &str) -> String {
     let has = |column| contains(column, text);
     let related =
         |table, column| format!("(namespace, name) IN (SELECT namespace, dataset FROM {table} WHERE {})", has(column));
-    // Fluvial's own keys would match a search for `description`.
+    // Search only the values of Fluvial's own keys. Otherwise a search for `description` would match every dataset that
+    // has one.
     let pairs = |column| {
         let pair = has("iif(key LIKE 'fluvial.io/%', value, key || '=' || value)");
         format!("({column} != '{{}}' AND EXISTS (SELECT 1 FROM json_each({column}) WHERE {pair}))")
@@ -98,7 +100,7 @@ fn describes_dataset(text: &str) -> String {
 
 fn file_query(text: &str, all_versions: bool) -> String {
     let condition = match text.to_ascii_lowercase().parse::<Digest>() {
-        // Files are often named after a hash.
+        // Files are often named after a hash, so match the name as well as the digest.
         Ok(digest) if all_versions => {
             format!("(digest = '{digest}' AND version > 0 OR name LIKE '{digest}%' AND version >= 1)")
         }
@@ -112,7 +114,8 @@ fn file_query(text: &str, all_versions: bool) -> String {
     format!("SELECT namespace, dataset, version, path, size, modified_at, digest FROM files WHERE {condition}")
 }
 
-/// Runs a query that ends with its conditions, and says so if there are more rows than are shown.
+/// Runs a query, which must end with its `WHERE` clause so that the namespace can be appended. Tells the user if there
+/// are more rows than `--limit`.
 async fn find(client: &Client, arguments: &Arguments, what: &str, sql: &str) -> Result<Vec<Value>> {
     let limit = usize::from(arguments.limit);
     let within = arguments.namespace.as_ref().map(|it| format!("AND namespace = {}", literal(it))).unwrap_or_default();

@@ -1,31 +1,40 @@
-//! Lists datasets for a user who may not list them, but may get some: the catalog knows which.
+//! Lists datasets for a user who may not list them but may get some by name. The SQL catalog knows which ones.
 
 use anyhow::{Context as _, Result};
 use fluvial_kinds::selector::LabelSelector;
 use futures::{StreamExt as _, TryStreamExt as _};
 use kube::Client;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::query;
 use crate::client::{self, TABLE};
 use crate::kinds::Kind;
 
-/// Datasets that are fetched at a time.
+/// How many datasets are fetched at a time.
 const PARALLEL: usize = 16;
 
+/// A row of the query in [`names`]. Rows arrive as arrays, so the fields must be in the order of its columns.
+#[derive(Deserialize)]
+pub(super) struct DatasetName {
+    pub namespace: String,
+    pub name: String,
+}
+
 /// The namespace and name of each dataset that the caller sees in the catalog.
-pub(super) async fn names(client: &Client) -> Result<Vec<(String, String)>> {
+pub(super) async fn names(client: &Client) -> Result<Vec<DatasetName>> {
     let sql = "SELECT namespace, name FROM datasets ORDER BY namespace, name";
     let answer = query::ask(client, sql, query::Form::Table, "linearizable").await?;
     let mut answer: Value = serde_json::from_slice(&answer).context("reading the hub's response")?;
     serde_json::from_value(answer["rows"].take()).context("reading the hub's response")
 }
 
-/// Those of the named datasets that have the labels, in the form of the hub's list or table.
+/// Fetches the named datasets, keeps those that match `labels`, and returns them in the form of the hub's list or
+/// table.
 pub(super) async fn list(
     client: &Client,
     kind: &Kind,
-    names: Vec<(String, String)>,
+    names: Vec<DatasetName>,
     labels: Option<&str>,
     accept: &'static str,
 ) -> Result<Value> {
@@ -34,9 +43,9 @@ pub(super) async fn list(
         let labels = serde_json::from_value(object["metadata"]["labels"].clone()).unwrap_or_default();
         selector.as_ref().is_none_or(|selector| selector.matches(&labels))
     };
-    let get = |(namespace, name): (String, String)| async move {
+    let get = |DatasetName { namespace, name }: DatasetName| async move {
         match client::get(client, &kind.one(&namespace, &name)?, accept).await {
-            // It was deleted or unshared in the meantime.
+            // The dataset was deleted or unshared in the meantime.
             Err(failure) if matches!(failure.code(), Some(403 | 404)) => anyhow::Ok(None),
             found => Ok(Some(found?)),
         }

@@ -167,7 +167,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     output::print(&idle.join(" "))
 }
 
-/// A section's query with the columns that older hubs lack, if it can use any.
+/// A better query for a section, which uses columns that older hubs lack; `None` if the section has only one query.
 fn with_newer_columns(key: &str, sql: &str) -> Option<String> {
     match key {
         "running" | "syncs" => Some(sql.replace("message as reason", "coalesce(problem, message) as reason")),
@@ -187,7 +187,7 @@ async fn hubs(client: &Client, kubeconfig: &Option<PathBuf>) -> Result<Vec<Value
         Err(failure) if failure.code() == Some(403) => Value::Null,
         list => list?,
     };
-    // Behind a public address, only the hubs reach each other.
+    // If the hubs are behind a public address, this machine cannot reach each one, so use the state that they report.
     let is_hidden = !list["publicAddresses"][0].is_null();
     let check = async |hub: &Value| {
         let state = if is_hidden { hub["state"].clone() } else { json!(probe(kubeconfig, &hub["address"]).await) };
@@ -245,7 +245,8 @@ async fn broken_repositories(client: &Client) -> Result<Vec<Value>> {
     Ok(repositories.into_iter().filter_map(problem).collect())
 }
 
-/// A titled table; nothing without rows. The suffixes `_bytes`, `_seconds` and `_percent` of a column choose its format.
+/// Formats a section as a table with a title; empty if there are no rows. A column's suffix `_bytes`, `_seconds` or
+/// `_percent` chooses its format.
 fn section(title: &str, rows: &[Value]) -> String {
     let Some(first) = rows.first().and_then(Value::as_object) else { return String::new() };
     let cell = |column: &str, value: &Value| match column.split_once('_') {

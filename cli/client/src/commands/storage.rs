@@ -146,7 +146,7 @@ pub(crate) async fn create(client: &Client, name: &str, spec: StorageSpec, optio
     create_object(client, Storage::new("", name, spec), options).await
 }
 
-/// [`create`], for a Storage with metadata.
+/// Like [`create`], but takes the whole object, so that it can have labels.
 pub(super) async fn create_object(client: &Client, mut storage: Storage, options: SplitOptions) -> Result<Storage> {
     let namespace = if options.secret.is_empty() { "" } else { fleet_keys::namespace(client).await? };
     let secret = secret_of(namespace, &storage.metadata.name, options.secret);

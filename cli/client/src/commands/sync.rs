@@ -195,7 +195,7 @@ fn seconds(duration: Duration) -> u32 {
 }
 
 impl Sync {
-    /// Whether a folder or a URI is among its arguments.
+    /// Whether the source or any target is a folder or a URI.
     pub(crate) fn has_locations(&self) -> bool {
         self.to.iter().chain([&self.dataset]).any(|text| is_location(text))
     }
@@ -246,7 +246,8 @@ pub(crate) async fn sync(kubeconfig: Option<PathBuf>, arguments: Sync) -> Result
     Box::pin(finish_registered(&client, registrar, created, &start, arguments.is_dry_run())).await
 }
 
-/// Reports a sync between locations, and removes what was registered for it if that is of no further use.
+/// Waits for a sync between locations and prints its result. After a dry run or a failure, removes the datasets and
+/// Storages that were registered for it and have no copy.
 async fn finish_registered(
     client: &Client,
     registrar: Registrar<'_>,
@@ -300,7 +301,8 @@ pub(crate) async fn cutover(kubeconfig: Option<PathBuf>, arguments: Cutover) -> 
         start,
     } = arguments;
     let Some(dataset) = dataset else {
-        let (client, dry_run) = (client::connect(kubeconfig).await?, copy.apply(DataMigrateSpec::default()).dry_run);
+        let (client, dry_run) =
+            (client::connect(kubeconfig).await?, copy.apply(DataMigrateSpec::default()).common.dry_run);
         return lost_sources::run(&client, &place, to.as_deref(), dry_run, &start).await;
     };
     let mut spec = copy.apply(migrate::spec(&dataset, to.as_deref(), path.as_deref(), MigrateMode::Cutover));

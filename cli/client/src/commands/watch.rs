@@ -108,7 +108,7 @@ impl Watch<'_> {
                 backoff.reset();
             }
             match ended {
-                // A watch ends after half an hour: the next one resumes from there.
+                // The hub ends each watch after half an hour. The next watch resumes from the last version.
                 Ok(()) => {}
                 Err(error) => match error.downcast_ref::<Failure>() {
                     Some(failure) if failure.code() == Some(410) => self.version.clear(),
@@ -198,7 +198,9 @@ impl Watch<'_> {
         } else {
             // Keep only what is needed for comparison and for printing a deletion.
             let mut short = json!({ "metadata": object.get("metadata") });
-            if let Some(fields) = object.get_mut("status").filter(|_| self.form == Form::Table) {
+            if self.form == Form::Table
+                && let Some(fields) = object.get_mut("status")
+            {
                 short["status"] = fields.take();
             }
             let kept = if self.form == Form::Json { object } else { short };
@@ -208,7 +210,7 @@ impl Watch<'_> {
     }
 }
 
-/// `MODIFIED   dataset.data.fluid.io/d   generation=2 phase=Bound`
+/// Formats one event, such as `MODIFIED   dataset.data.fluid.io/d   generation=2 phase=Bound`.
 fn line(what: &str, kind: &Kind, everywhere: bool, object: &Value) -> String {
     let name = kind.object(&output::plain(meta(object, "name")));
     let place = if everywhere && kind.namespaced {

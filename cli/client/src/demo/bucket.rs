@@ -31,7 +31,7 @@ const CHUNK: usize = 256 * 1024;
 /// One bucket of objects.
 pub(super) struct Bucket {
     name: String,
-    /// Objects, by their keys.
+    /// The directory that holds the objects, as files named by their keys.
     objects: PathBuf,
     /// The staging directory for uploads.
     incoming: PathBuf,
@@ -199,7 +199,7 @@ impl S3 for Bucket {
             max_keys: input.max_keys,
             is_truncated: Some(more),
             contents: (!contents.is_empty()).then_some(contents),
-            next_continuation_token: last.filter(|_| more),
+            next_continuation_token: if more { last } else { None },
             continuation_token: input.continuation_token,
             encoding_type: input.encoding_type,
             start_after: input.start_after,

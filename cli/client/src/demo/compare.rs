@@ -18,7 +18,8 @@ pub(super) struct Same {
 
 /// Checks that `one` and `other` contain the same files with the same contents.
 ///
-/// A link in `one` is ignored, and so is the object that stands for it. So are empty directories, and names that are not UTF-8.
+/// Ignored are symbolic links in `one` and the files that represent them in `other`, empty directories, and names that
+/// are not UTF-8.
 ///
 /// # Errors
 /// At the first difference, with the path.

@@ -1,5 +1,5 @@
-//! A real S3 endpoint over loopback, in this process, for the demo: the protocol and its signatures are a library's, the
-//! objects are files in a folder ([`Bucket`]).
+//! The demo's S3 endpoint, which runs in this process on a loopback port. The library `s3s` implements the protocol and
+//! its signatures, and [`Bucket`] stores the objects as files.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};

@@ -1,6 +1,7 @@
-//! Repeats the demo's creates when their outcome is unknown, as after an election on a busy machine.
+//! Retries the demo's create requests when their outcome is unknown, for example after an election on a busy machine.
 //!
-//! Other commands cannot do this: only here is an object that exists on the second attempt certain to be our own.
+//! Other commands cannot retry like this. Only in the demo's private fleet is an object that exists on the second
+//! attempt certain to come from the first.
 
 use anyhow::Result;
 

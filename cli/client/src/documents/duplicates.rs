@@ -1,4 +1,4 @@
-//! Finds a key that a mapping has twice. Parsers keep the last value without a word.
+//! Finds keys that occur twice in a YAML mapping. The parsers silently keep the last value.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -6,7 +6,7 @@ use std::fmt;
 
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 
-/// The keys that every object has once.
+/// The top-level keys that every object has exactly once. A repeated one means that a second object begins.
 const IDENTITY: [&str; 3] = ["apiVersion", "kind", "metadata"];
 
 /// A repeated key.
@@ -14,31 +14,38 @@ const IDENTITY: [&str; 3] = ["apiVersion", "kind", "metadata"];
 pub(super) struct Duplicate {
     pub(super) key: String,
     pub(super) line: usize,
-    /// A second object begins there, in the same document.
+    /// Whether the key shows that a second object begins in the same document.
     pub(super) begins_object: bool,
 }
 
-/// The first repeated key of each document, up to where the text stops being YAML, as a stream of JSON objects does.
+/// Finds the first repeated key of each document. Stops where the text is no longer valid YAML, as in a stream of JSON
+/// objects.
 pub(super) fn find(text: &str) -> Vec<Duplicate> {
     let mut all = Vec::new();
     for document in serde_yaml_ng::Deserializer::from_str(text) {
         let found = Cell::new(None);
-        // Only an error tells the parser's position.
+        // The parser reveals its position only in errors, so the visitor fails on purpose at a repeated key.
         let Err(error) = (Walk { found: &found, is_top: true }).deserialize(document) else { continue };
-        let Some(((key, begins_object), position)) = found.take().zip(error.location()) else { break };
+        let Some((RepeatedKey { key, begins_object }, position)) = found.take().zip(error.location()) else { break };
         all.push(Duplicate { key, line: position.line(), begins_object });
     }
     all
 }
 
-/// Visits any value.
+/// A [`Duplicate`] whose line is not known yet.
+struct RepeatedKey {
+    key: String,
+    begins_object: bool,
+}
+
+/// A visitor that walks through any value, and records the first repeated key in `found`.
 #[derive(Clone, Copy)]
 struct Walk<'a> {
-    found: &'a Cell<Option<(String, bool)>>,
+    found: &'a Cell<Option<RepeatedKey>>,
     is_top: bool,
 }
 
-/// Visits a key, and fails if it was seen.
+/// A visitor for one key of a mapping. It fails if the key is already in the set of that mapping's keys.
 struct Key<'a>(Walk<'a>, &'a mut BTreeSet<String>);
 
 macro_rules! ignore {
@@ -100,7 +107,8 @@ impl Visitor<'_> for Key<'_> {
         if seen.insert(key.to_owned()) {
             return Ok(());
         }
-        walk.found.set(Some((key.to_owned(), walk.is_top && IDENTITY.contains(&key))));
+        let begins_object = walk.is_top && IDENTITY.contains(&key);
+        walk.found.set(Some(RepeatedKey { key: key.to_owned(), begins_object }));
         Err(E::custom("duplicate key"))
     }
 }

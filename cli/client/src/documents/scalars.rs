@@ -1,14 +1,18 @@
-//! Reads the scalars that kubectl's YAML 1.1 takes for booleans and integers, and YAML 1.2 does not.
+//! Converts the scalars that are booleans or integers in kubectl's YAML 1.1 but not in YAML 1.2, such as `yes` and
+//! `0644`.
 //!
-//! The kind's schema says where one is meant, so a label `on` stays text.
+//! Only fields that the kind's schema declares as booleans or numbers are converted, so a label with the value `on`
+//! stays text.
 
 use fluvial_kinds::kinds::KINDS;
 use serde_json::Value;
 
-/// Converts them in an object of one of the hub's kinds.
+/// Converts such scalars in an object, if it is of one of the hub's kinds.
 pub(super) fn convert(object: &mut Value) {
-    // Making a schema takes longer than reading most manifests.
-    if let Some(kind) = KINDS.iter().find(|kind| object["kind"] == kind.info.kind).filter(|_| has_candidate(object)) {
+    // Building the schema takes longer than reading most manifests, so skip it if there is nothing to convert.
+    if let Some(kind) = KINDS.iter().find(|kind| object["kind"] == kind.info.kind)
+        && has_candidate(object)
+    {
         let mut schema = (kind.schema)().to_value();
         fluvial_kinds::schema::openapi(&mut schema);
         follow(&schema, object);
@@ -35,8 +39,10 @@ fn follow(schema: &Value, value: &mut Value) {
             let converted = match schema["type"].as_str() {
                 Some("boolean") => boolean(value),
                 Some("integer" | "number") => integer(value),
-                // Where any value is allowed, text may be meant.
-                _ => integer(value).filter(|_| value.is_number()),
+                // Where the schema allows any value, a string may be meant as text, so convert only numbers such as
+                // `1.0`.
+                _ if value.is_number() => integer(value),
+                _ => None,
             };
             if let Some(converted) = converted {
                 *value = converted;
@@ -53,7 +59,7 @@ fn boolean(value: &Value) -> Option<Value> {
     }
 }
 
-/// `1.0`, `1e12`, `1_000` and `0644`.
+/// Converts an integer that is written like `1.0`, `1e12`, `1_000` or `0644`.
 fn integer(value: &Value) -> Option<Value> {
     let number: i64 = match value {
         Value::Number(number) if number.is_f64() => number.as_f64()?.to_string().parse().ok()?,

@@ -7,7 +7,7 @@ use comfy_table::{CellAlignment, Table, presets};
 /// Blanks between columns, and between the columns of a table that had to shrink.
 const GAP: u16 = 3;
 const NARROW_GAP: u16 = 2;
-/// No column is cut to fewer characters: a size such as `1023.99GiB` stays whole.
+/// No column is cut to fewer characters than this, so that a size such as `1023.99GiB` stays whole.
 const MIN_COLUMN: usize = 10;
 /// A last column with one of these headings moves below its row if the table is too wide.
 const EXPLANATIONS: [&str; 4] = ["MESSAGE", "NOTE", "REASON", "WHY"];
@@ -68,7 +68,7 @@ fn fitted(mut headings: Vec<String>, mut rows: Vec<Vec<String>>, right: &[usize]
     lines.flat_map(|line| [line, explanations.next().unwrap_or_default()]).collect()
 }
 
-/// Indented lines, broken between words.
+/// Wraps text between words into indented lines that fit the width `limit`.
 fn wrapped(text: &str, limit: usize) -> String {
     let mut lines: Vec<String> = Vec::new();
     for word in text.split_whitespace() {

@@ -1,6 +1,7 @@
-//! `fluvial member adopt`: says what happens to each object that Fluid has left in a cluster, and does it.
+//! `fluvial member adopt`: takes over the objects that Fluid has left in a cluster. It first prints what will happen to
+//! each object.
 //!
-//! Invariants: nothing changes while anything is in the way; an interrupted run can be repeated.
+//! Invariants: nothing is changed while any object blocks the takeover; an interrupted run can be repeated.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -20,7 +21,7 @@ use super::cluster::{self, Change, MANAGER};
 
 /// Kubernetes keeps a claim with this finalizer while a pod names it, even one that has ended.
 const CLAIM_PROTECTION: &str = "kubernetes.io/pvc-protection";
-/// Attempts of a change to an object that others keep changing, and the pause between them.
+/// How many times a change is tried if it conflicts with other writers, and the base of the pause between attempts.
 const ATTEMPTS: u32 = 5;
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
@@ -34,14 +35,26 @@ pub struct Options {
     allow_unserved: bool,
 }
 
-/// The kinds that a plan reads, each with whether it needs whole objects.
-fn kinds() -> Result<Vec<(&'static str, ApiResource, bool)>> {
-    let mut kinds: Vec<_> =
-        crd::kinds().map(|kind| (kind.info.kind, fluvial_operator::resource(&kind.info), true)).collect();
+/// A kind whose objects are listed to plan the takeover from Fluid.
+struct ListedKind {
+    kind: &'static str,
+    resource: ApiResource,
+    /// Whether the plan needs whole objects, and not only their metadata.
+    is_whole: bool,
+}
+
+fn kinds() -> Result<Vec<ListedKind>> {
+    let mut kinds: Vec<_> = crd::kinds()
+        .map(|kind| ListedKind {
+            kind: kind.info.kind,
+            resource: fluvial_operator::resource(&kind.info),
+            is_whole: true,
+        })
+        .collect();
     for (version, kind) in plan::WORKLOADS.into_iter().chain(plan::OTHERS) {
         let GroupVersion { group, version } = version.parse()?;
         let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(&group, &version, kind));
-        kinds.push((kind, resource, plan::WITH_SPEC.contains(&kind)));
+        kinds.push(ListedKind { kind, resource, is_whole: plan::WITH_SPEC.contains(&kind) });
     }
     Ok(kinds)
 }
@@ -56,7 +69,7 @@ impl Options {
         let change = Change { question: "Take over from Fluid in", refusal: "nothing was changed in" };
         let client = cluster::client(kubeconfig, (!self.check).then_some(change)).await?;
         let (mut inventory, mut resources) = (Inventory::new(), HashMap::new());
-        for (kind, resource, is_whole) in kinds()? {
+        for ListedKind { kind, resource, is_whole } in kinds()? {
             let api = Api::all_with(client.clone(), &resource);
             let objects = cluster::list(&api, is_whole, |object| plan::is_relevant(kind, object)).await;
             inventory.insert(kind, objects.with_context(|| format!("listing {}", resource.plural))?);
@@ -99,7 +112,7 @@ impl Options {
     }
 }
 
-/// Takes an action, again if the object changes meanwhile. One that is gone or was replaced needs none.
+/// Applies an action to an object, and retries on conflicts. Does nothing if the object is gone or was replaced.
 async fn take(client: &Client, resource: &ApiResource, step: &Step<'_>, action: &Action) -> kube::Result<()> {
     let api = match step.object.namespace() {
         Some(namespace) => Api::namespaced_with(client.clone(), &namespace, resource),
@@ -138,7 +151,8 @@ async fn take_once(api: &Api<DynamicObject>, planned: &DynamicObject, action: &A
             let Some(left) = api.delete(&name, &DeleteParams::background().preconditions(only)).await?.left() else {
                 return Ok(());
             };
-            // The plan has checked that no running pod uses the claim. Those that have ended keep their logs.
+            // The plan has checked that no running pod uses the claim. Remove its finalizer, so that finished pods, and
+            // their logs, need not be deleted.
             let kept: Vec<_> = left.finalizers().iter().filter(|name| *name != CLAIM_PROTECTION).collect();
             if kept.len() < left.finalizers().len() {
                 let patch = json!({ "metadata": { "resourceVersion": left.resource_version(), "finalizers": kept } });

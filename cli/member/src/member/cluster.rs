@@ -12,7 +12,7 @@ use kube::{Client, Config};
 pub(super) const MANAGER: &str = "fluvial-install";
 const PAGE_SIZE: u32 = 500;
 
-/// How to speak of a change to a cluster. Both texts are followed by its address.
+/// The texts with which the user is asked to confirm a change to a cluster. Both are followed by the cluster's address.
 #[derive(Clone, Copy)]
 pub(super) struct Change {
     pub question: &'static str,
@@ -37,7 +37,8 @@ pub(super) async fn client(kubeconfig: Option<PathBuf>, change: Option<Change>) 
     fluvial_kube::client(config.context("finding the cluster")?).context("creating a client for the cluster")
 }
 
-/// kubectl's current context may be any cluster. A person confirms it; a script must have set `$KUBECONFIG`.
+/// Asks for confirmation before kubectl's current cluster is changed, since that may be any cluster. A script cannot be
+/// asked, and must have set `$KUBECONFIG` instead.
 fn confirm(config: &Config, Change { question, refusal }: Change) -> Result<()> {
     let server = &config.cluster_url;
     let confirmed = if std::io::stdin().is_terminal() {
@@ -54,7 +55,8 @@ fn confirm(config: &Config, Change { question, refusal }: Change) -> Result<()> 
     Ok(())
 }
 
-/// The objects for which `keep` holds, whole or only their metadata; none if the cluster lacks the kind.
+/// Lists the objects that `keep` accepts, with only their metadata unless `is_whole`. Empty if the cluster lacks the
+/// kind.
 pub(super) async fn list(
     api: &Api<DynamicObject>,
     is_whole: bool,

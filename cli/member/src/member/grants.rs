@@ -44,7 +44,7 @@ impl Options {
                 let objects = cluster::list(&api, true, |_| true).await;
                 for object in objects.with_context(|| format!("listing {}", info.plural))? {
                     let used = secrets.entry(object.namespace().unwrap_or_default()).or_default();
-                    // The kubelet reads the Secrets of a process, not the agent.
+                    // The agent needs no access to the Secrets of a DataProcess, because the kubelet reads them.
                     if info.kind != DataProcess::INFO.kind {
                         used.extend(grants::secrets_of(&object.data["spec"]));
                     }

@@ -23,7 +23,8 @@ const SBOM: &str = "fluvial.spdx.json";
 /// The standard path of the CA bundle.
 const AUTHORITIES: &str = "etc/ssl/certs/ca-certificates.crt";
 
-/// Builds the SBOM from the bundled `(path, content)` files. The binary provides it; only it knows what is linked.
+/// Builds the SBOM from the bundled `(path, content)` files. The binary crate provides this function, because only it
+/// knows which packages are linked.
 pub type BuildSbom = fn(&[(String, Vec<u8>)]) -> Vec<u8>;
 
 #[derive(Debug, Args)]

@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use super::cluster::{self, Change, MANAGER};
 use super::manifest::Options;
 
-/// The agent's Secret, and the label of its pods.
+/// The name of the agent's Secret, which is also the value of the name label of its pods.
 const MEMBER: &str = "fluvial-member";
 const DEFINITION: &str = "CustomResourceDefinition";
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -83,7 +83,7 @@ async fn state(client: &Client, namespace: &str) -> Result<String> {
     let ours = ListParams::default().labels(&format!("app.kubernetes.io/name={MEMBER}"));
     let pods = pods_api.list(&ours).await.context("inspecting the agent's pod")?;
     let Some(pod) = pods.items.into_iter().next() else { return Ok("the agent has no pod yet".to_owned()) };
-    // The agent's last line says why it waits, or why the hub has refused it.
+    // The last line of the agent's log says why it waits, or why the hub has refused it.
     let last = pods_api.logs(&pod.name_any(), &LogParams { tail_lines: Some(1), ..LogParams::default() }).await;
     let last = last.unwrap_or_default();
     if let Some((_, why)) = last.split_once("waiting to join: ").or_else(|| last.split_once("error: ")) {
@@ -134,8 +134,9 @@ async fn apply(client: &Client, manifest: &str) -> Result<()> {
                 continue;
             }
         }
-        // Cluster-scoped objects are deleted with the agent's namespace. The admission policies, which the agent may not touch, are
-        // deleted with its role, also when it uninstalls itself. Both owners are applied first.
+        // Give cluster-scoped objects an owner, so that they are deleted with the agent's namespace. The admission
+        // policies, which the agent may not touch, are owned by its ClusterRole instead, so that they also go when it
+        // uninstalls itself. The manifest has both owners before these objects.
         if scope == Scope::Cluster && types.kind != DEFINITION {
             let owner = if types.kind.starts_with("ValidatingAdmissionPolicy") { &role } else { &namespace };
             object.metadata.owner_references = owner.clone().map(|owner| vec![owner]);

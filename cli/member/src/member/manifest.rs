@@ -1,7 +1,7 @@
 //! Renders the chart in `deploy/chart`, which makes a Kubernetes cluster a member.
 //!
-//! The templates use only value substitution, a few conditions and loops, and the helpers that [`pods`] repeats, so that Helm and this
-//! program produce the same output. Templates that only Helm needs are left out.
+//! The templates use only value substitution, a few conditions and loops, and the helpers that [`pods`] reimplements,
+//! so that Helm and this program produce the same output. Templates that only Helm needs are left out.
 
 mod pods;
 
@@ -21,22 +21,22 @@ const TEMPLATES: [&str; 5] = [
     include_str!("../../../../deploy/chart/templates/member.yaml"),
     include_str!("../../../../deploy/chart/templates/node.yaml"),
 ];
-/// Templates whose first and last lines are their condition.
+/// Optional templates. The first and last line of each are the condition around it.
 const PROXY: &str = include_str!("../../../../deploy/chart/templates/proxy.yaml");
 const READ_ALL: &str = include_str!("../../../../deploy/chart/templates/read-all.yaml");
-/// The start and end of what a template has only if engines are enabled.
+/// The markers around the parts of a template that are rendered only if engines are enabled.
 const IF_ENGINES: &str = "\n{{- if .Values.engines }}";
 const END: &str = "\n{{- end }}";
-/// The template with the admission check's permissions, and its condition.
+/// The template with the permissions for Kueue's admission check, and the line that opens its condition.
 const KUEUE: (&str, &str) =
     (include_str!("../../../../deploy/chart/templates/kueue.yaml"), "\n{{- if .Values.kueue }}");
-/// The loop over the pods' further labels.
+/// The loop in a template that adds the user's labels to the pods.
 const POD_LABELS: &str = "
         {{- range $key, $value := .Values.podLabels }}
         {{ $key | quote }}: {{ $value | quote }}
         {{- end }}";
 
-/// The further items of a container's `env`.
+/// The line in a template that adds further variables to a container's `env`.
 const ENV: &str = "\n            {{- include \"fluvial.env\" . }}";
 
 /// The default image name.
@@ -235,7 +235,8 @@ impl Options {
         })
     }
 
-    /// Puts values where a template has `{{ NAME | quote }}` or, for one that is JSON already, `{{ NAME | toJson }}` or `{{ NAME }}`.
+    /// Replaces the placeholders in a template: `{{ NAME | quote }}` for a string, and `{{ NAME | toJson }}` or
+    /// `{{ NAME }}` for a value that is JSON already.
     fn fill_in(&self, template: &str) -> Result<String> {
         let mut parts = template.split("{{");
         let mut filled = parts.next().unwrap_or_default().to_owned();

@@ -1,7 +1,7 @@
 //! Parses cache tiers, sizes and labels on the command line.
 
 use anyhow::Result;
-use fluvial_member_agent::platform::host::{TierConfig, Watermarks};
+use fluvial_member_agent::machine::platform::host::{TierConfig, Watermarks};
 
 pub(crate) fn tier(text: &str) -> Result<TierConfig, String> {
     let wrong = |why: &str| {

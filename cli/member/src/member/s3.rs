@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use clap::Args;
-use fluvial_member_agent::reads::Config;
+use fluvial_member_agent::files::reads::Config;
 use url::Url;
 
 #[derive(Debug, Args)]

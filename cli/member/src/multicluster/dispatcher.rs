@@ -1,4 +1,4 @@
-//! MultiKueue's external dispatcher: gathers the inputs of [`fluvial_model::kueue::dispatch`], and writes each waiting
+//! MultiKueue's external dispatcher: gathers the inputs of [`fluvial_model::fleet::kueue::dispatch`], and writes each waiting
 //! Workload's `status.nominatedClusterNames`.
 //!
 //! Invariant: a nomination changes only on complete answers from both the hub and the management cluster.
@@ -12,8 +12,8 @@ use clap::Args;
 use fluvial_client::args::duration;
 use fluvial_client::client::{self, JSON};
 use fluvial_client::objects;
+use fluvial_model::fleet::kueue::dispatch::{self, Inputs, Worker};
 use fluvial_model::kinds::{CacheLocation, Cluster, Dataset, Link, Placement, Storage};
-use fluvial_model::kueue::dispatch::{self, Inputs, Worker};
 use fluvial_model::registration::CLUSTER_LABEL;
 use fluvial_model::resource::Resource;
 use fluvial_operator::dataset::{MANAGED_BY, MANAGER};
@@ -46,13 +46,13 @@ pub(super) struct Options {
     place: bool,
 }
 
-/// What is remembered of one wait.
+/// The dispatcher's state for one waiting Workload.
 struct Wait {
-    /// When to look at it again.
+    /// When the Workload is ranked again.
     due: Instant,
-    /// When a cluster was last added.
+    /// When a cluster was last added to the nominated ones.
     widened: Instant,
-    /// The last problem that became an event.
+    /// The last problem that was recorded as an event, so that it is not recorded again.
     problem: String,
 }
 
@@ -62,7 +62,7 @@ struct Fleet {
     clusters: BTreeMap<String, Cluster>,
     storages: BTreeMap<String, Storage>,
     links: BTreeMap<String, Link>,
-    /// By namespace.
+    /// The CacheLocations of each namespace that has been read so far.
     caches: HashMap<String, Vec<CacheLocation>>,
     datasets: HashMap<(String, String), Option<Dataset>>,
 }
@@ -99,7 +99,7 @@ impl Fleet {
         dispatch::rank(&inputs).map_err(anyhow::Error::msg)
     }
 
-    /// Creates a Placement, in place of an expired one of its name.
+    /// Creates a Placement unless it exists. An expired Placement of the same name is replaced.
     async fn place(&self, placement: &Placement) -> Result<()> {
         let (namespace, name) = (&placement.metadata.namespace, &placement.metadata.name);
         match objects::get::<Placement>(&self.hub, namespace, name).await? {
@@ -125,11 +125,12 @@ struct Pass<'a> {
     workloads: &'a Workloads,
     /// See [`active_workers`].
     workers: HashMap<String, BTreeMap<String, String>>,
-    /// Read when the first Workload has a claim, so that others are dispatched without the hub.
+    /// The hub's objects. They are read only once a Workload has a volume claim, so that other Workloads can be
+    /// dispatched while the hub is down.
     fleet: Option<Result<Fleet>>,
 }
 
-/// For each MultiKueueConfig, its active workers with the names of their Clusters.
+/// For each MultiKueueConfig, a map from its active worker clusters to the names of their Clusters on the hub.
 async fn active_workers(cluster: &Client) -> Result<HashMap<String, BTreeMap<String, String>>> {
     let list = async |name: &str| {
         let listed = Api::<DynamicObject>::all_with(cluster.clone(), &kind(name)).list(&ListParams::default()).await;
@@ -154,9 +155,16 @@ fn explain<'a>(workers: impl Iterator<Item = &'a Worker>) -> String {
         .join(", ")
 }
 
+/// The worker clusters to nominate for a Workload.
+struct Nomination {
+    chosen: Vec<String>,
+    /// Why the newly added clusters were chosen, or why no cluster fits.
+    message: String,
+}
+
 impl Pass<'_> {
-    /// The workers to nominate, and a message: why the new ones were chosen, or why there are none.
-    async fn choose(&mut self, waiting: &Waiting, widen: bool) -> Result<(Vec<String>, String)> {
+    /// Chooses the worker clusters for a Workload. With `widen`, the next best cluster is added to the nominated ones.
+    async fn choose(&mut self, waiting: &Waiting, widen: bool) -> Result<Nomination> {
         let (config, nominated) = (&waiting.parameters, &waiting.workload.nominated);
         let workers = self.workers.get(config).filter(|workers| !workers.is_empty());
         let workers = workers.with_context(|| format!("MultiKueueConfig \"{config}\" has no active cluster"))?;
@@ -169,25 +177,28 @@ impl Pass<'_> {
             if let Some(ranked) = fleet.rank(waiting, workers, self.options.place).await? {
                 let chosen = dispatch::nominate(&ranked, nominated, widen);
                 if chosen.is_empty() {
-                    return Ok((Vec::new(), format!("no cluster fits: {}", explain(ranked.iter()))));
+                    let message = format!("no cluster fits: {}", explain(ranked.iter()));
+                    return Ok(Nomination { chosen: Vec::new(), message });
                 }
                 for placement in chosen.iter().flat_map(|worker| &worker.placements) {
                     fleet.place(placement).await.context("creating a Placement")?;
                 }
                 let message = explain(chosen.iter().copied().filter(|worker| !nominated.contains(&worker.name)));
-                return Ok((chosen.iter().map(|worker| worker.name.clone()).collect(), message));
+                return Ok(Nomination { chosen: chosen.iter().map(|worker| worker.name.clone()).collect(), message });
             }
         }
         let all = dispatch::nominate_all(workers, &waiting.object.uid().unwrap_or_default());
         let message = format!("{} (its pods mount no dataset of the hub)", all.join(", "));
-        Ok((all, message))
+        Ok(Nomination { chosen: all, message })
     }
 
     async fn dispatch(&mut self, waiting: &Waiting, wait: &mut Wait) -> Result<()> {
-        let (chosen, message) = self.choose(waiting, wait.widened.elapsed() >= self.options.widen_after).await?;
+        let Nomination { chosen, message } =
+            self.choose(waiting, wait.widened.elapsed() >= self.options.widen_after).await?;
         let nominated = &waiting.workload.nominated;
         if chosen != *nominated {
-            // An apply deletes what its manager owned and it leaves out, so it has the whole status.
+            // A server-side apply deletes the fields that its manager owned and that the patch omits, so send the whole
+            // status.
             let (kind, mut status) = (kind("Workload"), waiting.object.data["status"].clone());
             status["nominatedClusterNames"] = json!(chosen);
             let metadata = json!({ "resourceVersion": waiting.object.resource_version() });
@@ -226,14 +237,17 @@ pub(super) async fn run(options: &Options, hub: &Path, cluster: &Client, interva
             sleep(PASS_INTERVAL).await;
             let (now, mut before, mut due) = (Instant::now(), std::mem::take(&mut waits), Vec::new());
             for waiting in workloads.waiting() {
-                // Until the other checks pass, MultiKueue sends the Workload nowhere.
+                // Skip a Workload that has a cluster already, or whose other checks have not passed: MultiKueue would
+                // not send it anywhere yet.
                 let mut others = waiting.workload.checks.iter().filter(|check| **check != waiting.check);
                 if waiting.workload.is_assigned || others.any(|check| check.state != "Ready") {
                     continue;
                 }
                 let key = waiting.key();
                 let wait = before.remove(&key).unwrap_or(Wait { due: now, widened: now, problem: String::new() });
-                due.extend((wait.due <= now).then_some(waiting));
+                if wait.due <= now {
+                    due.push(waiting);
+                }
                 waits.insert(key, wait);
             }
             if due.is_empty() {

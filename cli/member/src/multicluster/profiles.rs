@@ -1,7 +1,7 @@
-//! Publishes and imports ClusterProfiles: lists both sides, and sends the writes that [`fluvial_model::cluster_profiles`]
+//! Publishes and imports ClusterProfiles: lists both sides, and sends the writes that [`fluvial_model::fleet::cluster_profiles`]
 //! plans.
 //!
-//! Invariant: a list that fails ends the pass, so nothing is taken for deleted.
+//! Invariant: a failed listing ends the pass, so that its objects are never mistaken for deleted ones.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result};
 use clap::Args;
 use fluvial_client::client::{self, Failure, JSON, MERGE_PATCH};
 use fluvial_client::objects;
-use fluvial_model::cluster_profiles::{self, Import, Plan, Profile, Write};
+use fluvial_model::fleet::cluster_profiles::{self, Import, Plan, Profile, Write};
 use fluvial_model::kinds::Cluster;
 use fluvial_model::names::NameRule;
 use fluvial_model::resource::Resource as _;
@@ -117,7 +117,8 @@ async fn write_cluster(hub: &Client, name: &str, write: Write) -> Result<()> {
     }
 }
 
-/// Sends a plan's writes, and returns its problems and theirs. A conflict is none: the next pass reads the new state.
+/// Sends a plan's writes, and returns the plan's problems together with the failed writes. A conflict is not a problem,
+/// because the next pass reads the new state.
 async fn carry_out(plan: Plan, kind: &str, send: impl AsyncFn(&str, Write) -> Result<()>) -> BTreeSet<String> {
     let Plan { writes, mut problems } = plan;
     for (name, write) in writes {

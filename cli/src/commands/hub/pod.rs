@@ -1,7 +1,7 @@
 //! `fluvial hub pod`: a hub of the chart's StatefulSet, which forms a fleet with the others.
 //!
-//! The first pod creates the fleet, and running hubs keep an administrator's kubeconfig in a Secret. A pod with an empty
-//! volume joins with that kubeconfig, in place of any earlier hub at its address.
+//! The first pod creates the fleet, and running hubs keep an administrator's kubeconfig in a Secret. A pod with an
+//! empty volume uses that kubeconfig to join, and replaces any earlier hub at its address.
 //!
 //! Invariant: a fleet is created only while the Secret is empty and no hub answers, so a lost volume never splits it.
 
@@ -27,7 +27,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{serve, snapshot};
 
-/// The Secret's kubeconfigs: for people, and for the pods of this cluster.
+/// The keys of the two kubeconfigs in the Secret: one for people, and one for the pods of this cluster.
 const PUBLIC: &str = "kubeconfig";
 const IN_CLUSTER: &str = "in-cluster.kubeconfig";
 /// The pause before another attempt to join, or to store the kubeconfigs.
@@ -69,7 +69,7 @@ pub(crate) struct Options {
     hub: serve::Options,
 }
 
-/// A pod, and its API server.
+/// This pod's settings, and a client for its Kubernetes API server.
 struct Pod {
     cluster: kube::Client,
     data_dir: PathBuf,
@@ -79,6 +79,13 @@ struct Pod {
     peers: String,
     secret: String,
     separate_teams: bool,
+}
+
+/// The snapshot from which the first pod creates the fleet.
+struct Restore {
+    file: PathBuf,
+    /// `env:NAME` or `file:PATH`.
+    password: String,
 }
 
 pub(super) async fn run(options: Options) -> Result<()> {
@@ -96,7 +103,7 @@ pub(super) async fn run(options: Options) -> Result<()> {
         Pod { cluster, data_dir: hub.data_dir.clone(), listen, advertise, service, peers, secret, separate_teams };
     let (mut stop, mut reason) = (std::pin::pin!(shutdown_signal()?), String::new());
     while !run::is_hub(&pod.data_dir) {
-        let restore = restore.clone().zip(password.clone());
+        let restore = restore.clone().zip(password.clone()).map(|(file, password)| Restore { file, password });
         let attempt = async {
             let outcome = pod.create_or_join(&trust_domain, restore).await;
             if let Err(now) = outcome.map_err(|error| format!("{error:#}")) {
@@ -119,13 +126,13 @@ pub(super) async fn run(options: Options) -> Result<()> {
 }
 
 impl Pod {
-    async fn create_or_join(&self, trust_domain: &TrustDomain, restore: Option<(PathBuf, String)>) -> Result<()> {
+    async fn create_or_join(&self, trust_domain: &TrustDomain, restore: Option<Restore>) -> Result<()> {
         let secrets = Api::<Secret>::default_namespaced(self.cluster.clone());
         let secret = timeout(REQUEST_TIMEOUT, secrets.get(&self.secret)).await;
         let secret = secret.context("the API server does not answer")?;
         let secret = secret.with_context(|| format!("reading the Secret {}", self.secret))?;
         let kubeconfig = secret.data.unwrap_or_default().remove(IN_CLUSTER).map(|bytes| bytes.0);
-        // A pod listens only once it has a fleet.
+        // A pod listens only once it belongs to a fleet, so an open port shows that a fleet exists.
         let is_listening = async |address: &str| {
             timeout(REQUEST_TIMEOUT, tokio::net::TcpStream::connect(address)).await.is_ok_and(|tcp| tcp.is_ok())
         };
@@ -133,8 +140,8 @@ impl Pod {
         let is_first = self.advertise.split('.').next().is_some_and(|pod| pod.ends_with("-0"));
         let (data_dir, listen, advertise) = (self.data_dir.clone(), self.listen, Some(self.advertise.clone()));
         match (kubeconfig, restore) {
-            (_, Some((file, password))) if is_first && !is_running => {
-                snapshot::restore(file, &password, data_dir, (listen, advertise), snapshot::SETTLE).await?;
+            (_, Some(Restore { file, password })) if is_first && !is_running => {
+                snapshot::restore(file, &password, data_dir, listen, advertise, snapshot::SETTLE).await?;
             }
             (Some(kubeconfig), _) => self.join(&String::from_utf8_lossy(&kubeconfig)).await?,
             (None, _) if is_first && !is_running => {
@@ -152,7 +159,9 @@ impl Pod {
         write_private(file.path(), kubeconfig)?;
         let client = client::connect(Some(file.path().to_owned())).await?;
         for hub in hubs::members(&client).await? {
-            if let Some(id) = hub["id"].as_u64().filter(|_| hub["address"] == self.advertise.as_str()) {
+            if hub["address"] == self.advertise.as_str()
+                && let Some(id) = hub["id"].as_u64()
+            {
                 tracing::warn!(id, "this pod has lost its volume: removing the hub that it was");
                 hubs::remove(&client, id, REMOVAL_TIMEOUT).await?;
             }
@@ -180,7 +189,7 @@ impl Pod {
             if stored.as_ref().is_none_or(|(old, at): &(_, Instant)| *old != trust || at.elapsed() > RENEW_AFTER) {
                 match self.store_kubeconfigs(public).await {
                     Ok(()) => (stored, failing_since) = (Some((trust, Instant::now())), None),
-                    // A hub that is starting fails for some seconds.
+                    // Storing fails for some seconds while a hub starts, so warn only if the failure lasts.
                     Err(error) if failing_since.get_or_insert_with(Instant::now).elapsed() > REMOVAL_TIMEOUT => {
                         tracing::warn!("the administrator's kubeconfig is not stored: {error:#}");
                         failing_since = None;
@@ -195,7 +204,7 @@ impl Pod {
     async fn store_kubeconfigs(&self, public: &str) -> Result<()> {
         let kubeconfig = |address: &str| run::admin_kubeconfig(&self.data_dir, &format!("https://{address}"));
         let (public, in_cluster) = (kubeconfig(public)?, kubeconfig(&self.service)?);
-        // Only a hub that has a majority may overwrite them.
+        // Only a hub that knows a leader may overwrite the kubeconfigs, so try the new one against this hub first.
         let file = tempfile::NamedTempFile::new().context("making a temporary file")?;
         write_private(file.path(), &in_cluster)?;
         self.check_serves(file.path()).await?;

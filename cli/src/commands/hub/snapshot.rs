@@ -68,11 +68,11 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     match command {
         Command::Save(options) => {
             let password = read_password(&options.password)?;
-            let (file, contents) = Box::pin(save::run(kubeconfig, options, password.value)).await?;
+            let save::Saved { file, contents } = Box::pin(save::run(kubeconfig, options, password.value)).await?;
             output::print(&format!("{} has {}", file.display(), summary(&contents)))
         }
         Command::Restore { file, data_dir, listen, kubeconfig, advertise, password, settle } => {
-            let report = restore(file, &password, data_dir.clone(), (listen, advertise), settle).await?;
+            let report = restore(file, &password, data_dir.clone(), listen, advertise, settle).await?;
             let url = format!("https://{}", report.record.advertise);
             admin_kubeconfig::write(&data_dir, &url, &kubeconfig)?;
             eprintln!(
@@ -108,7 +108,7 @@ fn read_password(text: &str) -> Result<SecretValue> {
         clap::Error::raw(ErrorKind::ValueValidation, message).exit()
     }
     let mut password = secret_value(text).context("reading the password")?;
-    // No key can be derived from an empty password.
+    // No key can be derived from an empty password, so use the white space of a blank file as the password.
     if password.value.expose_secret().is_empty()
         && let Some(blank) = password.untrimmed.take()
     {
@@ -123,7 +123,8 @@ pub(super) async fn restore(
     file: PathBuf,
     password: &str,
     data_dir: PathBuf,
-    (listen, advertise): (SocketAddr, Option<String>),
+    listen: SocketAddr,
+    advertise: Option<String>,
     settle: Duration,
 ) -> Result<RestoreReport> {
     let password = read_password(password)?;

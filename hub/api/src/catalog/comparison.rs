@@ -1,4 +1,5 @@
-//! ② Tells the author of a statement that got SQLite's rules by default when PostgreSQL's give other rows.
+//! ② Detects that a statement gives other rows under PostgreSQL's rules than under SQLite's, which are the default, and
+//! words the warning for its author.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
@@ -7,7 +8,7 @@ use rusqlite::types::ValueRef;
 
 use super::query::{Failure, QueryError};
 
-/// A hash of rows in their order. It ignores the type of a number, and the last digits of a fraction.
+/// A hash of a result's rows, in order. It ignores the type of a number and the last digits of a fraction.
 #[derive(Default)]
 pub(super) struct Fingerprint(DefaultHasher);
 
@@ -27,7 +28,7 @@ impl Fingerprint {
     }
 }
 
-/// Runs a statement, and keeps none of its rows.
+/// Runs a statement and returns the fingerprint of its rows, without keeping them.
 pub(super) fn fingerprint(statement: &mut Statement<'_>) -> Result<u64, Failure> {
     let (width, mut fingerprint) = (statement.column_count(), Fingerprint::default());
     let mut rows = statement.raw_query();
@@ -39,7 +40,7 @@ pub(super) fn fingerprint(statement: &mut Statement<'_>) -> Result<u64, Failure>
     Ok(fingerprint.finish())
 }
 
-/// `error` is that of the run under PostgreSQL's rules.
+/// The warning that the two sets of rules disagree. `error` is set if the run under PostgreSQL's rules failed.
 pub(super) fn warning(error: Option<&QueryError>) -> String {
     let finding = match error {
         None => "PostgreSQL's give another (they differ on case in LIKE, NULL in ORDER BY, division and casts)",

@@ -1,12 +1,12 @@
 //! ② The tables `files` and `file_changes`, computed from manifest blocks (`docs/decisions/0039-file-index.md`).
 //!
-//! [`virtual_table`] connects them to SQLite, and [`plan`] takes over the conditions that narrow a scan. [`scope`] finds
-//! the datasets and versions; [`search`] and [`changes`] walk their manifests. [`index`] tells a search which blocks it
-//! can skip, and [`indexer`] keeps it up to date.
+//! [`virtual_table`] connects the tables to SQLite, and [`plan`] picks the conditions that narrow a scan. [`scope`]
+//! finds the datasets and versions; [`search`] and [`changes`] walk their manifests. [`index`] tells a search which
+//! blocks it can skip, and [`indexer`] keeps the index up to date.
 //!
-//! Invariants: rows come from manifests, never from the index, so an index that lags or is missing makes an answer
-//! slower and no less complete; a block that cannot be read is an error; a dataset that the caller may not see is
-//! treated like one that does not exist.
+//! Invariants: rows come from manifests, never from the index, so an index that lags or is missing makes a query slower
+//! but not incomplete; a block that cannot be read is an error; a dataset that the caller may not see is treated as if
+//! it did not exist.
 
 mod changes;
 mod heads;

@@ -1,8 +1,8 @@
-//! ② Adds what would be right to SQLite's error messages.
+//! ② Adds hints to SQLite's error messages, such as the names of the existing tables.
 
 use fluvial_kinds::catalog::{TABLES, Table};
 
-/// How other databases and their shells are asked for their tables.
+/// The commands that list or describe tables in other databases and their shells.
 const LISTING_COMMANDS: &[&str] = &["show", "desc", ".", "\\"];
 
 /// The tables, columns or functions that the author of `sql` may have been looking for.

@@ -1,7 +1,8 @@
-//! ②⑧ Shows the outage of a Storage in the rows of its copies, from the one write that records it.
+//! ②⑧ Shows the outage of a Storage in the SQL rows of its copies as soon as the outage is recorded on the Storage.
 //!
-//! The planner updates each dataset's status too, for those who watch it, which takes minutes with 100,000 of them. Until it has,
-//! the views of a query compute the columns that depend on the outage. At all other times they read the stored rows.
+//! The planner also writes the outage into each dataset's status, for clients that watch datasets, but that takes
+//! minutes with 100,000 datasets. Until the planner has finished, a query's views compute the columns that depend on
+//! the outage. At all other times the views read the stored rows.
 
 use std::path::Path;
 use std::sync::Mutex;
@@ -19,28 +20,29 @@ const BUSY: Duration = Duration::from_secs(2);
 
 /// An outage that the statuses of some datasets do not show yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Outage {
+pub struct PendingOutage {
     pub storage: String,
     pub message: String,
-    /// In RFC 3339.
+    /// When the outage began, in RFC 3339.
     pub since: String,
 }
 
-/// Reads the outages over a connection of its own, which it keeps with the generation of its file.
+/// Reads the pending outages over its own connection. The connection is reused until the catalog's generation changes.
 #[derive(Default)]
 pub(super) struct Outages(Mutex<Option<(u64, Connection)>>);
 
 impl Outages {
-    /// Blocks the thread, shortly.
-    pub(super) fn pending(&self, source: &dyn CatalogSource) -> Result<Vec<Outage>, QueryError> {
+    /// Lists the pending outages. Blocks the thread briefly.
+    pub(super) fn pending(&self, source: &dyn CatalogSource) -> Result<Vec<PendingOutage>, QueryError> {
         let (mut kept, generation) = (lock(&self.0), source.generation());
         let mut read = || {
             let connection = match kept.take() {
                 Some((known, connection)) if known == generation => connection,
                 _ => open(&source.path())?,
             };
-            let outage =
-                |row: &rusqlite::Row<'_>| Ok(Outage { storage: row.get(0)?, message: row.get(1)?, since: row.get(2)? });
+            let outage = |row: &rusqlite::Row<'_>| {
+                Ok(PendingOutage { storage: row.get(0)?, message: row.get(1)?, since: row.get(2)? })
+            };
             let outages = connection.prepare_cached(PENDING)?.query_map([], outage)?.collect::<Result<_, _>>()?;
             *kept = Some((generation, connection));
             Ok(outages)
@@ -55,15 +57,16 @@ fn open(path: &Path) -> rusqlite::Result<Connection> {
     connection.busy_timeout(BUSY).map(|()| connection)
 }
 
-/// Fills the temporary table `name` for [`column()`].
-pub(super) fn create_table(connection: &Connection, name: &str, outages: &[Outage]) -> rusqlite::Result<()> {
+/// Creates the temporary table `name` with the outages, for the expressions of [`column()`].
+pub(super) fn create_table(connection: &Connection, name: &str, outages: &[PendingOutage]) -> rusqlite::Result<()> {
     connection
         .execute_batch(&format!("CREATE TEMP TABLE {name} (storage TEXT PRIMARY KEY, message TEXT, since TEXT)"))?;
     let mut insert = connection.prepare(&format!("INSERT INTO {name} VALUES (?1, ?2, ?3)"))?;
     outages.iter().try_for_each(|it| insert.execute([&it.storage, &it.message, &it.since]).map(drop))
 }
 
-/// The value of a column in the stored row `t`, if it depends on the outages in the table `outages`.
+/// The SQL expression that computes `column` from the stored row `t` and the temporary table `outages`. `None` if the
+/// column does not depend on outages.
 pub(super) fn column(table: &str, column: &str, outages: &str) -> Option<String> {
     let is_down = |row: &str| format!("{row}.storage IN (SELECT storage FROM {outages})");
     let of_outage =
@@ -74,7 +77,7 @@ pub(super) fn column(table: &str, column: &str, outages: &str) -> Option<String>
     );
     let lost = format!("{still_counted} AND c.dataset = t.name AND c.current");
     let lost_places = format!("(SELECT count(DISTINCT c.storage || ' ' || c.uri) {lost})");
-    // After a cutover, one of them is the source.
+    // After a cutover, one of the dataset's places is its source, which does not count as a copy.
     let is_copy =
         "c.uri NOT IN (SELECT s.uri FROM main.fv_row_sources s WHERE s.namespace = t.namespace AND s.dataset = t.name)";
     let lost_copies = format!("(SELECT count(DISTINCT c.storage || ' ' || c.uri) {lost} AND {is_copy})");

@@ -18,11 +18,11 @@ use super::query::{Format, QueryError};
 /// A result column.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Column {
-    /// Unique within the result.
+    /// The column's name, made unique within the result.
     pub name: String,
-    /// The declared type, if it is a table's column.
+    /// The declared type, if the column comes straight from a table.
     pub declared: Option<DataType>,
-    /// What its text or integers stand for, such as `date`.
+    /// The logical type that the column's text or integers represent, such as `date`.
     pub logical: Option<&'static str>,
 }
 
@@ -266,7 +266,7 @@ impl Sink for ArrowSink {
     }
 }
 
-/// The narrowest type that holds every value; the declared one where there are only nulls.
+/// Builds an Arrow array of the narrowest type that holds every value. A column with only nulls gets its declared type.
 fn array(declared: Option<&DataType>, cells: Vec<Cell>) -> ArrayRef {
     let has_text = cells.iter().any(|cell| matches!(cell, Cell::Text(_)));
     let has_real = cells.iter().any(|cell| matches!(cell, Cell::Real(_)));

@@ -1,28 +1,29 @@
-//! ② The idle connections of a query engine. Opening one for a team takes longer than most statements.
+//! ② The idle connections of a query engine. They are reused because opening a connection with a row filter takes
+//! longer than most statements.
 
 use std::sync::Mutex;
 
-use super::guard::{GuardedConnection, Scope};
 use super::query::lock;
+use super::restricted::{RestrictedConnection, Scope};
 
-/// Each may have a few megabytes of pages.
+/// The maximum number of idle connections. Each may hold a few megabytes of cached pages.
 const MOST_IDLE: usize = 12;
 
 #[derive(Default)]
 pub(super) struct Pool {
-    /// The most recently used comes last.
-    idle: Mutex<Vec<(Scope, GuardedConnection)>>,
+    /// The most recently used connection comes last.
+    idle: Mutex<Vec<(Scope, RestrictedConnection)>>,
 }
 
 impl Pool {
-    pub(super) fn take(&self, scope: &Scope) -> Option<GuardedConnection> {
+    pub(super) fn take(&self, scope: &Scope) -> Option<RestrictedConnection> {
         let mut idle = lock(&self.idle);
         idle.retain(|(known, _)| known.generation == scope.generation);
         let at = idle.iter().rposition(|(known, _)| known == scope)?;
         Some(idle.remove(at).1)
     }
 
-    pub(super) fn put(&self, scope: Scope, connection: GuardedConnection) {
+    pub(super) fn put(&self, scope: Scope, connection: RestrictedConnection) {
         let mut idle = lock(&self.idle);
         if idle.len() == MOST_IDLE {
             idle.remove(0);

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use serde::Deserialize;
 use thiserror::Error;
 
-/// Which file the catalog is in. An installed snapshot replaces the file, and then the generation changes.
+/// Locates the catalog's file. Installing a snapshot replaces the file and changes the generation.
 pub trait CatalogSource: Send + Sync + 'static {
     fn path(&self) -> PathBuf;
     fn generation(&self) -> u64;
@@ -22,7 +22,7 @@ pub struct Limits {
     pub rows: usize,
     /// Maximum result size in bytes.
     pub bytes: usize,
-    /// Bytes of one value, and of one row that is sorted.
+    /// The maximum size in bytes of one value, and of one row that is sorted.
     pub value_bytes: i32,
     /// How many statements run at once.
     pub connections: usize,
@@ -37,7 +37,7 @@ impl Default for Limits {
             rows: 100_000,
             bytes: 64 * 1024 * 1024,
             value_bytes: 1024 * 1024,
-            // Three answers of 64 MiB, and what the arrow format holds beside them, stay well under half a gigabyte.
+            // Three results of 64 MiB, plus the buffers of the Arrow format, stay well under half a gigabyte.
             connections: 3,
             wait: Duration::from_secs(2),
         }
@@ -71,14 +71,14 @@ pub enum Format {
     Csv,
     /// An Arrow IPC stream.
     Arrow,
-    /// `{"columns": [{"name", "type"}], "rows": [[…]]}`, for drawing.
+    /// `{"columns": [{"name", "type"}], "rows": [[…]]}`, for clients that display a table.
     Table,
 }
 
 /// Why a query failed.
 #[derive(Debug, Error)]
 pub enum QueryError {
-    /// What the statement does is not allowed.
+    /// The statement does something that is not allowed.
     #[error("the statement is refused: {what}; only SELECT on the catalog's tables is allowed")]
     Refused { what: String },
     /// The statement exceeds a resource limit.

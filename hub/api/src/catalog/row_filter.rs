@@ -4,8 +4,8 @@
 //! with an unguessable name. The name must be secret because SQLite tells the authorizer only the accessing view's
 //! name, and a CTE could take any name.
 //!
-//! Invariants: stored tables are read only through these views; no expression of the caller's but a plain comparison is
-//! evaluated on a hidden row, where its error message could quote a value.
+//! Invariants: stored tables are read only through these views. Apart from plain comparisons, no expression of the
+//! caller's is evaluated on a hidden row, because an error message could then quote a hidden value.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,9 +15,9 @@ use fluvial_kinds::access::Reach;
 use fluvial_kinds::catalog::{Column, Rows, TABLES, Table};
 use rusqlite::Connection;
 
-use super::outages::{self, Outage};
+use super::outages::{self, PendingOutage};
 
-/// Table-valued functions that read only their arguments; `labels` are JSON text.
+/// The allowed table-valued functions. They read only their arguments, and are needed because `labels` are JSON text.
 pub(super) const TABLE_FUNCTIONS: &[&str] = &["json_each", "json_tree"];
 
 /// Name prefixes of internal tables.
@@ -25,7 +25,7 @@ pub(super) const RESERVED: &[&str] = &["fv_", "sqlite_", "pragma_", "dbstat"];
 /// A caller's row-level filter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RowFilter {
-    /// Everything.
+    /// All rows are visible.
     All,
     /// A subset of each table's rows.
     Some(Visible),
@@ -66,7 +66,7 @@ impl RowFilter {
         for rows in TABLES.iter().flat_map(|table| table.rows) {
             objects.entry((rows.group, rows.resource)).or_insert_with(|| {
                 let (listed, got) = (reach(Verb::List, rows, ""), reach(Verb::Get, rows, ""));
-                // The right to get any object is no right to learn their names.
+                // The right to `get` every object does not include the right to learn the objects' names.
                 let named = got.entries().filter(|(_, name)| !name.is_empty());
                 let entries = listed.entries().filter(|(_, name)| name.is_empty()).chain(named);
                 // Cluster-scoped rows require a cluster-wide binding.
@@ -101,7 +101,7 @@ impl FilterViews {
         connection: &Connection,
         filter: &RowFilter,
         is_inlined: bool,
-        outages: &[Outage],
+        outages: &[PendingOutage],
     ) -> rusqlite::Result<Self> {
         let visible = match filter {
             RowFilter::All => &Visible::everything(),
@@ -160,7 +160,8 @@ impl FilterViews {
         format!("WITH {0} AS MATERIALIZED ({select} WHERE {condition}) SELECT * FROM {0}", self.hidden(table.name))
     }
 
-    /// A condition for each form of right in `reach`: on everything, on a namespace, on a name, or on both.
+    /// An SQL condition for each form of permission in `reach`: on all objects, on a namespace, on a name, or on a name
+    /// in a namespace.
     fn conditions(&self, rows: &Rows, reach: &Reach) -> Vec<String> {
         let rights = format!("FROM {} WHERE resource = '{}/{}'", self.seen(), rows.group, rows.resource);
         let forms: BTreeSet<_> =
@@ -194,7 +195,7 @@ impl FilterViews {
         let contract = |name: &str| TABLES.iter().find(|contract| contract.name == name);
         let hidden = accessor.and_then(|accessor| accessor.strip_prefix(&self.secret)).and_then(contract);
         if hidden.is_some() {
-            // Only the queries of this file and of `outages` have that name.
+            // The accessor has a secret name, so its query comes from this file or from `outages`, not from the caller.
             return table == self.seen() || table == self.outages() || table.starts_with("fv_row_");
         }
         if table.starts_with(&self.secret) {
@@ -208,7 +209,7 @@ impl FilterViews {
             return false;
         }
         match contract(table) {
-            // The tables of files filter their own rows.
+            // `files` and `file_changes` filter their rows themselves.
             Some(known) if !known.stored => true,
             Some(known) if !in_main => column.is_empty() || known.columns.iter().any(|one| one.name == column),
             // A count over a subquery or CTE reads no column.

@@ -1,4 +1,5 @@
-//! ① What all admission checks share: where an object comes from, their result and error, and matching a kind.
+//! ① What all admission checks share: the origin of an object, the result and error types, and a test for an object's
+//! kind.
 
 use fluvial_base::store::{Compare, Op, Revision};
 use fluvial_kinds::binding::DatasetUids;
@@ -11,10 +12,11 @@ use thiserror::Error;
 use crate::objects::ObjectError;
 use crate::status::{ApiError, Subject};
 
-/// Where an object comes from. `parent` has the datasets that the creating operation is bound to.
+/// Where an object comes from. `parent` holds the uids of the datasets that the creating operation is bound to.
 #[derive(Debug, Clone, Copy)]
 pub enum Origin<'a> {
-    /// The REST API. It has applied the defaults and validated the object, since its checks of the caller's rights need both.
+    /// The REST API. The API has already applied the defaults and validated the object, because it needs both steps to
+    /// check the caller's rights.
     Request { references: References, namespace: CachedNamespace, is_administrator: bool },
     /// The API server of the member cluster with this name.
     Cluster(&'a str),
@@ -22,28 +24,29 @@ pub enum Origin<'a> {
     Step { references: References, parent: &'a DatasetUids },
     /// A run of a recurring operation.
     Run { parent: &'a DatasetUids },
-    /// The migration to one of several targets.
+    /// One part of a migration with several targets: the migration to a single target.
     Part { parent: &'a DatasetUids },
 }
 
-/// Whether the objects that a new one refers to must exist.
+/// Whether the objects that a new object refers to must already exist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum References {
     Required,
-    /// It waits for those that do not.
+    /// The new object is admitted, and waits for the referenced objects that are missing.
     Awaited,
 }
 
-/// What the caller already knows of the namespace, which saves reading it.
+/// What the caller has cached about the namespace, so that admission need not read it.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct CachedNamespace {
-    /// The revision at which it was not terminating.
+    /// The namespace's revision, if the cache shows that the namespace is not terminating.
     pub active_at: Option<Revision>,
     pub has_no_quota: bool,
 }
 
 impl<'a> Origin<'a> {
-    /// `None` for runs and parts: they queue behind other migrations, and report a missing object in their own status.
+    /// How to treat missing references. `None` means no check: runs and parts queue behind other migrations, and report
+    /// a missing object in their own status.
     pub(super) const fn references(self) -> Option<References> {
         match self {
             Self::Request { references, .. } | Self::Step { references, .. } => Some(references),
@@ -65,7 +68,7 @@ impl<'a> Origin<'a> {
 pub struct Admitted {
     pub compares: Vec<Compare>,
     pub ops: Vec<Op>,
-    /// The references of an operation or a Storage that do not exist yet.
+    /// A message for each object that the admitted operation or Storage refers to and that does not exist yet.
     pub missing: Vec<String>,
 }
 
@@ -74,12 +77,12 @@ pub struct Admitted {
 pub enum AdmissionError {
     #[error("{}", .0.0.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))]
     Invalid(FieldErrors),
-    /// A rule forbids it.
+    /// A rule forbids the write.
     #[error("{message}")]
     Forbidden { message: String },
     #[error("there is no namespace {0}")]
     NoNamespace(String),
-    /// Another object is in the way for now.
+    /// The object conflicts with another object, such as a running migration. A later attempt may succeed.
     #[error("{message}")]
     Conflict { message: String },
     #[error("{message}")]
@@ -93,7 +96,7 @@ pub enum AdmissionError {
 }
 
 impl AdmissionError {
-    /// Whether waiting does not help, so that the object is not to be offered again.
+    /// Whether a later attempt would be refused too, so that the caller should not retry.
     #[must_use]
     pub const fn is_final(&self) -> bool {
         match self {

@@ -1,8 +1,11 @@
-//! ① Refuses the places that a namespace is not granted, and what only administrators may say of a place.
+//! ① Refuses objects that use a cluster, Storage, repository or folder that their namespace is not granted. Also
+//! refuses what only administrators may set: the cloud and region of a location, and the labels that grants select by.
 //!
-//! Invariant: only what a write adds is judged, so an object that has lost its grant can still be paused and mended.
+//! Invariant: only what a write adds is checked, so an object that has lost its grant can still be paused and
+//! corrected.
 //!
-//! Deliberately absent: a precondition on the grants. The planner stops what was admitted just before one was narrowed.
+//! Deliberately absent: a transaction precondition on the grants. If a grant is narrowed just after an object was
+//! admitted, the planner stops the object's work.
 
 use fluvial_kinds::grants::{self, declared_sites, is_exempt_value, labels_of};
 use fluvial_kinds::kinds::{BackupRepository, Cluster, Namespace, Storage};
@@ -19,7 +22,8 @@ use crate::stored;
 pub const DECLARED_SITE: &str =
     "only administrators declare the cloud or region of a location, which decide its prices";
 
-/// The needs that a write adds. An object that stops being an administrator's adds all that it has.
+/// The grants that `object` needs and `old` did not. An administrator's object is exempt from grants, so an object that
+/// loses the exemption needs all its grants anew.
 #[must_use]
 pub fn added_needs(info: &KindInfo, object: &Value, old: Option<&Value>) -> Vec<grants::Need> {
     if is_exempt_value(object) {

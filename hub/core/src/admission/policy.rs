@@ -1,7 +1,8 @@
-//! ① The rules that forbid an operation. They see every operation, of every origin, when it is created or updated.
+//! ① The rules that can forbid an operation. They apply whenever an operation is created or updated, whatever its
+//! origin.
 //!
-//! Invariant: a rule judges only what a write adds, so an operation that would no longer be admitted can still be paused
-//! and cancelled.
+//! Invariant: a rule checks only what a write adds, so an operation that would no longer be admitted can still be
+//! paused and cancelled.
 
 use fluvial_kinds::kinds::{BackupRepository, DataBackup, DataLoad, DataMigrate, Dataset, Storage};
 use fluvial_kinds::registration::operation::{HubOperation, Target};
@@ -21,7 +22,7 @@ pub(super) async fn check(
     old: Option<&Value>,
     origin: Origin<'_>,
 ) -> Result<(), AdmissionError> {
-    // Runs and parts have the priority of an operation that was admitted.
+    // Runs and parts inherit the priority of an operation that was already admitted.
     if !matches!(origin, Origin::Run { .. } | Origin::Part { .. })
         && let Some(message) = crate::quota::priority_refusal(objects, operation, old).await?
     {

@@ -1,7 +1,8 @@
-//! ① Checks a new object against those that it refers to, and a migration against the others of its dataset.
+//! ① Checks that the objects that a new object refers to exist, and that a new migration does not conflict with another
+//! migration of its dataset.
 
 use fluvial_base::store::{Compare, Op};
-use fluvial_kinds::field::{Cause, FieldErrors, Path};
+use fluvial_kinds::field::{Cause, FieldErrors, MissingObject, Path};
 use fluvial_kinds::grants::{Grants, is_exempt};
 use fluvial_kinds::kinds::{
     BackupRepository, Cluster, DataBackup, DataFlow, DataLoad, DataMigrate, DataProcess, DataRestore, Dataset,
@@ -21,11 +22,12 @@ const MAX_NAMES: usize = 10;
 
 /// Whether nothing is wrong except that referenced objects do not exist.
 fn only_missing(errors: &FieldErrors) -> bool {
-    errors.0.iter().all(|error| error.cause == Cause::NotFound)
+    errors.0.iter().all(|error| matches!(error.cause, Cause::NotFound(_)))
 }
 
-/// Like [`require_all`], but an object may precede those it refers to: `kubectl apply` and Helm choose their own order,
-/// and Flux tries every object before it writes any.
+/// Like [`require_all`], but returns missing references in [`Admitted::missing`] instead of failing. An object may
+/// arrive before the objects that it refers to: `kubectl apply` and Helm choose their own order, and Flux makes a dry
+/// run of every object before it writes any.
 ///
 /// # Errors
 /// As [`require_all`].
@@ -38,9 +40,13 @@ pub(super) async fn find_missing(
         return Box::pin(check_in_any_order(objects, info, object)).await;
     }
     let (flow, mut missing) = (DataFlow::from_value(object)?, Vec::new());
-    // What later steps name may be made by earlier ones. Each step is checked again when it starts.
+    // Check only the steps without dependencies, because earlier steps may create what later steps name. Each step is
+    // checked again when it starts.
     for step in &flow.spec.steps {
-        let Some(operation) = flow.first_operation(step).filter(|_| step.depends_on.is_empty()) else { continue };
+        if !step.depends_on.is_empty() {
+            continue;
+        }
+        let Some(operation) = flow.first_operation(step) else { continue };
         let info = step.kind.kind().info;
         let admitted = Box::pin(check_in_any_order(objects, &info, &operation)).await.unwrap_or_default();
         missing.extend(admitted.missing.iter().map(|problem| format!("step {}: {problem}", step.name)));
@@ -144,7 +150,7 @@ async fn check_load(objects: &Objects, load: &DataLoad) -> Result<Admitted, Admi
         require::<Cluster>(objects, grantee(&load.metadata), &load.spec.cluster, &at, &mut errors, &mut admitted)
             .await?;
     }
-    // No preconditions: the dataset may change, and the load uses its state at that time.
+    // Drop the preconditions: the dataset may change meanwhile, and the load simply uses its later state.
     admitted.compares.clear();
     if errors.is_empty() { Ok(admitted) } else { Err(AdmissionError::Invalid(errors)) }
 }
@@ -169,20 +175,21 @@ async fn check_migrate(objects: &Objects, migrate: &DataMigrate) -> Result<Admit
         if objects.get::<Cluster>("", cluster, Consistency::Stale).await?.is_none() {
             let problem =
                 format!("no Cluster named {}; the Storage {} belongs to it", printable(cluster), printable(target));
-            errors.push_as(Cause::NotFound, &storage_at, problem);
+            errors.push_as(Cause::NotFound(None), &storage_at, problem);
         }
     }
     if !errors.is_empty() {
         return Err(AdmissionError::Invalid(errors));
     }
-    // The dataset was read before the operations. A concurrent create also writes the dataset (see below), so it
-    // conflicts.
+    // The dataset was read before the migrations are listed. A migration that is created concurrently also writes the
+    // dataset (see below), so it is either listed here or makes this transaction conflict.
     let prefix = DataMigrate::INFO.namespace_prefix(&migrate.metadata.namespace);
     let request = ListRequest { prefix, ..ListRequest::default() };
     for kv in objects.store.list(request).await?.items {
         let other = objects.decode::<DataMigrate>(&kv)?.object;
         let same = other.dataset() == Some((namespace, name)) && other.metadata.name != migrate.metadata.name;
-        // Dependent and scheduled migrations are queued instead of rejected, as is all work in place.
+        // Only two migrations that both make a new copy can conflict. Even then, a migration that is scheduled or
+        // depends on another operation is queued instead of rejected.
         let waits = !(migrate.spec.mode.makes_new_copy() && other.spec.mode.makes_new_copy())
             || migrate.spec.run_after.is_some()
             || migrate.repetition().is_some()
@@ -198,7 +205,8 @@ async fn check_migrate(objects: &Objects, migrate: &DataMigrate) -> Result<Admit
             return Err(AdmissionError::Conflict { message });
         }
     }
-    // Rewriting the dataset unchanged makes concurrent creates for it conflict, so one sees the other.
+    // Rewrite the dataset unchanged. Two migrations that are created for it at the same time then conflict, and the
+    // retry of the second sees the first.
     if let Some(dataset) = dataset {
         let key = dataset.key();
         let value = objects.encode(&dataset)?;
@@ -207,13 +215,14 @@ async fn check_migrate(objects: &Objects, migrate: &DataMigrate) -> Result<Admit
     Ok(admitted)
 }
 
-/// The namespace whose grants limit an object; empty for an administrator's.
+/// The namespace whose grants limit an object. Empty for an administrator's object, which is exempt from grants.
 fn grantee(metadata: &ObjectMeta) -> &str {
     if is_exempt(metadata) { "" } else { &metadata.namespace }
 }
 
-/// Reads a referenced object, which must exist, and adds a precondition that it is unchanged. For a cluster-scoped kind,
-/// `namespace` is the [`grantee`], and the error lists only what that is granted.
+/// Reads a referenced object, which must exist, and adds a precondition that it is unchanged. If it is missing, the
+/// error lists the existing names. For a cluster-scoped kind, `namespace` is the [`grantee`], and the error lists only
+/// the names that this namespace is granted.
 async fn require<R: Resource>(
     objects: &Objects,
     namespace: &str,
@@ -249,6 +258,11 @@ async fn require<R: Resource>(
     }
     let existing =
         if names.is_empty() { "there are none".to_owned() } else { format!("there are: {}", names.join(", ")) };
-    errors.push_as(Cause::NotFound, at, format!("no {} named {}; {existing}", R::INFO.kind, printable(name)));
+    let missing = MissingObject { kind: R::INFO.kind.to_owned(), name: name.to_owned() };
+    errors.push_as(
+        Cause::NotFound(Some(missing)),
+        at,
+        format!("no {} named {}; {existing}", R::INFO.kind, printable(name)),
+    );
     Ok(None)
 }

@@ -47,7 +47,8 @@ impl Call {
         Self { origin, act, is_grpc, changes: !reads }
     }
 
-    /// A cheap pre-filter, since most responses need no audit entry. Secrets are in the core group.
+    /// A cheap pre-filter, since most responses need no audit entry. Paths under `/api/` pass it because reads of
+    /// Secrets are audited.
     pub fn may_need_audit(is_grpc: bool, uri: &Uri, response: &Response<Body>) -> bool {
         if is_grpc {
             return response.headers().contains_key(GRPC_STATUS);

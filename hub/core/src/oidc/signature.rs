@@ -1,6 +1,7 @@
 //! ① Verifies the signature of a JSON web token (RFC 7518, section 3, and RFC 8037).
 //!
-//! `ring` verifies curves. RSA is left to the crate `rsa`, because `ring` refuses keys of fewer than 2048 bits.
+//! `ring` verifies elliptic-curve signatures. RSA is left to the crate `rsa`, because `ring` refuses keys of fewer than
+//! 2048 bits.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -11,7 +12,8 @@ use ring::signature::{
 use rsa::sha2::{Digest as _, Sha256, Sha384, Sha512};
 use rsa::{BigUint, Pkcs1v15Sign, Pss, RsaPublicKey};
 
-/// Whether `key` signed the token with `algorithm`. A key of another family, and any symmetric algorithm, signs nothing.
+/// Whether `key` signed the token with `algorithm`. Always false for a symmetric algorithm, and for a key that does not
+/// fit the algorithm.
 pub(super) fn is_valid(token: &str, key: &DecodingKey, algorithm: Algorithm) -> bool {
     let Some((message, signature)) = token.rsplit_once('.') else { return false };
     let Ok(signature) = URL_SAFE_NO_PAD.decode(signature) else { return false };

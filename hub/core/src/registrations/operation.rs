@@ -1,7 +1,7 @@
 //! ① Operations registered from member clusters' API servers: the hub runs them and returns their status.
 //!
-//! Invariant: a cluster can neither change nor see an operation it did not register, whatever its name. Admission decides
-//! what it may register.
+//! Invariant: a cluster can neither change nor see an operation that it did not register, whatever its name. Admission
+//! decides which operations a cluster may register.
 
 use fluvial_base::store::{Compare, Op, Txn};
 use fluvial_kinds::kinds::{DataBackup, DataLoad, DataMigrate, OperationKind, OperationPhase};
@@ -76,7 +76,7 @@ impl Registrar<'_> {
         Err(ApiError::Conflict { subject: Subject::new(&O::INFO, &registration.name), message })
     }
 
-    /// The operation as admission completes it.
+    /// Passes the operation through admission. Returns it with the fields that admission has filled in.
     async fn admit<O: HubOperation>(&self, operation: &O, old: Option<&O>) -> Result<(O, Admitted), ApiError> {
         let (kind, origin) = (Kind::of::<O>(), Origin::Cluster(self.cluster));
         let mut object = operation.to_value().map_err(no_json)?;

@@ -1,7 +1,8 @@
-//! The blocks on this hub's disk, one file each. All calls block.
+//! The blocks on this hub's disk, one file each. All functions here do blocking I/O.
 //!
-//! Invariants: a block is named by its BLAKE3 hash, verified on every write and read; a corrupt block is deleted; readers never
-//! see a partial block. A block's mtime is when it was last put or asked for.
+//! Invariants: a block is named by its BLAKE3 hash, which is verified on every write and read; a corrupt block is
+//! deleted; readers never see a partial block. A block is "touched", which means that its mtime is set, whenever it is
+//! put or checked for completeness. A sweep keeps recently touched blocks.
 
 use std::collections::HashSet;
 use std::fs;
@@ -14,7 +15,8 @@ use bytes::Bytes;
 use fluvial_model::manifest::BlockHash;
 use thiserror::Error;
 
-/// The largest block: four times the size that `model::manifest` builds, so that its limit may grow without a new hub.
+/// The largest accepted block: four times the size that `model::manifest` builds, so that manifests can move to larger
+/// blocks without a hub upgrade.
 pub const MAX_BLOCK_BYTES: usize = 1024 * 1024;
 
 /// Why a block could not be stored or read.
@@ -67,9 +69,10 @@ struct CompleteSubtrees {
     blocks: HashSet<BlockHash>,
 }
 
-/// Lifetime of the complete-subtree cache. A block that was lost below a cached one is noticed after this time.
+/// Lifetime of the complete-subtree cache. If a block below a cached block is lost, the loss is noticed after this
+/// time.
 const COMPLETE_CACHE_TTL: Duration = Duration::from_secs(3600);
-/// Capacity of the complete-subtree cache: 17 MiB. A version with more blocks is gone through after each change.
+/// Capacity of the complete-subtree cache: 17 MiB. A version with more blocks is walked in full after each change.
 const COMPLETE_SUBTREES_CAPACITY: usize = 450_000;
 
 impl Directory {
@@ -79,7 +82,7 @@ impl Directory {
         Ok(Self { root: root.to_owned(), complete_subtrees })
     }
 
-    /// 256 directories keep each small.
+    /// A block's path. The blocks are spread over 256 directories to keep each directory small.
     pub(super) fn path(&self, hash: &BlockHash) -> PathBuf {
         let name = hash.to_string();
         let (first, rest) = name.split_at(2);
@@ -103,7 +106,7 @@ impl Directory {
 
     /// Touches a block's mtime. Returns whether the block exists.
     fn touch(&self, path: &Path) -> bool {
-        // Excludes a concurrent sweep, which may be about to delete the block.
+        // The lock keeps a concurrent sweep from deleting the block while it is touched.
         let _whole = self.complete_subtrees();
         match fs::File::open(path) {
             Ok(file) => {
@@ -120,7 +123,8 @@ impl Directory {
         self.complete_subtrees.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether a block's entire subtree is present. Touches it, down to the blocks that are known to be complete.
+    /// Whether a block's entire subtree is present. Touches the subtree's blocks, but does not descend below blocks
+    /// that are cached as complete.
     pub(super) fn is_subtree_complete(&self, hash: BlockHash, get: &impl Fn(&BlockHash) -> Option<Bytes>) -> bool {
         {
             let mut complete_subtrees = self.complete_subtrees();
@@ -133,7 +137,8 @@ impl Directory {
         let mut seen = HashSet::from([hash]);
         let mut waiting = vec![hash];
         while let Some(next) = waiting.pop() {
-            // Touching comes first: a sweep either sees the new time, or has already taken the block out of the cache.
+            // Touch before consulting the cache: a concurrent sweep then either sees the new mtime, or has already
+            // removed the block from the cache.
             let is_local = self.touch(&self.path(&next));
             if is_local && self.complete_subtrees().blocks.contains(&next) {
                 continue;
@@ -152,7 +157,8 @@ impl Directory {
         self.complete_subtrees().blocks.retain(|hash| blocks.contains(hash));
     }
 
-    /// Files that are not named by a hash are being written, or were left by a power failure.
+    /// Visits every file, with its block hash if its name is one. The other files are temporary: they are being
+    /// written, or were left by a power failure.
     pub(super) fn for_each_file(&self, mut visit: impl FnMut(PathBuf, Option<BlockHash>)) -> io::Result<()> {
         for directory in fs::read_dir(&self.root)? {
             let directory = directory?;
@@ -165,7 +171,7 @@ impl Directory {
         Ok(())
     }
 
-    /// Removes a file if its time is still `touched`, and returns whether it did.
+    /// Removes a file if its mtime is still `touched`. Returns whether the file was removed.
     pub(super) fn remove_unless_touched(&self, path: &Path, touched: SystemTime) -> io::Result<bool> {
         let _no_touch = self.complete_subtrees();
         let is_unused = fs::metadata(path).and_then(|found| found.modified()).is_ok_and(|time| time == touched);

@@ -1,12 +1,13 @@
 //! Replicates all referenced manifest blocks to this hub and garbage-collects the rest.
 //!
-//! A version is referenced while its root appears anywhere in the store: in a dataset, home, cache, assignment or
-//! report. When a dataset changes, this hub fetches its missing blocks, so losing one hub loses no version. A periodic
-//! [sweep](mod@super::sweep) deletes unreachable blocks; it comes early when many versions have been dropped.
+//! A version is referenced while its root appears anywhere in the store: in a dataset, copy, cache, assignment or
+//! report. When a dataset changes, this hub fetches the dataset's missing blocks, so losing one hub loses no version. A
+//! periodic [sweep](mod@super::sweep) deletes unreachable blocks. It runs early when many versions have been dropped.
 //!
-//! Invariants: a block reachable from a stored root is never deleted; a block confirmed to an agent as present stays
-//! for days ([`Blocks::incomplete`] touches it), which covers the report of its root in flight. If its last version is
-//! dropped after that, it stays for ten minutes, and then only while a newer block refers to it.
+//! Invariants: a block that is reachable from a stored root is never deleted. A block that the hub has confirmed to an
+//! agent as present stays for days ([`Blocks::incomplete`] touches it), which gives the agent time to report the root.
+//! If the block's last version is dropped after that, the block stays for ten minutes, and from then on only while a
+//! newer block refers to it.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -15,7 +16,7 @@ use std::time::{Duration, SystemTime};
 use fluvial_hub_core::objects::{Objects, visit_all};
 use fluvial_model::kinds::{DataMigrate, Dataset};
 use fluvial_model::manifest::{BlockHash, Root};
-use fluvial_model::report::REPORTS;
+use fluvial_model::protocol::report::REPORTS;
 use fluvial_model::resource::Resource as _;
 use fluvial_raft::{Consistency, StoreError};
 use futures::future::BoxFuture;
@@ -28,12 +29,13 @@ use super::{BlockError, Blocks};
 /// Interval between sweeps, each of which reads every block, and the delay before the first.
 const POLL_INTERVAL: Duration = Duration::from_secs(6 * 3600);
 const FIRST_SWEEP_DELAY: Duration = Duration::from_secs(600);
-/// This many dropped versions start a sweep before its time.
+/// This many dropped versions start a sweep early.
 const WORTH_A_SWEEP: usize = 100;
-/// The least pause between two sweeps. A slow one is followed by a pause of this many times its duration.
+/// The minimum pause between two sweeps. After a slow sweep, the pause is [`PAUSE_FACTOR`] times the sweep's duration.
 const MIN_PAUSE: Duration = Duration::from_secs(60);
 const PAUSE_FACTOR: u32 = 50;
-/// Dropped versions that are remembered. The blocks of further ones stay as long as unreported blocks.
+/// The maximum number of dropped versions to remember. The blocks of further versions stay for the long grace period of
+/// unreported blocks.
 const MAX_DROPPED: usize = 500_000;
 /// Delay before retrying after an error.
 const RETRY: Duration = Duration::from_secs(5);
@@ -53,20 +55,28 @@ enum SweepError {
 
 /// The roots that a stored value names.
 pub(crate) fn roots_in(value: &[u8]) -> Vec<Root> {
-    named_roots(value).map(|(root, _)| root).collect()
+    named_roots(value).map(|named| named.root).collect()
 }
 
-/// [`roots_in`], each with whether the hubs should have its blocks. After a sync, a dataset's `scannedRoot` only names a
-/// listing, which no agent uploads.
-pub(crate) fn named_roots(value: &[u8]) -> impl Iterator<Item = (Root, bool)> + '_ {
+/// A root that a stored value names.
+pub(crate) struct NamedRoot {
+    pub root: Root,
+    /// Whether the hubs should have the root's blocks. False for a dataset's `scannedRoot`: after a sync, that root
+    /// only names a listing, which no agent uploads.
+    pub is_needed: bool,
+}
+
+/// Like [`roots_in`], but also tells which roots are needed.
+pub(crate) fn named_roots(value: &[u8]) -> impl Iterator<Item = NamedRoot> + '_ {
     let starts = value.windows(BEFORE.len()).enumerate().filter(|(_, window)| window.eq_ignore_ascii_case(BEFORE));
     starts.filter_map(|(at, _)| {
         let text = std::str::from_utf8(value.get(at + BEFORE.len()..at + BEFORE.len() + DIGITS)?).ok()?;
-        Some((text.parse().ok()?, !value[..at].ends_with(b"\"scannedR")))
+        Some(NamedRoot { root: text.parse().ok()?, is_needed: !value[..at].ends_with(b"\"scannedR") })
     })
 }
 
-/// When an object last stopped naming each root. A restart forgets this, and the blocks then stay as long as unreported ones.
+/// When each root was last removed from a stored object. A restart forgets these times, and the blocks then stay for
+/// the long grace period of unreported blocks.
 #[derive(Default)]
 struct Dropped(Mutex<HashMap<BlockHash, SystemTime>>);
 
@@ -111,7 +121,8 @@ async fn keep_following(objects: &Objects, prefix: String, replica: Option<&Bloc
     }
 }
 
-/// Notes the roots that leave the values below `prefix`, and fetches the missing blocks of new ones into `replica`.
+/// Watches the values under `prefix`. Records the roots that are removed from them and, if `replica` is given, fetches
+/// the missing blocks of new roots.
 async fn follow(
     objects: &Objects,
     prefix: &str,
@@ -181,10 +192,7 @@ mod tests {
         );
         let found: Vec<String> = roots_in(value.as_bytes()).iter().map(ToString::to_string).collect();
         assert_eq!(found, [root("a"), root("b"), root("d")]);
-        assert_eq!(
-            named_roots(value.as_bytes()).map(|(_, is_needed)| is_needed).collect::<Vec<_>>(),
-            [true, false, true]
-        );
+        assert_eq!(named_roots(value.as_bytes()).map(|named| named.is_needed).collect::<Vec<_>>(), [true, false, true]);
         assert!(roots_in(b"\"root\":\"").is_empty());
     }
 

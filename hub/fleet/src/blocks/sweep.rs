@@ -1,10 +1,11 @@
 //! Deletes the blocks that no version needs.
 //!
-//! A block that no stored root reaches may belong to a version whose report is still on its way, from an agent that was
-//! switched off. It stays for [`GRACE_PERIOD`]. The blocks of a version that was stored and has been dropped since stay only for
-//! [`DROPPED_GRACE_PERIOD`], so a source that changes all day takes no more room than its history.
+//! A block that no stored root reaches may belong to a version that an agent has yet to report, perhaps because the
+//! agent was switched off. Such a block stays for [`GRACE_PERIOD`]. The blocks of a version that was stored and then
+//! dropped stay only for [`DROPPED_GRACE_PERIOD`], so a source that changes all day takes no more room than its
+//! history.
 //!
-//! Invariant: a block that stays keeps all blocks below it.
+//! Invariant: if a block is kept, all blocks below it are kept too.
 
 use std::cell::Cell;
 use std::collections::{HashMap, HashSet};
@@ -16,15 +17,16 @@ use fluvial_model::manifest::BlockHash;
 
 use super::directory::{Directory, below};
 
-/// Far longer than any version takes to be reported.
+/// How long an unreferenced block is kept after it was last touched. Far longer than an agent takes to report a
+/// version.
 pub(super) const GRACE_PERIOD: Duration = Duration::from_secs(7 * 86_400);
-/// Lets queries and snapshots finish reading a version.
+/// How long the blocks of a dropped version are kept, so that queries and snapshots can finish reading it.
 pub(super) const DROPPED_GRACE_PERIOD: Duration = Duration::from_secs(600);
 
-/// What the store says about versions.
+/// The input of a sweep: the roots that the store names, and the roots that it has stopped naming.
 pub(super) struct Roots {
     pub stored: Vec<BlockHash>,
-    /// When an object last stopped naming each root. Another may still name it.
+    /// When each root was last removed from a stored object. Another object may still name the root.
     pub dropped: HashMap<BlockHash, SystemTime>,
     pub now: SystemTime,
 }
@@ -33,7 +35,8 @@ pub(super) fn is_older(time: SystemTime, age: Duration, now: SystemTime) -> bool
     now.duration_since(time).is_ok_and(|elapsed| elapsed > age)
 }
 
-/// Reads every block of the stored roots through `fetch`, deletes the unneeded ones, and returns their number.
+/// Reads every block of the stored roots through `fetch`, deletes the blocks that nothing needs, and returns their
+/// number.
 pub(super) fn sweep(
     directory: &Directory,
     Roots { stored, dropped, now }: Roots,
@@ -56,7 +59,8 @@ pub(super) fn sweep(
         return Err(io::Error::other(format!("block {hash} cannot be read, so the blocks that it needs are unknown")));
     }
     walk(recent.into_iter().map(|(root, _)| root).collect(), &local, |hash| needed.insert(hash));
-    // From here on, a question about any other block touches all blocks below it.
+    // Remove the blocks that may be deleted from the cache of complete subtrees. An agent that asks about such a block
+    // then causes all blocks below it to be touched, which protects them from this sweep.
     directory.remember_complete_only(&needed);
 
     let mut dropped_at = HashMap::new();
@@ -72,7 +76,7 @@ pub(super) fn sweep(
         if hash.is_some_and(|hash| needed.contains(&hash)) {
             return;
         }
-        // A temporary file may have got its name by now.
+        // The file may be gone: a temporary file may have been renamed by now.
         let Ok(touched) = fs::metadata(&path).and_then(|found| found.modified()) else { return };
         let is_dropped = hash.and_then(|hash| dropped_at.get(&hash)).is_some_and(|time| touched <= *time);
         if is_dropped || is_older(touched, GRACE_PERIOD, now) {
@@ -92,7 +96,7 @@ pub(super) fn sweep(
     Ok(removed)
 }
 
-/// Visits blocks from the top, and descends into those for which `enter` returns true.
+/// Walks the trees from their roots, and descends into the blocks for which `enter` returns true.
 fn walk(
     mut waiting: Vec<BlockHash>,
     get: &dyn Fn(&BlockHash) -> Option<Bytes>,

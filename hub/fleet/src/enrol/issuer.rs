@@ -85,7 +85,7 @@ impl Issuer {
     /// Issues a PEM certificate for `identity`. `address` is a hub's listen address and `origin` the requester.
     ///
     /// The certificate is dated after any revocation of the identity or its cluster, so a hub with a slow clock cannot
-    /// issue one that is already revoked.
+    /// issue a certificate that is already revoked.
     ///
     /// # Errors
     /// If signing fails or the store is unavailable.
@@ -112,7 +112,8 @@ impl Issuer {
             let recorded = revocations::record_issue(&*self.objects.store, identity, now).await;
             recorded.map_err(|source| IssueError::Store { identity: name(), source })?;
         }
-        // Audit before returning; an undelivered certificate is harmless.
+        // Write the audit entry before returning, so that no certificate is delivered unaudited. An audited certificate
+        // that is never delivered is harmless.
         let mut entry = origin.entry(&AuditAction::of_fleet("issue", "certificates", &name()), 201, self.clock.now());
         entry.add(&format!("serial {}, until {}", leaf.serial, leaf.not_after));
         let recorded = self.objects.store.txn(Txn { audit: vec![entry], ..Txn::default() }).await;
@@ -123,12 +124,13 @@ impl Issuer {
     /// A new certificate, in PEM, for the agent or node that sent `request`.
     ///
     /// # Errors
-    /// If its current certificate is revoked, and as [`Self::issue`].
+    /// If the caller's current certificate is revoked, and as [`Self::issue`].
     pub async fn renew<T>(&self, csr: &Csr, request: &Request<T>) -> Result<String, Status> {
         let leaf = request.extensions().get::<Peer>().and_then(|peer| peer.verified.as_deref());
         let leaf = leaf.ok_or_else(|| Status::unauthenticated("a renewal needs a client certificate"))?;
         let certificate = self.issue(csr, &leaf.identity, None, &Origin::of(request.extensions())).await?;
-        // Checked last: the new certificate is dated after every revocation so far, and would escape it.
+        // Check the old certificate only after issuing. The new certificate is dated after every revocation so far, so
+        // a revocation between an earlier check and the issue would not cover it.
         let denied = revocations::for_certificate(&*self.objects.store, leaf).await;
         let denied = denied.map_err(|source| IssueError::Store { identity: leaf.identity.path(), source })?;
         denied.check(leaf).map_err(|revoked| Status::permission_denied(revoked.to_string()))?;

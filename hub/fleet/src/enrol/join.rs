@@ -36,9 +36,9 @@ use super::status::unavailable;
 use crate::hub_registry::{AdmittedHub, NEXT_HUB_KEY, admitted_hubs, hub_key};
 use crate::peers::{Peers, split_address};
 
-/// Attempts for a join that loses a race. A token has one legitimate holder, so one retry would do.
+/// Maximum attempts for a join whose transaction conflicts. A token has one legitimate holder, so one retry would do.
 const TRIES: usize = 5;
-/// The service.
+/// The implementation of the gRPC `JoinService`.
 pub struct Joins {
     objects: Objects,
     issuer: Issuer,
@@ -92,7 +92,8 @@ impl Joins {
         Self { objects: issuer.objects.clone(), issuer, peers, cluster_id, rate: JoinRate::default(), audit }
     }
 
-    /// Registers a cluster that brings a reusable token or a service account token; `None` for any other request.
+    /// Registers a cluster that brings a reusable token or a service account token. Returns `None` for any other
+    /// request.
     async fn register(
         &self,
         request: &v1::JoinRequest,
@@ -230,7 +231,7 @@ impl Joins {
         if status.platform.is_empty() {
             "unknown".clone_into(&mut status.platform);
         }
-        // The token's holder replaces an agent that had asked for the name.
+        // The token's holder takes precedence over an agent that has applied for this cluster name.
         status.applicant = None;
         cluster.metadata.annotations.remove(REQUESTED_BY);
         if cluster.spec.approval.take_if(|approval| *approval == Approval::Pending).is_some() {
@@ -240,7 +241,7 @@ impl Joins {
         Ok(Txn { compares: vec![compare], ops: vec![Op::Put { key, value }], ..Txn::default() })
     }
 
-    /// A node's join writes nothing, but its cluster must already have joined.
+    /// The precondition for a node's join, which writes nothing itself: the node's cluster must already have joined.
     async fn node_writes(&self, cluster: &str) -> Result<Txn, Status> {
         let stored = self.objects.get::<Cluster>("", cluster, Consistency::Linearizable).await.map_err(unavailable)?;
         match stored {

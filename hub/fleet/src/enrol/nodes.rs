@@ -13,7 +13,7 @@ use tonic::{Request, Response, Status};
 
 use super::Issuer;
 
-/// The service.
+/// The implementation of the gRPC `NodeService`.
 #[derive(Clone)]
 pub struct NodeCalls {
     objects: Objects,

@@ -5,7 +5,8 @@ use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// One attempt a second sustained: useless for guessing 256 random bits, and no delay for legitimate joins.
+/// The sustained rate is one attempt a second. That is useless for guessing 256 random bits, and does not delay
+/// legitimate joins.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Burst size: enough for a rack of members set up together behind one address.
 const BURST: u32 = 20;
@@ -37,7 +38,7 @@ impl JoinRate {
         Ok(())
     }
 
-    /// Returns the token of an attempt that had a valid credential: a hundred clusters may register behind one address.
+    /// Refunds an attempt that had a valid credential, because a hundred clusters may register from one address.
     pub(super) fn give_back(&self, address: IpAddr) {
         if let Some(at) = self.full_at.lock().unwrap_or_else(PoisonError::into_inner).get_mut(&address) {
             *at = at.checked_sub(INTERVAL).unwrap_or(*at);

@@ -1,7 +1,8 @@
-//! Clusters that register themselves: verifies the credential, and stores what [`fluvial_model::enrolment`] decides.
+//! Handles clusters that register themselves: verifies the credential, and stores the decision of
+//! [`fluvial_model::fleet::enrolment`].
 //!
-//! Invariant: one transaction writes the Cluster and the list of names that the credential has registered, so that
-//! neither a name nor the last free place goes to two agents.
+//! Invariant: one transaction writes both the Cluster and the list of names that the credential has registered. Two
+//! agents therefore cannot get the same name, or together exceed the credential's limit on clusters.
 
 use fluvial_certs::{Identity, JoinToken};
 use fluvial_hub_core::audit::{AuditAction, Origin};
@@ -9,7 +10,7 @@ use fluvial_hub_core::clock::begin;
 use fluvial_hub_core::objects::{ObjectError, Objects, Stored};
 use fluvial_hub_core::oidc::{self, Problem};
 use fluvial_hub_core::revocations::revocation_key;
-use fluvial_model::enrolment::{self, Refusal, Registered};
+use fluvial_model::fleet::enrolment::{self, Refusal, Registered};
 use fluvial_model::kinds::cluster::{Applicant, Approval, CLUSTER_FINALIZER, REQUESTED_BY};
 use fluvial_model::kinds::{self, Cluster, ClusterIssuer, ClusterSpec, JoinPolicy, JoinTokenStatus};
 use fluvial_model::names::printable;
@@ -25,7 +26,8 @@ use super::tokens::REUSABLE;
 
 /// Key prefix of the names registered with a credential: its uid → JSON list of [`Registered`].
 const REGISTERED: &str = "/system/registered-clusters/";
-/// Attempts after a conflict. Clusters that share a token conflict with each other, and the agent repeats its request.
+/// Maximum attempts after a conflict, which is common among clusters that share a token. If all attempts fail, the
+/// agent repeats its request.
 const TRIES: usize = 10;
 
 /// A verified credential.
@@ -38,7 +40,7 @@ pub(super) struct Credential {
 }
 
 impl Credential {
-    /// The credential of a reusable token; `None` for any other token, and for a wrong secret.
+    /// The credential of a reusable token. `None` if the token is not reusable or its secret is wrong.
     pub(super) fn of_token(stored: &kinds::JoinToken, presented: &JoinToken, key_hash: String) -> Option<Self> {
         let (policy, hash) = (stored.spec.policy.clone()?, stored.spec.secret_hash.strip_prefix(REUSABLE)?);
         let credential = format!("jointoken/{}", stored.metadata.name);
@@ -56,7 +58,7 @@ impl Credential {
     ) -> Result<Self, Status> {
         let all = objects.list::<ClusterIssuer>(Consistency::Linearizable).await.map_err(unavailable)?;
         let mut failure = Problem::Unknown;
-        // Private clusters share one issuer URL, and differ only in their keys.
+        // Try every matching ClusterIssuer: private clusters share one issuer URL, and differ only in their keys.
         for Stored { object: trusted, .. } in all {
             let Some(segments) = trusted.spec.wildcard_segments(&issuer) else { continue };
             match Box::pin(oidc::verify_agent(&trusted, token, now)).await {
@@ -87,7 +89,7 @@ pub(super) struct Registration<'a> {
     pub(super) objects: &'a Objects,
     pub(super) credential: Credential,
     pub(super) origin: &'a Origin,
-    /// The caller's network address, for the administrator who approves it.
+    /// The caller's network address, shown to the administrator who approves the cluster.
     pub(super) address: String,
     pub(super) now: Timestamp,
 }
@@ -111,7 +113,7 @@ impl Registration<'_> {
         Err(Status::aborted("many clusters are registering at once: try again"))
     }
 
-    /// `None` after a conflict or an unknown outcome.
+    /// One attempt to register the cluster. Returns `None` after a conflict or an unknown outcome.
     async fn attempt(&self, name: &str) -> Result<Option<Approval>, Status> {
         let (objects, Credential { applicant, policy, uid, token }) = (self.objects, &self.credential);
         let read = async |key: &str| objects.store.get(key, Consistency::Linearizable).await.map_err(unavailable);
@@ -166,7 +168,7 @@ impl Registration<'_> {
         }
     }
 
-    /// The Cluster with this request in it. Labels that an administrator has set stay.
+    /// The Cluster object with this registration recorded in it. Labels that an administrator has set are kept.
     fn requested(&self, name: &str, known: Option<Cluster>, approval: Approval) -> Cluster {
         let Credential { applicant, policy, .. } = &self.credential;
         let mut cluster = known.unwrap_or_else(|| {

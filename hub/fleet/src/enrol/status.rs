@@ -2,7 +2,7 @@
 
 use tonic::Status;
 
-/// Logs the cause, which an unauthenticated caller must not see.
+/// Returns a generic `Unavailable` status and only logs the cause, which an unauthenticated caller must not see.
 pub(super) fn unavailable(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Status {
     let error: Box<dyn std::error::Error + Send + Sync> = error.into();
     tracing::warn!(error = &*error as &dyn std::error::Error, "failed to process a join request");

@@ -16,7 +16,8 @@ use secrecy::SecretString;
 use serde::Deserialize;
 use thiserror::Error;
 
-/// What precedes the hash of a reusable token. An older hub then finds no match, instead of a token for no cluster.
+/// The prefix of a reusable token's stored hash. Because of it, an older hub finds no matching hash and refuses the
+/// token, instead of treating it as a token without a cluster.
 pub(super) const REUSABLE: &str = "reusable:";
 
 /// Why a token could not be created.
@@ -40,13 +41,13 @@ pub enum TokenError {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct TokenRequest {
-    /// The cluster that may join with it.
+    /// The cluster that may join with the token.
     pub cluster: String,
     /// Whether the token is for a hub.
     pub hub: bool,
     /// Makes the token reusable, within these limits.
     pub policy: Option<JoinPolicy>,
-    /// Lifetime in seconds; by default 15 minutes, or a day if it is reusable.
+    /// Lifetime in seconds. The default is 15 minutes, or a day for a reusable token.
     pub ttl_seconds: Option<u64>,
 }
 

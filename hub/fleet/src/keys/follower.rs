@@ -1,4 +1,5 @@
-//! Each hub's part in a rotation: fetches the keys, activates the right one, and reports that.
+//! Each hub's part in a rotation: fetches the keys, activates the key that the rotation prescribes, and reports what it
+//! holds and uses.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,7 +9,7 @@ use std::time::Duration;
 use fluvial_certs::Authority;
 use fluvial_hub_core::objects::Objects;
 use fluvial_hub_core::vault::DataKey;
-use fluvial_model::rotation::{HubKeyState, Rotation, SharedKey};
+use fluvial_model::fleet::rotation::{HubKeyState, Rotation, SharedKey};
 use fluvial_model::store::{Op, Txn};
 use fluvial_raft::Consistency;
 use futures::future::BoxFuture;
@@ -74,7 +75,7 @@ impl Follower {
             }
         }
         if !holdings.is_empty() {
-            // Renew the hub's certificate first, so that the report is true for it too.
+            // Renew the hub's own certificate first, so that it comes from the CA that the report names as in use.
             self.certificate.refresh().map_err(|error| KeyError::Certificate(Box::new(error)))?;
             self.publish(&holdings).await?;
         }
@@ -110,7 +111,7 @@ impl Follower {
         if !held.iter().any(|id| id == rotation.in_use()) {
             return Err(KeyError::KeyUnavailable { key, id: rotation.in_use().to_owned() });
         }
-        // The active key also has a separate file, since the rotation may switch back to the other key.
+        // Activate the key. Both keys also stay in `keys/`, since the rotation may switch back to the other key.
         match key {
             SharedKey::Authority => self.trust(rotation)?,
             SharedKey::Secrets => self.seal(rotation)?,
@@ -175,7 +176,7 @@ impl Follower {
         Ok(())
     }
 
-    /// Reports the keys that this hub holds, if they changed.
+    /// Writes this hub's key report to the store, if the report has changed.
     async fn publish(&self, holdings: &BTreeMap<SharedKey, HubKeyState>) -> Result<(), KeyError> {
         let key = key_report_key(self.own);
         let value = serde_json::to_vec(holdings).map_err(KeyError::Json)?;

@@ -1,4 +1,4 @@
-//! The leader's part in a rotation: advances it once every hub has caught up, and re-encrypts Secrets.
+//! The leader's part in a rotation: advances the rotation once every hub has caught up, and re-encrypts Secrets.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,9 +7,9 @@ use fluvial_hub_core::audit::Origin;
 use fluvial_hub_core::clock::SharedClock;
 use fluvial_hub_core::objects::Objects;
 use fluvial_hub_core::revocations::authority_revocation;
+use fluvial_model::fleet::rotation::{Finish, HubKeyState, Phase, Rotation, SharedKey, Step, step};
 use fluvial_model::kinds::Secret;
 use fluvial_model::resource::Resource as _;
-use fluvial_model::rotation::{Finish, HubKeyState, Phase, Rotation, SharedKey, Step, step};
 use fluvial_model::store::{Compare, Op, Revision, Txn, TxnOutcome};
 use fluvial_raft::{Consistency, ListRequest, StoreError};
 use futures::future::BoxFuture;
@@ -35,8 +35,14 @@ pub struct RotationStatus {
     unsealed: Vec<Unsealed>,
 }
 
-/// A Secret not encrypted with the active key: its store key, revision and re-encrypted value.
-type Unsealed = (String, Revision, Vec<u8>);
+/// A Secret that is not encrypted with the active key.
+#[derive(Debug, Clone)]
+struct Unsealed {
+    key: String,
+    revision: Revision,
+    /// The value, re-encrypted with the active key.
+    value: Vec<u8>,
+}
 
 /// The status of a key's rotation, or `None` if none is in progress.
 ///
@@ -80,7 +86,7 @@ async fn unsealed(objects: &Objects) -> Result<Vec<Unsealed>, StoreError> {
         for kv in &page.items {
             match objects.vault.reseal(&kv.key, &kv.value) {
                 Ok(None) => {}
-                Ok(Some(value)) => found.push((kv.key.clone(), kv.mod_revision, value)),
+                Ok(Some(value)) => found.push(Unsealed { key: kv.key.clone(), revision: kv.mod_revision, value }),
                 Err(error) => {
                     return Err(StoreError::Corrupt { what: fluvial_model::causes::chain(&error) });
                 }
@@ -115,11 +121,11 @@ pub fn lead(objects: Objects, clock: SharedClock) -> BoxFuture<'static, ()> {
     })
 }
 
-/// Advances the key's rotation by one step. Returns whether one is in progress.
+/// Advances the key's rotation by one step. Returns whether a rotation is in progress.
 async fn reconcile_once(objects: &Objects, key: SharedKey, clock: &SharedClock) -> Result<bool, KeyError> {
     let now = clock.now();
-    let Some(survey) = rotation_status(objects, key, now).await? else { return Ok(false) };
-    let RotationStatus { rotation, step, revision, unsealed } = survey;
+    let Some(progress) = rotation_status(objects, key, now).await? else { return Ok(false) };
+    let RotationStatus { rotation, step, revision, unsealed } = progress;
     reseal(objects, unsealed).await?;
     match step {
         Step::Wait(reasons) => tracing::trace!(%key, ?reasons, "key rotation is waiting"),
@@ -134,7 +140,7 @@ async fn reconcile_once(objects: &Objects, key: SharedKey, clock: &SharedClock) 
     Ok(true)
 }
 
-/// Replaces the rotation record if it is still at `revision`. Returns whether it did.
+/// Replaces the rotation record if it is still at `revision`. Returns whether the record was replaced.
 ///
 /// # Errors
 /// If the store is unavailable.
@@ -144,9 +150,9 @@ pub async fn change(objects: &Objects, key: SharedKey, revision: Revision, next:
     Ok(matches!(outcome, TxnOutcome::Committed { .. }))
 }
 
-/// Stores re-encrypted Secrets. One that changed concurrently is left to the next round.
+/// Stores re-encrypted Secrets. A Secret that changed concurrently is left to the next round.
 async fn reseal(objects: &Objects, unsealed: Vec<Unsealed>) -> Result<(), KeyError> {
-    for (key, revision, value) in unsealed {
+    for Unsealed { key, revision, value } in unsealed {
         objects.store.txn(Txn::replace(key, revision, value)).await?;
     }
     Ok(())

@@ -15,7 +15,8 @@ use crate::data_dir::{DataDirectory, HubRecord};
 use crate::error::RunError;
 use crate::keys::{Keys, Trust};
 
-/// The longest sleep: after a suspend or a clock jump, an expired certificate blocks connections until the next check.
+/// The longest sleep between checks. It is short because after a suspend or a clock jump, an expired certificate blocks
+/// connections until the next check.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Pause after a renewal that failed, for example because the disk is full.
 const RETRY: Duration = Duration::from_secs(60);
@@ -44,7 +45,7 @@ pub fn issue(
         .map_err(|error| RunError::Reply(format!("this hub's certificate: {error}")))
 }
 
-/// The hub's own certificate, in force for its connections.
+/// The certificate that the hub currently uses for its connections.
 pub struct OwnCertificate {
     data_dir: DataDirectory,
     keys: Arc<Keys>,
@@ -53,7 +54,7 @@ pub struct OwnCertificate {
     clock: SharedClock,
     lifetime: Duration,
     credentials: Arc<Reloadable>,
-    /// Held while the files change.
+    /// Held while the certificate and key files are changed.
     disk_lock: Mutex<()>,
 }
 
@@ -64,7 +65,8 @@ impl fmt::Debug for OwnCertificate {
 }
 
 impl OwnCertificate {
-    /// Loads the saved certificate, or issues a new one if renewal is due or there are `more_names`, which may have changed.
+    /// Loads the saved certificate, or issues a new certificate if renewal is due. With `more_names` it always issues
+    /// one, because those names may have changed.
     ///
     /// # Errors
     /// If issuing or saving fails.
@@ -101,7 +103,7 @@ impl OwnCertificate {
     /// Updates the certificate and roots to match the active CA.
     ///
     /// # Errors
-    /// If a due certificate cannot be issued or saved; the old one stays.
+    /// If a certificate that is due cannot be issued or saved. The old certificate then stays in use.
     pub fn refresh(&self) -> Result<(), RunError> {
         self.renewed_by(AT_START)
     }
@@ -149,8 +151,8 @@ impl OwnCertificate {
     }
 }
 
-/// The saved certificate, or a new one if it is due for renewal (given `jitter`), exceeds the configured lifetime, is
-/// from another CA, or is unusable.
+/// The saved certificate, unless it is due for renewal (given `jitter`), exceeds the configured lifetime, is from
+/// another CA or is unusable. In those cases a new certificate is issued.
 fn usable(
     data_dir: &DataDirectory,
     Trust { issuing, certificates }: &Trust,

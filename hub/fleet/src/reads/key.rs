@@ -30,7 +30,7 @@ pub struct AccessKey {
     pub secret: String,
 }
 
-/// The credential that requested a key. With impersonation it is another user's.
+/// The credential that requested a key. With impersonation, it belongs to another user than the key does.
 #[derive(Serialize, Deserialize)]
 enum Parent {
     Certificate { user: String, serial: String, issued: Timestamp, authority: Option<String> },
@@ -55,7 +55,8 @@ impl Parent {
     }
 }
 
-/// The associated data of a cluster's keys. No store key looks like it.
+/// The associated data for encrypting a cluster's access keys. It differs from every store key, so an access key ID
+/// cannot be confused with an encrypted Secret.
 fn context(cluster: &str) -> String {
     format!("access key for cluster {cluster}")
 }
@@ -81,12 +82,13 @@ impl AccessKey {
         Ok(URL_SAFE_NO_PAD.encode(sealed.map_err(|error| ApiError::Internal { message: error.to_string() })?))
     }
 
-    /// The record in an ID, if it was issued for this cluster.
+    /// Decrypts the record in an access key ID. Returns `None` unless the ID was issued for this cluster.
     pub(super) fn open(id: &str, vault: &Vault, cluster: &str) -> Option<Self> {
         serde_json::from_slice(&vault.open(&context(cluster), &URL_SAFE_NO_PAD.decode(id).ok()?).ok()?).ok()
     }
 
-    /// The user that the key stands for, unless it has expired or was revoked.
+    /// The user that the key stands for. `None` if the key, or the credential that requested it, has expired or was
+    /// revoked.
     pub(super) fn caller(&self, rights: &AuthorizationCache, denied: &Denied, now: Timestamp) -> Option<Caller> {
         let is_revoked = |user: &str, issued: Timestamp| {
             let identity = Identity::User { name: user.to_owned(), groups: Vec::new() };
@@ -99,7 +101,7 @@ impl AccessKey {
                 !(replaced || denied.serials.contains(serial) || is_revoked(user, *issued))
             }
             Parent::Token(token) => {
-                // A token follows changes to its user's groups.
+                // A token always has its user's current groups, so the key loses the groups that the user has left.
                 if let (Identity::User { name, groups: current }, _) = rights.authenticate(token, now).ok()?
                     && name == self.user
                 {

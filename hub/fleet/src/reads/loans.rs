@@ -1,13 +1,14 @@
-//! Lends agents' identities to requests that are not assignments.
+//! Decides which agents may use their cloud identity for a direct request, such as a read. The planner decides the same
+//! for assignments.
 
 use std::sync::Arc;
 
 use fluvial_hub_core::objects::Objects;
 use fluvial_hub_core::status::ApiError;
-use fluvial_model::desired::Endpoint;
 use fluvial_model::kinds::Cluster;
-use fluvial_model::lending::{self, Access, Loans};
+use fluvial_model::protocol::desired::Endpoint;
 use fluvial_model::resource::Resource;
+use fluvial_model::tenancy::lending::{self, Access, Loans};
 use fluvial_raft::Consistency;
 
 async fn all<R: Resource>(objects: &Objects, consistency: Consistency) -> Result<Vec<R>, ApiError> {
@@ -15,7 +16,7 @@ async fn all<R: Resource>(objects: &Objects, consistency: Consistency) -> Result
 }
 
 async fn loans(objects: &Objects, clusters: &[Cluster]) -> Result<Loans, ApiError> {
-    // After the first read, this replica has every withdrawal that was acknowledged.
+    // The first read is linearizable, so this replica then has every acknowledged withdrawal of a grant.
     let grants = all(objects, Consistency::Linearizable).await?;
     let storages = all(objects, Consistency::Stale).await?;
     Ok(lending::loans(grants.iter(), storages.iter(), [].into_iter(), clusters.iter()))
@@ -26,7 +27,7 @@ pub fn need_identity(endpoints: &[Endpoint]) -> bool {
     endpoints.iter().any(|endpoint| endpoint.identity.is_some())
 }
 
-/// All clusters. If `with_loans`, routing can tell which of them lend their identity.
+/// All clusters. If `with_loans` is set, each cluster carries the loans of its identity, which routing needs.
 pub async fn clusters(objects: &Objects, with_loans: bool) -> Result<Vec<Cluster>, ApiError> {
     let mut clusters = all(objects, Consistency::Stale).await?;
     if with_loans {
@@ -36,10 +37,10 @@ pub async fn clusters(objects: &Objects, with_loans: bool) -> Result<Vec<Cluster
     Ok(clusters)
 }
 
-/// The endpoints as they are sent to the agent of `cluster`.
+/// Prepares endpoints for the agent of `cluster`, recording in each whether that agent may use its cloud identity.
 ///
 /// # Errors
-/// 403 if one needs that agent's identity and may not even be read with it.
+/// 403 if an endpoint needs the agent's identity and may not even be read with it.
 pub async fn lend(objects: &Objects, cluster: &str, endpoints: &[Endpoint]) -> Result<Vec<Endpoint>, ApiError> {
     let mut endpoints = endpoints.to_vec();
     if need_identity(&endpoints) {

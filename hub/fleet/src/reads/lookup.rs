@@ -4,16 +4,16 @@ use std::collections::HashMap;
 
 use fluvial_hub_core::objects::Objects;
 use fluvial_hub_core::status::ApiError;
-use fluvial_model::desired::Endpoint;
 use fluvial_model::kinds::dataset::reference::UnknownVersion;
 use fluvial_model::kinds::{BackupRepository, CacheLocation, Dataset, Storage};
 use fluvial_model::manifest::Root;
-use fluvial_model::reads;
+use fluvial_model::protocol::desired::Endpoint;
 use fluvial_model::resource::Resource as _;
-use fluvial_model::route::Source;
+use fluvial_model::routing::reads;
+use fluvial_model::routing::route::Source;
 use fluvial_raft::{Consistency, ListRequest};
 
-/// The manifest of the version that a reference names, or of the current one.
+/// The root of the version that `reference` names, or of the current version if there is no reference.
 pub async fn resolve(objects: &Objects, dataset: &Dataset, reference: Option<&str>) -> Result<Root, ApiError> {
     let (name, status) = (&dataset.metadata.name, dataset.status.as_ref());
     let Some(reference) = reference.filter(|text| !text.is_empty()) else {
@@ -37,14 +37,15 @@ pub async fn resolve(objects: &Objects, dataset: &Dataset, reference: Option<&st
         Ok(root) => return Ok(root),
         Err(why) => why,
     };
-    // Copies, caches and snapshots may be older than the history.
+    // The reference may be the root of a version that has left the history but is still in a copy, cache or snapshot.
     match reference.parse() {
         Ok(root) if has_version(objects, dataset, root).await? => Ok(root),
         _ => Err(ApiError::NoSuchVersion { dataset: name.clone(), why }),
     }
 }
 
-/// Whether a version is the dataset's own: its status, one of its caches or one of its snapshots names the root.
+/// Whether `root` is a version of this dataset, which means that the dataset's status, caches or snapshots name the
+/// root.
 pub async fn has_version(objects: &Objects, dataset: &Dataset, root: Root) -> Result<bool, ApiError> {
     let root = root.to_string();
     if dataset.status.as_ref().is_some_and(|status| status.has_root(&root))

@@ -1,26 +1,26 @@
-//! Keeps requests that are not assignments within a namespace's AccessGrants.
+//! Applies a namespace's AccessGrants to direct requests, such as reads. The planner applies them to assignments.
 
 use std::collections::BTreeMap;
 
 use fluvial_hub_core::objects::Objects;
 use fluvial_hub_core::status::ApiError;
-use fluvial_model::desired::Endpoint;
 use fluvial_model::grants::Grants;
 use fluvial_model::kinds::{Cluster, Dataset};
-use fluvial_model::residency::Boundary;
+use fluvial_model::protocol::desired::Endpoint;
+use fluvial_model::tenancy::residency::Boundary;
 
 use super::loans::clusters;
 
 /// Which agents may read and write a dataset for a client.
 pub struct Permit {
     grants: Grants,
-    /// Empty while everything is granted.
+    /// All clusters, by name. Left empty while the AccessGrant `open` allows everything.
     clusters: BTreeMap<String, Cluster>,
     dataset: Box<Dataset>,
 }
 
 impl Permit {
-    /// Reads the grants.
+    /// Reads the grants that apply to the dataset.
     pub async fn of(objects: &Objects, dataset: &Dataset) -> Result<Self, ApiError> {
         let grants = fluvial_hub_core::grants::load(objects).await?;
         let all = if grants.is_open() { Vec::new() } else { clusters(objects, false).await? };
@@ -32,16 +32,16 @@ impl Permit {
         Boundary::of(&self.grants, &self.clusters, &self.dataset.metadata)
     }
 
-    /// The endpoints as the agent of `cluster` may have them.
+    /// The endpoints, restricted to what the grants allow the agent of `cluster`.
     ///
     /// # Errors
-    /// 403 if the cluster, or a folder there, is not granted.
+    /// 403 if the namespace is not granted the cluster, or a folder that an endpoint names there.
     pub fn confine(&self, cluster: &str, endpoints: &[Endpoint]) -> Result<Vec<Endpoint>, ApiError> {
         let confined = self.boundary().for_request(&self.dataset, cluster, endpoints);
         confined.map_err(|message| ApiError::Forbidden { subject: None, message })
     }
 
-    /// Why no agent may write the dataset.
+    /// The reason why the grants forbid writing to the dataset, if they do.
     #[must_use]
     pub fn write_refusal(&self) -> Option<String> {
         self.boundary().scope.write_refusal(&self.dataset)

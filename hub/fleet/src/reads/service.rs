@@ -1,6 +1,7 @@
 //! ReadService: tells agents what the holder of an access key may read.
 //!
-//! Agents rely on an earlier answer while they get `Unavailable`, so no refusal may have that code.
+//! While an agent gets `Unavailable`, it keeps relying on an earlier answer. A refusal must therefore never have that
+//! code.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,9 +16,10 @@ use fluvial_model::access::ActionTarget;
 use fluvial_model::kinds::dataset::reference::split_reference;
 use fluvial_model::kinds::{Cluster, DATA_GROUP, Dataset};
 use fluvial_model::names::printable;
-use fluvial_model::reads::{self, DatasetVersion};
+use fluvial_model::reason::Reason;
 use fluvial_model::resource::Resource as _;
-use fluvial_model::route;
+use fluvial_model::routing::reads::{self, DatasetVersion};
+use fluvial_model::routing::route;
 use fluvial_proto::v1::read_service_server::ReadService;
 use fluvial_proto::v1::{ListReadableRequest, ReadGrant, ReadRequest, ReadableNames};
 use fluvial_raft::{Consistency, ListRequest};
@@ -32,10 +34,10 @@ use super::lookup::{resolve, secrets, sources};
 use super::permit::Permit;
 use crate::sessions::{self, SessionContext};
 
-/// Pages of datasets that one listing may examine.
+/// The maximum number of pages of datasets that one listing examines.
 const MAX_PAGES: usize = 10;
 
-/// The service.
+/// The implementation of the gRPC `ReadService`.
 pub struct ReadCalls {
     objects: Objects,
     denied: Arc<DenyList>,
@@ -99,17 +101,17 @@ impl ReadService for ReadCalls {
         let found = self.objects.get::<Dataset>(&namespace, name, Consistency::Linearizable).await;
         let dataset = found.map_err(unavailable)?.ok_or_else(|| Status::not_found(about("does not exist")))?.object;
         if reference == Some("") {
-            return Err(no_version(reads::NO_SUCH_VERSION, about("needs a version after the @")));
+            return Err(no_version(Reason::NoSuchVersion.as_str(), about("needs a version after the @")));
         }
         let reference = Some(root.as_str()).filter(|root| !root.is_empty()).or(reference);
         let root = resolve(&self.objects, &dataset, reference).await.map_err(|error| match error {
-            ApiError::NoSuchVersion { .. } => no_version(reads::NO_SUCH_VERSION, error.to_string()),
+            ApiError::NoSuchVersion { .. } => no_version(Reason::NoSuchVersion.as_str(), error.to_string()),
             _ if reference.is_none() => Status::failed_precondition(about("has not been scanned yet")),
             _ => unavailable(error),
         })?;
         let sources = sources(&self.objects, &dataset, root).await.map_err(unavailable)?;
         if sources.is_empty() {
-            return Err(no_version(reads::VERSION_GONE, reads::no_copy_left(&dataset, &root.to_string())));
+            return Err(no_version(Reason::VersionGone.as_str(), reads::no_copy_left(&dataset, &root.to_string())));
         }
         let asks = sources.iter().any(|source| need_identity(&source.endpoints));
         let known = if asks {
@@ -174,7 +176,8 @@ impl ReadService for ReadCalls {
                 if self.may_get(&caller, "file", namespace, name).is_ok() {
                     names.insert(if of_namespaces { namespace } else { name }.to_owned());
                 }
-                // After one readable dataset, skip the rest of the namespace. "~" sorts after every name.
+                // When listing namespaces, one readable dataset is enough, so skip the rest of the namespace. "~" sorts
+                // after every name.
                 let settled = of_namespaces && names.contains(namespace);
                 after = Some(Dataset::INFO.key(namespace, if settled { "~" } else { name }));
             }

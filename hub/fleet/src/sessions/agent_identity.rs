@@ -1,14 +1,14 @@
-//! The agent identity check, and the agent's self-report in the Cluster status.
+//! Checks that a cluster has only one active agent, and stores the agent's self-report in the Cluster status.
 //!
-//! Invariant: the Cluster object names one agent instance. Another can take over only after no hub has seen the first
-//! for a while, so two machines with the same certificate never work concurrently.
+//! Invariant: the Cluster object names one agent instance. Another instance can take over only after no hub has seen
+//! the first for a while, so two machines with the same certificate never work concurrently.
 
 use std::time::Duration;
 
 use fluvial_hub_core::objects::ObjectError;
 use fluvial_model::kinds::cluster::ClusterStatus;
 use fluvial_model::kinds::{Cluster, MediumUsage};
-use fluvial_model::report::AgentReport;
+use fluvial_model::protocol::report::AgentReport;
 use fluvial_model::resource::Resource as _;
 use fluvial_model::store::{Txn, TxnOutcome};
 use fluvial_proto::v1;
@@ -28,7 +28,8 @@ const TRIES: usize = 10;
 /// Maximum length of an instance id; agents use a UUID.
 const MAX_INSTANCE: usize = 128;
 
-/// Admits the agent that sent `report`, unless `cluster` has another. That refusal is reported to operators.
+/// Admits the agent that sent `report`, unless `cluster` already has another agent. Such a refusal is reported to
+/// operators.
 pub(super) async fn admit(context: &SessionContext, cluster: &str, report: &AgentReport) -> Result<(), Status> {
     let admitted = match Box::pin(claim(context, cluster, report)).await {
         Ok(()) => Box::pin(check_single_process(context, cluster, report)).await,

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fluvial_certs::SpkiPin;
-use fluvial_model::liveness::{HEARTBEAT, UNREACHABLE_AFTER};
-use fluvial_model::report::{AgentReport, Report, StoredReport};
+use fluvial_model::fleet::liveness::{HEARTBEAT, UNREACHABLE_AFTER};
+use fluvial_model::protocol::report::{AgentReport, Report, StoredReport};
 use fluvial_model::store::Revision;
 use fluvial_proto::v1;
 use fluvial_proto::v1::agent_message::Message as FromAgent;
@@ -36,7 +36,7 @@ const SESSION_LIFETIME: Duration = Duration::from_secs(3600);
 const LIFETIME_JITTER: f64 = 0.25;
 /// Maximum random reconnect delay for redirected agents.
 const MAX_RECONNECT_DELAY_MS: u64 = 2000;
-/// Denied identities in one message, each of some 100 bytes.
+/// The maximum number of denied identities in one message. Each takes about 100 bytes.
 const DENY_LIST_BATCH: usize = 1000;
 /// Time allowed per agent when spreading out a fleet-wide renewal.
 const RENEWAL_MS: u64 = 20;
@@ -69,7 +69,7 @@ struct ControlMessages {
 
 /// Why a session ends.
 enum End {
-    /// The agent ended it, or its connection broke.
+    /// The agent ended the session, or its connection broke.
     Left,
     /// The agent should reconnect, to any hub.
     Move,

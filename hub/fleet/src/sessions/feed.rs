@@ -9,10 +9,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use fluvial_hub_core::objects::{ObjectError, Objects, Stored};
-use fluvial_model::desired::{Endpoint, Work, assignment_key, assignments_prefix, split_assignment_key};
-use fluvial_model::features;
-use fluvial_model::guard::Guard;
 use fluvial_model::kinds::Secret;
+use fluvial_model::protocol::desired::{Endpoint, Work, assignment_key, assignments_prefix, split_assignment_key};
+use fluvial_model::protocol::features;
+use fluvial_model::protocol::preconditions::Preconditions;
 use fluvial_model::resource::Resource as _;
 use fluvial_model::store::{Event, KeyValue, Revision};
 use fluvial_proto::v1;
@@ -34,11 +34,12 @@ pub(super) struct Queue {
     cluster: String,
     /// The features of the agent in this session.
     features: Vec<String>,
-    /// Id → the newest revision at which we know it changed.
+    /// The assignments to send: for each id, the newest revision at which it is known to have changed.
     pending: BTreeMap<String, Revision>,
-    /// Id → keys of the Secrets that it names.
+    /// For each assignment id, the store keys of the Secrets that the assignment names.
     secrets: HashMap<String, BTreeSet<String>>,
-    /// Assignments that are too large to send, or need a feature that the agent lacks. It keeps its earlier version of each.
+    /// The assignments that are not sent because they are too large or need a feature that the agent lacks. The agent
+    /// keeps its earlier version of each.
     withheld: BTreeSet<String>,
     /// The revision of the last `Synced` sent.
     synced: Option<Revision>,
@@ -57,7 +58,7 @@ impl Feed {
         let prefix = assignments_prefix(cluster);
         let failed = |source| ObjectError::Store { key: prefix.clone(), source };
         if same_history && cursor > Revision(0) && cursor <= objects.store.revision() {
-            let after = if known_bug!(FeedSkipsAbsence) { objects.store.revision() } else { cursor };
+            let after = if known_bug!(FeedSkipsOfflineChanges) { objects.store.revision() } else { cursor };
             match objects.store.watch(&prefix, after).await {
                 Ok(watch) => {
                     let listing = list(objects, &prefix, Consistency::Stale).await?;
@@ -92,7 +93,7 @@ struct Resolved {
     generation: Revision,
     values: HashMap<String, String>,
     secrets: BTreeSet<String>,
-    /// The features that it needs.
+    /// The agent features that the assignment needs.
     features: Vec<String>,
 }
 
@@ -110,8 +111,9 @@ impl Queue {
         }
     }
 
-    /// Tracks an assignment that the agent may already have. Resends it if its generation comes from a Secret, since
-    /// the cursor does not cover Secrets, or if it needs a feature, since it may have been withheld before an upgrade.
+    /// Tracks an assignment that the agent may already have. The assignment is sent again if its generation comes from
+    /// a Secret, since the agent's cursor does not cover Secrets. It is also sent again if it needs a feature, since it
+    /// may have been withheld before the agent was upgraded.
     async fn resume(&mut self, kv: &KeyValue) -> Result<(), ObjectError> {
         let Some((_, id)) = split_assignment_key(&kv.key) else { return Ok(()) };
         let Some(resolved) = resolve(&self.objects, kv).await? else { return Ok(()) };
@@ -201,10 +203,10 @@ impl Queue {
     }
 }
 
-/// Reads an assignment and its Secrets consistently; `None` if it was deleted.
+/// Reads an assignment and its Secrets consistently. Returns `None` if the assignment was deleted.
 ///
-/// Otherwise a Secret newer than the deletion would give it a higher generation, and the agent would ignore the
-/// deletion as stale.
+/// Without the second read, a Secret written after the assignment's deletion could give the assignment a higher
+/// generation than the deletion, and the agent would ignore the deletion as stale.
 async fn read(objects: &Objects, key: &str) -> Result<Option<(KeyValue, Option<Resolved>)>, ObjectError> {
     let get = async || {
         let found = objects.store.get(key, Consistency::Stale).await;
@@ -220,7 +222,8 @@ async fn read(objects: &Objects, key: &str) -> Result<Option<(KeyValue, Option<R
     }
 }
 
-/// The generation and the secrets of a stored assignment; `None` if it cannot be read, which is logged.
+/// The generation and the secrets of a stored assignment. If the assignment cannot be decoded, logs that and returns
+/// `None`.
 async fn resolve(objects: &Objects, kv: &KeyValue) -> Result<Option<Resolved>, ObjectError> {
     let work = match Work::from_json(&kv.value) {
         Ok(work) => work,
@@ -239,8 +242,9 @@ async fn resolve(objects: &Objects, kv: &KeyValue) -> Result<Option<Resolved>, O
         return Ok(Some(resolved));
     }
     let mut read: HashMap<String, Option<Stored<Secret>>> = HashMap::new();
-    let neighbours = work.guard().into_iter().flat_map(Guard::endpoints);
-    for reference in work.endpoints().chain(work.fallback_endpoints()).chain(neighbours).flat_map(Endpoint::hub_secrets)
+    let nearby_places = work.preconditions().into_iter().flat_map(Preconditions::endpoints);
+    for reference in
+        work.endpoints().chain(work.fallback_endpoints()).chain(nearby_places).flat_map(Endpoint::hub_secrets)
     {
         let key = Secret::INFO.key(&reference.namespace, &reference.name);
         if !read.contains_key(&key) {
@@ -259,7 +263,8 @@ async fn resolve(objects: &Objects, kv: &KeyValue) -> Result<Option<Resolved>, O
     Ok(Some(resolved))
 }
 
-/// Values come from the same read as the revision, so a generation always has the same content.
+/// The decoded value of one key of a Secret. The value comes from the same read as the Secret's revision, so a
+/// generation always has the same content.
 fn plain(secret: &Secret, key: &str) -> Option<String> {
     String::from_utf8(STANDARD.decode(secret.data.get(key)?).ok()?).ok()
 }
@@ -270,8 +275,8 @@ mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
 
     use async_trait::async_trait;
-    use fluvial_model::desired::{CacheWork, DatasetKey};
     use fluvial_model::kinds::SecretKeySelector;
+    use fluvial_model::protocol::desired::{CacheWork, DatasetKey};
     use fluvial_model::store::{Txn, TxnOutcome};
     use fluvial_model::uri::Uri;
     use fluvial_raft::{Leadership, Listing, Store};

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use fluvial_certs::Identity;
 use fluvial_certs::listen::Peer;
 use fluvial_hub_core::liveness::Liveness;
+use fluvial_model::fleet::rotation::SharedKey;
 use fluvial_model::names::printable;
-use fluvial_model::rotation::SharedKey;
 use fluvial_model::store::Txn;
 use fluvial_proto::v1;
 use fluvial_proto::v1::hub_service_server::HubService;
@@ -32,7 +32,7 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 /// Older heartbeats are not forwarded; the leader has long since acted on them.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The service.
+/// The implementation of the gRPC `HubService`.
 #[derive(Clone)]
 pub struct HubCalls {
     context: SessionContext,

@@ -2,7 +2,7 @@
 //!
 //! Every hub has the whole store and computes its agents' allocations independently with the same function
 //! (`model::bandwidth`). A lease starts at the hub's last quorum-confirmed read, so the agents of a partitioned hub
-//! hold theirs for at most [`LEASE`].
+//! keep their allocations for at most [`LEASE`].
 //!
 //! Invariants: allocations are never stored and change no assignment, so a rate change restarts nothing.
 
@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use fluvial_hub_core::clock::{Clock, SharedClock};
 use fluvial_hub_core::objects::{ObjectError, Objects};
-use fluvial_model::bandwidth::{self, Transfer};
 use fluvial_model::kinds::{Cluster, DataMigrate, Link};
 use fluvial_model::resource::Resource;
+use fluvial_model::routing::bandwidth::{self, Transfer};
 use fluvial_model::store::{Event, KeyValue};
 use fluvial_proto::v1;
 use fluvial_raft::{Consistency, ListRequest, Watch};
@@ -27,18 +27,18 @@ use super::store_epoch::EPOCH_KEY;
 
 /// How long a rate allocation is valid.
 const LEASE: Duration = Duration::from_secs(30);
-/// How often leases are renewed: two renewals may be lost.
+/// How often leases are renewed. A lease outlasts two lost renewals.
 const RENEW: Duration = Duration::from_secs(10);
 /// Delay before retrying after a store error.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// Operation → bytes per second; `None` without a cap.
+/// The rate of each operation in bytes per second, or `None` if it is unlimited.
 type Shares = BTreeMap<String, Option<u64>>;
 
 /// The most recently computed rate allocations.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Allocations {
-    /// By the cluster whose agent moves the bytes.
+    /// The shares, grouped by the cluster whose agent moves the bytes.
     shares: Arc<BTreeMap<String, Shares>>,
     /// The start of the leases; `None` before the first computation.
     confirmed: Option<Instant>,
@@ -149,7 +149,7 @@ impl Rates {
 struct RateInputs {
     links: BTreeMap<String, Link>,
     clusters: BTreeMap<String, Cluster>,
-    /// By the operation's key.
+    /// The running transfers, by their operation's store key.
     transfers: BTreeMap<String, Transfer>,
 }
 
@@ -203,7 +203,7 @@ impl RateInputs {
         changed
     }
 
-    /// Applies migration events. Every report causes one, so only changes to the `Transfer` return true.
+    /// Applies migration events. Every report causes an event, so only changes to the `Transfer` return true.
     fn migrates(&mut self, objects: &Objects, events: &[Arc<Event>]) -> bool {
         let mut changed = false;
         for event in events {
@@ -222,7 +222,7 @@ fn name_of(key: &str) -> &str {
     key.rsplit('/').next().unwrap_or_default()
 }
 
-/// All objects of a kind that can be read.
+/// Lists the objects of a kind, skipping any that cannot be decoded.
 async fn list<R: Resource>(objects: &Objects) -> Result<Vec<R>, ObjectError> {
     let prefix = R::INFO.prefix();
     let request = ListRequest { prefix: prefix.clone(), ..ListRequest::default() };
@@ -235,7 +235,7 @@ fn read<R: Resource>(objects: &Objects, event: &Event) -> Option<R> {
     decode(objects, event.value.as_ref()?)
 }
 
-/// An object that cannot be read must not stop the others.
+/// Decodes an object. A failure is only logged, so that one bad object does not stop rate allocation.
 fn decode<R: Resource>(objects: &Objects, kv: &KeyValue) -> Option<R> {
     match objects.decode::<R>(kv) {
         Ok(found) => Some(found.object),

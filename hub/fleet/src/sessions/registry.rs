@@ -74,8 +74,8 @@ impl Registry {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Registers a session, replacing any older one: an agent may reconnect before the hub notices that its old
-    /// connection is dead.
+    /// Registers a session, replacing any older session of the cluster: an agent may reconnect before the hub notices
+    /// that its old connection is dead.
     pub(super) fn enter(self: &Arc<Self>, cluster: &str, instance: &str) -> SessionEntry {
         let (sender, questions) = mpsc::channel(MAX_QUEUED_REQUESTS);
         let replaced = CancellationToken::new();
@@ -89,7 +89,7 @@ impl Registry {
         SessionEntry { registry: self.clone(), cluster: cluster.to_owned(), number, questions, replaced }
     }
 
-    /// Which installation of the cluster's agent has a session here.
+    /// The instance id of the cluster's agent, if that agent has a session at this hub.
     #[must_use]
     pub fn instance(&self, cluster: &str) -> Option<String> {
         self.table().live.get(cluster).map(|live| live.instance.clone())
@@ -110,7 +110,7 @@ impl Registry {
     /// Asks the agent of `cluster`.
     ///
     /// # Errors
-    /// If it has no session here, or does not answer in time.
+    /// If the agent has no session at this hub, or does not answer in time.
     pub async fn ask(&self, cluster: &str, ask: v1::Ask) -> Result<v1::AskReply, AskError> {
         let name = || cluster.to_owned();
         let questions = self.table().live.get(cluster).map(|live| live.questions.clone());

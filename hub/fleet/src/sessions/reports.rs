@@ -1,16 +1,16 @@
 //! ⑦ Stores and acknowledges an agent's reports.
 //!
-//! Invariants: state changes are written immediately, progress about once a second; the newest report of an assignment
-//! wins, even if the agent's previous hub writes an older one late; the write is conditional on the assignment, so no
-//! report outlives it.
+//! Invariants: state changes are written immediately, and progress about once a second; the newest report of an
+//! assignment wins, even if the agent's previous hub writes an older report late; the write is conditional on the
+//! assignment, so no report outlives its assignment.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use fluvial_model::desired::assignment_key;
-use fluvial_model::report::{
+use fluvial_model::protocol::desired::assignment_key;
+use fluvial_model::protocol::report::{
     AgentReport, BackupReport, CacheReport, LoadReport, MigrateReport, Report, RestoreReport, StoredReport, report_key,
 };
 use fluvial_model::store::{Compare, Op, Txn, TxnOutcome};
@@ -124,7 +124,7 @@ impl Writer<'_> {
             if due.is_empty() {
                 continue;
             }
-            // Boxed to keep idle sessions small: most report nothing most of the time.
+            // Boxed to keep idle sessions small: most sessions have nothing to report most of the time.
             match Box::pin(self.write_all(due, &mut written)).await {
                 Ok(retry) => again_at = again_at.into_iter().chain(retry).min(),
                 Err(status) => return status,
@@ -168,7 +168,7 @@ impl Writer<'_> {
         Ok(again_at)
     }
 
-    /// Takes the reports that are due, and returns when the next one will be.
+    /// Takes the reports that are due from the inbox. Also returns when the next remaining report will be due.
     fn due(&self, written: &HashMap<String, Written>) -> (Vec<(String, StoredReport)>, Option<Instant>) {
         let now = Instant::now();
         let mut next: Option<Instant> = None;
@@ -188,7 +188,8 @@ impl Writer<'_> {
     }
 
     async fn write(&self, id: &str, report: &StoredReport) -> Outcome {
-        // This replica may lag the one that sent the assignment, so only a linearizable read proves it is gone.
+        // This replica may lag behind the hub that sent the assignment, so only a linearizable read proves that the
+        // assignment is gone.
         let mut consistency = Consistency::Stale;
         for _ in 0..TRIES {
             match self.try_write(id, report, consistency).await {
@@ -204,7 +205,7 @@ impl Writer<'_> {
         Outcome::Deferred
     }
 
-    /// Returns `None` if it must be retried with a fresher read.
+    /// One attempt to store a report. Returns `None` if the attempt must be repeated with a fresher read.
     async fn try_write(
         &self,
         id: &str,
@@ -301,7 +302,7 @@ fn without_progress(report: &Report) -> Report {
 
 #[cfg(test)]
 mod tests {
-    use fluvial_model::report::CachePhase;
+    use fluvial_model::protocol::report::CachePhase;
 
     use super::*;
 

@@ -1,4 +1,5 @@
-//! Tells operators of an agent that was refused because its cluster has one already: in the log, and in an Event.
+//! Tells operators, in the log and in an Event, about an agent that was refused because its cluster already has an
+//! agent.
 
 use fluvial_hub_core::clock::begin;
 use fluvial_hub_core::defaults::DEFAULT_NAMESPACE;
@@ -6,7 +7,7 @@ use fluvial_hub_core::objects::{ObjectError, Objects};
 use fluvial_model::kinds::core::{EventSource, ObjectReference};
 use fluvial_model::kinds::{Cluster, Event};
 use fluvial_model::names::printable;
-use fluvial_model::report::AgentReport;
+use fluvial_model::protocol::report::AgentReport;
 use fluvial_model::resource::Resource as _;
 use fluvial_model::store::{Op, Txn};
 use fluvial_raft::Consistency;
@@ -14,7 +15,7 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::context::SessionContext;
 
-/// The least time between two reports: a refused agent keeps trying.
+/// The minimum time between two reports, since a refused agent keeps trying.
 const INTERVAL: SignedDuration = SignedDuration::from_mins(1);
 /// An agent that has not been refused for this long has stopped, or has taken over.
 const RECENT: SignedDuration = SignedDuration::from_mins(3);

@@ -1,4 +1,4 @@
-//! ④⑦ The store's epoch, which an agent's cursor belongs to.
+//! ④⑦ Reads the store's epoch, which changes with every restore. An agent's cursor is valid only within one epoch.
 
 use fluvial_hub_core::objects::Objects;
 pub use fluvial_model::store::EPOCH_KEY;

@@ -37,7 +37,7 @@ use super::key::{Derivation, KEY_BYTES};
 use super::version::FORMAT;
 
 const MAGIC: &[u8; 16] = b"fluvial-snapshot";
-/// The longest header or footer: some hundred bytes are needed.
+/// The maximum length of the header or the footer. They need only a few hundred bytes.
 const MAX_TEXT: u32 = 64 * 1024;
 const PIECE: usize = 1 << 20;
 const TAG: usize = 16;
@@ -52,17 +52,17 @@ const LEVEL: i32 = 3;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Header {
-    /// Which version of Fluvial wrote it.
+    /// The version of Fluvial that wrote the snapshot.
     pub fluvial: String,
     pub created: Timestamp,
     pub trust_domain: String,
-    /// The id of the fleet that it was taken from.
+    /// The id of the fleet that the snapshot was taken from.
     pub cluster: String,
-    /// Everything in it is as it was at this revision.
+    /// The store revision that the snapshot shows.
     pub revision: u64,
     pub epoch: u64,
     pub key: Derivation,
-    /// Base64.
+    /// The random prefix of the pieces' nonces, in base64.
     pub nonce: String,
 }
 
@@ -70,13 +70,13 @@ pub struct Header {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Footer {
-    /// Keys of the store.
+    /// The number of store keys.
     pub objects: u64,
-    /// Blocks of manifests.
+    /// The number of manifest blocks.
     pub blocks: u64,
-    /// Blocks that were not found on any hub.
+    /// The number of blocks that were not found on any hub.
     pub missing_blocks: u64,
-    /// Bytes of the records, neither compressed nor encrypted.
+    /// The size of the records before compression and encryption.
     pub bytes: u64,
 }
 
@@ -88,7 +88,7 @@ pub struct Contents {
     pub footer: Footer,
     /// The file size.
     pub bytes: u64,
-    /// The BLAKE3 at its end.
+    /// The BLAKE3 checksum at the end of the file.
     pub digest: blake3::Hash,
     footer_text: Vec<u8>,
 }
@@ -295,13 +295,13 @@ impl<R: Read> HashingReader<R> {
         }
     }
 
-    /// Everything before the pieces.
+    /// Reads the magic bytes, the format version and the header.
     fn head(&mut self) -> io::Result<(u16, Header)> {
         let mut magic = [0; MAGIC.len()];
         match self.from.read_exact(&mut magic) {
             Ok(()) if magic == *MAGIC => {}
             Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => return Err(error),
-            // Too short to tell, or something else.
+            // The file is too short for the magic bytes, or begins with other bytes.
             _ => return Err(io::Error::other(SnapshotError::NotASnapshot)),
         }
         self.digest.update(&magic);
@@ -365,7 +365,7 @@ struct DecryptingReader<R> {
     from: HashingReader<R>,
     seal: PieceCipher,
     footer: Vec<u8>,
-    /// The piece after the one in `open`, still encrypted.
+    /// The next piece, still encrypted. It is read ahead to tell whether the piece in `open` is the last.
     next: Option<Vec<u8>>,
     open: Vec<u8>,
     read: usize,

@@ -1,4 +1,4 @@
-//! The key of a snapshot, from a password: Argon2id (RFC 9106).
+//! Derives the key of a snapshot from a password, with Argon2id (RFC 9106).
 
 use argon2::{Algorithm, Argon2, Params, Version};
 use base64::Engine as _;
@@ -17,7 +17,7 @@ const ALGORITHM: &str = "argon2id";
 /// The second recommendation of RFC 9106, section 4, with one lane: 64 MiB, three passes.
 const MEMORY_KIB: u32 = 64 * 1024;
 const ITERATIONS: u32 = 3;
-/// Upper bounds on a file's parameters, so that it cannot exhaust the reader's machine.
+/// Upper bounds on the parameters in a file, so that a crafted file cannot exhaust the reader's machine.
 const MAX_MEMORY_KIB: u32 = 1024 * 1024;
 const MAX_ITERATIONS: u32 = 64;
 
@@ -28,7 +28,7 @@ pub struct Derivation {
     pub algorithm: String,
     pub memory_kib: u32,
     pub iterations: u32,
-    /// Base64.
+    /// The salt, in base64.
     pub salt: String,
 }
 

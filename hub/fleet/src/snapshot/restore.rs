@@ -1,4 +1,4 @@
-//! Builds the data directory of a new cluster's first hub from the snapshot of a lost cluster.
+//! Builds the data directory of a new fleet's first hub from the snapshot of a lost fleet.
 //!
 //! | item | after the restore |
 //! |---|---|
@@ -9,7 +9,7 @@
 //! | epoch | the time in milliseconds, above the snapshot's; agents reject hubs of an earlier epoch |
 //! | key rotations | a CA rotation continues if the next CA was active; others are discarded |
 //! | hubs, join tokens | dropped; hubs below the new id are denied |
-//! | datasets, repositories, assignments | as [`restored`] says: nothing is written or pruned on the snapshot's word |
+//! | datasets, repositories, assignments | changed by [`restored`], so that outdated state causes no write or pruning |
 //!
 //! The timestamps exceed the old counters because no counter grows as fast as its clock: there are far fewer than a
 //! million transactions a second. This also holds when the same snapshot is restored twice.
@@ -29,12 +29,12 @@ use fluvial_certs::authority::LEAF_LIFETIME;
 use fluvial_hub_core::clock::{Clock as _, SystemClock, fresh_uid};
 use fluvial_hub_core::revocations::{HUBS_BELOW, hubs_below};
 use fluvial_model::catalog::PROJECTION;
-use fluvial_model::desired::ASSIGNMENTS;
+use fluvial_model::fleet::restored;
+use fluvial_model::fleet::rotation::{Phase, Rotation, SharedKey};
 use fluvial_model::kinds::{BackupRepository, Dataset, JoinToken};
 use fluvial_model::manifest::BlockHash;
+use fluvial_model::protocol::desired::ASSIGNMENTS;
 use fluvial_model::resource::Resource as _;
-use fluvial_model::restored;
-use fluvial_model::rotation::{Phase, Rotation, SharedKey};
 use fluvial_model::store::Revision;
 use fluvial_proto::v1;
 use fluvial_proto::v1::snapshot_record::Record;
@@ -82,7 +82,7 @@ pub struct RestoreReport {
     pub epoch: u64,
 }
 
-/// Creates the first hub of a new cluster from a snapshot.
+/// Creates the first hub of a new fleet from a snapshot.
 ///
 /// # Errors
 /// An incomplete file, a wrong password, a non-empty directory or an I/O error. Nothing is created in that case.
@@ -112,8 +112,15 @@ pub fn restore(options: RestoreOptions) -> Result<RestoreReport, SnapshotError> 
         return Err(write(source));
     }
     File::open(beside).and_then(|beside| beside.sync_all()).map_err(write)?;
-    let (record, revision, epoch) = restored;
+    let RestoredHub { record, revision, epoch } = restored;
     Ok(RestoreReport { record, contents, revision, epoch })
+}
+
+/// The identity of the restored hub, and the revision and epoch that its store begins with.
+struct RestoredHub {
+    record: HubRecord,
+    revision: u64,
+    epoch: u64,
 }
 
 /// New values for the monotonic counters, above any used before.
@@ -138,7 +145,7 @@ impl RestoredCounters {
 struct Restoring {
     above: RestoredCounters,
     now: Timestamp,
-    /// Of the snapshot.
+    /// The age of the snapshot.
     age: SignedDuration,
     data_dir: DataDirectory,
     cluster: String,
@@ -170,7 +177,7 @@ impl Restoring {
         reader: &mut Reader,
         keys: &v1::SnapshotKeys,
         options: &RestoreOptions,
-    ) -> Result<(HubRecord, u64, u64), SnapshotError> {
+    ) -> Result<RestoredHub, SnapshotError> {
         let authority = Authority::from_pem(&keys.ca, &keys.ca_key.clone().into())
             .map_err(|error| SnapshotError::damaged(format!("its authority: {error}")))?;
         let data_key = keys.data_key.as_ref().try_into().map(Zeroizing::new);
@@ -202,7 +209,7 @@ impl Restoring {
         let left_out = [EPOCH_KEY, RECOVERY_KEY, HUBS_BELOW].contains(&key)
             || key.starts_with(HUBS)
             || key.starts_with(KEY_REPORTS)
-            // All Secrets in a snapshot are encrypted with one key.
+            // A rotation of the Secrets key is moot: all Secrets in a snapshot are encrypted with one key.
             || key == rotation_key(SharedKey::Secrets)
             // A token consumed after the snapshot would become valid again.
             || key.starts_with(&JoinToken::INFO.prefix());
@@ -212,15 +219,16 @@ impl Restoring {
         if key == rotation_key(SharedKey::Authority) {
             let rotation: Rotation = serde_json::from_slice(&object.value)
                 .map_err(|_| SnapshotError::damaged("its CA rotation record cannot be read"))?;
-            // The snapshot has the next key only if it was active. The former CA then stays trusted until it is
-            // retired.
+            // The snapshot has the next CA's key only if that CA was already active, so only such a rotation continues.
+            // The former CA then stays trusted until it is retired.
             return if rotation.phase == Phase::Use { Ok(self.seeding.put(key, &object.value)?) } else { Ok(()) };
         }
         let (epoch, age) = (self.above.epoch, self.age);
         let is_assignment = key.starts_with(ASSIGNMENTS);
         let (is_dataset, is_repository) =
             (key.starts_with(&Dataset::INFO.prefix()), key.starts_with(&BackupRepository::INFO.prefix()));
-        // An object that cannot be read was stored that way, and must not keep the others from being restored.
+        // An object that cannot be parsed was already broken in the store. It is copied unchanged, so that the other
+        // objects can still be restored.
         let parsed = (is_assignment || is_dataset || is_repository).then(|| serde_json::from_slice(&object.value));
         let Some(Ok(mut value @ Value::Object(_))) = parsed else { return Ok(self.seeding.put(key, &object.value)?) };
         if is_dataset {
@@ -238,7 +246,7 @@ impl Restoring {
         authority: &Authority,
         certificates: &str,
         options: &RestoreOptions,
-    ) -> Result<(HubRecord, u64, u64), SnapshotError> {
+    ) -> Result<RestoredHub, SnapshotError> {
         let RestoredCounters { revision, epoch, hub } = self.above;
         if self.next_hub > hub {
             return Err(SnapshotError::damaged(format!(
@@ -271,7 +279,7 @@ impl Restoring {
         self.seeding.finish()?;
         own_certificate::issue(&self.data_dir, authority, certificates, (&record, &[]), self.now, LEAF_LIFETIME)?;
         self.data_dir.write_record(&record).map_err(RunError::DataDirectory)?;
-        Ok((record, revision, epoch))
+        Ok(RestoredHub { record, revision, epoch })
     }
 }
 
@@ -279,7 +287,7 @@ fn to_json(value: &impl serde::Serialize) -> Result<Vec<u8>, SnapshotError> {
     serde_json::to_vec(value).map_err(|error| SnapshotError::damaged(error.to_string()))
 }
 
-/// Waits until everything in the file system of `directory` is on the disk: one call for many small files.
+/// Syncs the whole file system of `directory`. One call is faster than syncing many small files.
 fn sync_all(directory: &Path) -> io::Result<()> {
     nix::unistd::syncfs(File::open(directory)?).map_err(io::Error::from)
 }

@@ -4,7 +4,7 @@
 //! encryption key; only it knows the password.
 //!
 //! Invariants: a complete snapshot holds every key as of the header's revision, including every write acknowledged
-//! before the call, unless it is a stale one: that holds what this hub has applied, and needs no other hub.
+//! before the call. A stale snapshot is the exception: it holds only what this hub has applied, and needs no other hub.
 
 use std::collections::HashSet;
 use std::io::{self, Write};
@@ -30,13 +30,14 @@ use zeroize::Zeroizing;
 
 use super::format::{Footer, Source, Writer, header};
 use super::key::{Derivation, KEY_BYTES};
-use crate::blocks::maintenance::named_roots;
+use crate::blocks::maintenance::{NamedRoot, named_roots};
 use crate::blocks::{Blocks, below};
 use crate::data_dir::DataDirError;
 use crate::keys::Keys;
 use crate::sessions::epoch_at;
 
-/// Keys listed at a time: with the largest values (2 MiB) half a gigabyte, with usual ones half a megabyte.
+/// The number of keys listed at a time. A page takes about half a megabyte, or half a gigabyte with the largest values
+/// (2 MiB).
 const PAGE: usize = 256;
 /// The size of a response chunk, and the number buffered.
 const CHUNK: usize = 256 * 1024;
@@ -84,7 +85,7 @@ impl Saver {
     /// Starts a snapshot of the current store and returns its byte stream.
     ///
     /// # Errors
-    /// If another is in progress or the store is unavailable.
+    /// If another snapshot is in progress or the store is unavailable.
     pub async fn begin(
         self: &Arc<Self>,
         derivation: Derivation,
@@ -108,7 +109,7 @@ impl Saver {
         Ok(taken)
     }
 
-    /// Runs on the blocking pool.
+    /// Writes the whole snapshot. Runs on the blocking pool.
     fn write(
         &self,
         writer: ChunkWriter,
@@ -144,14 +145,15 @@ impl Saver {
             let after = page.items.last().map(|kv| kv.key.clone());
             for kv in page.items {
                 if kv.key.starts_with(&datasets) {
-                    // No hub has had the manifest of a version that was adopted without one.
+                    // A version that was adopted without its manifest has no blocks on any hub, so they do not count as
+                    // missing.
                     let status = self.objects.decode::<Dataset>(&kv).ok().and_then(|stored| stored.object.status);
                     let versions = status.into_iter().flat_map(|status| status.versions).filter(|it| it.lacks_manifest);
                     let lacking: Vec<_> = versions.filter_map(|it| it.root.parse().ok()).collect();
-                    roots.extend(
-                        named_roots(&kv.value)
-                            .map(|(root, is_needed)| (root.block(), is_needed && !lacking.contains(&root))),
-                    );
+                    for NamedRoot { root, is_needed } in named_roots(&kv.value) {
+                        let is_needed = is_needed && !lacking.contains(&root);
+                        roots.push(PendingBlock { hash: root.block(), is_needed });
+                    }
                 }
                 footer.objects += 1;
                 let value = if kv.key.starts_with(&secrets) { self.sealed(&kv, &vault)? } else { kv.value };
@@ -177,20 +179,21 @@ impl Saver {
         Ok(vault.seal(&kv.key, &plain)?)
     }
 
-    /// Every block below `roots`, from whichever hub has it. Only those below a needed root can count as missing.
+    /// Writes every block below `roots`, fetched from whichever hub has it. Only a block below a needed root can count
+    /// as missing.
     fn write_blocks(
         &self,
-        mut roots: Vec<(BlockHash, bool)>,
+        mut roots: Vec<PendingBlock>,
         writer: &mut Writer<ChunkWriter>,
         footer: &mut Footer,
     ) -> Result<(), SaveError> {
         let get = self.blocks.getter();
         // 32 bytes per block of up to 256 KiB, so the set is about 1/10,000 of the blocks' size.
         let mut seen = HashSet::new();
-        // The needed trees are walked first, because the others share blocks with them.
-        roots.sort_by_key(|(_, is_needed)| *is_needed);
+        // Walk the needed trees first, so that a missing block that they share with other trees is counted.
+        roots.sort_by_key(|root| root.is_needed);
         let mut waiting = roots;
-        while let Some((hash, is_needed)) = waiting.pop() {
+        while let Some(PendingBlock { hash, is_needed }) = waiting.pop() {
             if !seen.insert(hash) {
                 continue;
             }
@@ -198,12 +201,19 @@ impl Saver {
                 footer.missing_blocks += u64::from(is_needed);
                 continue;
             };
-            waiting.extend(below(&data).into_iter().map(|hash| (hash, is_needed)));
+            waiting.extend(below(&data).into_iter().map(|hash| PendingBlock { hash, is_needed }));
             footer.blocks += 1;
             writer.put(Record::Block(v1::SnapshotBlock { hash: Bytes::copy_from_slice(hash.as_bytes()), data }))?;
         }
         Ok(())
     }
+}
+
+/// A block that is still to be written to the snapshot.
+struct PendingBlock {
+    hash: BlockHash,
+    /// Whether the block counts as missing if no hub has it.
+    is_needed: bool,
 }
 
 /// Streams bytes to the client.

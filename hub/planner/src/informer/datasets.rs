@@ -4,22 +4,24 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use fluvial_model::dataset_controller::{descriptions, rescan};
+use fluvial_model::copies::versions::retention;
+use fluvial_model::datasets::dataset_controller::{descriptions, rescan};
+use fluvial_model::datasets::protection;
 use fluvial_model::kinds::{Dataset, DatasetChoice};
-use fluvial_model::protection;
 use fluvial_model::selector::Labels;
-use fluvial_model::versions::retention;
 use jiff::{SignedDuration, Timestamp};
 
 use super::names::DatasetName;
 use super::places::{Entries, Places};
 
-/// Requeue delay for a dataset whose scan is due but has not happened, for each thousand datasets: in a large fleet, many may wait.
+/// How long a dataset whose scan is due but has not happened waits before it is queued again, per thousand datasets in
+/// the fleet. The delay grows with the fleet because many datasets may be waiting.
 const REQUEUE_DELAY: SignedDuration = SignedDuration::from_secs(1);
-/// The same while its sources are gone, which may be so for all datasets of a cloud, and for days.
+/// The requeue delay while a dataset's sources are unavailable, and the upper bound of the usual delay. An outage may
+/// affect all datasets of a cloud for days.
 const OUTAGE_REQUEUE_DELAY: SignedDuration = SignedDuration::from_secs(60);
 
-/// One dataset's usage of one Storage.
+/// The size of one of a dataset's copies, and its Storage.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Home {
     storage: Arc<str>,
@@ -29,10 +31,11 @@ struct Home {
 #[derive(Debug)]
 struct DatasetEntry {
     labels: Arc<Labels>,
-    /// When its next scan is due or a version expires: its key in the scan queue.
+    /// When the dataset must next be reconciled, for example because a scan is due or a version expires. This is its
+    /// key in [`Datasets::due`].
     due: Option<Timestamp>,
     has_source_problem: bool,
-    /// The cluster that lists its sources.
+    /// The cluster that scans the dataset's sources.
     cluster: Option<Arc<str>>,
     homes: Box<[Home]>,
     places: Entries,
@@ -41,19 +44,26 @@ struct DatasetEntry {
 /// One namespace's datasets grouped by label set; a selector matches a whole group or none of it.
 type LabelGroups = BTreeMap<Arc<Labels>, BTreeSet<DatasetName>>;
 
+/// The number of copies in a Storage, and their total size.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct StorageUsage {
+    pub(crate) homes: u64,
+    pub(crate) bytes: u64,
+}
+
 /// The index of all datasets.
 #[derive(Debug, Default)]
 pub(crate) struct Datasets {
     known: BTreeMap<DatasetName, DatasetEntry>,
     alike: BTreeMap<String, LabelGroups>,
-    /// The scan queue, ordered by due time.
+    /// The datasets that must be reconciled at a certain time, ordered by that time.
     due: BTreeSet<(Timestamp, DatasetName)>,
-    /// Homes and bytes in each Storage.
-    usage: BTreeMap<Arc<str>, (u64, u64)>,
+    /// The copies and bytes in each Storage.
+    usage: BTreeMap<Arc<str>, StorageUsage>,
     /// The bytes in Storages, by namespace.
     stored: BTreeMap<String, u64>,
     places: Places,
-    /// The names of the clusters that list sources, each allocated once.
+    /// The interned names of the clusters that scan sources.
     clusters: BTreeSet<Arc<str>>,
 }
 
@@ -76,7 +86,7 @@ impl Chosen<'_> {
 /// How a dataset update affects other objects.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct DatasetChanges {
-    /// Its labels changed, so different Placements may select it.
+    /// The dataset's labels changed, so different Placements may select it.
     pub(super) labels: bool,
     /// The Storages whose usage changed.
     pub(super) storages: Vec<Arc<str>>,
@@ -91,8 +101,8 @@ impl Datasets {
         self.known.contains_key(name)
     }
 
-    /// Homes and bytes in a Storage.
-    pub(crate) fn usage(&self, storage: &str) -> (u64, u64) {
+    /// The copies and bytes in a Storage.
+    pub(crate) fn usage(&self, storage: &str) -> StorageUsage {
         self.usage.get(storage).copied().unwrap_or_default()
     }
 
@@ -101,7 +111,7 @@ impl Datasets {
         self.stored.get(namespace).copied().unwrap_or(0)
     }
 
-    /// The datasets whose sources one of these clusters lists.
+    /// The datasets whose sources are scanned by one of these clusters.
     pub(super) fn listed_by(&self, clusters: &BTreeSet<String>) -> Vec<DatasetName> {
         if !clusters.iter().any(|name| self.clusters.contains(name.as_str())) {
             return Vec::new();
@@ -147,7 +157,7 @@ impl Datasets {
             .chain(dataset.status.as_ref().and_then(protection::due))
             .min();
         let has_source_problem = dataset.status.as_ref().is_some_and(|status| {
-            // The delays of a rule that is not met must not be missed.
+            // Slow down the requeueing only if all rules are met. An unmet rule has deadlines that must not be missed.
             let is_met =
                 status.protection.as_ref().is_some_and(|it| it.rules.iter().all(|rule| rule.problem.is_none()));
             is_met && status.source_problem().is_some()
@@ -223,27 +233,29 @@ impl Datasets {
             Some((known, _)) => known.clone(),
             None => {
                 let new: Arc<str> = name.into();
-                self.usage.insert(new.clone(), (0, 0));
+                self.usage.insert(new.clone(), StorageUsage::default());
                 new
             }
         }
     }
 
-    /// Moves usage from the `old` homes to the `new` ones and returns the affected Storages.
+    /// Replaces a dataset's `old` copies with its `new` copies in the usage totals. Returns the affected Storages.
     fn account(&mut self, name: &DatasetName, old: &[Home], new: &[Home]) -> Vec<Arc<str>> {
         let [before, after] = [old, new].map(|homes| homes.iter().map(|home| home.bytes).fold(0, u64::saturating_add));
         if before != after {
             let known = self.stored.remove_entry(name.namespace());
             let (namespace, stored) = known.unwrap_or_else(|| (name.namespace().to_owned(), 0));
             let stored = stored.saturating_sub(before).saturating_add(after);
-            self.stored.extend((stored > 0).then_some((namespace, stored)));
+            if stored > 0 {
+                self.stored.insert(namespace, stored);
+            }
         }
         for home in old {
-            let (homes, bytes) = self.usage.entry(home.storage.clone()).or_default();
+            let StorageUsage { homes, bytes } = self.usage.entry(home.storage.clone()).or_default();
             (*homes, *bytes) = (homes.saturating_sub(1), bytes.saturating_sub(home.bytes));
         }
         for home in new {
-            let (homes, bytes) = self.usage.entry(home.storage.clone()).or_default();
+            let StorageUsage { homes, bytes } = self.usage.entry(home.storage.clone()).or_default();
             (*homes, *bytes) = (*homes + 1, bytes.saturating_add(home.bytes));
         }
         old.iter().chain(new).map(|home| home.storage.clone()).collect()
@@ -296,7 +308,7 @@ mod tests {
             state: HomeState::Ready,
             verified_time: NOW,
             seen_time: None,
-            absence: None,
+            outage: None,
             rule: String::new(),
             operation: String::new(),
             mirror: false,
@@ -313,6 +325,11 @@ mod tests {
 
     fn put(datasets: &mut Datasets, (name, dataset): (DatasetName, Dataset)) -> DatasetChanges {
         datasets.put(name, &dataset)
+    }
+
+    fn usage(datasets: &Datasets, storage: &str) -> (u64, u64) {
+        let StorageUsage { homes, bytes } = datasets.usage(storage);
+        (homes, bytes)
     }
 
     #[test]
@@ -345,13 +362,16 @@ mod tests {
         put(&mut datasets, dataset("a", "x", &[("one", 10), ("two", 10)]));
         let changes = put(&mut datasets, dataset("b", "x", &[("one", 5)]));
         assert_eq!(changes.storages, ["one".into()]);
-        assert_eq!((datasets.usage("one"), datasets.usage("two"), datasets.usage("three")), ((2, 15), (1, 10), (0, 0)));
+        assert_eq!(
+            (usage(&datasets, "one"), usage(&datasets, "two"), usage(&datasets, "three")),
+            ((2, 15), (1, 10), (0, 0))
+        );
         let changes = put(&mut datasets, dataset("a", "x", &[("two", 12)]));
         assert_eq!(changes.storages.len(), 3, "{changes:?}");
         assert!(put(&mut datasets, dataset("a", "x", &[("two", 12)])).storages.is_empty());
-        assert_eq!((datasets.usage("one"), datasets.usage("two")), ((1, 5), (1, 12)));
+        assert_eq!((usage(&datasets, "one"), usage(&datasets, "two")), ((1, 5), (1, 12)));
         datasets.remove(&DatasetName::new("ns", "b"));
-        assert_eq!(datasets.usage("one"), (0, 0));
+        assert_eq!(usage(&datasets, "one"), (0, 0));
         assert_eq!((datasets.stored_by("ns"), datasets.stored_by("other")), (12, 0));
     }
 

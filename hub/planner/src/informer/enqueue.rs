@@ -21,7 +21,7 @@ impl InformerCache {
         self.work_queue.rules.extend(self.rules.keys().cloned());
         self.work_queue.storages.extend(self.storages.keys().cloned());
         self.work_queue.clusters.extend(self.clusters.keys().cloned());
-        // Leftovers of objects deleted while there was no leader.
+        // Also enqueue the leftovers of objects that were deleted while there was no leader.
         let operations: BTreeSet<String> =
             self.assignments.keys().chain(self.reports.keys()).map(|(_, id)| id.clone()).collect();
         for id in operations {
@@ -64,13 +64,15 @@ impl InformerCache {
         }
     }
 
-    /// Enqueues the Placements whose readiness may have changed with their caches.
+    /// Enqueues the Placements whose readiness may have changed because their caches have changed.
     pub(crate) fn enqueue_cache_checks(&mut self) {
         let changed = std::mem::take(&mut self.changed_caches);
         let namespaces: BTreeSet<&str> = changed.iter().map(DatasetName::namespace).collect();
         let now = std::time::Instant::now();
         for (key, check) in &mut self.cache_checks {
-            if let Some(at) = self.placements.get(key).filter(|_| namespaces.contains(key.0.as_str())) {
+            if namespaces.contains(key.0.as_str())
+                && let Some(at) = self.placements.get(key)
+            {
                 let choice = &at.value.spec.datasets;
                 let has_changed = |name: &String| changed.contains(&DatasetName::new(&key.0, name));
                 check.is_wanted |= choice.selector.is_some() || choice.names.iter().any(has_changed);
@@ -82,14 +84,14 @@ impl InformerCache {
     }
 
     /// Handles a cluster change: enqueues all Placements and the cluster's own work. Other datasets follow if a
-    /// placement decision changes; those waiting for a cluster to scan them are enqueued on the next tick.
+    /// placement decision changes. Datasets that wait for a cluster to scan them are enqueued on the next tick.
     pub(super) fn enqueue_for_cluster(&mut self, cluster: &str) {
         self.changed_clusters.insert(cluster.to_owned());
         self.work_queue.placements.extend(self.placements.keys().cloned());
         let existing = self.dataset_work.in_cluster(cluster).filter_map(work::owner).map(DatasetName::from);
         let datasets: BTreeSet<DatasetName> = existing.chain(self.mounted()).chain(self.runtimes.datasets()).collect();
         self.work_queue.datasets(datasets.into_iter().collect());
-        // A finished operation may still have work there: a process keeps its log.
+        // Include finished operations, which may still have work in the cluster: a process keeps its log.
         self.enqueue_operations(|operation| operation.status().is_some_and(|status| status.executor == cluster));
         self.enqueue_unfinished();
     }
@@ -100,14 +102,14 @@ impl InformerCache {
         self.enqueue_placements_and_operations();
     }
 
-    /// Enqueues all that a changed Storage may concern, apart from datasets.
+    /// Enqueues the Placements and unfinished operations, which a changed Storage may affect.
     pub(super) fn enqueue_placements_and_operations(&mut self) {
         self.work_queue.placements.extend(self.placements.keys().cloned());
         self.enqueue_unfinished();
     }
 
-    /// Handles a created or updated Placement. If its spec differs from `old`, enqueues it and the datasets that either
-    /// spec selects.
+    /// Handles a created or updated Placement. If its spec differs from `old`, enqueues the Placement and the datasets
+    /// that either spec selects.
     pub(super) fn enqueue_placement(&mut self, placement: &NamespacedName, old: Option<PlacementSpec>) {
         let Some(new) = self.placements.get(placement).map(|at| at.value.spec.clone()) else { return };
         if old.as_ref() != Some(&new) {
@@ -128,7 +130,8 @@ impl InformerCache {
         self.work_queue.operations.extend(chosen.map(|(key, _)| key.clone()));
     }
 
-    /// An operation was created, changed or deleted.
+    /// Handles an operation that was created, changed or deleted: enqueues it, its owners, and the objects whose status
+    /// follows it.
     pub(super) fn enqueue_operation(&mut self, key: &OperationKey, operation: &CachedOperation) {
         self.work_queue.operations.insert(key.clone());
         self.enqueue_owners(operation.object.meta());

@@ -1,24 +1,25 @@
-//! Keeps the planner's view of AccessGrants current, and plans again when it changes.
+//! Keeps the planner's view of AccessGrants current, and replans everything when the grants change.
 
 use std::sync::Arc;
 
 use fluvial_model::meta::ObjectMeta;
-use fluvial_model::residency::Boundary;
+use fluvial_model::tenancy::residency::Boundary;
 
 use super::InformerCache;
 
 impl InformerCache {
-    /// Call for each write or deletion.
+    /// Applies a write or a deletion to the grants. Call it for every key.
     pub(super) fn update_grants(&mut self, key: &str, value: Option<&[u8]>) {
         let grants = Arc::make_mut(&mut self.registry.grants);
         let (was_open, namespaces) = (grants.is_open(), grants.namespaces.len());
-        // A namespace is empty when it comes or goes.
+        // Replanning is not needed while `open` allows everything, nor when a namespace is created or deleted, since it
+        // is empty then.
         if grants.apply(key, value) && !(was_open && grants.is_open()) && grants.namespaces.len() == namespaces {
             self.have_grants_changed = true;
         }
     }
 
-    /// Enqueues everything if a grant, or a label that one may select, has changed since the last round.
+    /// Enqueues everything if a grant, or a label that a grant may select by, has changed since the last round.
     pub(crate) fn enqueue_for_grants(&mut self) {
         if self.have_grants_changed {
             self.enqueue_all();

@@ -1,13 +1,14 @@
 //! Fills the informer cache from the store.
 //!
-//! Assignments and reports are half of a large store and have an index of their own, so a second task reads them.
+//! Assignments and reports make up half of a large store and have their own index, so a second task reads them in
+//! parallel.
 //!
 //! Each page is read at the newest revision, because historical reads get costlier as writes accumulate. Replaying all
 //! events since the start makes the cache consistent.
 
 use fluvial_hub_core::objects::{ObjectError, Objects};
-use fluvial_model::desired::{Work, split_assignment_key};
-use fluvial_model::report::{REPORTS, StoredReport, split_report_key};
+use fluvial_model::protocol::desired::{Work, split_assignment_key};
+use fluvial_model::protocol::report::{REPORTS, StoredReport, split_report_key};
 use fluvial_model::store::{ASSIGNMENTS, KeyValue, Revision};
 use fluvial_raft::{Consistency, ListRequest, StoreError, Watch};
 use tokio_util::task::AbortOnDropHandle;
@@ -52,7 +53,7 @@ impl InformerCache {
 
     fn ingest(&mut self, objects: &Objects, page: &[KeyValue]) {
         page.iter().for_each(|kv| self.put(objects, kv));
-        // A new leader enqueues everything anyway.
+        // Discard what was enqueued: a new leader enqueues everything anyway.
         (self.work_queue, self.changed_clusters) = Default::default();
     }
 }
@@ -82,7 +83,7 @@ async fn list_work(objects: Objects) -> Result<ListedWork, StoreError> {
     Ok(work)
 }
 
-/// Visits the keys below `prefix`, except those below `skipped`. Returns the revision of the last page.
+/// Visits the keys under `prefix`, except those under a prefix in `skipped`. Returns the revision of the last page.
 async fn list(
     objects: &Objects,
     prefix: &str,
@@ -107,7 +108,8 @@ async fn list(
     }
 }
 
-/// Where the page after `last` begins. The names of clusters, which follow a skipped prefix, are ASCII.
+/// The key after which the next page begins. If `last` is under a skipped prefix, the result jumps past that prefix.
+/// `char::MAX` sorts after every such key, because the cluster names that follow the prefix are ASCII.
 fn resume_after(last: &str, skipped: &[&str]) -> String {
     let prefix = skipped.iter().find(|prefix| last.starts_with(**prefix));
     prefix.map_or_else(|| last.to_owned(), |prefix| format!("{prefix}{}", char::MAX))
@@ -119,9 +121,9 @@ mod tests {
 
     use fluvial_hub_core::vault::{KEY_BYTES, Vault};
     use fluvial_model::catalog::PROJECTION;
-    use fluvial_model::desired::{CacheWork, DatasetKey, assignment_key};
     use fluvial_model::kinds::{Dataset, DatasetSpec};
-    use fluvial_model::report::{CacheReport, Report, report_key};
+    use fluvial_model::protocol::desired::{CacheWork, DatasetKey, assignment_key};
+    use fluvial_model::protocol::report::{CacheReport, Report, report_key};
     use fluvial_model::resource::Resource as _;
     use fluvial_model::store::{EPOCH_KEY, Op, Txn};
     use fluvial_raft::single_node;

@@ -1,13 +1,14 @@
-//! Keeps the planner's view of lent identities current, and plans again what a change may affect.
+//! Keeps the planner's view of lent cloud identities current, and replans what a change may affect.
 
 use std::sync::Arc;
 
-use fluvial_model::lending;
+use fluvial_model::tenancy::lending;
 
 use super::InformerCache;
 
 impl InformerCache {
-    /// Call after a change of a grant, a Storage, a repository or a cluster's annotation.
+    /// Recomputes the loans. Call it after a change of an IdentityGrant, a Storage, a repository or a cluster's
+    /// annotation.
     pub(super) fn refresh_loans(&mut self) {
         let repositories = self.repositories.values().map(|at| &at.value);
         let loans = lending::loans(self.grants.values(), self.storages.values(), repositories, self.clusters.values());

@@ -1,11 +1,12 @@
-//! The stored CacheLocations, kept as a fingerprint and a phase: the planner mostly asks whether they are up to date and filled.
+//! The stored CacheLocations, each reduced to a fingerprint and a phase. The planner mostly needs to know only whether
+//! a location is up to date and filled.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::ops::Bound;
 
 use fluvial_model::kinds::{CacheLocation, CacheLocationStatus};
-use fluvial_model::report::CachePhase;
+use fluvial_model::protocol::report::CachePhase;
 use fluvial_model::store::Revision;
 
 use super::names::DatasetName;
@@ -14,7 +15,7 @@ use super::names::DatasetName;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Located {
     pub(crate) revision: Revision,
-    /// Its phase, if that describes the whole dataset and not just some paths.
+    /// The location's phase, if the location covers the whole dataset rather than only some paths.
     pub(crate) whole_phase: Option<CachePhase>,
     fingerprint: u64,
 }
@@ -68,7 +69,7 @@ impl Locations {
     }
 
     fn fingerprint(&self, status: Option<&CacheLocationStatus>) -> u64 {
-        // The fraction follows from the bytes and the phase.
+        // The cached fraction is left out, because it follows from the bytes and the phase.
         let reported = status.map(|s| {
             let counts = (s.cached_bytes, s.total_bytes, s.cached_files, s.total_files);
             (&s.engine, &s.phase, &s.paths, counts, &s.nodes, &s.root, &s.versions, &s.message)

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use fluvial_model::kinds::Dataset;
 use fluvial_model::resource::Resource as _;
 
-/// Namespace and name, as `NAMESPACE/NAME`: in the order of the store's keys.
+/// A dataset's namespace and name, as `NAMESPACE/NAME`. These names sort like the datasets' store keys.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct DatasetName(Arc<str>);
 

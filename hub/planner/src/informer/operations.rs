@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt::Debug;
 
 use fluvial_hub_core::objects::{ObjectError, Objects};
-use fluvial_model::dependency::Predecessor;
 use fluvial_model::kinds::{Operation, OperationPhase, OperationStatus, RunAfter, Site};
 use fluvial_model::meta::ObjectMeta;
+use fluvial_model::operations::dependency::Predecessor;
 use fluvial_model::resource::Resource;
 use fluvial_model::store::{KeyValue, Revision};
 use serde_json::Value;
@@ -23,16 +23,16 @@ pub(crate) trait AnyOperation: Any + Debug + Send + Sync {
     fn meta(&self) -> &ObjectMeta;
     fn store_key(&self) -> String;
     fn status(&self) -> Option<&OperationStatus>;
-    /// The whole status, with the fields of its kind.
+    /// The whole status, including the fields that are specific to the operation's kind.
     fn status_value(&self) -> Option<Value>;
     fn priority(&self) -> i32;
     fn ttl_seconds(&self) -> Option<i64>;
-    /// Whether it only starts runs, on a schedule or on events.
+    /// Whether the operation is recurring: it only starts runs, on a schedule or on events.
     fn repeats(&self) -> bool;
-    /// The operation that it is still waiting for.
+    /// The predecessor that the operation is still waiting for, if any.
     fn awaits(&self) -> Option<&RunAfter>;
     fn as_dependency(&self) -> Predecessor;
-    /// The object to store in order to cancel it; `None` if it is already cancelled.
+    /// The encoded object to store in order to cancel the operation. `None` if it is already cancelled.
     fn cancelled(&self, objects: &Objects) -> Result<Option<Vec<u8>>, ObjectError>;
 
     fn phase(&self) -> OperationPhase {
@@ -63,7 +63,7 @@ impl<O: Operation + Debug> AnyOperation for O {
         self.repetition().is_some()
     }
     fn awaits(&self) -> Option<&RunAfter> {
-        self.run_after().filter(|_| self.is_blocked_by_predecessor())
+        if self.is_blocked_by_predecessor() { self.run_after() } else { None }
     }
     fn as_dependency(&self) -> Predecessor {
         Predecessor::of(self)
@@ -82,7 +82,7 @@ impl<O: Operation + Debug> AnyOperation for O {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Slots {
     pub clusters: Vec<String>,
-    /// The ends of its legs: it takes a slot on each Link between them.
+    /// The two ends of each leg of the operation's route. The operation takes a slot on every Link between them.
     pub route: Vec<(Site, Site)>,
 }
 
@@ -125,7 +125,7 @@ impl CachedOperation {
 #[derive(Debug)]
 pub(crate) struct Decoder {
     pub kind: &'static str,
-    /// The prefix of their keys in the store.
+    /// The prefix of the store keys of this kind.
     pub prefix: String,
     pub decode: fn(&Objects, &KeyValue) -> Result<CachedOperation, ObjectError>,
 }
@@ -138,9 +138,10 @@ pub(crate) struct Operations {
     by_uid: HashMap<String, OperationKey>,
     /// The unfinished operations that each dataset's status follows.
     by_dataset: BTreeMap<DatasetName, BTreeSet<OperationKey>>,
-    /// The uids of the operations that this release cannot read, such as one in a phase of a newer release.
+    /// The uids of the operations that this release cannot decode, for example because they are in a phase that a newer
+    /// release added.
     unreadable: BTreeMap<OperationKey, String>,
-    /// Why each queued operation waits, by uid. It is computed at most once in a round of the planner.
+    /// Why each queued operation waits, by uid. Computed at most once per round of the planner.
     pub queue_reasons: Option<BTreeMap<String, String>>,
     /// The slots of operations that were just started, by uid: the cache shows them as Pending until the watch catches
     /// up.
@@ -152,7 +153,7 @@ impl Operations {
         Self { decoders, ..Self::default() }
     }
 
-    /// The operation that a key of the store names, if it names one.
+    /// If a store key belongs to an operation, returns the operation's key and the decoder of its kind.
     pub(super) fn parse_key(&self, key: &str) -> Option<(OperationKey, &Decoder)> {
         self.decoders.iter().find_map(|decoder| {
             let (namespace, name) = key.strip_prefix(&decoder.prefix)?.split_once('/')?;
@@ -163,10 +164,10 @@ impl Operations {
     pub(super) fn insert(&mut self, key: OperationKey, operation: CachedOperation) {
         let uid = operation.object.meta().uid.clone();
         self.take(&key);
-        for dataset in
-            operation.dependent.iter().filter(|_| !operation.object.phase().is_final()).flat_map(Dependent::datasets)
-        {
-            self.by_dataset.entry(dataset.clone()).or_default().insert(key.clone());
+        if !operation.object.phase().is_final() {
+            for dataset in operation.dependent.iter().flat_map(Dependent::datasets) {
+                self.by_dataset.entry(dataset.clone()).or_default().insert(key.clone());
+            }
         }
         self.by_key.insert(key.clone(), operation);
         self.by_uid.insert(uid, key);
@@ -198,7 +199,7 @@ impl Operations {
         self.unreadable.insert(key, object["metadata"]["uid"].as_str().unwrap_or_default().to_owned());
     }
 
-    /// Whether an operation exists but cannot be read. It must not be taken for deleted.
+    /// Whether an operation exists but cannot be decoded. Such an operation must not be treated as deleted.
     pub fn is_unreadable(&self, kind: &'static str, namespace: &str, name: &str) -> bool {
         self.unreadable.contains_key(&(kind, (namespace.to_owned(), name.to_owned())))
     }
@@ -242,7 +243,7 @@ impl Operations {
         self.named_like_runs(kind, &of.namespace, &of.name).filter(is_owned)
     }
 
-    /// The operations that are named like runs of this one.
+    /// The operations whose names begin with `NAME-`, as the runs of the recurring operation `name` do.
     pub fn named_like_runs<'a>(
         &'a self,
         kind: &'static str,

@@ -1,34 +1,36 @@
-//! An index of the sources and copies of all datasets by place, for finding the neighbours of a target.
+//! An index of the sources and copies of all datasets by place, for finding the nearby places of a target.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use fluvial_model::desired::Endpoint;
+use fluvial_model::copies::overlaps::{self, MAX_NEARBY_PLACES, Occupant, Role};
 use fluvial_model::kinds::Dataset;
-use fluvial_model::neighbours::{self, MAX_NEIGHBOURS, Occupant, Role};
 use fluvial_model::place::{Place, StoreKind};
+use fluvial_model::protocol::desired::Endpoint;
 use fluvial_model::uri::Uri;
 
 use super::names::DatasetName;
 
-/// Its scope and its path with a final slash, so that the places below one are adjacent.
+/// A place's [`scope`], followed by its path with a final slash. The places below a given place are thus adjacent in
+/// the index.
 type Key = Arc<str>;
 
-/// What an agent needs to look at a directory, beyond its key. A bucket has none.
+/// What an agent needs in order to stat a directory, besides the directory's key. Places in buckets have no such entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Directory {
     uri: Uri,
     found_at: Option<Place>,
 }
 
-/// One dataset's entries.
+/// The index keys of one dataset's sources and copies.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Entries(Box<[(Key, Role)]>);
 
 #[derive(Debug, Default)]
 pub(crate) struct Places(BTreeMap<(Key, DatasetName, Role), Option<Box<Directory>>>);
 
-/// The places that may be one without their names showing it share a scope: a bucket's name, or a folder's cluster.
+/// The group of places that could be the same place under different names: all buckets with one name, all folders of
+/// one cluster, or all SFTP places.
 fn scope(place: &Place) -> String {
     match place.kind {
         StoreKind::Folder => format!("folder {} ", place.server),
@@ -41,7 +43,7 @@ impl Places {
     /// Replaces the entries of a dataset.
     pub(super) fn put(&mut self, name: &DatasetName, old: &Entries, dataset: &Dataset) -> Entries {
         self.remove(name, old);
-        let sources = neighbours::sources(dataset).into_iter().filter_map(|source| {
+        let sources = overlaps::sources(dataset).into_iter().filter_map(|source| {
             Some((source.endpoint.place(&source.cluster)?, Role::Source, source.endpoint.uri, source.found_at))
         });
         let homes = dataset.status.iter().flat_map(|status| &status.homes);
@@ -65,31 +67,33 @@ impl Places {
         self.0.range((Key::from(key), DatasetName::from(""), Role::Source)..)
     }
 
-    /// The datasets with a place that is spelt as lying above or at `place`, and the first few below it.
+    /// The datasets with a source or copy whose path lies above, at or below `place`. Paths are compared as text, and
+    /// only the first [`MAX_NEARBY_PLACES`] entries at each level, and below `place`, are considered.
     pub(crate) fn nested_with(&self, place: &Place) -> BTreeSet<&DatasetName> {
         let (scope, path) = (scope(place), format!("{}/", place.path));
         let inside = format!("{scope}{path}");
         let above = path.match_indices('/').map(|(end, _)| &inside[..=scope.len() + end]);
         let above =
-            above.flat_map(|key| self.from(key).take_while(move |((at, ..), _)| **at == *key).take(MAX_NEIGHBOURS));
-        let below = self.from(&inside).take_while(|((at, ..), _)| at.starts_with(&inside)).take(MAX_NEIGHBOURS);
+            above.flat_map(|key| self.from(key).take_while(move |((at, ..), _)| **at == *key).take(MAX_NEARBY_PLACES));
+        let below = self.from(&inside).take_while(|((at, ..), _)| at.starts_with(&inside)).take(MAX_NEARBY_PLACES);
         above.chain(below).map(|((_, name, _), _)| name).collect()
     }
 
-    /// The datasets with a copy that is spelt as lying above or at `place`.
+    /// The datasets with a copy whose path, compared as text, lies above or at `place`.
     pub(crate) fn copies_around(&self, place: &Place) -> BTreeSet<&DatasetName> {
         let (scope, path) = (scope(place), format!("{}/", place.path));
         let keys = path.match_indices('/').map(|(end, _)| format!("{scope}{}", &path[..=end]));
         let entries =
-            keys.flat_map(|key| self.from(&key).take_while(move |((at, ..), _)| **at == *key).take(MAX_NEIGHBOURS));
+            keys.flat_map(|key| self.from(&key).take_while(move |((at, ..), _)| **at == *key).take(MAX_NEARBY_PLACES));
         entries.filter(|((.., role), _)| *role == Role::Copy).map(|((_, name, _), _)| name).collect()
     }
 
-    /// The directories in the scope of `place`, without options or filters.
+    /// The directories in the same scope as `place`. Their endpoints have no options or filters, which the index does
+    /// not keep.
     pub(crate) fn directories_beside(&self, place: &Place) -> impl Iterator<Item = Occupant> + use<'_> {
         let scope = scope(place);
         let cluster = if place.kind == StoreKind::Folder { place.server.clone() } else { String::new() };
-        let limit = if place.kind == StoreKind::Bucket { 0 } else { 2 * MAX_NEIGHBOURS };
+        let limit = if place.kind == StoreKind::Bucket { 0 } else { 2 * MAX_NEARBY_PLACES };
         let all = self.from(&scope).take_while(move |((at, ..), _)| at.starts_with(&scope)).take(limit);
         all.filter_map(move |((_, name, role), directory)| {
             let Directory { uri, found_at } = directory.as_deref()?.clone();

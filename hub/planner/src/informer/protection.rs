@@ -2,10 +2,10 @@
 
 use std::sync::PoisonError;
 
-use fluvial_model::availability;
 use fluvial_model::kinds::{CopyRule, Dataset, Storage};
 use fluvial_model::meta::ConditionStatus;
 use fluvial_model::readiness::STALLED;
+use fluvial_model::routing::availability;
 use jiff::Timestamp;
 
 use super::{DatasetName, InformerCache, NamespacedName, Revisioned};
@@ -28,14 +28,14 @@ impl InformerCache {
         }
     }
 
-    /// Handles a dataset that was written or deleted.
+    /// Updates the rules' tallies for a dataset that was written or deleted, and enqueues the affected rules.
     pub(super) fn count_for_rules(&mut self, name: &DatasetName, dataset: Option<&Dataset>, has_new_labels: bool) {
         if self.rules.count(name, dataset) || has_new_labels {
             self.work_queue.rules.append(&mut self.rules.concerned(name));
         }
     }
 
-    /// Enqueues the datasets for which a Storage's new labels or status make a difference.
+    /// Enqueues the datasets that a change of a Storage's labels or status may affect.
     pub(super) fn enqueue_for_storage_status(&mut self, new: &Storage) {
         let Some(old) = self.storages.get(&new.metadata.name) else { return };
         let used = |storage: &Storage| storage.status.as_ref().map_or(0, |status| status.used_bytes);
@@ -47,7 +47,8 @@ impl InformerCache {
         if old.metadata.labels != new.metadata.labels {
             self.enqueue_for_storage();
         } else if old.outage() != new.outage() {
-            // The others are concerned only if their sources are on its server, or their rules wait for a Storage.
+            // The datasets with a copy in the Storage go first. Other datasets are affected only if their sources are
+            // on the Storage's server, or their rules wait for a Storage.
             let with_copies = self.datasets.with_home_in(&new.metadata.name);
             self.work_queue.datasets_before(with_copies, self.datasets.names().cloned().collect());
             self.enqueue_placements_and_operations();
@@ -56,7 +57,8 @@ impl InformerCache {
         }
     }
 
-    /// Enqueues the datasets that are listed by the clusters which have changed since the last tick, and those that may wait for one.
+    /// Enqueues the datasets that are scanned by a cluster that has changed since the last tick, and the datasets with
+    /// unmet rules, which may be waiting for such a cluster.
     pub(crate) fn enqueue_for_changed_clusters(&mut self) {
         let changed = std::mem::take(&mut self.changed_clusters);
         if !changed.is_empty() {
@@ -65,7 +67,8 @@ impl InformerCache {
         }
     }
 
-    /// Enqueues the datasets that have got a slot, or whose delays begin again because the hub was cut off.
+    /// Enqueues the datasets whose turn in the rule queue has come. When this hub becomes cut off from most Storages or
+    /// recovers, also enqueues the datasets with unmet rules, whose delays then start again.
     pub(crate) fn enqueue_for_rules(&mut self, now: Timestamp) {
         let steady_since = (!availability::is_cut_off(&self.storages)).then(|| self.steady_since.unwrap_or(now));
         if std::mem::replace(&mut self.steady_since, steady_since) != steady_since {

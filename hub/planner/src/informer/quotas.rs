@@ -1,26 +1,27 @@
 //! The Quotas, and the bytes that the leader has reserved under them.
 //!
-//! A reservation is noted here as it is decided, so that the next decision sees it before the watch delivers it. A new leader
-//! begins from the assignments and reports. Namespaces without a limit on bytes have no reservations.
+//! A reservation is recorded here as soon as it is decided, so that the next decision sees it before the watch delivers
+//! it. A new leader rebuilds the reservations from the assignments and reports. Namespaces without a limit on bytes
+//! have no reservations.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use fluvial_model::datasets::quota::Limit;
+use fluvial_model::datasets::quota::caches::Shares;
 use fluvial_model::kinds::{Quota, QuotaSpec};
-use fluvial_model::quota::Limit;
-use fluvial_model::quota::caches::Shares;
 
 use super::entry::Revisioned;
 use super::names::DatasetName;
 
-/// How a namespace's `cacheBytes` are divided.
+/// How a namespace's `cacheBytes` are divided among its datasets.
 #[derive(Debug, Default)]
 pub(crate) struct CacheShares {
     pub(crate) by_dataset: BTreeMap<DatasetName, Shares>,
     pub(crate) total: u64,
-    /// The datasets that would take more.
+    /// The datasets whose caches need more bytes than they were given.
     pub(crate) short: BTreeSet<DatasetName>,
-    /// A share has shrunk since those were last queued.
+    /// Whether a share has shrunk since the datasets in `short` were last queued.
     pub(crate) has_freed: bool,
 }
 
@@ -43,11 +44,12 @@ impl CacheShares {
 
 #[derive(Debug, Default)]
 pub(crate) struct Quotas {
-    /// By namespace and name.
+    /// The Quotas, by namespace and name.
     known: BTreeMap<String, BTreeMap<String, Revisioned<Quota>>>,
-    /// By namespace. Datasets are reconciled side by side, and each takes its shares in one step.
+    /// The cache shares of each namespace. Behind a mutex because datasets are reconciled concurrently, and each takes
+    /// its shares in one step.
     caches: Mutex<BTreeMap<String, CacheShares>>,
-    /// What the latest plan of an operation has reserved in Storages, by uid.
+    /// The bytes in Storages that each operation's latest plan has reserved, by the operation's uid.
     pub(crate) planned: BTreeMap<String, u64>,
 }
 

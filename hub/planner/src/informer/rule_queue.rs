@@ -1,18 +1,20 @@
-//! The leader's queue for the operations of rules and drains, and the room that it has promised them.
+//! The leader's queue for the operations of rules and drains, and the space in Storages that is promised to those
+//! operations.
 //!
-//! Each Storage has its own slots, so one that is slow or gone holds up no other, and a dataset takes one of them at most. Within an
-//! urgency it is first come, first served. A new leader fills it again as it reconciles the datasets.
+//! Each Storage has its own slots, so a slow or lost Storage holds up no other Storage. A dataset takes at most one
+//! slot per Storage. Requests of equal urgency are served in order of arrival. A new leader refills the queue as it
+//! reconciles the datasets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use fluvial_model::protection::Urgency;
+use fluvial_model::datasets::protection::Urgency;
 
 use super::names::DatasetName;
 
-/// The operations of rules at a time in one Storage.
+/// The maximum number of rule operations that run at a time in one Storage.
 const SLOTS: usize = 16;
 
-/// The order of a request in its Storage's queue.
+/// The position of a request in its Storage's queue: its urgency, then its order of arrival.
 type Ticket = (Urgency, u64);
 
 #[derive(Debug, Default)]
@@ -22,7 +24,7 @@ struct StorageQueue {
     waiting: BTreeSet<(Ticket, DatasetName)>,
 }
 
-/// What one dataset has in the queues, by Storage.
+/// The slots, promised bytes and queue positions that one dataset holds, each with its Storage.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Held {
     running: Vec<String>,
@@ -38,7 +40,7 @@ pub(crate) struct RuleQueue {
 }
 
 impl RuleQueue {
-    /// Takes a dataset out of all queues.
+    /// Takes a dataset out of all queues, and returns what it held.
     pub(crate) fn release(&mut self, dataset: &DatasetName) -> Held {
         let held = self.datasets.remove(dataset).unwrap_or_default();
         held.running.iter().for_each(|storage| self.of(storage).running -= 1);
@@ -57,7 +59,8 @@ impl RuleQueue {
         self.storages.get(storage).map_or(0, |queue| queue.promised)
     }
 
-    /// Enters a dataset again after [`Self::release`], and returns for each request whether it has got a slot.
+    /// Puts a dataset back into the queues after [`Self::release`]. A request that was already waiting keeps its order
+    /// of arrival. Returns, for each request, whether it got a slot.
     pub(crate) fn enter<'a>(
         &mut self,
         dataset: &DatasetName,
@@ -88,7 +91,7 @@ impl RuleQueue {
         granted
     }
 
-    /// The datasets whose turn has come.
+    /// The waiting datasets for which a slot is now free.
     pub(crate) fn next(&self) -> Vec<DatasetName> {
         let first =
             self.storages.values().flat_map(|queue| queue.waiting.iter().take(SLOTS.saturating_sub(queue.running)));

@@ -1,4 +1,5 @@
-//! The CopyRules, and an index of how their datasets stand, so that a rule's status costs nothing for each of them.
+//! The CopyRules, and a running tally of how many of their datasets are protected. A rule's status can thus be computed
+//! without visiting its datasets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,22 +10,38 @@ use fluvial_model::meta::ObjectMeta;
 use super::entry::{NamespacedName, Revisioned};
 use super::names::DatasetName;
 
-/// The datasets that have been reconciled for one generation of a rule.
+/// Counts the datasets that have been reconciled for one generation of a rule.
 #[derive(Debug, Default)]
 pub(crate) struct Tally {
     pub(crate) met: u64,
-    /// Why it is not met for the others: first those that need a user, which have `false`.
-    pub(crate) unmet: BTreeMap<(bool, DatasetName), Box<str>>,
+    /// For each of the other datasets, why the rule is not met. The datasets that need a user sort first.
+    pub(crate) unmet: BTreeMap<(Unmet, DatasetName), Box<str>>,
 }
 
-/// One dataset's part in a tally: the rule's `observed`, and unless it is met, whether it may be without a user.
-type Share = (Arc<str>, Option<bool>);
+/// The outlook for a dataset whose rule is not met.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Unmet {
+    /// The rule is stalled until a user acts.
+    NeedsUser,
+    /// The rule may yet be met without a user.
+    Pending,
+}
+
+/// How one dataset is counted in one tally.
+#[derive(Debug)]
+struct Share {
+    /// The key of the tally: the rule's `observed`.
+    observed: Arc<str>,
+    /// `None` if the rule is met.
+    unmet: Option<Unmet>,
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct Rules {
     all: BTreeMap<NamespacedName, Revisioned<CopyRule>>,
-    /// The rules with a selector, and those that name each dataset.
+    /// The rules that have a selector.
     selecting: BTreeSet<NamespacedName>,
+    /// The rules that name a dataset, as pairs of the dataset and the name of the rule.
     naming: BTreeSet<(DatasetName, String)>,
     tallies: BTreeMap<Arc<str>, Tally>,
     shares: BTreeMap<DatasetName, Box<[Share]>>,
@@ -39,10 +56,12 @@ impl Rules {
         self.all.keys()
     }
 
-    /// Returns the rule that it replaces.
+    /// Records a rule. Returns the rule that it replaces, if any.
     pub(super) fn put(&mut self, key: NamespacedName, rule: Revisioned<CopyRule>) -> Option<CopyRule> {
         let (old, choice) = (self.remove(&key), &rule.value.spec.datasets);
-        self.selecting.extend(choice.selector.as_ref().map(|_| key.clone()));
+        if choice.selector.is_some() {
+            self.selecting.insert(key.clone());
+        }
         self.naming.extend(choice.names.iter().map(|name| (DatasetName::new(&key.0, name), key.1.clone())));
         self.all.insert(key, rule);
         old
@@ -91,15 +110,16 @@ impl Rules {
         self.tallies.values().flat_map(|tally| tally.unmet.keys()).map(|(_, name)| name.clone()).collect()
     }
 
-    /// Counts a dataset as it is now, or as deleted. Returns whether it is or was under a rule.
+    /// Updates the tallies for a dataset, which is `None` if it was deleted. Returns whether the dataset is or was
+    /// under a rule.
     pub(super) fn count(&mut self, name: &DatasetName, dataset: Option<&Dataset>) -> bool {
         let old = self.shares.remove(name).unwrap_or_default();
         let protection = dataset.and_then(|dataset| dataset.status.as_ref()?.protection.as_ref());
-        for (observed, unmet) in &old {
+        for Share { observed, unmet } in &old {
             let Some(tally) = self.tallies.get_mut(observed) else { continue };
             match unmet {
                 None => tally.met = tally.met.saturating_sub(1),
-                Some(is_passing) => _ = tally.unmet.remove(&(*is_passing, name.clone())),
+                Some(unmet) => _ = tally.unmet.remove(&(*unmet, name.clone())),
             }
             if tally.met == 0 && tally.unmet.is_empty() {
                 self.tallies.remove(observed);
@@ -110,11 +130,12 @@ impl Rules {
             let known = self.tallies.get_key_value(state.observed.as_str()).map(|(known, _)| known.clone());
             let observed = known.unwrap_or_else(|| state.observed.as_str().into());
             let tally = self.tallies.entry(observed.clone()).or_default();
+            let unmet = if state.stalled { Unmet::NeedsUser } else { Unmet::Pending };
             match &state.problem {
                 None => tally.met += 1,
-                Some(why) => _ = tally.unmet.insert((!state.stalled, name.clone()), why.as_str().into()),
+                Some(why) => _ = tally.unmet.insert((unmet, name.clone()), why.as_str().into()),
             }
-            (observed, state.problem.as_ref().map(|_| !state.stalled))
+            Share { observed, unmet: state.problem.is_some().then_some(unmet) }
         });
         let shares = shares.collect();
         self.shares.insert(name.clone(), shares);

@@ -27,7 +27,9 @@ pub(crate) struct Runtimes(BTreeMap<RuntimeKey, CachedRuntime>);
 
 impl Runtimes {
     pub(super) fn parse_key(key: &str) -> Option<RuntimeKey> {
-        key.contains("runtimes/").then_some(())?;
+        if !key.contains("runtimes/") {
+            return None;
+        }
         RUNTIMES.iter().enumerate().find_map(|(index, kind)| Some((key.strip_prefix(&kind.prefix())?.into(), index)))
     }
 

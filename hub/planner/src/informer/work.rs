@@ -1,7 +1,7 @@
 //! The dataset controller's assignments and reports, indexed by dataset and by cluster.
 //!
-//! Every cached dataset has at least one assignment, and the planner only compares it with the desired one, so a
-//! fingerprint suffices. Reports are inputs to decisions and are kept whole.
+//! Every cached dataset has at least one assignment. The planner only compares an assignment with the desired work, so
+//! a fingerprint of it suffices. Reports are inputs to decisions and are kept whole.
 //!
 //! Deliberately absent: the work of operations, which are few ([`super::InformerCache::assignments`]).
 
@@ -9,16 +9,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 
-use fluvial_model::desired::Work;
-use fluvial_model::features;
 use fluvial_model::meta::ObjectMeta;
-use fluvial_model::report::{CacheReport, Report, StoredReport};
+use fluvial_model::protocol::desired::Work;
+use fluvial_model::protocol::features;
+use fluvial_model::protocol::report::{CacheReport, Report, StoredReport};
 use fluvial_model::store::Revision;
 
 /// Id prefixes of the work owned by the dataset controller.
 const OWN_WORK: [&str; 8] = ["scan", "cache", "engine", "remove", "keep", "claim", "mount", "watch"];
 
-/// The dataset that owns the work, as `NAMESPACE/NAME`. Its ids have the form `KIND/NAMESPACE/NAME/…`.
+/// The dataset, as `NAMESPACE/NAME`, that owns the work with this id. `None` unless the work is the dataset
+/// controller's, whose ids have the form `KIND/NAMESPACE/NAME/…`.
 pub(super) fn owner(id: &str) -> Option<&str> {
     let (kind, rest) = id.split_once('/')?;
     let (namespace, others) = rest.split_once('/')?;
@@ -32,9 +33,9 @@ pub(crate) struct Assigned {
     pub(crate) revision: Revision,
     /// Hash of the work; the chance of a collision is one in 2^64.
     fingerprint: u64,
-    /// The current version, if a cache should hold it.
+    /// The root of the current version, if the work is a cache that should hold that version.
     pub(crate) root: Option<Box<str>>,
-    /// The pinned versions that it should hold.
+    /// The roots of the pinned versions that the cache should hold.
     pinned: Box<[String]>,
     /// The features that the work needs.
     pub(crate) features: Box<[String]>,
@@ -53,10 +54,10 @@ impl WorkEntry {
     }
 }
 
-/// A cache that a cluster is assigned.
+/// A cache that is assigned to a cluster.
 pub(crate) struct AssignedCache<'a> {
     pub cluster: &'a str,
-    /// The current version, unless it holds only pinned ones.
+    /// The root of the current version, unless the cache holds only pinned versions.
     pub root: Option<&'a str>,
     pinned: &'a [String],
     pub report: Option<&'a CacheReport>,
@@ -75,7 +76,7 @@ type WorkKey = (Arc<str>, Arc<str>);
 #[derive(Debug, Default)]
 pub(crate) struct DatasetWorkIndex {
     pieces: BTreeMap<WorkKey, WorkEntry>,
-    /// The same by cluster and id.
+    /// The keys of `pieces` with their parts swapped: cluster, then id.
     by_cluster: BTreeSet<WorkKey>,
     fingerprints: RandomState,
 }
@@ -183,8 +184,8 @@ impl DatasetWorkIndex {
 
 #[cfg(test)]
 mod tests {
-    use fluvial_model::desired::{CacheWork, DatasetKey};
-    use fluvial_model::report::{CacheReport, Report};
+    use fluvial_model::protocol::desired::{CacheWork, DatasetKey};
+    use fluvial_model::protocol::report::{CacheReport, Report};
 
     use super::*;
 

@@ -1,8 +1,8 @@
 //! The planner's work queue.
 //!
-//! Datasets have two priorities. Those affected by an individual event come first. Bulk changes affecting thousands,
-//! and a new leader's initial resync, are processed in low-priority batches so that they do not delay newer requests.
-//! Within that backlog, the datasets that will probably need no write come last.
+//! Datasets have two priorities. Datasets that an individual event affects come first. Bulk changes that affect
+//! thousands of datasets, and a new leader's initial resync, form a low-priority backlog so that they do not delay
+//! newer requests. Within that backlog, the datasets that will probably need no write come last.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -16,7 +16,8 @@ use super::operations::OperationKey;
 
 /// Batches up to this size still get high priority.
 const SMALL_BATCH: usize = 1000;
-/// The end of the backlog gets one in so many of its turns, so that bulk changes in a row do not starve it.
+/// The last part of the backlog gets one of every this many backlog turns, so that a series of bulk changes does not
+/// starve it.
 const TURNS_FOR_LAST: usize = 16;
 
 /// A round-robin queue of datasets.
@@ -79,7 +80,7 @@ pub(crate) struct WorkQueue {
     first: RoundRobinQueue,
     later: RoundRobinQueue,
     last: RoundRobinQueue,
-    /// The datasets of the backlog whose next event is the planner's own write.
+    /// The backlog's datasets whose next watch event comes from the planner's own write.
     own_writes: BTreeSet<DatasetName>,
     backlog_turns: usize,
     is_turn_of_backlog: bool,
@@ -107,12 +108,14 @@ impl WorkQueue {
     pub(crate) fn dataset(&mut self, name: DatasetName) {
         self.first.waiting.insert(name);
     }
-    /// Enqueues a dataset that was written.
+    /// Enqueues a dataset that was written: at the end of the backlog if the write was the planner's own, and otherwise
+    /// at high priority.
     pub(super) fn written_dataset(&mut self, name: DatasetName) {
         let queue = if self.own_writes.remove(&name) { &mut self.last } else { &mut self.first };
         queue.waiting.insert(name);
     }
-    /// Notes that a dataset of the backlog was written. Its event waits for the rest of the backlog.
+    /// Notes that the planner wrote a dataset of the backlog, so that the resulting event waits for the rest of the
+    /// backlog.
     pub(crate) fn expect_own_write(&mut self, name: DatasetName) {
         self.own_writes.insert(name);
     }
@@ -173,7 +176,8 @@ impl WorkQueue {
     pub(crate) fn take_orphans(&mut self) -> BTreeSet<String> {
         std::mem::take(&mut self.orphans)
     }
-    /// Takes up to `max` datasets of one priority. While both have some they take turns, so a stream of events starves no backlog.
+    /// Takes up to `max` datasets of one priority. While both priorities have datasets they take turns, so that a
+    /// stream of events does not starve the backlog.
     pub(crate) fn take_datasets(&mut self, max: usize) -> Vec<DatasetName> {
         self.has_all_datasets = false;
         let has_backlog = self.backlog_len() > 0;

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use fluvial_model::desired::{MigrateWork, RestoreWork, Task, Work};
+use fluvial_model::datasets::quota::copies::{self, Request, Usage};
 use fluvial_model::kinds::{DatasetStatus, OperationStatus};
-use fluvial_model::quota::copies::{self, Request, Usage};
-use fluvial_model::report::{Report, RestoreReport};
+use fluvial_model::protocol::desired::{MigrateWork, RestoreWork, Task, Work};
+use fluvial_model::protocol::report::{Report, RestoreReport};
 
 use crate::informer::InformerCache;
 
@@ -20,7 +20,7 @@ fn reserved(work: &Work) -> Option<u64> {
     Some(copy_of(work).filter(|copy| !copy.is_dry_run())?.allowance.as_ref()?.reserved)
 }
 
-/// Notes what the plan of an operation reserves, before it is committed.
+/// Records the bytes that an operation's plan reserves, before the plan is committed.
 pub(super) fn note(informer: &mut InformerCache, uid: &str, work: &[(String, Work)]) {
     match work.iter().find_map(|(_, work)| reserved(work)) {
         Some(bytes) => informer.quotas.planned.insert(uid.to_owned(), bytes),
@@ -28,8 +28,8 @@ pub(super) fn note(informer: &mut InformerCache, uid: &str, work: &[(String, Wor
     };
 }
 
-/// What the other operations of a copy's namespace may add. An assignment goes in the transaction that records its copy, so
-/// the bytes are always counted as one or the other.
+/// The bytes that the other operations in the namespace of `own` may still add to Storages. An assignment is removed in
+/// the transaction that records its copy, so its bytes always count as either reserved or stored.
 fn reserved_by_others(informer: &InformerCache, own: &MigrateWork) -> u64 {
     let planned = informer.quotas.planned.iter().map(|(uid, bytes)| (uid.as_str(), *bytes));
     let assigned = informer
@@ -46,7 +46,8 @@ fn reserved_by_others(informer: &InformerCache, own: &MigrateWork) -> u64 {
     by_operation.into_values().fold(0, u64::saturating_add)
 }
 
-/// Sets the allowance of a copy into a Storage when it begins, and when its agent has found it too small.
+/// Sets how many bytes a copy into a Storage may have. This is done when the copy begins, and again when its agent has
+/// listed more bytes than the allowance.
 pub(super) fn update(
     informer: &InformerCache,
     work: &mut MigrateWork,
@@ -56,7 +57,8 @@ pub(super) fn update(
 ) {
     let limit = informer.quotas.limit(&work.dataset.namespace, |spec| spec.storage_bytes);
     let is_limited = match work.task() {
-        // Its estimate is refused too, or a follower would be charged the cost of every refused pass.
+        // A sync's dry run is limited too. Otherwise a follower would be charged for every pass that the quota then
+        // refuses.
         Task::Mirror { .. } => true,
         Task::Create | Task::Continue => !work.is_dry_run(),
         Task::Check => false,

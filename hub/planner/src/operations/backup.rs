@@ -2,9 +2,9 @@
 
 use fluvial_hub_core::namespaces::incarnation;
 use fluvial_hub_core::objects::ObjectError;
-use fluvial_model::backup;
-use fluvial_model::desired::Work;
 use fluvial_model::kinds::{DataBackup, OperationKind, Placement};
+use fluvial_model::operations::backup;
+use fluvial_model::protocol::desired::Work;
 
 use super::dependencies;
 use super::handler::{Handler, Plan, dataset_of};
@@ -33,7 +33,9 @@ impl Handler for DataBackup {
             dependency_state: dependencies::dependency_state(informer, OperationKind::DataBackup, self).as_ref(),
             now: context.clock.now(),
         });
-        if let Some((_, work)) = next.assignment.as_mut().filter(|_| assigned.is_none()) {
+        if assigned.is_none()
+            && let Some((_, work)) = &mut next.assignment
+        {
             work.incarnation = incarnation(&context.objects, &self.metadata.namespace).await?.map(Box::new);
         }
         if let Some(((cluster, work), stored)) = next.assignment.as_mut().zip(dataset.as_ref()) {

@@ -1,10 +1,11 @@
-//! ③ Binds operations to datasets that appear after them, and ends those whose dataset was deleted.
+//! ③ Binds an operation to a dataset that was created after it, and ends an operation whose dataset was deleted.
 
 use fluvial_hub_core::admission;
 use fluvial_hub_core::objects::ObjectError;
-use fluvial_model::binding::{Binding, DATASET_DELETED};
+use fluvial_model::binding::Binding;
 use fluvial_model::kinds::OperationPhase;
-use fluvial_model::schedule;
+use fluvial_model::operations::schedule;
+use fluvial_model::reason::Reason;
 use fluvial_raft::Consistency;
 
 use super::child;
@@ -12,13 +13,13 @@ use super::handler::{Handler, Plan};
 use crate::context::PlannerContext;
 use crate::informer::InformerCache;
 
-/// What an operation's datasets mean for it.
+/// The result of checking an operation against the datasets that it names.
 pub(super) enum Outcome<O> {
-    /// It goes on as it is.
+    /// The operation continues unchanged.
     Unchanged,
-    /// It goes on with these uids in its status.
+    /// The operation continues, with updated dataset uids in its status.
     Bound(Box<O>),
-    /// It ends with this plan, which has no work.
+    /// The operation ends with this plan, which has no work.
     Ended(Box<Plan<O>>),
 }
 
@@ -40,7 +41,7 @@ pub(super) async fn check<O: Handler>(
     let object = child::to_value(operation)?;
     let Binding { uids, lost } =
         admission::bind(&context.objects, &O::INFO, &object, &known, Consistency::Stale).await?;
-    let lost = lost.filter(|_| ends);
+    let lost = if ends { lost } else { None };
     if lost.is_none() && uids == known {
         return Ok(Outcome::Unchanged);
     }
@@ -52,7 +53,7 @@ pub(super) async fn check<O: Handler>(
     if recurs {
         *status = schedule::without_dataset(status, &why, now);
     } else {
-        status.finish(OperationPhase::Failed, DATASET_DELETED, &why, now);
+        status.finish(OperationPhase::Failed, Reason::DatasetDeleted, &why, now);
     }
     Ok(Outcome::Ended(Box::new(Plan::new(next))))
 }

@@ -1,4 +1,4 @@
-//! ③ Creates the operations that others start: runs, flow steps and the parts of a migration.
+//! ③ Creates the operations that other operations start: runs, flow steps and the parts of a migration.
 
 use fluvial_hub_core::admission::{self, AdmissionError, Origin};
 use fluvial_hub_core::objects::ObjectError;
@@ -12,11 +12,11 @@ use crate::context::PlannerContext;
 /// Why an operation cannot be created.
 pub(crate) struct Refused {
     pub why: String,
-    /// Whether waiting does not help.
+    /// Whether a later attempt would be refused too.
     pub is_final: bool,
 }
 
-/// Adds the creation of an operation to `change`, if admission lets it in.
+/// Adds the creation of an operation to `change`, if admission accepts the operation.
 pub(crate) async fn create(
     context: &PlannerContext,
     change: &mut Change,
@@ -35,7 +35,7 @@ pub(crate) async fn create(
     };
     let value = serde_json::to_vec(&object).map_err(|source| ObjectError::Encode { key: key.clone(), source })?;
     for compare in admitted.compares {
-        // The parts of a migration are created together, and have the same preconditions.
+        // Skip duplicates: the parts of a migration are created together, and have the same preconditions.
         if !change.txn.compares.contains(&compare) {
             change.txn.compares.push(compare);
         }
@@ -45,7 +45,7 @@ pub(crate) async fn create(
     Ok(Ok(()))
 }
 
-/// An operation as admission takes it.
+/// Converts an operation to the JSON that admission takes.
 pub(crate) fn to_value(operation: &impl Resource) -> Result<Value, ObjectError> {
     operation.to_value().map_err(|source| ObjectError::Encode { key: operation.key(), source })
 }

@@ -5,7 +5,9 @@
 
 use fluvial_hub_core::objects::ObjectError;
 use fluvial_model::kinds::OperationPhase;
-use fluvial_model::{budget, dependency};
+use fluvial_model::operations::dependency;
+use fluvial_model::reason::Reason;
+use fluvial_model::tenancy::budget;
 use fluvial_raft::StoreError;
 
 use super::binding::{self, Outcome};
@@ -28,7 +30,7 @@ pub(super) async fn reconcile<O: Handler>(
     informer.operations.starting.remove(&current.value.meta().uid);
     match binding::check(context, informer, &current.value).await? {
         Outcome::Unchanged => {}
-        // The write queues it again.
+        // Only store the binding. The write's watch event queues the operation again.
         Outcome::Bound(bound) => {
             let mut change = Change::default();
             change.put(context, &*bound, Some(current.revision))?;
@@ -59,7 +61,8 @@ pub(super) async fn reconcile<O: Handler>(
         informer.operations.starting.remove(&current.value.meta().uid);
     }
     match outcome {
-        // No agent has started on it, so there is nothing to wait for.
+        // The operation's first work is too large to store. No agent has started on it, so the operation can fail at
+        // once.
         Err(ObjectError::Store { source: source @ StoreError::TooLarge { .. }, .. })
             if is_first_work && !current.value.phase().is_final() =>
         {
@@ -67,14 +70,14 @@ pub(super) async fn reconcile<O: Handler>(
             let message = format!("it cannot start because {source}; split it into smaller operations");
             let status = failed.operation_status_mut();
             status.observed_generation = current.value.meta().generation;
-            status.finish(OperationPhase::Failed, "TooLarge", &message, context.clock.now());
+            status.finish(OperationPhase::Failed, Reason::TooLarge, &message, context.clock.now());
             commit(context, informer, &current, Plan::new(failed)).await
         }
         outcome => outcome,
     }
 }
 
-/// Lets an operation start if there are slots for it. Otherwise only its status changes, to say why not.
+/// Lets an operation start if there are free slots for it. Otherwise only its status changes, to say what it waits for.
 fn take_slots<O: Handler>(context: &PlannerContext, informer: &mut InformerCache, mut plan: Plan<O>) -> Plan<O> {
     let (slots, now) = (plan.operation.slots(), context.clock.now());
     if let Some(reason) = queue::wait_reason(informer, &plan.operation, &slots, now) {
@@ -119,11 +122,12 @@ async fn commit<O: Handler>(
         change.put(context, &operation, Some(current.revision))?;
     }
     change.set_work(informer, &operation.meta().uid, operation.meta(), &work)?;
-    // An operation of many passes starts only once.
+    // An operation with many passes gets an Event for its first start only.
     let has_started = current.value.operation_status().is_some_and(|status| status.started_time.is_some());
     let is_next_pass = has_started
         && (current.value.phase(), operation.phase()) == (OperationPhase::Pending, OperationPhase::Executing);
-    if let Some(status) = operation.operation_status().filter(|_| !is_next_pass)
+    if !is_next_pass
+        && let Some(status) = operation.operation_status()
         && ![current.value.phase(), OperationPhase::Pending].contains(&status.phase)
     {
         let is_warning = status.phase == OperationPhase::Failed;
@@ -137,7 +141,7 @@ async fn commit<O: Handler>(
     Ok(())
 }
 
-/// Adds an Event when something begins to hold the operation up, and when it gets further again.
+/// Adds an Event when a problem begins to hold the operation up, and another when the problem ends.
 fn record_problem<O: Handler>(
     context: &PlannerContext,
     change: &mut Change,

@@ -2,9 +2,9 @@
 
 use fluvial_hub_core::objects::{ObjectError, Objects, Stored};
 use fluvial_hub_core::quota::in_namespace;
-use fluvial_model::budget;
 use fluvial_model::resource::Resource as _;
 use fluvial_model::store::{Compare, Op};
+use fluvial_model::tenancy::budget;
 use fluvial_raft::Consistency;
 use jiff::Timestamp;
 

@@ -1,11 +1,11 @@
-//! ③ `runAfter`: looks up the operation that another one depends on.
+//! ③ `runAfter`: looks up the operation that another operation depends on.
 
-use fluvial_model::dependency::{self, DependencyState, Predecessor};
 use fluvial_model::kinds::{Operation, OperationKind, OperationPhase, OperationStatus};
+use fluvial_model::operations::dependency::{self, DependencyState, Predecessor};
 
 use crate::informer::InformerCache;
 
-/// Whether its dependency lets the operation start; `None` if it has none.
+/// Whether the operation's dependency lets it start. `None` if the operation has no dependency.
 pub(super) fn dependency_state(
     informer: &InformerCache,
     kind: OperationKind,
@@ -23,7 +23,7 @@ pub(super) fn dependency_state(
     Some(dependency::dependency_state((kind, &meta.name), after, operation.operation_status().unwrap_or(&fresh), find))
 }
 
-/// Whether the operation has no dependency, or one that is complete.
+/// Whether the operation has no dependency, or its dependency is complete.
 pub(super) fn is_due(informer: &InformerCache, kind: OperationKind, operation: &impl Operation) -> bool {
     dependency_state(informer, kind, operation)
         .is_none_or(|dependency_state| dependency_state == DependencyState::Satisfied)

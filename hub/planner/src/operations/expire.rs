@@ -8,7 +8,8 @@ use crate::apply::Change;
 use crate::context::PlannerContext;
 use crate::informer::InformerCache;
 
-/// Deletes the operations whose TTL has expired, except recurring ones and those that another is still waiting for.
+/// Deletes the operations whose TTL has expired, except recurring operations and those that another operation is still
+/// waiting for.
 pub(crate) async fn expire(context: &PlannerContext, informer: &InformerCache) -> Result<(), ObjectError> {
     let now = context.clock.now();
     let mut awaited = BTreeSet::new();

@@ -1,4 +1,5 @@
-//! ③ A DataMigrate with several targets: gathers the migrations that are its parts, and creates, cancels and deletes them.
+//! ③ A DataMigrate with several targets runs as one migration per target, called its parts. This file reads, creates,
+//! cancels and deletes the parts.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +7,7 @@ use fluvial_hub_core::admission::Origin;
 use fluvial_hub_core::objects::{ObjectError, Stored};
 use fluvial_hub_core::{clock, quota};
 use fluvial_model::kinds::{DataMigrate, Operation as _, OperationPhase, Secret, Storage};
-use fluvial_model::migration::{self, Inputs, fan_out};
+use fluvial_model::operations::migration::{self, Inputs, fan_out};
 use fluvial_model::resource::{Kind, Resource as _};
 use fluvial_raft::Consistency;
 
@@ -14,7 +15,7 @@ use super::child;
 use crate::apply::Change;
 use crate::context::PlannerContext;
 
-/// The step of a migration with several targets, and its writes to the migrations that are its parts.
+/// The next step of a migration with several targets, and the step's writes to the migration's parts.
 pub(super) async fn step(
     context: &PlannerContext,
     inputs: &Inputs<'_>,
@@ -23,7 +24,8 @@ pub(super) async fn step(
     let targets = inputs.operation.status.as_ref().map_or(&[][..], |status| &status.targets);
     for target in targets {
         let Some(name) = &target.operation else { continue };
-        // The informer cache may not have a new part yet, which would look like its deletion.
+        // Read from the store: the informer cache may not have a new part yet, which would look like the part's
+        // deletion.
         stored.extend(context.objects.get::<DataMigrate>(&meta.namespace, name, Consistency::Stale).await?);
     }
     stored.retain(|part| part.object.metadata.owner_references.iter().any(|owner| owner.uid == meta.uid));
@@ -50,8 +52,9 @@ pub(super) async fn step(
     Ok((next, change))
 }
 
-/// While new copies are planned: the Storages, with equal secrets of the targets under one reference. Whether a store will copy from
-/// one target to the next depends on their keys, which no agent compares before the first copy exists.
+/// Returns the Storages with the targets' Secret references unified, so that equal keys have equal references. Returns
+/// `None` unless new copies are being planned. The planning needs this because a store can copy from one target to the
+/// next only if their keys match, and no agent compares the keys before the first copy exists.
 async fn unify_secrets(
     context: &PlannerContext,
     inputs: &Inputs<'_>,

@@ -1,7 +1,7 @@
 //! ③⑧ DataFlow: starts each step's operation in order and aggregates their status.
 //!
-//! A step's operation passes admission like any other, and is created in the transaction that records its start. A final
-//! refusal fails the step without retries; after any other, the step waits.
+//! A step's operation passes admission like any other, and is created in the transaction that records the step's start.
+//! A final refusal fails the step without retries. After any other refusal, the step waits.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +9,10 @@ use fluvial_hub_core::admission::{Origin, References};
 use fluvial_hub_core::clock;
 use fluvial_hub_core::objects::ObjectError;
 use fluvial_model::binding::DatasetUids;
-use fluvial_model::flow::{self, Inputs, StepLaunch};
 use fluvial_model::kinds::operation::AWAITS_REFERENCES;
 use fluvial_model::kinds::{DataFlow, StepKind};
 use fluvial_model::meta::{ObjectMeta, OwnerReference};
+use fluvial_model::operations::flow::{self, Inputs, StepLaunch};
 use fluvial_model::resource::Resource as _;
 use fluvial_raft::Consistency;
 use serde_json::{Value, json};
@@ -59,12 +59,12 @@ impl Handler for DataFlow {
         Ok(Plan { change, ..Plan::new(Self { status: Some(next.status), ..self.clone() }) })
     }
 
-    /// Only the steps on that dataset fail, so that those which clean up still run.
+    /// A flow survives the deletion of a dataset. Only the steps on that dataset fail, so that cleanup steps still run.
     fn ends_with_dataset(&self, _has_work: bool) -> bool {
         false
     }
 
-    /// Its steps take slots; the flow takes none.
+    /// A flow takes no slots; its steps take their own.
     fn slots(&self) -> Slots {
         Slots::default()
     }
@@ -82,7 +82,8 @@ async fn make(
     let key = kind.info.key(namespace, &begin.name);
     let failed = |source| ObjectError::Store { key: key.clone(), source };
     if let Some(other) = context.objects.store.get(&key, Consistency::Linearizable).await.map_err(failed)? {
-        // A step of a deleted flow of the same name is about to be garbage-collected.
+        // If the existing operation is a step of a deleted flow of the same name, garbage collection will remove it, so
+        // the refusal is not final.
         let other: Value = serde_json::from_slice(&other.value).unwrap_or_default();
         let owner = &other["metadata"]["ownerReferences"][0];
         let is_leftover = owner["kind"] == DataFlow::INFO.kind
@@ -104,7 +105,9 @@ async fn make(
     let mut object = json!({
         "apiVersion": kind.info.api_version(), "kind": kind.info.kind, "metadata": metadata, "spec": begin.spec,
     });
-    if let Some(priority) = flow.spec.priority.filter(|_| object["spec"].get("priority").is_none()) {
+    if let Some(priority) = flow.spec.common.priority
+        && object["spec"].get("priority").is_none()
+    {
         object["spec"]["priority"] = priority.into();
     }
     let references = match flow.metadata.annotations.get(AWAITS_REFERENCES) {

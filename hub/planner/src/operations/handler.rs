@@ -4,9 +4,9 @@ use std::fmt::Debug;
 
 use fluvial_hub_core::objects::{ObjectError, Stored};
 use fluvial_model::binding;
-use fluvial_model::budget::Cost;
-use fluvial_model::desired::Work;
 use fluvial_model::kinds::{Dataset, Recurring};
+use fluvial_model::protocol::desired::Work;
+use fluvial_model::tenancy::budget::Cost;
 use fluvial_raft::Consistency;
 use jiff::Timestamp;
 
@@ -26,7 +26,7 @@ pub(super) trait Handler: Recurring + Debug + PartialEq {
         informer: &InformerCache,
     ) -> impl Future<Output = Result<Plan<Self>, ObjectError>> + Send;
 
-    /// The slots that it takes while it runs: by default one in the cluster that executes it.
+    /// The slots that the operation takes while it runs. By default, one slot in the cluster that executes it.
     fn slots(&self) -> Slots {
         Slots {
             clusters: self.operation_status().iter().map(|status| status.executor.clone()).collect(),
@@ -39,16 +39,16 @@ pub(super) trait Handler: Recurring + Debug + PartialEq {
         None
     }
 
-    /// Whether it fails as soon as its dataset is deleted. By default, work that is assigned takes its course: it has its
-    /// own record of the dataset.
+    /// Whether the operation fails as soon as its dataset is deleted. By default it fails only if it has no work:
+    /// assigned work can finish, because it carries its own record of the dataset.
     fn ends_with_dataset(&self, has_work: bool) -> bool {
         !has_work
     }
 
-    /// Updates what changes with time alone, since a paused operation is not planned.
+    /// Updates the parts of the status that change with time alone. Needed because a paused operation is not planned.
     fn update_while_paused(&mut self, _now: Timestamp) {}
 
-    /// Why it must pause without a user's request.
+    /// Why the operation must pause although no user has asked for it, if it must.
     fn pause_reason(&self, _informer: &InformerCache, _now: Timestamp) -> Option<String> {
         None
     }
@@ -58,7 +58,7 @@ pub(super) trait Handler: Recurring + Debug + PartialEq {
 pub(super) struct Plan<O> {
     /// The operation with its next status.
     pub operation: O,
-    /// All of its work, by cluster. Other work that it has is unassigned.
+    /// All of the operation's work, by cluster. Any other work of the operation is unassigned.
     pub work: Vec<(String, Work)>,
     /// Writes to other objects.
     pub change: Change,

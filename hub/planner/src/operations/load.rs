@@ -1,13 +1,13 @@
-//! ③⑧ DataLoad: the agent of each cluster that caches the dataset prefetches it.
+//! ③⑧ DataLoad: in each cluster that caches the dataset, the agent prefetches the dataset's files.
 
 use std::collections::BTreeMap;
 
 use fluvial_hub_core::objects::{ObjectError, Stored};
-use fluvial_model::dataset_controller::rescan;
-use fluvial_model::desired::Work;
+use fluvial_model::datasets::dataset_controller::rescan;
 use fluvial_model::kinds::{ClusterState, DataLoad, OperationKind};
-use fluvial_model::load::{self, Inputs};
-use fluvial_model::reads;
+use fluvial_model::operations::load::{self, Inputs};
+use fluvial_model::protocol::desired::Work;
+use fluvial_model::routing::reads;
 
 use super::dependencies;
 use super::handler::{Handler, Plan, dataset_of};
@@ -31,7 +31,10 @@ impl Handler for DataLoad {
                 version.and_then(|version| version.roots().find(|root| cache.holds(root)))
             };
             let is_granted = informer.boundary(&self.metadata).scope.may_use(cache.cluster, true);
-            let Some(root) = root.filter(|_| is_granted) else { continue };
+            if !is_granted {
+                continue;
+            }
+            let Some(root) = root else { continue };
             caches.insert(cache.cluster.to_owned(), root.to_owned());
             cache_reports.extend(cache.report.map(|all| (cache.cluster.to_owned(), all.of_root(root).unwrap_or(all))));
         }

@@ -2,14 +2,13 @@
 //! it is verified.
 
 use fluvial_hub_core::objects::{ObjectError, Stored};
-use fluvial_model::bandwidth;
-use fluvial_model::dataset_controller::{hold, record_migration_end};
-use fluvial_model::desired::Work;
+use fluvial_model::datasets::dataset_controller::{hold, record_migration_end};
 use fluvial_model::kinds::datamigrate::{MIGRATE_FINALIZER, TARGET_OF};
 use fluvial_model::kinds::{DataMigrate, MigrateMode, Operation as _, OperationKind, OperationPhase};
-use fluvial_model::migration::{self, Inputs, external, follow, order};
-use fluvial_model::report::Report;
-use fluvial_model::watch::WatchReport;
+use fluvial_model::operations::migration::{self, Inputs, ReportedWatch, external, follow, order};
+use fluvial_model::protocol::desired::Work;
+use fluvial_model::protocol::report::Report;
+use fluvial_model::routing::bandwidth;
 use jiff::Timestamp;
 
 use super::handler::{Handler, Plan, dataset_of};
@@ -33,7 +32,8 @@ impl Handler for DataMigrate {
             (Vec::new(), Vec::new())
         };
         let due = due_migrations(informer, &dataset_name);
-        let peers: Vec<_> = due.iter().copied().filter(|(other, _)| other.metadata.uid != self.metadata.uid).collect();
+        let peers: Vec<_> =
+            due.iter().copied().filter(|peer| peer.migration.metadata.uid != self.metadata.uid).collect();
         let dependency_state = dependencies::dependency_state(informer, OperationKind::DataMigrate, self);
         let watches = if self.follows() { watches(informer, &dataset_name) } else { Vec::new() };
         let inputs = Inputs {
@@ -60,8 +60,8 @@ impl Handler for DataMigrate {
         } else {
             (step(context, informer, &inputs).await?, Change::default())
         };
-        // A full quota must not keep a copy from being repaired.
-        let storage = self.target().filter(|_| self.spec.mode != MigrateMode::Verify);
+        // A verification needs no allowance: a full quota must not keep a copy from being repaired.
+        let storage = if self.spec.mode == MigrateMode::Verify { None } else { self.target() };
         if let Some(((_, work), storage)) = next.assignment.as_mut().zip(storage) {
             let known = inputs.dataset.and_then(|dataset| dataset.status.as_ref());
             allowance::update(informer, work, storage, known, &mut next.status.operation);
@@ -80,7 +80,7 @@ impl Handler for DataMigrate {
             dataset.status = Some(status);
         }
         let has_ended = plan.operation.phase().is_final() && !self.phase().is_final();
-        if let Some(status) = dataset.status.as_mut().filter(|_| has_ended) {
+        if has_ended && let Some(status) = &mut dataset.status {
             record_migration_end(status, &self.metadata.name, dataset.metadata.generation);
         }
         if dataset.status != before {
@@ -90,44 +90,50 @@ impl Handler for DataMigrate {
     }
 
     fn slots(&self) -> Slots {
-        let Some(plan) = self.status.as_ref().and_then(|status| status.plan.as_ref()).filter(|_| !self.fans_out())
-        else {
-            return Slots::default();
-        };
-        Slots { clusters: vec![plan.executor.clone()], route: plan.hops() }
+        match self.status.as_ref().and_then(|status| status.plan.as_ref()) {
+            Some(plan) if !self.fans_out() => Slots { clusters: vec![plan.executor.clone()], route: plan.hops() },
+            _ => Slots::default(),
+        }
     }
 
     fn dependent(&self) -> Option<Dependent> {
         self.dataset().map(|(namespace, name)| Dependent::Dataset(DatasetName::new(namespace, name)))
     }
 
-    /// A pass over a mirror replaces and removes files, which the next dataset may have as its source.
+    /// A pass over a mirror ends with its dataset even if it has work: it replaces and removes files, which a later
+    /// dataset may have as its source.
     fn ends_with_dataset(&self, has_work: bool) -> bool {
         !has_work || !self.spec.mode.makes_new_copy()
     }
 
     fn update_while_paused(&mut self, now: Timestamp) {
-        if let Some(mut status) = self.status.clone().filter(|_| self.follows()) {
+        if self.follows()
+            && let Some(mut status) = self.status.clone()
+        {
             follow::update_while_paused(self, &mut status, now);
             self.status = Some(status);
         }
     }
 
-    /// A migration pauses with the one that it is a part of, and once it runs, while a Link on its route is closed.
+    /// A part pauses with the migration that it belongs to. A migration that has started also pauses while a Link on
+    /// its route is closed.
     fn pause_reason(&self, informer: &InformerCache, now: Timestamp) -> Option<String> {
-        let owners = self.metadata.owner_references.iter().filter_map(|owner| informer.operations.key_of(&owner.uid));
-        let mut wholes = owners
-            .filter(|_| self.metadata.labels.contains_key(TARGET_OF))
-            .filter_map(|(_, name)| informer.operations.get::<Self>(name));
-        if let Some(whole) = wholes.find(|whole| whole.value.is_pause_requested()) {
-            return Some(format!("it resumes with {}", whole.value.metadata.name));
+        if self.metadata.labels.contains_key(TARGET_OF) {
+            let owners =
+                self.metadata.owner_references.iter().filter_map(|owner| informer.operations.key_of(&owner.uid));
+            let mut wholes = owners.filter_map(|(_, name)| informer.operations.get::<Self>(name));
+            if let Some(whole) = wholes.find(|whole| whole.value.is_pause_requested()) {
+                return Some(format!("it resumes with {}", whole.value.metadata.name));
+            }
+        }
+        if !matches!(self.phase(), OperationPhase::Executing | OperationPhase::Paused) {
+            return None;
         }
         bandwidth::closed(&informer.links, &informer.clusters, &self.slots().route, now)
-            .filter(|_| matches!(self.phase(), OperationPhase::Executing | OperationPhase::Paused))
     }
 }
 
-/// The next step, with the neighbours of the target if a pass begins in it.
+/// The migration's next step. If the step begins a pass, it is decided again with the places near the target.
 async fn step(
     context: &PlannerContext,
     informer: &InformerCache,
@@ -135,18 +141,20 @@ async fn step(
 ) -> Result<migration::Plan, ObjectError> {
     let next = migration::step(inputs);
     let running = inputs.assigned.map(|(_, work)| work.pass_number());
-    let begun =
-        next.assignment.as_ref().filter(|(_, work)| work.guard.is_some() && Some(work.pass_number()) != running);
+    let begun = next
+        .assignment
+        .as_ref()
+        .filter(|(_, work)| work.preconditions.is_some() && Some(work.pass_number()) != running);
     let Some(place) = begun.and_then(|(cluster, work)| work.target.place(cluster)) else { return Ok(next) };
     let registry = registry::around(context, informer, vec![place]).await?;
     Ok(migration::step(&Inputs { registry: &registry, ..*inputs }))
 }
 
-/// The reports on the dataset's watches and polls, each after its cluster and id.
-fn watches<'a>(informer: &'a InformerCache, dataset: &'a DatasetName) -> Vec<(&'a str, &'a str, &'a WatchReport)> {
+/// The reports on the dataset's watches and polls.
+fn watches<'a>(informer: &'a InformerCache, dataset: &'a DatasetName) -> Vec<ReportedWatch<'a>> {
     let reports = informer.dataset_work.of(dataset.as_str()).filter_map(|(cluster, id, piece)| {
         let stored = piece.assigned.as_ref().and(piece.report.as_deref())?;
-        if let Report::Watch(report) = &stored.report { Some((cluster, id, report)) } else { None }
+        if let Report::Watch(report) = &stored.report { Some(ReportedWatch { cluster, id, report }) } else { None }
     });
     reports.collect()
 }
@@ -161,10 +169,10 @@ fn volume_clusters<'a>(informer: &'a InformerCache, dataset: &'a DatasetName) ->
 }
 
 /// The unfinished migrations of a dataset whose dependencies are met, each with whether it has a pass under way.
-fn due_migrations<'a>(informer: &'a InformerCache, dataset: &DatasetName) -> Vec<(&'a DataMigrate, bool)> {
+fn due_migrations<'a>(informer: &'a InformerCache, dataset: &DatasetName) -> Vec<order::Peer<'a>> {
     let is_running =
         |uid: &str| informer.work_of(uid).next().is_some() || informer.operations.starting.contains_key(uid);
     let all = informer.migrations_of(dataset).into_iter();
     let due = all.filter(|other| dependencies::is_due(informer, OperationKind::DataMigrate, *other));
-    due.map(|other| (other, is_running(&other.metadata.uid))).collect()
+    due.map(|other| order::Peer { migration: other, is_running: is_running(&other.metadata.uid) }).collect()
 }

@@ -1,25 +1,27 @@
 //! ③ Holds back operations whose work needs a feature that its agent lacks.
 
-use fluvial_model::desired::Work;
-use fluvial_model::features;
 use fluvial_model::kinds::OperationPhase;
+use fluvial_model::protocol::desired::Work;
+use fluvial_model::protocol::features;
+use fluvial_model::reason::Reason;
 use jiff::Timestamp;
 
 use super::handler::{Handler, Plan};
 use crate::informer::{DatasetName, InformerCache};
 
-/// Amends the plan for `current`. An operation that has not begun stays Pending; one that has keeps its work, which
-/// sessions withhold until the agent is upgraded.
+/// Amends the plan for `current`. An operation that has not begun stays Pending. An operation that has begun keeps its
+/// work, which the sessions withhold until the agent is upgraded.
 pub(super) fn hold<O: Handler>(informer: &InformerCache, current: &O, mut plan: Plan<O>, now: Timestamp) -> Plan<O> {
     if plan.operation.phase().is_final() {
         return plan;
     }
     if current.is_cancelled() || current.meta().deletion_timestamp.is_some() {
-        // Such an agent will never confirm that it has stopped. A relay is not asked to.
+        // An agent that is too old never gets the work, so it will never confirm that it has stopped. Relays need not
+        // confirm.
         let mut awaited = plan.work.iter().filter(|(_, work)| !matches!(work, Work::Serve(_)));
         if let Some(why) = awaited.find_map(|(cluster, work)| too_old(informer, cluster, &features::needed(work))) {
             let message = format!("stopped, but what it has written may remain, because {why}");
-            plan.operation.operation_status_mut().finish(OperationPhase::Cancelled, "Cancelled", &message, now);
+            plan.operation.operation_status_mut().finish(OperationPhase::Cancelled, Reason::Cancelled, &message, now);
             plan.work.clear();
             plan.remove_finalizer = true;
         }
@@ -48,7 +50,8 @@ fn too_old(informer: &InformerCache, cluster: &str, needed: &[String]) -> Option
     features::cluster_too_old(informer.clusters.get(cluster)?, needed)
 }
 
-/// Why the dataset's own work, which the operation waits for, is withheld: the cache that it reads, or a scan.
+/// If the operation waits for work of its dataset (a scan, or the cache that it reads) that is withheld from an old
+/// agent, returns why.
 fn withheld_prerequisite<O: Handler>(informer: &InformerCache, plan: &Plan<O>) -> Option<String> {
     let withheld = |cluster: &str, id: &str| {
         too_old(informer, cluster, &informer.dataset_work.get(cluster, id)?.assigned.as_ref()?.features)

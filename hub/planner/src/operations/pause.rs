@@ -4,10 +4,10 @@
 //! whether its operation must pause automatically.
 
 use fluvial_hub_core::objects::ObjectError;
-use fluvial_model::desired::{PausedWork, Work};
 use fluvial_model::kinds::OperationPhase;
 use fluvial_model::kinds::dataprocess::PODS_END;
-use fluvial_model::residency;
+use fluvial_model::protocol::desired::{PausedWork, Work};
+use fluvial_model::tenancy::residency;
 
 use super::granted;
 use super::handler::Handler;
@@ -15,7 +15,8 @@ use crate::apply::Change;
 use crate::context::PlannerContext;
 use crate::informer::{InformerCache, Revisioned};
 
-/// Returns whether the operation is paused or was just resumed; then it is not planned in this round.
+/// Pauses or resumes an operation as needed. Returns true if the operation is paused or was just resumed, in which case
+/// it is not planned in this round.
 pub(super) async fn reconcile<O: Handler>(
     context: &PlannerContext,
     informer: &InformerCache,
@@ -33,7 +34,7 @@ pub(super) async fn reconcile<O: Handler>(
     };
     let is_paused = operation.phase() == OperationPhase::Paused;
     let is_withheld = |work: &Work| matches!(work, Work::Paused(paused) if paused.without_secrets);
-    // Only a missing grant gives a paused operation a problem.
+    // A paused operation has a problem only if it lacks a grant.
     let was_refused = (is_paused && operation.operation_status().is_some_and(|status| status.problem.is_some()))
         || (!operation.phase().is_final() && informer.work_of(&meta.uid).any(|it| is_withheld(it.work)));
     if is_paused == reason.is_some() && refusal.is_none() && !was_refused {
@@ -51,7 +52,7 @@ pub(super) async fn reconcile<O: Handler>(
     for assignment in informer.work_of(&meta.uid) {
         let mut work = assignment.work.underlying().clone();
         ends_pods |= matches!(&work, Work::Process(process) if process.directory.is_empty());
-        // A relay is idle anyway while its reader is paused.
+        // A relay's work need not be paused, because a relay is idle while its reader is paused.
         if reason.is_some() && !matches!(work, Work::Serve(_)) {
             work = Work::Paused(PausedWork { paused: Box::new(work), without_secrets: false });
         } else if is_ending && was_refused {

@@ -4,17 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use fluvial_hub_core::clock::begin;
 use fluvial_hub_core::objects::{ObjectError, Stored};
-use fluvial_model::dataset_controller::cache_status;
-use fluvial_model::desired::Work;
+use fluvial_model::datasets::dataset_controller::cache_status;
 use fluvial_model::kinds::cachelocation::CacheLocationSpec;
 use fluvial_model::kinds::{
     CacheLocation, ClusterChoice, DataProcess, Dataset, DatasetMount, DatasetMountSpec, Operation as _, OperationKind,
 };
 use fluvial_model::meta::OwnerReference;
-use fluvial_model::process::{self, Inputs};
-use fluvial_model::ranking;
-use fluvial_model::report::{ProcessPhase, Report};
+use fluvial_model::operations::process::{self, Inputs};
+use fluvial_model::protocol::desired::Work;
+use fluvial_model::protocol::report::{ProcessPhase, Report};
 use fluvial_model::resource::Resource as _;
+use fluvial_model::routing::ranking;
 use fluvial_raft::Consistency;
 
 use super::dependencies;
@@ -34,13 +34,13 @@ impl Handler for DataProcess {
     async fn plan(&self, context: &PlannerContext, informer: &InformerCache) -> Result<Plan<Self>, ObjectError> {
         let assigned = assignments!(informer, &self.metadata.uid, Process).next();
         let report = assigned.as_ref().and_then(|assigned| assigned.report);
-        // While an agent runs it, nothing depends on the datasets.
+        // While an agent runs the process, no decision depends on the datasets, so they are not read.
         let is_running = assigned.is_some()
             && report.is_none_or(|it| matches!(it.phase, ProcessPhase::Waiting | ProcessPhase::Running));
         let stored =
             if is_running || self.phase().is_final() { BTreeMap::new() } else { datasets(context, self).await? };
         let datasets: BTreeMap<_, _> = stored.iter().map(|(name, it)| (name.clone(), it.object.clone())).collect();
-        let dataset = datasets.get(&self.spec.dataset.name).filter(|_| assigned.is_none());
+        let dataset = if assigned.is_none() { datasets.get(&self.spec.dataset.name) } else { None };
         let cached = datasets.iter().flat_map(|(name, dataset)| {
             informer.dataset_work.caches(&dataset.metadata).map(|cache| (name.clone(), cache.cluster.to_owned()))
         });
@@ -53,6 +53,8 @@ impl Handler for DataProcess {
         let prefix = mount_name(self, 0);
         let from = informer.mounts.range((self.metadata.namespace.clone(), prefix.clone())..);
         let mounts: Vec<_> = from.take_while(|((_, name), _)| name.starts_with(&prefix)).map(|(_, at)| at).collect();
+        let tokens =
+            if is_running { BTreeMap::new() } else { write_tokens(informer, mounts.iter().map(|at| &at.value)) };
         let mut next = process::step(&Inputs {
             operation: self,
             datasets: &datasets,
@@ -61,14 +63,16 @@ impl Handler for DataProcess {
             storages: &informer.storages,
             ranked: &ranked.unwrap_or_default(),
             caches: &cached.collect(),
-            write_tokens: &write_tokens(informer, mounts.iter().filter(|_| !is_running).map(|at| &at.value)),
+            write_tokens: &tokens,
             mounts: &mounts.iter().map(|at| &at.value).collect::<Vec<_>>(),
             assigned: assigned.as_ref().map(|assigned| (assigned.cluster, assigned.work)),
             report,
             dependency_state: dependencies::dependency_state(informer, OperationKind::DataProcess, self).as_ref(),
             now: context.clock.now(),
         });
-        if let Some((cluster, work)) = next.assignment.as_mut().filter(|_| assigned.is_none()) {
+        if assigned.is_none()
+            && let Some((cluster, work)) = &mut next.assignment
+        {
             let storages = informer.storages.values().map(|it| (&it.spec.cluster, &it.spec.uri));
             let repositories = informer.repositories.values().map(|at| (&at.value.spec.cluster, &at.value.spec.uri));
             informer.boundary(&self.metadata).confine_job(cluster, storages.chain(repositories), work);
@@ -108,7 +112,7 @@ async fn datasets(
     Ok(found)
 }
 
-/// The tokens that change with every write to these mounts, by dataset.
+/// For each dataset, a token that changes with every write through these mounts.
 fn write_tokens<'a>(
     informer: &InformerCache,
     mounts: impl Iterator<Item = &'a DatasetMount>,
@@ -126,7 +130,7 @@ fn write_tokens<'a>(
     tokens
 }
 
-/// Where the dataset is cached, and how much of it.
+/// Where the dataset is cached, and how much of it each cache holds.
 fn caches(context: &PlannerContext, informer: &InformerCache, dataset: &Dataset) -> Vec<CacheLocation> {
     let (namespace, name) = (&dataset.metadata.namespace, &dataset.metadata.name);
     let locations = informer.dataset_work.caches(&dataset.metadata).map(|cache| {

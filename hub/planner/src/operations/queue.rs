@@ -1,15 +1,16 @@
-//! ③ Concurrency limits: gathers which operations hold slots of clusters and Links, and which are queued for them.
+//! ③ Concurrency limits: gathers which operations hold the slots of clusters and Links, and which operations wait for
+//! slots.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use fluvial_model::bandwidth::{closed, links_on};
-use fluvial_model::concurrency::{QueuedOperation, SlotPool, queue_reasons};
 use fluvial_model::kinds::{OperationPhase, OperationStatus};
+use fluvial_model::operations::concurrency::{QueuedOperation, SlotPool, queue_reasons};
+use fluvial_model::routing::bandwidth::{closed, links_on};
 use jiff::Timestamp;
 
 use crate::informer::{AnyOperation, InformerCache, Slots};
 
-/// Why an operation has to wait for these slots; `None` if it may start.
+/// Why an operation has to wait for these slots, or `None` if it may start.
 pub(super) fn wait_reason(
     informer: &mut InformerCache,
     operation: &dyn AnyOperation,
@@ -19,13 +20,14 @@ pub(super) fn wait_reason(
     if pools(informer, slots).into_iter().all(|pool| limit(informer, pool).is_none()) {
         return None;
     }
-    // Thousands may wait, and all are planned every second, so they share one pass over the queue.
+    // Thousands of operations may wait, and each is planned every second, so they share one pass over the queue.
     if informer.operations.queue_reasons.is_none() {
         informer.operations.queue_reasons = Some(reasons(informer, None, now));
     }
     let uid = &operation.meta().uid;
     let known = informer.operations.queue_reasons.as_ref().and_then(|reasons| reasons.get(uid)).cloned();
-    // Others may have started since, so only a new pass can let it start.
+    // The shared pass can only keep the operation waiting. Other operations may have started since, so starting needs a
+    // new pass.
     known.or_else(|| reasons(informer, Some(waiting(informer, operation, slots)), now).remove(uid))
 }
 
@@ -36,7 +38,7 @@ fn limit(informer: &InformerCache, pool: SlotPool<'_>) -> Option<u32> {
     }
 }
 
-/// Why each queued operation waits, by uid. `own` joins the queue, in place of what the cache has of it.
+/// Why each queued operation waits, by uid. If `own` is given, it joins the queue in place of its cached state.
 fn reasons<'a>(
     informer: &'a InformerCache,
     own: Option<QueuedOperation<'a>>,
@@ -45,7 +47,7 @@ fn reasons<'a>(
     let (mut taken, mut queue) = (Vec::new(), Vec::new());
     for (_, cached) in informer.operations.iter() {
         let other = &*cached.object;
-        // The status of a schedule is that of its latest run, which is counted itself.
+        // Skip schedules: a schedule shows the status of its latest run, which is counted separately.
         if other.repeats() || own.as_ref().is_some_and(|own| own.uid == other.meta().uid) {
             continue;
         }
@@ -78,7 +80,7 @@ fn pools<'a>(informer: &'a InformerCache, slots: &'a Slots) -> Vec<SlotPool<'a>>
     clusters.chain(links.into_iter().map(SlotPool::Link)).collect()
 }
 
-/// An operation that waits for a Link's window to open does not hold up the queue.
+/// Whether a Link on the route is closed. An operation that waits for a Link's window does not hold up the queue.
 fn is_closed(informer: &InformerCache, slots: &Slots, now: Timestamp) -> bool {
     closed(&informer.links, &informer.clusters, &slots.route, now).is_some()
 }

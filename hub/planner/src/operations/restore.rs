@@ -4,11 +4,11 @@ use fluvial_hub_core::clock::fresh_uid;
 use fluvial_hub_core::namespaces::incarnation;
 use fluvial_hub_core::objects::ObjectError;
 use fluvial_hub_core::quota;
-use fluvial_model::backup::restore;
-use fluvial_model::desired::Work;
 use fluvial_model::kinds::datarestore::RESTORE_FINALIZER;
 use fluvial_model::kinds::{DataRestore, Dataset};
+use fluvial_model::operations::backup::restore;
 use fluvial_model::place::Place;
+use fluvial_model::protocol::desired::Work;
 use fluvial_model::resource::Resource as _;
 
 use super::allowance;
@@ -39,15 +39,16 @@ impl Handler for DataRestore {
             Some(directory) => Some(&directory.cluster),
             None => informer.storages.get(&self.spec.storage).map(|storage| &storage.spec.cluster),
         };
-        // A restore says where it goes in the step that begins or plans it.
+        // The step that first sets the restore's URI is decided again, with the places near that URI.
         let is_new = self.status.as_ref().is_none_or(|status| status.uri.is_empty());
-        if let Some(place) = cluster.filter(|_| is_new).and_then(|cluster| Place::new(&next.status.uri, cluster)) {
+        if is_new && let Some(place) = cluster.and_then(|cluster| Place::new(&next.status.uri, cluster)) {
             let registry = registry::around(context, informer, vec![place]).await?;
             next = restore::step(&restore::Inputs { registry: &registry, ..inputs });
         }
         let (mut compares, mut ops) = (Vec::new(), Vec::new());
         let begins = self.spec.directory.is_none() && assigned.is_none() && next.assignment.is_some();
-        // A new dataset is counted when it is created. The check at the start only saves a futile copy.
+        // A new dataset is counted against the quota when it is created. The check at the start only avoids a futile
+        // copy.
         if dataset.is_none() && (begins || next.dataset.is_some()) {
             match quota::admit(&context.objects, &Dataset::INFO, &self.metadata.namespace, &self.spec.dataset).await? {
                 Err(message) => next = restore::over_quota(&inputs, message),
@@ -55,10 +56,13 @@ impl Handler for DataRestore {
                 Ok(counted) => (compares, ops) = counted,
             }
         }
-        if let Some((_, work)) = next.assignment.as_mut().filter(|_| self.spec.directory.is_none()) {
+        if self.spec.directory.is_none()
+            && let Some((_, work)) = &mut next.assignment
+        {
             allowance::update(informer, &mut work.copy, &self.spec.storage, None, &mut next.status.operation);
         }
-        if let Some((_, work)) = next.assignment.as_mut().filter(|_| assigned.is_none())
+        if assigned.is_none()
+            && let Some((_, work)) = &mut next.assignment
             && let Some(names) = &mut work.namespaces
         {
             for name in &*names {
@@ -67,8 +71,9 @@ impl Handler for DataRestore {
             }
             names.retain(|name| work.incarnations.contains_key(name));
         }
-        if let Some((cluster, work)) =
-            next.assignment.as_mut().filter(|(_, work)| self.spec.directory.is_some() && !work.copy.cancel)
+        if self.spec.directory.is_some()
+            && let Some((cluster, work)) = &mut next.assignment
+            && !work.copy.cancel
         {
             informer.boundary(&self.metadata).confine(cluster, &mut work.copy.target);
         }

@@ -9,9 +9,10 @@ use fluvial_hub_core::objects::{ObjectError, Objects};
 use fluvial_model::kinds::trigger::Repetition;
 use fluvial_model::kinds::{ClusterState, Dataset, EventKind, EventRule, OperationPhase, Recurring, SourceHook};
 use fluvial_model::meta::OwnerReference;
-use fluvial_model::report::Report;
+use fluvial_model::operations::schedule::{self, Inputs, RUN_OF, Run};
+use fluvial_model::protocol::report::Report;
+use fluvial_model::reason::Reason;
 use fluvial_model::resource::Kind;
-use fluvial_model::schedule::{self, Inputs, RUN_OF, Run};
 use fluvial_raft::Consistency;
 use jiff::Timestamp;
 
@@ -77,7 +78,7 @@ pub(super) async fn reconcile<O: Handler>(
         // Keep the old status so that the run stays due.
         next.status = before.cloned().unwrap_or_default();
         let message = format!("the next run cannot start: {why}");
-        next.status.set_problem(Some(("RunRefused", &message)), context.clock.now());
+        next.status.set_problem(Some((Reason::RunRefused, &message)), context.clock.now());
         next.status.message = message;
     }
     if before != Some(&next.status) {
@@ -155,7 +156,7 @@ async fn events<O: Recurring>(
     Ok(events)
 }
 
-/// The version of the dataset that an operation works on.
+/// The root of the current version of the dataset that an operation works on.
 async fn version<O: Recurring>(objects: &Objects, operation: &O) -> Result<String, ObjectError> {
     let (namespace, name) = operation.dataset_of();
     let dataset = objects.get::<Dataset>(namespace, name, Consistency::Stale).await?;
@@ -200,11 +201,12 @@ fn below(informer: &InformerCache, rule: &EventRule, (namespace, name): (&str, &
     if is_below { "below".to_owned() } else { String::new() }
 }
 
-/// The uid of the rule's operation, and when it or one of its runs last ended in the expected phase; `seen` if that is later.
+/// The state of an `OperationEnded` trigger: the uid of the rule's operation, and when that operation or one of its
+/// runs last ended in the expected phase. The time in `seen` is kept if it is later.
 fn ended(informer: &InformerCache, namespace: &str, rule: &EventRule, seen: &str, now: Timestamp) -> Option<String> {
     let meant = rule.operation.as_ref()?;
     let operation = &*informer.operations.find(meant.kind.as_str(), namespace, &meant.name)?.object;
-    // A recurring operation's own status shows only its newest run.
+    // Include the runs, because a recurring operation's own status shows only its newest run.
     let all =
         informer.operations.runs_of(meant.kind.as_str(), operation.meta()).map(|run| &*run.object).chain([operation]);
     let expected = all.filter(|it| it.phase() == rule.phase.unwrap_or(OperationPhase::Complete));

@@ -9,14 +9,13 @@ use fluvial_hub_core::defaults::ensure_defaults;
 use fluvial_hub_core::objects::{ObjectError, Objects};
 use fluvial_hub_core::vault::{KEY_BYTES, Vault};
 use fluvial_model::catalog::PROJECTION;
-use fluvial_model::desired::{DatasetKey, LoadWork, Work, assignment_key};
 use fluvial_model::field::FieldErrors;
-use fluvial_model::kinds::trigger::Repetition;
 use fluvial_model::kinds::{
-    Cluster, ClusterSpec, DataLoad, DataLoadSpec, Event, Operation, OperationPhase, OperationStatus, Recurring,
-    RunAfter,
+    Cluster, ClusterSpec, CommonSpec, DataLoad, DataLoadSpec, Event, Operation, OperationPhase, OperationStatus,
+    Recurring, RunAfter,
 };
 use fluvial_model::meta::ObjectMeta;
+use fluvial_model::protocol::desired::{DatasetKey, LoadWork, Work, assignment_key};
 use fluvial_model::resource::{DecodeError, KindInfo, Resource};
 use fluvial_model::store::{Op, Txn};
 use fluvial_raft::store::MAX_TXN_OPS;
@@ -65,7 +64,7 @@ async fn a_new_kind_of_operation_is_one_handler_and_one_registration() {
     assert_eq!(events.iter().map(|event| event.object.message.as_str()).collect::<Vec<_>>(), ["probing"]);
 
     let mut first = get("first").await;
-    first.0.spec.pause = true;
+    first.0.spec.common.pause = true;
     put(first.clone()).await;
     let informer = run_controller(&context).await;
     assert!(matches!(informer.work_of("first").next().unwrap().work, Work::Paused(_)));
@@ -128,7 +127,7 @@ async fn context_in(directory: &Path) -> PlannerContext {
 fn load_work(operation: &str) -> LoadWork {
     let dataset = DatasetKey { namespace: "default".into(), name: "d".into(), uid: "u".into() };
     let operation = operation.to_owned();
-    LoadWork { dataset, operation, root: "r".into(), paths: Vec::new(), page_cache: false, adopted: false }
+    LoadWork { dataset, operation, root: "r".into(), paths: Vec::new(), page_cache: false, served_by_fluid: false }
 }
 
 /// Runs two rounds, so that the second sees the writes of the first, and returns the resulting cache.
@@ -185,11 +184,7 @@ impl Operation for DataProbe {
     delegate! {
         operation_status -> Option<&OperationStatus>;
         run_after -> Option<&RunAfter>;
-        ttl_seconds_after_finished -> Option<i64>;
-        priority -> i32;
-        repetition -> Option<Repetition>;
-        is_cancelled -> bool;
-        is_pause_requested -> bool;
+        common -> &CommonSpec;
     }
     fn operation_status_mut(&mut self) -> &mut OperationStatus {
         self.0.operation_status_mut()

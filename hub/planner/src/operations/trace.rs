@@ -1,4 +1,4 @@
-//! ⑧ The span of an operation that has ended, and of its wait to start.
+//! ⑧ Emits the trace spans of an operation that has ended: one for the whole operation, and one for its wait to start.
 
 use fluvial_diagnostics::traces::{Span, TRACED_SINCE, Trace};
 use fluvial_model::kinds::OperationPhase;
@@ -11,8 +11,8 @@ pub(super) fn ended<O: Handler>(operation: &O, now: Timestamp) {
     let meta = operation.meta();
     let (Some(trace), Some(status)) = (Trace::of(&meta.uid), operation.operation_status()) else { return };
     let traced_since = meta.annotations.get(TRACED_SINCE).and_then(|time| time.parse::<Timestamp>().ok());
-    // Scheduled runs inherit annotations, so one from before the object was made is not its own.
-    let traced_since = traced_since.filter(|_| meta.owner_references.is_empty());
+    // A run or step inherits its owner's annotations, so the annotation counts only on an operation without an owner.
+    let traced_since = if meta.owner_references.is_empty() { traced_since } else { None };
     let start = traced_since.or(meta.creation_timestamp).unwrap_or(now);
     if let Some(started) = status.started_time {
         Span { start, ..trace.span("pending") }.end(started, None);

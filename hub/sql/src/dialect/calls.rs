@@ -10,20 +10,21 @@ use super::select::clause;
 use super::signatures::{ADVICE, NATIVE, SIGNATURES, SQLITE_ONLY};
 use super::syntax::{base_and_exclusion, folded, listed, split_name};
 use super::translator::{
-    Columns, Origin, SERVER_VERSION, Translator, Typed, joined, mismatch, quote, quote_name, refuse,
+    Columns, Origin, Relation, SERVER_VERSION, Translator, Typed, joined, mismatch, quote, quote_name, refuse,
 };
 use crate::error::Result;
 use crate::types::Type;
 
-/// SQLite would apply these to a time's year.
+/// The functions that take only numbers. They are refused for times, because SQLite would silently apply them to the
+/// year.
 const OF_NUMBERS: &str = "sum avg total abs sign round trunc floor ceil ceiling mod pow power sqrt exp ln log log10";
 
-/// What a call has beside its arguments.
+/// The clauses of a function call other than its arguments.
 #[derive(Default)]
 struct Modifiers {
     distinct: &'static str,
     order: String,
-    /// `FILTER` and `OVER`.
+    /// The text of the `FILTER` and `OVER` clauses.
     suffix: String,
 }
 
@@ -33,7 +34,7 @@ impl Modifiers {
     }
 }
 
-/// Fills in `#0`, `#z` and so on.
+/// Replaces each placeholder of a template, such as `#0` or `#z`, with the text that `value` returns for it.
 pub(super) fn expand(template: &str, value: &mut dyn FnMut(&str) -> Result<String>) -> Result<String> {
     let mut pieces = template.split('#');
     let mut sql = pieces.next().unwrap_or_default().to_owned();
@@ -43,7 +44,7 @@ pub(super) fn expand(template: &str, value: &mut dyn FnMut(&str) -> Result<Strin
     Ok(sql)
 }
 
-/// Arguments for the functions with which SQLite builds JSON.
+/// Formats values as the arguments of SQLite's JSON constructors, so that JSON, arrays and booleans keep their types.
 fn as_json(values: &[Typed]) -> String {
     let each = values.iter().map(|Typed { sql, kind, .. }| match kind {
         Type::Json | Type::Array(_) => format!("json({sql})"),
@@ -67,14 +68,15 @@ impl Translator<'_> {
             _ if is_set_function(call) => return refuse(&format!("{name} in this place"), "it in FROM"),
             FunctionArguments::List(list) if name == "make_interval" => return self.make_interval(&list.args),
             FunctionArguments::List(list) if call.null_treatment.is_none() => list,
-            // The audit log has a column `user`.
+            // A bare `user` means a column of that name if there is one, as in the audit log, and otherwise the current
+            // user.
             FunctionArguments::None if name == "user" => {
                 return self.find(None, &Ident::new("user")).map_or_else(|| self.call("current_user", Vec::new()), Ok);
             }
             FunctionArguments::None => return self.call(&name, Vec::new()),
             FunctionArguments::Subquery(query) if name == "array" => {
                 self.found.postgres_spelling = true;
-                let (sql, columns) = self.query(query, None)?;
+                let Relation { sql, columns } = self.query(query, None)?;
                 let kind = columns.known.first().map_or(Type::Unknown, |(_, value)| value.kind).array();
                 return Ok(Typed::new(
                     format!("(WITH _rows(_value) AS ({sql}) SELECT json_group_array(_value) FROM _rows)"),
@@ -166,7 +168,8 @@ impl Translator<'_> {
         Ok(format!("({base}{}{order})", clause("PARTITION BY", &keys)))
     }
 
-    /// An array with a percentile for each fraction, or NULL for a group without values.
+    /// Translates a percentile aggregate with several fractions. The result is an array with one percentile per
+    /// fraction, or NULL for a group without values.
     fn percentiles(&mut self, name: &str, of: &Typed, fractions: &[Expr], how: &Modifiers) -> Result<Typed> {
         let count = how.apply("count", &of.sql);
         self.count(count.len() * fractions.len())?;
@@ -178,7 +181,7 @@ impl Translator<'_> {
         Ok(Typed::new(format!("CASE WHEN {count} > 0 THEN json_array({}) END", joined(&each)), kind))
     }
 
-    /// The aggregates that SQLite lacks.
+    /// Translates the aggregates that SQLite lacks. Returns `None` for other functions.
     fn aggregate(&mut self, name: &str, arguments: &[Typed], how: &Modifiers) -> Result<Option<Typed>> {
         let Some((first @ Typed { sql: x, kind, .. }, rest)) = arguments.split_first() else { return Ok(None) };
         let (sql, kind) = match (name, rest) {
@@ -193,7 +196,7 @@ impl Translator<'_> {
             ("bool_and" | "every", []) => (how.apply("min", x), Type::Boolean),
             ("bool_or", []) => (how.apply("max", x), Type::Boolean),
             ("array_agg", []) | ("string_agg", [_]) if name == "array_agg" || !how.distinct.is_empty() => {
-                // PostgreSQL sorts to find the distinct values.
+                // PostgreSQL finds distinct values by sorting, so sort them here too to give the same order.
                 let sorts = !how.distinct.is_empty() && how.order.is_empty();
                 let order = if sorts { format!(" ORDER BY {} NULLS LAST", first.collated()) } else { String::new() };
                 let array = format!("nullif({}, '[]')", how.apply("json_group_array", &format!("{x}{order}")));
@@ -299,7 +302,7 @@ impl Translator<'_> {
         value
     }
 
-    /// A function of SQLite, which also reports those that do not exist.
+    /// Passes a call on to SQLite's function of the same name. SQLite reports the error if there is no such function.
     fn native(&mut self, name: &str, mut arguments: Vec<Typed>, how: &Modifiers) -> Result<Typed> {
         if let Some((_, instead)) = ADVICE.iter().find(|(names, _)| listed(name, names)) {
             return refuse(&format!("{name}()"), instead);
@@ -361,7 +364,7 @@ impl Translator<'_> {
         Ok(self.convert(Typed::new(text, Type::Text), Type::Json)?.sql)
     }
 
-    /// Like a cast to text, except that a boolean is `t` or `f`.
+    /// Converts a value to text as PostgreSQL prints it. This is like a cast, except that a boolean becomes `t` or `f`.
     fn printed(&mut self, value: Typed) -> Result<Typed> {
         match value.kind {
             Type::Boolean if self.is_postgres() => {
@@ -397,7 +400,7 @@ impl Translator<'_> {
         })
     }
 
-    /// A function or operator of [`SIGNATURES`].
+    /// Translates a function or operator that is listed in [`SIGNATURES`].
     pub(super) fn overloaded(&mut self, name: &str, mut arguments: Vec<Typed>) -> Result<Typed> {
         self.found.postgres_spelling = true;
         if !SIGNATURES.iter().any(|(names, ..)| listed(name, names)) {
@@ -431,7 +434,8 @@ impl Translator<'_> {
     }
 
     fn at_zone(&mut self, zone: &Typed, time: Typed) -> Result<Typed> {
-        // For PostgreSQL, CET has no summer time, and +02 is west of Greenwich.
+        // Refuse abbreviations and offsets, which PostgreSQL reads in surprising ways: CET has no summer time, and +02
+        // is west of Greenwich.
         if matches!(&zone.origin, Origin::Literal(name) if !name.contains('/') && !listed(name, "utc gmt")) {
             return refuse(&format!("the time zone {}", zone.sql), "one like 'Europe/Berlin' or 'UTC'");
         }
@@ -443,7 +447,7 @@ impl Translator<'_> {
         ))
     }
 
-    /// `greatest` and `least` skip NULL, and SQLite's `max` and `min` do not.
+    /// Translates `greatest` and `least`. They skip NULL arguments, which SQLite's `max` and `min` do not.
     fn extreme(&mut self, function: &str, mut arguments: Vec<Typed>) -> Result<Typed> {
         let (kind, all) = (self.unify(&mut arguments)?, joined(&arguments));
         self.align(&mut arguments)?;
@@ -471,7 +475,7 @@ impl Translator<'_> {
     }
 
     fn format(&mut self, format: &str, arguments: &[Typed]) -> Result<Typed> {
-        // The names in the system tables need no quotes.
+        // Names in the system tables never need quoting, so `%I` can be treated as `%s` there.
         let format = if self.is_introspection() { format.replace("%I", "%s") } else { format.into() };
         let mut all = vec![Typed::literal(&format)];
         for rest in format.replace("%%", "").split('%').skip(1) {

@@ -1,4 +1,4 @@
-//! Tells a query from the commands that only change its session.
+//! Distinguishes queries from the commands that only change the session.
 
 use super::syntax::{Source, listed};
 use crate::error::{Result, SqlError, state};
@@ -7,7 +7,7 @@ pub(crate) const NO_SNAPSHOTS: &str = "only READ COMMITTED is supported: each st
 const WRITES: &str = "insert update delete merge replace truncate create alter drop grant revoke comment vacuum analyze \
                       reindex refresh lock";
 
-/// A statement. Where a name is optional, `None` means all.
+/// A statement from a client. In variants with an optional name, `None` means `ALL`.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Command {
     Empty,
@@ -27,7 +27,7 @@ pub(crate) enum Command {
     Session(SessionCommand),
 }
 
-/// A statement without rows.
+/// A statement that changes the session and returns no rows.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum SessionCommand {
     Begin {
@@ -37,7 +37,7 @@ pub(crate) enum SessionCommand {
     Rollback,
     /// `SAVEPOINT`, `RELEASE` or `ROLLBACK TO`, with its command tag. There are no writes to undo.
     Savepoint(&'static str),
-    /// A command without effect here, with its tag.
+    /// A command that is accepted but has no effect, with its command tag.
     Accepted(&'static str),
     Set {
         name: String,
@@ -99,7 +99,8 @@ impl SessionCommand {
     fn of(words: &[&str]) -> Result<Option<Self>> {
         Ok(Some(match *words {
             ["begin", ..] | ["start", "transaction", ..] => {
-                // DuckDB cannot begin otherwise. It gets `READ COMMITTED` and a warning.
+                // Accept `REPEATABLE READ`, because DuckDB starts every transaction with it. The session gets `READ
+                // COMMITTED` and a warning.
                 check_isolation(words, "serializable")?;
                 Self::Begin { wants_snapshot: words.contains(&"repeatable") }
             }
@@ -123,7 +124,7 @@ impl SessionCommand {
     }
 }
 
-/// A name, unless it is `ALL`.
+/// The given name, or `None` for `ALL`.
 fn one(name: &str) -> Option<String> {
     (name != "all").then(|| name.to_owned())
 }
@@ -135,7 +136,7 @@ fn check_isolation(words: &[&str], refused: &str) -> Result<()> {
     Ok(())
 }
 
-/// The name of a setting, some of which have a second spelling.
+/// The canonical name of a setting. Some settings have a second spelling, such as `TIME ZONE`.
 fn setting(words: &[&str]) -> String {
     match words {
         ["time", "zone"] => "timezone".into(),

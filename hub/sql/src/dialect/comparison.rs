@@ -1,4 +1,4 @@
-//! Sends the same queries to the dialect and to a real PostgreSQL with the same rows.
+//! A differential test: runs the same queries on the same rows in this dialect and in a real PostgreSQL.
 //!
 //! `FLUVIAL_SQL_SEED` chooses other rows and queries.
 
@@ -39,7 +39,8 @@ impl Generator {
 
     fn expand(&mut self, name: &str, depth: u8) -> String {
         let rule = |name: &str| self.rules.iter().find(|(known, _)| *known == name);
-        let (_, choices) = rule(&name.to_lowercase()).filter(|_| depth == 0).or(rule(name)).expect(name);
+        let leaf_rule = if depth == 0 { rule(&name.to_lowercase()) } else { None };
+        let (_, choices) = leaf_rule.or(rule(name)).expect(name);
         let pieces = choices.choose(&mut self.random).unwrap().split('$').enumerate();
         pieces
             .map(|(at, piece)| if at % 2 == 0 { piece.into() } else { self.expand(piece, depth.saturating_sub(1)) })
@@ -47,7 +48,8 @@ impl Generator {
     }
 }
 
-/// The answer to each query in its zone. In single-user mode the server needs no port, and ends with its input.
+/// PostgreSQL's answer to each query, in the query's time zone. The server runs in single-user mode, so it needs no
+/// port and exits at the end of its input.
 fn ask_postgres(rows: &str, queries: &[(String, &str)]) -> Vec<String> {
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().map(|it| it.unwrap().path().join("bin"));
     let bin = versions.filter(|bin| bin.join("initdb").exists()).max().expect("run `tests/bed/install postgresql`");
@@ -86,7 +88,8 @@ fn ask_postgres(rows: &str, queries: &[(String, &str)]) -> Vec<String> {
     (0..queries.len()).map(|at| read(at).strip_suffix('\n').unwrap().to_owned()).collect()
 }
 
-/// The one difference that is allowed here: fractions are doubles, so their last digits and trailing zeros differ.
+/// Compares two answers, allowing one difference: this dialect computes fractions as doubles, so last digits and
+/// trailing zeros may differ.
 fn is_equal(found: &str, expected: &str) -> bool {
     let [found, expected] = [found, expected].map(|text| text.split(['|', '\n']).collect::<Vec<_>>());
     let is_close = |one: &str, other: &str| match (one.parse::<f64>(), other.parse::<f64>()) {
@@ -113,7 +116,7 @@ fn each_answer_is_postgresqls_or_an_error_that_says_what_to_write() {
         match answer(&database, sql, &context) {
             Ok(found) if is_equal(&found, &expected) => equal += 1,
             Err(error) if at >= questions.len() && error.message.contains(": write ") => {}
-            // The manual says that integers do not overflow.
+            // PostgreSQL reported an integer overflow. The manual documents that this dialect does not.
             Ok(_) if expected.starts_with(&format!("{FAILED}22003")) => {}
             found => {
                 let found = found.unwrap_or_else(|error| error.message);

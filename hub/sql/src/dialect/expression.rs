@@ -6,13 +6,14 @@ use sqlparser::ast::{
 };
 
 use super::syntax::{folded, listed, split_name, syntax_error};
-use super::translator::{Origin, Scope, Translator, Typed, joined, quote_name, refuse};
+use super::translator::{Origin, Relation, Scope, Translator, Typed, joined, quote_name, refuse};
 use crate::error::{Result, SqlError, state};
 use crate::types::Type;
 
 const MAX_PARAMETERS: usize = 999;
 
-/// The types of other databases that SQLite reads as they are meant. It would make a number of a `string` or a `uuid`.
+/// Maps the type names of other databases that SQLite interprets as intended. `string` and `uuid` are left out, because
+/// SQLite would cast such values to numbers.
 fn foreign_type(name: &str) -> Option<Type> {
     let all = [
         (Type::Integer, "tinyint mediumint int16 int32 int64 hugeint ubigint uint32 uint64"),
@@ -23,7 +24,7 @@ fn foreign_type(name: &str) -> Option<Type> {
     all.into_iter().find_map(|(kind, names)| listed(name, names).then_some(kind))
 }
 
-/// The name of the column that an expression is.
+/// The column's name, if the expression is just a reference to a column.
 pub(super) fn last_name(expr: &Expr) -> Option<&Ident> {
     match expr {
         Expr::Identifier(name) => Some(name),
@@ -57,7 +58,10 @@ fn trim_function(side: Option<&TrimWhereField>) -> &'static str {
 pub(super) fn column_name(expr: &Expr) -> String {
     let of_type = |written| {
         let name = type_name(written).0.replace("[]", "");
-        Type::named(&name).filter(|_| !listed(&name, "jsonb varchar")).map_or(name, |kind| kind.info().name.into())
+        match Type::named(&name) {
+            Some(kind) if !listed(&name, "jsonb varchar") => kind.info().name.into(),
+            _ => name,
+        }
     };
     own_name(expr).unwrap_or_else(|| match expr {
         Expr::Nested(inner) => column_name(inner),
@@ -69,7 +73,7 @@ pub(super) fn column_name(expr: &Expr) -> String {
     })
 }
 
-/// The name that an expression keeps through a cast.
+/// The result column name that an expression has by itself, and keeps when it is cast.
 fn own_name(expr: &Expr) -> Option<String> {
     Some(match expr {
         Expr::Nested(expr)
@@ -99,7 +103,7 @@ fn own_name(expr: &Expr) -> Option<String> {
     })
 }
 
-/// A column of one scope. What is ambiguous or unknown is left to SQLite.
+/// Resolves a column name within one scope. Names that are ambiguous or unknown are left for SQLite to resolve.
 fn resolve(scope: &Scope, table: Option<&str>, name: &str, written: &Typed) -> Option<Typed> {
     let tables = |wanted: &str| scope.tables.iter().find(|(known, _)| known.eq_ignore_ascii_case(wanted));
     let columns = match table {
@@ -116,7 +120,8 @@ fn resolve(scope: &Scope, table: Option<&str>, name: &str, written: &Typed) -> O
         // A function's alias also names its only column.
         _ => match tables(name).map(|(_, columns)| &columns.known[..]) {
             Some([(_, only)]) if only.sql.ends_with(".`value`") => Some(only.clone()),
-            // `json_each` has more columns than a function that it stands for, and they would hide an alias.
+            // Set-returning functions are translated to `json_each`, whose extra columns would hide an alias of the
+            // same name, so use the alias's expression.
             _ if listed(name, "key value type atom id parent fullkey path json root") => {
                 scope.aliases.get(name).cloned()
             }
@@ -157,7 +162,7 @@ impl Translator<'_> {
         all.iter().map(|expr| self.expression(expr)).collect()
     }
 
-    /// An expression in a place where SQLite's users write text in double quotes, as in `phase = "Failed"`.
+    /// Translates an operand, where SQLite's users may write a string in double quotes, as in `phase = "Failed"`.
     pub(super) fn operand(&mut self, expr: &Expr) -> Result<Typed> {
         match expr {
             Expr::Identifier(name) if name.quote_style == Some('"') && !self.is_postgres() => {
@@ -189,7 +194,7 @@ impl Translator<'_> {
             return self.call(&folded(name), Vec::new());
         }
         let found = self.find(before.last(), name);
-        // It may be the name that PostgreSQL gives a column, as in `ORDER BY count`.
+        // An unknown name may be the default name that PostgreSQL gives a result column, as in `ORDER BY count`.
         self.found.postgres_spelling |=
             found.is_none() && listed(&name.value, "count sum avg min max round date rank row_number");
         Ok(found.unwrap_or_else(|| unresolved(before.last(), name)))
@@ -374,9 +379,10 @@ impl Translator<'_> {
     }
 
     fn scalar(&mut self, query: &Query) -> Result<Typed> {
-        let (sql, columns) = self.query(query, None)?;
+        let Relation { sql, columns } = self.query(query, None)?;
         let [(_, only)] = &columns.known[..] else { return Ok(Typed::new(format!("({sql})"), Type::Unknown)) };
-        // SQLite would take the first of several rows.
+        // PostgreSQL fails if a scalar subquery has several rows, whereas SQLite would take the first. Add a check
+        // unless there can be only one row.
         let is_one_row =
             sql.ends_with(" LIMIT 1") || matches!(&*query.body, SetExpr::Select(select) if select.from.is_empty());
         Ok(Typed::new(

@@ -6,11 +6,11 @@ use sqlparser::ast::{
 };
 
 use super::syntax::{folded, listed, split_name};
-use super::translator::{Columns, Origin, Translator, Typed, joined, mismatch, quote_name, refuse};
+use super::translator::{Columns, Origin, Relation, Translator, Typed, joined, mismatch, quote_name, refuse};
 use crate::error::{Result, SqlError};
 use crate::types::Type;
 
-/// SQLite joins no more.
+/// The maximum number of tables in a join, which is SQLite's limit.
 const MAX_TABLES: usize = 64;
 /// The functions that return rows of one column.
 const SET_FUNCTIONS: &str = "generate_series regexp_split_to_table unnest json_array_elements_text \
@@ -28,7 +28,8 @@ pub(super) fn plain_arguments(arguments: &[FunctionArg]) -> Result<Vec<&Expr>> {
     plain.collect()
 }
 
-/// The columns under the names that an alias gives them, and the list of those names if it gives any.
+/// Applies the column names of a table alias. Returns the SQL text of the alias's column list, which is empty if it has
+/// none, and the renamed columns.
 pub(super) fn renamed(mut columns: Columns, alias: &TableAlias) -> (String, Columns) {
     if alias.columns.is_empty() {
         return (String::new(), columns);
@@ -43,7 +44,8 @@ pub(super) fn renamed(mut columns: Columns, alias: &TableAlias) -> (String, Colu
 impl Translator<'_> {
     pub(super) fn tables(&mut self, from: &[TableWithJoins]) -> Result<Vec<String>> {
         let tables = from.iter().enumerate().map(|(at, tables)| {
-            // In SQLite, a comma binds as tightly as JOIN.
+            // In SQLite a comma binds as tightly as JOIN, which changes the meaning of a right or full join after a
+            // comma.
             let keeps_right = |join: &Join| {
                 matches!(
                     join.join_operator,
@@ -77,7 +79,8 @@ impl Translator<'_> {
             let middle = self.scope.all.known.len();
             let table = self.factor(&join.relation)?;
             let (text, shared) = match constraint {
-                // SQLite knows the columns of a function by other names.
+                // A set-returning function becomes `json_each`, whose columns have other names, so it cannot be joined
+                // by column name.
                 JoinConstraint::Natural | JoinConstraint::Using(_)
                     if self.is_postgres() && (table.starts_with("json_each") || sql.starts_with("json_each")) =>
                 {
@@ -102,7 +105,8 @@ impl Translator<'_> {
         Ok(sql)
     }
 
-    /// Makes one column of each pair that `USING` names. The join's sides begin at `start` and `middle`.
+    /// Merges each pair of columns that `USING` names into one column. The columns of the join's two sides begin at the
+    /// indexes `start` and `middle`.
     fn merge(&mut self, names: &[String], side: &str, start: usize, middle: usize) -> Result<()> {
         let is_postgres = self.is_postgres();
         let all = &mut self.scope.all.known;
@@ -135,11 +139,12 @@ impl Translator<'_> {
         }
         match factor {
             TableFactor::Table { name, alias, args: None, sample: None, .. } => {
-                let (sql, columns) = self.table(name);
+                let Relation { sql, columns } = self.table(name);
                 let (name, first) = (split_name(name).1, self.scope.all.known.len());
                 let sql = self.provide(sql, columns, alias.as_ref(), &name)?;
                 let table = self.context.tables.iter().find(|table| table.name == name && table.stored);
-                let table = table.filter(|_| !self.commons.iter().any(|common| common.name == name));
+                let is_shadowed = self.commons.iter().any(|common| common.name == name);
+                let table = if is_shadowed { None } else { table };
                 let index = table.and_then(|table| table.indexes.first().copied()).unwrap_or_default();
                 let keys = self.scope.all.known[first..].iter().filter(|(_, value)| {
                     matches!(value.origin, Origin::Column(name @ ("namespace" | "name" | "sequence")) if index.contains(&name) || name == "sequence")
@@ -160,9 +165,9 @@ impl Translator<'_> {
                 self.lateral(subquery, alias.as_ref())
             }
             TableFactor::Derived { subquery, alias, sample: None, .. } => {
-                // It cannot see the tables beside it.
+                // A subquery in `FROM` cannot refer to the other tables of that `FROM`.
                 let beside = std::mem::take(&mut self.scope);
-                let (sql, columns) = self.query(subquery, None)?;
+                let Relation { sql, columns } = self.query(subquery, None)?;
                 self.scope = beside;
                 self.provide(format!("({sql})"), columns, alias.as_ref(), &format!("_{}", self.scope.tables.len()))
             }
@@ -173,10 +178,10 @@ impl Translator<'_> {
         }
     }
 
-    pub(super) fn table(&mut self, name: &ObjectName) -> (String, Columns) {
+    pub(super) fn table(&mut self, name: &ObjectName) -> Relation {
         let (schema, name) = split_name(name);
         if let Some(common) = self.commons.iter().rfind(|common| schema.is_empty() && common.name == name) {
-            return (common.sql_name.clone(), common.columns.clone());
+            return Relation { sql: common.sql_name.clone(), columns: common.columns.clone() };
         }
         let table = self.context.tables.iter().find(|table| table.name == name);
         self.found.catalog_table |= table.is_some();
@@ -192,7 +197,7 @@ impl Translator<'_> {
             "" | "public" | "pg_catalog" | "information_schema" => quote_name(&name),
             _ => format!("{}.{}", quote_name(&schema), quote_name(&name)),
         };
-        (sql, Columns { known: known.collect(), is_open: table.is_none() })
+        Relation { sql, columns: Columns { known: known.collect(), is_open: table.is_none() } }
     }
 
     /// Brings a table or a subquery into scope.
@@ -211,7 +216,7 @@ impl Translator<'_> {
         }
         let mut seen = std::collections::HashMap::<String, usize>::new();
         for (name, value) in &mut columns.known {
-            // SQLite numbers a repeated name.
+            // SQLite makes a repeated column name unique by appending a number.
             let repeats = *seen.entry(name.to_ascii_lowercase()).and_modify(|count| *count += 1).or_default();
             let unique = if repeats == 0 { name.clone() } else { format!("{name}:{repeats}") };
             *value = value.known_as(quote_name(&unique));
@@ -237,12 +242,14 @@ impl Translator<'_> {
         Ok(format!("{sql} AS {quoted}"))
     }
 
-    /// Only a function's arguments can name the tables before it, so the rows pass through a JSON array.
+    /// Translates a `LATERAL` subquery. In SQLite only a function's arguments can refer to earlier tables, so the rows
+    /// are passed through a JSON array.
     fn lateral(&mut self, query: &Query, alias: Option<&TableAlias>) -> Result<String> {
         self.found.postgres_spelling = true;
-        let (sql, columns) = self.query(query, None)?;
-        let Some(alias) = alias.filter(|_| !columns.is_open) else {
-            return refuse(&"this LATERAL subquery", "each column, and an alias");
+        let Relation { sql, columns } = self.query(query, None)?;
+        let alias = match alias {
+            Some(alias) if !columns.is_open => alias,
+            _ => return refuse(&"this LATERAL subquery", "each column, and an alias"),
         };
         let mut columns = renamed(columns, alias).1;
         for (at, (_, value)) in columns.known.iter_mut().enumerate() {
@@ -253,7 +260,7 @@ impl Translator<'_> {
         self.declare(&format!("json_each(({rows}))"), columns, &alias.name.value)
     }
 
-    /// A function that returns rows. SQLite reads them from a JSON array or object.
+    /// Translates a set-returning function. SQLite reads its rows from a JSON array or object.
     fn rows_of(
         &mut self,
         name: &str,
@@ -298,7 +305,8 @@ impl Translator<'_> {
         }
         let given = alias.iter().flat_map(|alias| &alias.columns);
         known.iter_mut().zip(given).for_each(|((name, _), given)| *name = folded(&given.name));
-        // As a subquery it has its own names, for USING, but could not read the tables before it.
+        // Wrapping the function in a subquery gives its columns their own names, as USING needs. A subquery cannot
+        // refer to earlier tables, so this works only for the first table.
         if self.scope.tables.is_empty() && alias.is_some() {
             let list: Vec<_> =
                 known.iter().map(|(name, value)| format!("{} AS {}", value.sql, quote_name(name))).collect();

@@ -12,17 +12,17 @@ use super::translator::{Translator, Typed, quote_name};
 use crate::error::Result;
 use crate::types::Type;
 
-/// The system tables of things that the catalog has none of.
+/// The system tables that are always empty, because the catalog has no objects of those kinds.
 const EMPTY_TABLES: &str = "pg_auth_members pg_collation pg_constraint pg_depend pg_enum pg_extension pg_foreign_table \
                             pg_index pg_indexes pg_inherits pg_matviews pg_policy pg_proc pg_publication pg_range \
                             pg_rewrite pg_sequence pg_statistic_ext pg_trigger pg_views pg_opclass \
                             key_column_usage referential_constraints routines table_constraints views";
 
-/// Functions and what replaces them. `#0` and `#1` stand for the arguments.
+/// PostgreSQL's system functions and their SQLite replacements. `#0` and `#1` stand for the arguments.
 const FUNCTIONS: &[(&str, &str)] = &[
     ("pg_table_is_visible pg_type_is_visible has_database_privilege has_schema_privilege has_type_privilege", "1"),
     ("pg_is_in_recovery pg_has_role pg_my_temp_schema pg_is_other_temp_schema", "0"),
-    // Defaults, sizes, options and access lists, none of which exist.
+    // These functions describe defaults, sizes, options and access lists, none of which the catalog has.
     ("pg_get_expr pg_get_constraintdef pg_get_partkeydef shobj_description array_to_string", "NULL"),
     ("pg_database_size pg_relation_size pg_table_size pg_total_relation_size", "NULL"),
     ("array", "'{}'"),
@@ -48,10 +48,13 @@ fn template(name: &str) -> Option<&'static str> {
 }
 
 impl Translator<'_> {
-    /// Only the arguments that a function needs here are translated.
+    /// Translates a call of a system function. Only the arguments that its replacement uses are translated.
     pub(super) fn system_function(&mut self, name: &str, arguments: &FunctionArguments) -> Result<Option<Typed>> {
         let applies = if name.starts_with("array") { self.is_introspection() } else { !self.found.catalog_table };
-        let Some(template) = template(name).filter(|_| applies) else { return Ok(None) };
+        if !applies {
+            return Ok(None);
+        }
+        let Some(template) = template(name) else { return Ok(None) };
         self.found.system_table = true;
         let arguments =
             if let FunctionArguments::List(list) = arguments { plain_arguments(&list.args)? } else { Vec::new() };
@@ -63,14 +66,16 @@ impl Translator<'_> {
         Ok(Some(Typed::new(sql, if is_test { Type::Boolean } else { Type::Unknown })))
     }
 
-    /// A cast to a type such as `regclass`: a name becomes an OID, and an OID stays one.
+    /// Translates a cast to a type such as `regclass`. A name is converted to its OID, and an OID is left unchanged.
     pub(super) fn object_id(&mut self, value: Typed, target: &str) -> Typed {
         self.found.system_table = true;
-        let lookup = template(&format!("to_{target}")).filter(|_| value.is_untyped() || value.kind == Type::Text);
+        let is_name = value.is_untyped() || value.kind == Type::Text;
+        let lookup = if is_name { template(&format!("to_{target}")) } else { None };
         Typed::new(lookup.unwrap_or("#0").replace("#0", &value.sql), Type::Unknown)
     }
 
-    /// Replaces a `SELECT` whose answer is known, however much of PostgreSQL it uses.
+    /// Replaces a `SELECT` whose answer is known in advance, so that it works even if it uses unsupported PostgreSQL
+    /// features.
     pub(super) fn known_answer(select: &Select) -> Option<String> {
         if select.from.iter().any(Self::is_empty) {
             let column = |item: &SelectItem| {
@@ -90,7 +95,7 @@ impl Translator<'_> {
                 if is_one_group { "" } else { " GROUP BY NULL" }
             ));
         }
-        // Grafana and JDBC each loop over the search path.
+        // Grafana and JDBC each send a query that loops over the search path, which has only the schema `public`.
         let series @ TableFactor::Table { name, .. } = &select.from.first()?.relation else { return None };
         let series = (split_name(name).1 == "generate_series").then(|| series.to_string())?;
         if series.contains("'search_path'") {
@@ -99,7 +104,7 @@ impl Translator<'_> {
         series.contains("current_schemas").then(|| "SELECT 1 AS r, 'public' AS nspname".into())
     }
 
-    /// Whether there is an inner join with an empty table.
+    /// Whether the tables include an inner join with an always empty system table, so that the result has no rows.
     fn is_empty(tables: &TableWithJoins) -> bool {
         let inner = tables.joins.iter().filter(|join| {
             matches!(join.join_operator, JoinOperator::Join(_) | JoinOperator::Inner(_) | JoinOperator::CrossJoin(_))

@@ -4,7 +4,7 @@ use sqlparser::ast::{BinaryOperator, Expr, Function, FunctionArguments, InTarget
 
 use super::from::plain_arguments;
 use super::syntax::{listed, split_name};
-use super::translator::{Origin, Translator, Typed, joined, mismatch, refuse};
+use super::translator::{Origin, Relation, Translator, Typed, joined, mismatch, refuse};
 use crate::error::Result;
 use crate::functions::collations::begins_with_date;
 use crate::types::Type;
@@ -30,13 +30,13 @@ fn may_be_time(value: &Typed) -> bool {
     }
 }
 
-/// The parser takes the `ALL (…)` after `LIKE` for a function.
+/// Extracts the argument of `LIKE ALL (…)`, which the parser reads as a call of a function named `all`.
 fn argument_of_all(pattern: &Expr) -> Option<&Expr> {
     let Expr::Function(Function { name, args: FunctionArguments::List(list), .. }) = pattern else { return None };
     plain_arguments(&list.args).ok().filter(|all| all.len() == 1 && split_name(name).1 == "all")?.pop()
 }
 
-/// `usage.day` is declared as text.
+/// Gives the column `usage.day` the type of a date, although it is declared as text.
 fn dated(value: Typed) -> Typed {
     if value.origin == Origin::Column("day") { Typed { kind: Type::Date, ..value } } else { value }
 }
@@ -53,7 +53,7 @@ impl Translator<'_> {
             Expr::IsDistinctFrom(left, right) => return self.comparison(left, "IS NOT", right),
             Expr::IsNotDistinctFrom(left, right) => return self.comparison(left, "IS", right),
             Expr::Exists { subquery, negated } => {
-                return Ok(format!("{}EXISTS ({})", not(*negated), self.query(subquery, None)?.0));
+                return Ok(format!("{}EXISTS ({})", not(*negated), self.query(subquery, None)?.sql));
             }
             Expr::Between { expr, negated, low, high } => {
                 let (value, bounds) = self.compared(expr, &[low, high])?;
@@ -66,7 +66,7 @@ impl Translator<'_> {
                         .map(|(value, items)| (value, items.join(", ")))?,
                     InTarget::Subquery(query) => self.compared_with_rows(expr, query)?,
                     InTarget::Table { name, args: None } => {
-                        (self.expression(expr)?.collated(), format!("SELECT * FROM {}", self.table(name).0))
+                        (self.expression(expr)?.collated(), format!("SELECT * FROM {}", self.table(name).sql))
                     }
                     _ => return refuse(&"IN with a function", "IN (SELECT …)"),
                 };
@@ -114,7 +114,8 @@ impl Translator<'_> {
         Ok(format!("{left} {operator} {}", right.concat()))
     }
 
-    /// The texts of a value or a row, and of those that it is compared with.
+    /// Translates the operands of a comparison, which are values or rows. Returns the SQL of `left` and of each of the
+    /// `others`.
     pub(super) fn compared(&mut self, left: &Expr, others: &[&Expr]) -> Result<(String, Vec<String>)> {
         let mut rows = vec![self.row(left)?];
         for other in others {
@@ -129,7 +130,7 @@ impl Translator<'_> {
     }
 
     fn compared_with_rows(&mut self, left: &Expr, query: &Query) -> Result<(String, String)> {
-        let (left, (sql, columns)) = (self.row(left)?, self.query(query, None)?);
+        let (left, Relation { sql, columns }) = (self.row(left)?, self.query(query, None)?);
         let right: Vec<Typed> =
             columns.known.iter().enumerate().map(|(at, (_, value))| value.known_as(format!("_{at}"))).collect();
         let (names, rows) = (joined(&right), self.align_rows(vec![left, right])?);
@@ -153,12 +154,13 @@ impl Translator<'_> {
         Ok(rows)
     }
 
-    /// Makes values comparable. The first gets the collation.
+    /// Converts values to types that can be compared with each other, and applies the collation to the first value.
     pub(super) fn align(&mut self, values: &mut [Typed]) -> Result<()> {
         let kinds: Vec<Type> = values.iter().filter(|value| !value.is_untyped()).map(|value| value.kind).collect();
         let temporal = kinds.iter().copied().filter(|kind| kind.is_temporal()).reduce(Type::common);
         let has_number = kinds.iter().any(|kind| kind.is_number());
-        // A tag or a root can stand for a version, and a column converts what it is compared with.
+        // Mixed types are allowed in two cases: a tag or a root hash can stand for a version number, and SQLite
+        // converts a value to the type of the column that it is compared with.
         let is_version =
             values.iter().any(|value| matches!(value.origin, Origin::Column(name) if name.ends_with("version")));
         let has_column = values.iter().any(|value| matches!(value.origin, Origin::Column(_)));
@@ -179,7 +181,8 @@ impl Translator<'_> {
                 {
                     Type::Boolean
                 }
-                // The collation reads a time, and `> '2020'` compares as text.
+                // Leave the literal as text: the collation understands times, and a prefix as in `> '2020'` compares as
+                // text.
                 Origin::Literal(text)
                     if !self.is_postgres()
                         && kind != Type::Interval
@@ -199,7 +202,7 @@ impl Translator<'_> {
             };
             *value = self.convert(value.clone(), target)?;
         }
-        if let Some(first) = values.first_mut().filter(|_| !is_collated) {
+        if !is_collated && let Some(first) = values.first_mut() {
             first.sql = Typed::new(&first.sql, if is_time { Type::Time } else { kind }).collated();
         }
         Ok(())
@@ -304,7 +307,7 @@ impl Translator<'_> {
         if self.is_postgres() { self.convert(value, Type::Text) } else { Ok(value) }
     }
 
-    /// An operand of arithmetic, whose other operand is of the type `beside`.
+    /// Converts an operand of arithmetic to a number. `beside` is the type of the other operand.
     pub(super) fn as_number(&mut self, value: Typed, beside: Type) -> Result<Typed> {
         match &value.origin {
             _ if value.kind.is_number() => Ok(value),
@@ -340,7 +343,7 @@ impl Translator<'_> {
             "%" if self.is_postgres() => format!("fv_remainder({x}, {y})"),
             _ => format!("({x} {operator} {y})"),
         };
-        // So that 0.1 + 0.2 is 0.3.
+        // Round to the known number of decimal places, so that 0.1 + 0.2 is exactly 0.3.
         Ok(Typed::new(
             if let Type::Numeric(Some(places @ 1..)) = kind { format!("fv_round({sql}, {places})") } else { sql },
             kind,

@@ -7,10 +7,11 @@ use super::syntax::listed;
 
 /// Words that begin a computation or a further query.
 const NOT_PLAIN: &str = "with values table having window like glob regexp match union intersect except";
-/// Words that may precede a parenthesis. Any other is a function.
+/// The keywords that may precede a parenthesis. Any other word before a parenthesis is a function call.
 const BEFORE_PARENTHESIS: &str = "select where on and or not in count";
 
-/// Whether nothing in a statement for SQLite can fail, or take longer, because of a value in a row.
+/// Whether a translated statement only compares columns and constants, so that no value in a row can make it fail or
+/// take longer.
 pub(super) fn only_compares(sql: &str) -> bool {
     let Ok(tokens) = Tokenizer::new(&SQLiteDialect {}, sql).tokenize() else { return false };
     let (mut selects, mut may_open) = (0, false);

@@ -5,7 +5,7 @@ use sqlparser::ast::{Expr, FunctionArguments, OrderByExpr, Select, SelectItem};
 use super::from::plain_arguments;
 use super::select::{clause, numbered, output_position, under_their_names};
 use super::syntax::{listed, split_name};
-use super::translator::{Columns, Translator, Typed, refuse};
+use super::translator::{Columns, GroupingKey, Translator, Typed, refuse};
 use crate::error::Result;
 use crate::types::Type;
 
@@ -15,7 +15,7 @@ const AGGREGATES: &str = "count sum avg min max total string_agg group_concat ar
 const MAX_SETS: usize = 16;
 
 impl Translator<'_> {
-    /// `rows` is the text of `FROM` and `WHERE`.
+    /// Translates a `SELECT` with grouping sets. `rows` is the translated text of its `FROM` and `WHERE` clauses.
     pub(super) fn grouping_sets(
         &mut self,
         select: &Select,
@@ -30,10 +30,9 @@ impl Translator<'_> {
             SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => Some(expr),
             _ => None,
         });
-        let Some(mut items) =
-            items.collect::<Option<Vec<_>>>().filter(|_| select.distinct.is_none() && sets.len() <= MAX_SETS)
-        else {
-            return refuse(&"ROLLUP with *, DISTINCT or this many sets", "UNION ALL of each grouping");
+        let mut items = match items.collect::<Option<Vec<_>>>() {
+            Some(items) if select.distinct.is_none() && sets.len() <= MAX_SETS => items,
+            _ => return refuse(&"ROLLUP with *, DISTINCT or this many sets", "UNION ALL of each grouping"),
         };
         let mut sets = sets
             .iter()
@@ -52,9 +51,11 @@ impl Translator<'_> {
         }
         let (mut selects, mut values) = (Vec::new(), Vec::new());
         for set in sets {
-            self.scope.grouped = keys.iter().map(|key| (key.clone(), set.contains(key))).collect();
+            self.scope.grouped =
+                keys.iter().map(|key| GroupingKey { sql: key.clone(), is_in_set: set.contains(key) }).collect();
             values = items.iter().map(|item| self.expression(item)).collect::<Result<_>>()?;
-            // With `count(*)`, the empty set has one row even without another aggregate.
+            // The extra `count(*)` makes the empty grouping set return one row, even if the query has no other
+            // aggregate.
             selects.push(format!(
                 "SELECT {}, count(*){rows}{}{}",
                 numbered(&values),
@@ -76,16 +77,17 @@ impl Translator<'_> {
 
     fn key(&mut self, key: &Expr, columns: &Columns) -> Result<String> {
         let is_input = matches!(key, Expr::Identifier(name) if self.scope.all.get(&name.value).is_some());
-        match output_position(key, columns).filter(|_| !is_input) {
-            Some(at) => Ok(columns.known[at].1.sql.clone()),
-            None => Ok(self.expression(key)?.sql),
+        match output_position(key, columns) {
+            Some(at) if !is_input => Ok(columns.known[at].1.sql.clone()),
+            _ => Ok(self.expression(key)?.sql),
         }
     }
 
-    /// The value of a key, an aggregate or `grouping()` in the current set. Other expressions are made of those.
+    /// Translates a grouping key, an aggregate or `grouping()` for the current grouping set. Returns `None` for other
+    /// expressions, which are built from these.
     pub(super) fn in_set(&mut self, expr: &Expr) -> Result<Option<Typed>> {
         let keys = std::mem::take(&mut self.scope.grouped);
-        let is_present = |sql: &str| keys.iter().find(|(key, _)| key == sql).map(|(_, is_present)| *is_present);
+        let is_present = |sql: &str| keys.iter().find(|key| key.sql == sql).map(|key| key.is_in_set);
         let plain = self.expression(expr)?;
         let value = match (is_present(&plain.sql), expr) {
             (Some(true), _) => Some(plain),

@@ -9,11 +9,11 @@ use sqlparser::ast::{
 use super::expression::{column_name, is_version, last_name};
 use super::from::{is_set_function, renamed};
 use super::syntax::{folded, split_name};
-use super::translator::{Columns, Common, Origin, Translator, Typed, joined, mismatch, quote_name, refuse};
+use super::translator::{Columns, Common, Origin, Relation, Translator, Typed, joined, mismatch, quote_name, refuse};
 use crate::error::{Result, SqlError};
 use crate::types::Type;
 
-/// As many as the catalog's connections allow.
+/// The maximum number of columns, which is the limit of the catalog's connections.
 const MAX_COLUMNS: usize = 256;
 
 pub(super) fn clause(keyword: &str, items: &[String]) -> String {
@@ -25,13 +25,13 @@ pub(super) fn numbered(values: &[Typed]) -> String {
     values.iter().enumerate().map(|(at, value)| format!("{} AS _{at}", value.sql)).collect::<Vec<_>>().join(", ")
 }
 
-/// The select list that reads one of [`numbered`].
+/// A select list that gives the columns of a [`numbered`] subquery their real names again.
 pub(super) fn under_their_names(columns: &Columns) -> String {
     let items = columns.known.iter().enumerate().map(|(at, (name, _))| format!("_{at} AS {}", quote_name(name)));
     items.collect::<Vec<_>>().join(", ")
 }
 
-/// The result column that a term of `ORDER BY` names, or gives the number of.
+/// The index of the result column that an `ORDER BY` term refers to, by name or by number.
 pub(super) fn output_position(term: &Expr, columns: &Columns) -> Option<usize> {
     match term {
         Expr::Identifier(name) => columns.position(&folded(name)),
@@ -42,7 +42,7 @@ pub(super) fn output_position(term: &Expr, columns: &Columns) -> Option<usize> {
     }
 }
 
-/// How often a condition compares a version column itself.
+/// Counts the places where a condition compares a version column directly, and not inside an expression.
 fn direct_versions(condition: &Expr) -> usize {
     use BinaryOperator::{And, Eq, Gt, GtEq, Is, IsNot, Lt, LtEq, NotEq, Or};
     match condition {
@@ -62,8 +62,8 @@ fn direct_versions(condition: &Expr) -> usize {
 }
 
 impl Translator<'_> {
-    /// `own` is the name by which the query may refer to itself.
-    pub(super) fn query(&mut self, query: &Query, own: Option<&TableAlias>) -> Result<(String, Columns)> {
+    /// Translates a query. `own` is the name by which a recursive query may refer to itself.
+    pub(super) fn query(&mut self, query: &Query, own: Option<&TableAlias>) -> Result<Relation> {
         if !query.locks.is_empty() || query.for_clause.is_some() {
             return refuse(&"FOR", "the query without it");
         }
@@ -74,23 +74,25 @@ impl Translator<'_> {
             Some(OrderByKind::Expressions(terms)) => terms,
             Some(OrderByKind::All(_)) => return refuse(&"ORDER BY ALL", "the columns"),
         };
-        let (mut body, columns) = self.body(&query.body, order, own)?;
+        let Relation { sql: mut body, columns } = self.body(&query.body, order, own)?;
         let limit = self.limit(query)?;
         if !limit.is_empty() && matches!(*query.body, SetExpr::Values(_)) {
             body = format!("SELECT * FROM ({body})");
         }
         self.commons.truncate(outer_commons);
-        Ok((with + &body + &limit, columns))
+        Ok(Relation { sql: with + &body + &limit, columns })
     }
 
     fn with(&mut self, with: &With) -> Result<String> {
         let mut parts = Vec::new();
         for common in &with.cte_tables {
             let name = common.alias.name.value.to_ascii_lowercase();
-            // For SQLite, `WITH files AS (SELECT * FROM files)` is recursive.
+            // A `WITH` query that hides a table gets another name, because SQLite would read `WITH files AS (SELECT *
+            // FROM files)` as recursive.
             let hides = !with.recursive && self.context.tables.iter().any(|table| table.name == name);
             let sql_name = quote_name(&if hides { format!("{name} {}", self.commons.len()) } else { name.clone() });
-            let (sql, columns) = self.query(&common.query, Some(&common.alias).filter(|_| !hides))?;
+            let own_name = if hides { None } else { Some(&common.alias) };
+            let Relation { sql, columns } = self.query(&common.query, own_name)?;
             let (names, columns) = renamed(columns, &common.alias);
             let how = common.materialized.as_ref().map(ToString::to_string).unwrap_or_default();
             parts.push(format!("{sql_name}{names} AS {how}({sql})"));
@@ -128,19 +130,17 @@ impl Translator<'_> {
         })
     }
 
-    fn body(&mut self, body: &SetExpr, order: &[OrderByExpr], own: Option<&TableAlias>) -> Result<(String, Columns)> {
+    fn body(&mut self, body: &SetExpr, order: &[OrderByExpr], own: Option<&TableAlias>) -> Result<Relation> {
         self.enter()?;
         self.outer.push(std::mem::take(&mut self.scope));
-        let (mut sql, columns) = match body {
+        let Relation { mut sql, columns } = match body {
             SetExpr::Select(select) => self.select(select, order)?,
             SetExpr::Query(query) => {
                 self.found.postgres_spelling = true;
-                self.query(query, None).map(|(sql, columns)| (format!("SELECT * FROM ({sql})"), columns))?
+                self.query(query, None)?.wrapped()
             }
             SetExpr::Values(values) if order.is_empty() => self.values(values)?,
-            SetExpr::Values(values) => {
-                self.values(values).map(|(sql, columns)| (format!("SELECT * FROM ({sql})"), columns))?
-            }
+            SetExpr::Values(values) => self.values(values)?.wrapped(),
             SetExpr::SetOperation { left, op, set_quantifier, right } => {
                 let operator = match (op.to_string(), set_quantifier) {
                     (operator, SetQuantifier::None | SetQuantifier::Distinct) => operator,
@@ -157,7 +157,7 @@ impl Translator<'_> {
         }
         self.scope = self.outer.pop().unwrap_or_default();
         self.leave(&sql)?;
-        Ok((sql, columns))
+        Ok(Relation { sql, columns })
     }
 
     fn compound(
@@ -166,14 +166,14 @@ impl Translator<'_> {
         operator: &str,
         right: &SetExpr,
         own: Option<&TableAlias>,
-    ) -> Result<(String, Columns)> {
-        let (first, mut columns) = self.body(left, &[], own)?;
+    ) -> Result<Relation> {
+        let Relation { sql: first, mut columns } = self.body(left, &[], own)?;
         if let Some(alias) = own {
             let name = alias.name.value.to_ascii_lowercase();
             self.commons.push(Common { sql_name: quote_name(&name), name, columns: renamed(columns.clone(), alias).1 });
         }
-        let (mut second, others) = self.body(right, &[], None)?;
-        // In SQLite, INTERSECT binds no tighter than UNION.
+        let Relation { sql: mut second, columns: others } = self.body(right, &[], None)?;
+        // In SQLite, INTERSECT binds no tighter than UNION, so a subquery keeps PostgreSQL's grouping.
         if self.is_postgres() && matches!(right, SetExpr::SetOperation { .. }) {
             second = format!("SELECT * FROM ({second})");
         }
@@ -187,10 +187,10 @@ impl Translator<'_> {
                 *one = Typed::new("", one.kind.common(other.kind));
             }
         }
-        Ok((format!("{first} {operator} {second}"), columns))
+        Ok(Relation { sql: format!("{first} {operator} {second}"), columns })
     }
 
-    fn values(&mut self, values: &Values) -> Result<(String, Columns)> {
+    fn values(&mut self, values: &Values) -> Result<Relation> {
         let mut rows = values.rows.iter().map(|row| self.expressions(&row.content)).collect::<Result<Vec<_>>>()?;
         let mut columns = Columns::default();
         for at in 0..rows.iter().map(Vec::len).min().unwrap_or(0) {
@@ -198,13 +198,14 @@ impl Translator<'_> {
             columns.known.push((format!("column{}", at + 1), Typed::new("", self.unify(&mut column)?)));
             rows.iter_mut().zip(column).for_each(|(row, value)| row[at] = value);
         }
-        Ok((clause("VALUES", &rows.iter().map(|row| format!("({})", joined(row))).collect::<Vec<_>>()), columns))
+        let sql = clause("VALUES", &rows.iter().map(|row| format!("({})", joined(row))).collect::<Vec<_>>());
+        Ok(Relation { sql, columns })
     }
 
-    fn select(&mut self, select: &Select, order: &[OrderByExpr]) -> Result<(String, Columns)> {
+    fn select(&mut self, select: &Select, order: &[OrderByExpr]) -> Result<Relation> {
         if let Some(sql) = Self::known_answer(select) {
             self.found.system_table = true;
-            return Ok((sql, Columns { known: Vec::new(), is_open: true }));
+            return Ok(Relation { sql, columns: Columns { known: Vec::new(), is_open: true } });
         }
         let foreign = [
             select.lateral_views.len(),
@@ -220,14 +221,15 @@ impl Translator<'_> {
             return refuse(&select.group_by, "the columns");
         };
         let mut from = self.tables(&select.from)?;
-        let (list, columns) = self.list(select, groups, &mut from)?;
+        let Relation { sql: list, columns } = self.list(select, groups, &mut from)?;
         self.scope.aliases = columns.clone();
         let mut rest = clause("FROM", &from);
         if let Some(condition) = &select.selection {
             rest += &format!(" WHERE {}", self.condition(condition)?);
         }
         if let [term @ (Expr::Rollup(sets) | Expr::GroupingSets(sets))] = &groups[..] {
-            return Ok((self.grouping_sets(select, sets, matches!(term, Expr::Rollup(_)), order, &rest)?, columns));
+            let sql = self.grouping_sets(select, sets, matches!(term, Expr::Rollup(_)), order, &rest)?;
+            return Ok(Relation { sql, columns });
         }
         let groups = groups
             .iter()
@@ -247,7 +249,7 @@ impl Translator<'_> {
             Some(Distinct::Distinct) => format!("SELECT DISTINCT {list}{rest}{}", self.order(order, &columns)?),
             _ => format!("SELECT {list}{rest}{}", self.order(order, &columns)?),
         };
-        Ok((sql, columns))
+        Ok(Relation { sql, columns })
     }
 
     pub(super) fn having(&mut self, select: &Select) -> Result<String> {
@@ -258,7 +260,7 @@ impl Translator<'_> {
         Ok(format!(" HAVING {sql}"))
     }
 
-    /// A condition of `WHERE` or `ON`.
+    /// Translates a condition of `WHERE` or `ON`.
     pub(super) fn condition(&mut self, condition: &Expr) -> Result<String> {
         self.scope.versions = 0;
         let sql = self.truth(condition)?;
@@ -266,7 +268,7 @@ impl Translator<'_> {
         Ok(sql)
     }
 
-    fn list(&mut self, select: &Select, groups: &[Expr], from: &mut Vec<String>) -> Result<(String, Columns)> {
+    fn list(&mut self, select: &Select, groups: &[Expr], from: &mut Vec<String>) -> Result<Relation> {
         let (mut list, mut columns, written) = (Vec::new(), Columns::default(), self.source.items(select));
         for (at, item) in select.projection.iter().enumerate() {
             let (star, more) = match item {
@@ -303,7 +305,7 @@ impl Translator<'_> {
                 return Err(SqlError::limit(format!("too many columns: more than {MAX_COLUMNS}")));
             }
         }
-        Ok((list.join(", "), columns))
+        Ok(Relation { sql: list.join(", "), columns })
     }
 
     fn name_of(&self, expr: &Expr, written: &str) -> String {
@@ -318,7 +320,7 @@ impl Translator<'_> {
         }
     }
 
-    /// The first row for each value of the keys.
+    /// Translates `DISTINCT ON`, which keeps the first row for each value of the keys.
     fn distinct_on(&mut self, keys: &[Expr], order: &[OrderByExpr], columns: &Columns, rest: &str) -> Result<String> {
         self.found.postgres_spelling = true;
         if columns.is_open {
@@ -343,7 +345,7 @@ impl Translator<'_> {
         ))
     }
 
-    /// `ORDER BY`, whose terms can name the result's `columns`.
+    /// Translates `ORDER BY`, whose terms can refer to the result's `columns`.
     pub(super) fn order(&mut self, order: &[OrderByExpr], columns: &Columns) -> Result<String> {
         let mut terms = Vec::new();
         for term in order {
@@ -364,10 +366,15 @@ impl Translator<'_> {
         Ok(clause("ORDER BY", &terms))
     }
 
-    /// A key is left in the order of its index, which has NULL first.
+    /// Appends the direction and the position of NULLs to an `ORDER BY` term. An indexed key gets no default position
+    /// for NULLs, so that SQLite can use the index's order.
     pub(super) fn directed(&self, sql: &str, term: &OrderByExpr, is_key: bool) -> String {
         let descends = matches!(term.options.sort, Some(OrderBySort::Desc));
-        let nulls = match term.options.nulls_first.or((self.is_postgres() && !is_key).then_some(descends)) {
+        let nulls_first = match term.options.nulls_first {
+            None if self.is_postgres() && !is_key => Some(descends),
+            written => written,
+        };
+        let nulls = match nulls_first {
             Some(true) => " NULLS FIRST",
             Some(false) => " NULLS LAST",
             None => "",
@@ -376,7 +383,8 @@ impl Translator<'_> {
     }
 }
 
-/// Whether a function that returns rows gives the same in `FROM` as at this place of the select list.
+/// Whether a set-returning function at position `at` of the select list gives the same result when it is moved to
+/// `FROM`.
 fn is_like_join(select: &Select, groups: &[Expr], at: usize, name: &str) -> bool {
     let is_column = |item: &&SelectItem| match item {
         SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => last_name(expr).is_some(),

@@ -10,10 +10,11 @@ pub(super) const SQLITE_ONLY: &str = "datetime strftime julianday unixepoch time
     hex unhex typeof unicode quote zeroblob randomblob json_extract json_type json_valid json_quote json_patch json_tree \
     json_group_array json_group_object";
 
-/// Names, parameters, result and translation. The first that fits applies.
+/// Each signature has the function's names, parameter types, result type and SQLite template. The first signature that
+/// fits is used.
 ///
-/// `#0` to `#3` stand for the arguments, `#t` for the type of the first, and `#z` for the session's zone. Where all
-/// times among the arguments are without a zone, so is the result.
+/// In a template, `#0` to `#3` stand for the arguments, `#t` for the type of the first argument, and `#z` for the
+/// session's time zone. If none of the times among the arguments has a zone, the result has none either.
 #[rustfmt::skip]
 pub(super) const SIGNATURES: &[(&str, &[Type], Type, &str)] = &[
     ("+", &[Interval, Interval], Interval, "fv_interval_add(#0, #1)"),
@@ -45,7 +46,7 @@ pub(super) const SIGNATURES: &[(&str, &[Type], Type, &str)] = &[
     ("to_date", &[Text, Text], Date, "date(fv_parse_time(#0, #1, 'UTC'))"),
     ("to_timestamp", &[Real], Time, "fv_from_epoch(#0)"),
     ("to_timestamp", &[Text, Text], Time, "fv_parse_time(#0, #1, #z)"),
-    // The result is an array of this type.
+    // These functions return an array, and the listed result type is that of its elements.
     ("generate_series", &[Small, Small], Small, "fv_series(#0, #1, 1)"),
     ("generate_series", &[Small, Small, Small], Small, "fv_series(#0, #1, #2)"),
     ("generate_series", &[Integer, Integer], Integer, "fv_series(#0, #1, 1)"),
@@ -115,7 +116,7 @@ pub(super) const SIGNATURES: &[(&str, &[Type], Type, &str)] = &[
     ("jsonb_array_length", &[Json], Small, "json_array_length(#0)"),
 ];
 
-/// The functions of SQLite whose result has one type.
+/// SQLite's functions that always return the same type, by that type.
 pub(super) const NATIVE: &[(Type, &str)] = &[
     (Integer, "count row_number rank dense_rank random unixepoch"),
     (Small, "length octet_length instr unicode ntile json_array_length"),
@@ -133,7 +134,7 @@ pub(super) const NATIVE: &[(Type, &str)] = &[
     (Time, "datetime current_timestamp"),
 ];
 
-/// What to write for the functions of PostgreSQL that are left out.
+/// Alternatives to suggest for the PostgreSQL functions that are not supported.
 pub(super) const ADVICE: &[(&str, &str)] = &[
     ("median", "percentile_cont(0.5) WITHIN GROUP (ORDER BY x)"),
     ("regexp_matches regexp_substr", "regexp_match"),

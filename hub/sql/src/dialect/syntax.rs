@@ -14,7 +14,7 @@ use crate::error::{Result, SqlError, state};
 
 const MAX_SQL_BYTES: usize = 64 * 1024;
 const MAX_NESTING: usize = 100;
-/// The parser tries alternatives, which takes exponential time for some nestings.
+/// The limit on parser steps. The parser backtracks, which takes exponential time for some nested expressions.
 const MAX_PARSER_STEPS: usize = 200_000;
 const POSTGRES: PostgreSqlDialect = PostgreSqlDialect {};
 const EXCLUSIONS: [&str; 4] = [" EXCLUDE CURRENT ROW", " EXCLUDE GROUP", " EXCLUDE TIES", " EXCLUDE NO OTHERS"];
@@ -77,22 +77,22 @@ impl Dialect for Grammar {
             _ if self.steps.replace(self.steps.get() + 1) > MAX_PARSER_STEPS => {
                 Some(Err(ParserError::RecursionLimitExceeded))
             }
-            // As in SQLite, `labels ->> 'n' + 1` adds to the label.
+            // Use SQLite's precedence, in which `labels ->> 'n' + 1` adds 1 to the extracted label.
             Token::Arrow | Token::LongArrow => Some(Ok(self.prec_value(Precedence::Caret))),
             Token::StringConcat if self.is_sqlite => Some(Ok(self.prec_value(Precedence::Caret))),
-            // As in SQLite. PostgreSQL refuses `a = b < c`.
+            // Use SQLite's precedence for comparisons. PostgreSQL refuses `a = b < c`, so there is no conflict.
             Token::Lt | Token::LtEq | Token::Gt | Token::GtEq => Some(Ok(self.prec_value(Precedence::Eq) + 1)),
             _ => POSTGRES.get_next_precedence(parser),
         }
     }
 }
 
-/// One statement.
+/// The text and tokens of one statement.
 pub(crate) struct Source<'a> {
     text: &'a str,
-    /// Without spaces and comments, each with its place in the text.
+    /// The tokens other than whitespace and comments, each with its byte range in the text.
     tokens: Vec<(TokenWithSpan, Range<usize>)>,
-    /// The database that a comment names: `postgresql` or `sqlite`.
+    /// The database that a comment in the statement says it was written for: `postgresql` or `sqlite`.
     pub written_for: Option<&'static str>,
 }
 
@@ -107,7 +107,8 @@ fn named_database(token: &Token) -> Option<&'static str> {
         .find_map(|(name, spellings)| listed(comment.trim(), spellings).then_some(name))
 }
 
-/// The parser has no place for a frame's `EXCLUDE`, so it is appended to the name of the window's base.
+/// The parser cannot represent a window frame's `EXCLUDE` clause, so this hides the clause in the name of the base
+/// window.
 fn attach_exclusion(tokens: &mut Vec<TokenWithSpan>, exclusion: &str) -> Option<()> {
     let mut depth = 0;
     let first = 1 + tokens.iter().rposition(|it| {
@@ -121,7 +122,7 @@ fn attach_exclusion(tokens: &mut Vec<TokenWithSpan>, exclusion: &str) -> Option<
     Some(())
 }
 
-/// The name of the window that a window extends, and its `EXCLUDE`. Either may be empty.
+/// Returns the name of the window that `window` extends, and its `EXCLUDE` clause. Either may be empty.
 pub(super) fn base_and_exclusion(window: &WindowSpec) -> (&str, &str) {
     let name = window.window_name.as_ref().map_or("", |name| name.value.as_str());
     EXCLUSIONS.into_iter().find_map(|it| Some((name.strip_suffix(it)?, it))).unwrap_or((name, ""))
@@ -158,23 +159,23 @@ impl<'a> Source<'a> {
         self.tokens.len()
     }
 
-    /// A token as written. Empty outside the statement.
+    /// The text of the token at this index, or an empty string if the index is out of range.
     pub fn token(&self, at: usize) -> &'a str {
         self.tokens.get(at).map_or("", |(_, place)| &self.text[place.clone()])
     }
 
-    /// Some tokens as written, with what is between them.
+    /// The original text of a range of tokens, including the whitespace and comments between them.
     pub fn text(&self, tokens: Range<usize>) -> &'a str {
         let tokens = self.tokens.get(tokens).unwrap_or_default();
         tokens.first().zip(tokens.last()).map_or("", |((_, first), (_, last))| &self.text[first.start..last.end])
     }
 
-    /// Some tokens as a statement of their own, for the same database.
+    /// A range of tokens as a separate statement, which keeps the comment that names its database.
     pub fn part(&self, tokens: Range<usize>) -> String {
         self.written_for.map(|name| format!("/* {name} */ ")).unwrap_or_default() + self.text(tokens)
     }
 
-    /// Each token without its quotes, or else in lower case.
+    /// The text of each token: quoted tokens without their quotes, and all others in lower case.
     pub fn words(&self) -> Vec<String> {
         let word = |(token, place): &(TokenWithSpan, Range<usize>)| match &token.token {
             Token::Word(word) if word.quote_style.is_some() => word.value.clone(),
@@ -184,13 +185,13 @@ impl<'a> Source<'a> {
         self.tokens.iter().map(word).collect()
     }
 
-    /// Parses the query that begins at a token. In SQLite, `||` binds tighter than arithmetic.
+    /// Parses the query that begins at token `at`. With `is_sqlite`, `||` binds tighter than arithmetic, as in SQLite.
     pub fn query(&self, mut at: usize, is_sqlite: bool) -> Result<Box<Query>> {
         let mut tokens = Vec::new();
         while let Some((token, place)) = self.tokens.get(at) {
             let (mut token, before) = (token.clone(), self.token(at.wrapping_sub(1)));
             match &mut token.token {
-                // The parser has `NOT RLIKE`, which neither database has, and lacks `NOT GLOB`.
+                // The parser lacks `NOT GLOB`, so `GLOB` is parsed as `RLIKE`, which neither database uses.
                 Token::Word(word) if word.keyword == Keyword::GLOB => word.keyword = Keyword::RLIKE,
                 Token::Word(word) if matches!(word.keyword, Keyword::RLIKE | Keyword::TOP) => {
                     word.keyword = Keyword::NoKeyword
@@ -217,7 +218,7 @@ impl<'a> Source<'a> {
                     }
                 }
                 Token::Placeholder(mark) if mark == "?" => token.token = Token::Question,
-                // SQLite's `[name]`, unless it is a subscript.
+                // Brackets are SQLite's way to quote a name, as in `[name]`, unless they are an array subscript.
                 Token::LBracket
                     if self.text[..place.start].ends_with([' ', '\t', '\n', '(', ',', '.'])
                         && self.token(at + 1).starts_with(char::is_alphabetic)
@@ -241,7 +242,7 @@ impl<'a> Source<'a> {
         })
     }
 
-    /// The items of a select list as written, which are their names in SQLite.
+    /// The original text of each item of a select list. SQLite uses that text as the result column's name.
     pub fn items(&self, select: &Select) -> Vec<&'a str> {
         let mut start = self.tokens.partition_point(|(token, _)| token.span.start <= select.select_token.0.span.start);
         start += usize::from(listed(self.token(start), "distinct all"));
@@ -274,12 +275,12 @@ pub(super) fn listed(word: &str, list: &str) -> bool {
     list.split(' ').any(|known| known.eq_ignore_ascii_case(word))
 }
 
-/// An identifier without its quotes, or else in lower case.
+/// An identifier as PostgreSQL reads it: unchanged if it is quoted, and otherwise in lower case.
 pub(super) fn folded(name: &Ident) -> String {
     if name.quote_style.is_some() { name.value.clone() } else { name.value.to_ascii_lowercase() }
 }
 
-/// The schema, which may be empty, and the last part of a name, in lower case.
+/// Splits a qualified name into its schema, which may be empty, and its last part, both in lower case.
 pub(super) fn split_name(name: &ObjectName) -> (String, String) {
     let mut parts = name.0.iter().rev().filter_map(|part| Some(part.as_ident()?.value.to_ascii_lowercase()));
     let last = parts.next().unwrap_or_default();

@@ -1,25 +1,26 @@
-//! Translates one statement, by the rules that its spelling asks for.
+//! Translates one statement. Its spelling decides whether PostgreSQL's or SQLite's rules apply.
 
 use super::signatures::SQLITE_ONLY;
 use super::syntax::{Source, listed, statements};
-use super::translator::{Context, Rules, Translator, quote_name};
+use super::translator::{Context, Relation, Rules, Translator, quote_name};
 use crate::error::{Result, SqlError, state};
 use crate::types::Type;
 
-/// A tree can be as deep as its statement is long, and even dropping it recurses. Longer statements get their own stack.
+/// Statements with more tokens than this are translated on their own stack. A syntax tree can be as deep as its
+/// statement is long, and even dropping the tree recurses.
 const FEW_TOKENS: usize = 48;
 const STACK_BYTES: usize = 64 * 1024 * 1024;
 
-/// A statement for SQLite.
+/// A statement that has been translated for SQLite.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Translation {
     pub sql: String,
-    /// Whether a version column is in `HAVING`, or inside an expression in `WHERE` or `ON`. SQLite passes no such
-    /// condition to a scan.
+    /// Whether a version column appears in `HAVING`, or inside an expression in `WHERE` or `ON`. SQLite does not pass
+    /// such a condition down to the table scan.
     pub has_indirect_version: bool,
-    /// Whether nothing in the statement chose the rules, so that it got those of its context.
+    /// Whether the statement's spelling left the rules open, so that the context's default rules were used.
     pub has_default_rules: bool,
-    /// Whether it runs on the system tables.
+    /// Whether the statement runs on the system tables.
     pub(crate) is_introspection: bool,
     pub(crate) parameters: Vec<Type>,
     columns: Vec<(String, Type)>,
@@ -27,12 +28,14 @@ pub struct Translation {
 
 impl Translation {
     pub(crate) fn column_type(&self, at: usize, name: &str) -> Option<Type> {
-        // After a `*` of a table that only SQLite knows, the positions are not known.
+        // Fall back to a search by name: after a `*` over columns that the translator does not know, the positions are
+        // unreliable.
         let found = self.columns.get(at).into_iter().chain(&self.columns).find(|(known, _)| known == name);
         found.map(|(_, kind)| *kind).filter(|kind| *kind != Type::Unknown)
     }
 
-    /// What a result column's text or integers stand for, if they are not just that.
+    /// The type that a result column's text or integers represent, such as a time or a boolean. `None` for plain
+    /// values.
     #[must_use]
     pub fn logical_type(&self, at: usize, name: &str) -> Option<&'static str> {
         match self.column_type(at, name)? {
@@ -42,7 +45,8 @@ impl Translation {
         }
     }
 
-    /// Whether it only compares columns and constants, so that no row can make it fail or show in its time.
+    /// Whether the statement only compares columns and constants, so that no row can cause an error or affect the
+    /// running time.
     #[must_use]
     pub fn only_compares(&self) -> bool {
         super::plain::only_compares(&self.sql)
@@ -58,9 +62,10 @@ impl Translation {
         unnamed(self) != unnamed(other)
     }
 
-    /// `parameters` has the types that the client gave.
+    /// Translates a statement. `parameters` has the parameter types that the client specified.
     pub(crate) fn of(sql: &str, context: &Context, parameters: &[Type]) -> Result<Self> {
-        // SQLite and its authorizer say what is wrong with anything but one query.
+        // Anything but a single query is passed on unchanged, so that SQLite and its authorizer report what is wrong
+        // with it.
         let unchanged = || Ok(Self { sql: sql.into(), ..Self::default() });
         let [source] = &statements(sql)?[..] else { return unchanged() };
         let start = (0..3).take_while(|at| listed(source.token(*at), ["explain", "query", "plan"][*at])).count();
@@ -84,19 +89,24 @@ impl Translation {
         let is_sqlite =
             (1..source.len()).any(|at| source.token(at) == "(" && listed(source.token(at - 1), SQLITE_ONLY));
         let named = source.written_for.map(|name| if name == "sqlite" { Rules::Sqlite } else { Rules::Postgres });
-        let chosen = named.or(is_sqlite.then_some(Rules::Sqlite));
+        let chosen = match named {
+            None if is_sqlite => Some(Rules::Sqlite),
+            named => named,
+        };
         let query = source.query(start, chosen == Some(Rules::Sqlite))?;
         let first = chosen.unwrap_or(context.rules);
         let mut translator = Translator::new(source, context, first, parameters.to_vec());
         let mut result = translator.query(&query, None);
-        let chosen = chosen
-            .or(translator.found.sqlite_spelling.then_some(Rules::Sqlite))
-            .or(translator.found.postgres_spelling.then_some(Rules::Postgres));
+        let chosen = match chosen {
+            None if translator.found.sqlite_spelling => Some(Rules::Sqlite),
+            None if translator.found.postgres_spelling => Some(Rules::Postgres),
+            chosen => chosen,
+        };
         if let Some(rules) = chosen.filter(|rules| *rules != first) {
             translator = Translator::new(source, context, rules, parameters.to_vec());
             result = translator.query(&query, None);
         }
-        let (sql, columns) = result?;
+        let Relation { sql, columns } = result?;
         Ok(Self {
             sql: if start == 0 { sql } else { format!("{} {sql}", source.text(0..start)) },
             has_indirect_version: translator.found.indirect_version,

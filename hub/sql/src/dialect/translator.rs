@@ -11,16 +11,17 @@ use crate::functions::cast::cast;
 use crate::functions::collations::{INTERVAL_COLLATION, TIME_COLLATION};
 use crate::types::Type;
 
-/// The version whose system tables are imitated. Newer clients adapt their queries to it.
+/// The PostgreSQL version whose system tables are imitated. Newer clients adapt their queries to this version.
 pub(crate) const SERVER_VERSION: &str = concat!("14.0 (Fluvial ", env!("CARGO_PKG_VERSION"), ")");
-/// The longest statement that SQLite must take.
+/// The maximum length of a translated statement, which SQLite must be configured to accept.
 pub const MAX_TRANSLATED_BYTES: u32 = 512 * 1024;
-/// Of all parts together. An operand can be repeated, and so can a part that repeats one.
+/// The limit on the text generated for all parts of a statement together. A translation can repeat an operand, so
+/// nested expressions can grow exponentially.
 const MAX_WRITTEN_BYTES: usize = 32 * 1024 * 1024;
 const MAX_DEPTH: usize = 500;
 
-/// Whose answer is given where both databases accept a statement: for the order of NULL, the case in `LIKE`, division,
-/// casts and the names of columns.
+/// Which database's behaviour applies where both accept a statement but differ: the order of NULLs, case sensitivity in
+/// `LIKE`, division, casts and the names of columns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rules {
     Postgres,
@@ -31,7 +32,7 @@ pub enum Rules {
 #[derive(Debug, Clone)]
 pub struct Context {
     pub(crate) tables: &'static [Table],
-    /// For a statement whose spelling does not decide.
+    /// The default rules, for a statement whose spelling does not decide them.
     pub(crate) rules: Rules,
     pub(crate) user: String,
     pub(crate) now: Timestamp,
@@ -60,9 +61,9 @@ pub(super) struct Typed {
 pub(super) enum Origin {
     Computed,
     Collated,
-    /// A column of the catalog, by its name there.
+    /// A column of a catalog table, with its name in that table.
     Column(&'static str),
-    /// This and the next two take the type that their place asks for.
+    /// A string literal. Like NULL and parameters, it takes the type that its context requires.
     Literal(String),
     Null,
     Parameter(usize),
@@ -81,7 +82,7 @@ impl Typed {
         matches!(self.origin, Origin::Literal(_) | Origin::Null | Origin::Parameter(_))
     }
 
-    /// Its text for comparing, sorting and grouping.
+    /// The expression's SQL with the collation that is needed to compare, sort or group its values.
     pub fn collated(&self) -> String {
         match self.kind {
             _ if self.origin == Origin::Collated => self.sql.clone(),
@@ -91,7 +92,7 @@ impl Typed {
         }
     }
 
-    /// The same value under a name.
+    /// This value as it is referred to by another SQL text, such as a column name.
     pub fn known_as(&self, sql: String) -> Self {
         Self { sql, kind: self.kind, origin: if self.is_untyped() { Origin::Computed } else { self.origin.clone() } }
     }
@@ -101,7 +102,7 @@ impl Typed {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Columns {
     pub known: Vec<(String, Typed)>,
-    /// Whether there are others, which only SQLite knows.
+    /// Whether there are further columns that the translator does not know, and only SQLite can resolve.
     pub is_open: bool,
 }
 
@@ -121,7 +122,7 @@ impl Columns {
     }
 }
 
-/// What the expressions of one `SELECT` can name.
+/// The tables and columns that the expressions of one `SELECT` can refer to.
 #[derive(Default)]
 pub(super) struct Scope {
     pub tables: Vec<(String, Columns)>,
@@ -130,20 +131,41 @@ pub(super) struct Scope {
     pub aliases: Columns,
     /// The indexed columns that cannot be NULL.
     pub keys: Vec<String>,
-    /// Under `ROLLUP`: each key, and whether the current set has it.
-    pub grouped: Vec<(String, bool)>,
-    /// How often a version column has been named.
+    /// The grouping keys, while a `ROLLUP` or `GROUPING SETS` query is being translated.
+    pub grouped: Vec<GroupingKey>,
+    /// The number of references to a version column so far.
     pub versions: usize,
 }
 
-/// A query of `WITH`.
+/// A key of `ROLLUP` or `GROUPING SETS`.
+#[derive(Debug, Clone)]
+pub(super) struct GroupingKey {
+    pub sql: String,
+    /// Whether the grouping set that is being translated contains this key.
+    pub is_in_set: bool,
+}
+
+/// A translated query, table or select list: its SQL for SQLite, and the columns that it yields.
+pub(super) struct Relation {
+    pub sql: String,
+    pub columns: Columns,
+}
+
+impl Relation {
+    /// Wraps the query in a `SELECT`, so that further clauses can follow it.
+    pub fn wrapped(self) -> Self {
+        Self { sql: format!("SELECT * FROM ({})", self.sql), columns: self.columns }
+    }
+}
+
+/// A common table expression, defined by `WITH`.
 pub(super) struct Common {
     pub name: String,
     pub sql_name: String,
     pub columns: Columns,
 }
 
-/// What a statement has turned out to contain.
+/// The features that the translation has found in a statement so far.
 #[derive(Default)]
 pub(super) struct Found {
     pub postgres_spelling: bool,
@@ -159,7 +181,7 @@ pub(super) struct Translator<'a> {
     pub rules: Rules,
     pub parameters: Vec<Type>,
     pub scope: Scope,
-    /// The innermost last.
+    /// The scopes of the enclosing queries, with the innermost last.
     pub outer: Vec<Scope>,
     pub commons: Vec<Common>,
     pub found: Found,
@@ -171,7 +193,7 @@ pub(super) fn quote(text: &str) -> String {
     format!("'{}'", text.replace('\'', "''"))
 }
 
-/// SQLite would take an unknown name in double quotes for text.
+/// Quotes a name with backticks. With double quotes, SQLite would treat an unknown name as a string.
 pub(super) fn quote_name(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }
@@ -207,13 +229,13 @@ impl<'a> Translator<'a> {
         self.found.system_table && !self.found.catalog_table
     }
 
-    /// Begins a part of the statement.
+    /// Enters a nested part of the statement. Fails if the nesting is too deep.
     pub fn enter(&mut self) -> Result<()> {
         self.depth += 1;
         if self.depth > MAX_DEPTH { Err(too_deep()) } else { Ok(()) }
     }
 
-    /// Ends it.
+    /// Leaves a nested part, and counts its translated text towards the size limit.
     pub fn leave(&mut self, sql: &str) -> Result<()> {
         self.depth -= 1;
         self.count(sql.len())
@@ -228,7 +250,7 @@ impl<'a> Translator<'a> {
         quote(self.context.zone.iana_name().unwrap_or("UTC"))
     }
 
-    /// The value of a literal as a type.
+    /// Converts the text of a literal to a constant of the given type.
     pub fn constant(&self, text: &str, kind: Type) -> Result<Typed> {
         let Context { now, zone, .. } = self.context;
         let today = || zone.to_datetime(*now).date();
@@ -270,7 +292,7 @@ impl<'a> Translator<'a> {
         Ok(Typed::new(if is_unchanged { value.sql.clone() } else { call() }, to))
     }
 
-    /// Gives values that stand for one another, such as the results of a `CASE`, one type.
+    /// Converts alternative values, such as the results of a `CASE`, to one common type.
     pub fn unify(&mut self, values: &mut [Typed]) -> Result<Type> {
         let kinds = values.iter().filter(|value| !value.is_untyped()).map(|value| value.kind);
         let Some(mut kind) = kinds.reduce(Type::common) else {
@@ -278,7 +300,8 @@ impl<'a> Translator<'a> {
         };
         for value in values {
             match &value.origin {
-                // SQLite mixes types, as in `coalesce(finished_at, 'never')`.
+                // If a literal does not fit the type, allow mixed types as SQLite does, as in `coalesce(finished_at,
+                // 'never')`.
                 Origin::Literal(text) if self.constant(text, kind).is_err() => kind = Type::Unknown,
                 Origin::Literal(_) if !self.is_postgres() && kind.is_number() => kind = Type::Unknown,
                 Origin::Parameter(_) => *value = self.convert(value.clone(), kind)?,

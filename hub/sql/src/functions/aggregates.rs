@@ -12,10 +12,11 @@ use super::call::{Call, in_range, pure};
 use crate::error::{Result, SqlError};
 use crate::interval::Interval;
 
-/// For all groups that a connection has open.
+/// The limit on the memory that all unfinished aggregates of one connection may hold.
 const MAX_HELD_BYTES: usize = 64 * 1024 * 1024;
 
-/// Takes the first arguments that are not NULL, of which there is at least one, and the second argument.
+/// Computes an aggregate's result from the non-NULL values of its first argument, of which there is at least one, and
+/// from its second argument.
 type Finish = fn(&[Value], f64) -> Result<Value>;
 
 const AGGREGATES: &[(&str, Finish)] = &[

@@ -16,7 +16,8 @@ use crate::values;
 pub(super) const MAX_REGEX_BYTES: usize = 1024 * 1024;
 const MAX_VALUE_BYTES: usize = 1024 * 1024;
 
-/// A name, the number of arguments, and the code. It is not called if an argument is NULL.
+/// A SQL function: its name, its number of arguments and its implementation, which is not called if an argument is
+/// NULL.
 pub(super) type Function = (&'static str, i32, fn(&Call<'_>) -> Result<Value>);
 
 pub(super) struct Call<'a>(pub &'a Context<'a>);
@@ -45,7 +46,7 @@ pub(super) fn in_range<T>(result: Option<T>) -> Result<T> {
     result.ok_or_else(|| SqlError::data("a value is out of range: write a condition that leaves it out"))
 }
 
-/// Refuses a result before it is built.
+/// Fails if a result of this size would be too large. Call this before building the result.
 pub(super) fn check_size(bytes: usize) -> Result<()> {
     if bytes > MAX_VALUE_BYTES {
         return Err(SqlError::data(format!("a value is too large: it has more than {MAX_VALUE_BYTES} bytes")));
@@ -85,7 +86,7 @@ impl Call<'_> {
         divisor.ok_or_else(|| SqlError::data("division by zero: write x / nullif(y, 0)"))
     }
 
-    /// To the microsecond, as in PostgreSQL.
+    /// Reads an argument as a time, with PostgreSQL's precision of microseconds.
     pub fn time(&self, at: usize) -> Result<Timestamp> {
         self.parsed(at, Type::Time, |text| Timestamp::from_microsecond(values::time(text)?.as_microsecond()).ok())
     }

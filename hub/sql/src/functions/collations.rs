@@ -23,12 +23,13 @@ pub(super) fn register(connection: &Connection) -> rusqlite::Result<()> {
 }
 
 fn compare(left: &str, right: &str) -> Ordering {
-    /// A time as the columns have it, without the `Z` that sorts after a fraction's point.
+    /// If the text is a time in the format of the catalog's columns, returns it without the final `Z`, which would sort
+    /// after a decimal point.
     fn stored(text: &str) -> Option<&str> {
         let text = text.strip_suffix('Z').filter(|it| begins_with_date(it) && it.as_bytes().get(10) == Some(&b'T'))?;
         (text.len() == 19 || (text.as_bytes().get(19) == Some(&b'.') && !text.ends_with('0'))).then_some(text)
     }
-    // Sorting a million files would spend its time in parsing.
+    // Compare times in the stored format as text, because parsing would dominate the time to sort a million files.
     stored(left)
         .zip(stored(right))
         .map_or_else(|| sort_key(left).cmp(&sort_key(right)), |(left, right)| left.cmp(right))
@@ -38,7 +39,8 @@ pub(crate) fn begins_with_date(text: &str) -> bool {
     matches!(text.as_bytes(), [b'0'..=b'9', _, _, _, b'-', _, _, b'-', _, _, ..])
 }
 
-/// A time in UTC and in its shortest form, which sorts before the later times that begin with it; any other text as it is.
+/// The key by which a text sorts. A time becomes UTC in its shortest form, so that it sorts before the later times of
+/// which it is a prefix. Any other text is unchanged.
 fn sort_key(text: &str) -> Cow<'_, str> {
     if !begins_with_date(text) {
         return text.into();

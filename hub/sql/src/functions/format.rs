@@ -39,7 +39,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
 
 const SIZE_UNITS: [&str; 6] = ["bytes", "kB", "MB", "GB", "TB", "PB"];
 
-/// PostgreSQL's patterns, each before its prefixes, with those of `strftime`. The ones without are known to be patterns.
+/// PostgreSQL's format patterns with their `strftime` equivalents. A pattern is listed before any of its prefixes. An
+/// empty equivalent marks a pattern that is recognised but not supported.
 #[rustfmt::skip]
 const PATTERNS: &[(&str, &str)] = &[
     ("YYYY", "%Y"), ("YYY", ""), ("YY", "%y"), ("Y", ""), ("MONTH", "%B"), ("MON", "%b"), ("MM", "%m"), ("MI", "%M"),
@@ -54,7 +55,8 @@ fn unsupported(pattern: &str, example: &str) -> SqlError {
     SqlError::data(format!("the pattern '{pattern:.40}' is not supported here: write one like '{example}'"))
 }
 
-/// Replaces each pattern of a format by what `field` makes of its two spellings.
+/// Replaces each pattern in a format with the text that `field` returns for the pattern's PostgreSQL and `strftime`
+/// spellings.
 fn fill(mut rest: &str, field: &dyn Fn(&str, &str) -> Option<String>) -> Result<String> {
     let mut out = String::new();
     while !rest.is_empty() {
@@ -123,7 +125,7 @@ fn parse_time(call: &Call<'_>) -> Result<Value> {
     let (text, format) = (call.text(0), call.text(1));
     let is_read = |name: &str| matches!(name, "YYYY" | "MM" | "MON" | "MONTH" | "DD" | "HH24" | "MI" | "SS");
     let codes = fill(&format.replace('%', "%%"), &|name, code| is_read(name).then(|| code.into()))?;
-    // A missing month or day is the first.
+    // The month and the day default to 1 if the format has none.
     let local = strtime::parse(format!("%m %d {codes}"), format!("01 01 {text}")).and_then(|it| it.to_datetime());
     let local = local.map_err(|_| SqlError::data(format!("cannot read '{text:.40}': write it as '{format:.40}'")))?;
     in_range(of_local(local, Type::Time, &call.zone(2)?))

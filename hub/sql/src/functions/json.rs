@@ -16,7 +16,7 @@ const MAX_COMPARED_BYTES: usize = 64 * 1024 * 1024;
 pub(super) const FUNCTIONS: &[Function] = &[
     ("fv_json_member", 2, |call| Ok(member(call)?.as_ref().map(json_text).into())),
     ("fv_json_text", 2, |call| Ok(member(call)?.as_ref().and_then(unquoted).into())),
-    // The same array or object, with each value as text.
+    // Returns the same array or object with each value converted to text.
     ("fv_json_texts", 1, |call| {
         let texts: Json = match json(call, 0)? {
             Json::Array(items) => items.iter().map(unquoted).collect(),

@@ -15,7 +15,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     ("fv_floor", 2, |call| to_places(call, f64::floor)),
     ("fv_ceil", 2, |call| to_places(call, f64::ceil)),
     ("fv_round_even", 1, |call| Ok(call.real(0)?.round_ties_even().into())),
-    // SQLite would calculate with a time's year.
+    // Refuses a time where a number is expected, because SQLite would silently calculate with its year.
     ("fv_number", 1, |call| match call.value(0) {
         Value::Text(text) if begins_with_date(&text) => {
             Err(SqlError::data(format!("the text '{text:.40}' is not a number: write x::timestamptz or unixepoch(x)")))

@@ -32,7 +32,7 @@ const UNARY: &[(&str, Unary)] = &[
     ("tan", f64::tan),
     ("tanh", f64::tanh),
 ];
-/// These leave an integer as it is.
+/// The rounding functions, which leave an integer unchanged.
 const ROUNDING: &[(&str, Unary)] =
     &[("ceil", f64::ceil), ("ceiling", f64::ceil), ("floor", f64::floor), ("trunc", f64::trunc)];
 const BINARY: &[(&str, Binary)] = &[
@@ -69,7 +69,7 @@ fn number(call: &Context<'_>, index: usize) -> Option<f64> {
     }
 }
 
-/// Null outside a function's domain.
+/// Converts a result to a SQL value, which is NULL if the argument was outside the function's domain.
 fn finite(result: Option<f64>) -> Value {
     result.filter(|number| number.is_finite()).map_or(Value::Null, Value::Real)
 }

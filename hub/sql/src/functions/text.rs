@@ -9,9 +9,10 @@ use super::call::{Call, Function, MAX_REGEX_BYTES, check_size, in_range};
 use crate::error::{Result, SqlError};
 use crate::values::json_array;
 
-/// As for SQLite's own `LIKE`. It bounds the time of a match.
+/// The maximum length of a pattern, the same as for SQLite's own `LIKE`. It bounds the time of a match.
 const MAX_PATTERN_BYTES: usize = 256;
-/// Each search for a further match may read the whole rest of the text.
+/// The limit on the total bytes that one call searches. Each search for a further match may read the whole rest of the
+/// text.
 const MAX_SEARCHED_BYTES: usize = 64 * 1024 * 1024;
 
 pub(super) const FUNCTIONS: &[Function] = &[
@@ -57,7 +58,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
         let is_same = |one, other| one == other || (ignores_case && lower(one) == lower(other));
         Ok(like(&call.text(0), &pattern(call, 1)?, is_same).into())
     }),
-    // A pattern for SQLite's `LIKE`, and so for the file index, that matches at least as much.
+    // Converts a pattern to one for SQLite's `LIKE`, which the file index can use. The new pattern matches at least the
+    // same texts.
     ("fv_loose_pattern", 2, |call| {
         let loose = |piece| match piece {
             Piece::Any => '%',
@@ -76,7 +78,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
     ("fv_regexp_split", 3, split_at_matches),
 ];
 
-/// Only ASCII has a counterpart in ASCII, as the file index assumes.
+/// Changes a character's case, unless the result is several characters or crosses between ASCII and non-ASCII. The file
+/// index assumes that case changes never cross that boundary.
 fn recased(original: char, mut mapped: impl Iterator<Item = char>) -> char {
     mapped.next().filter(|first| mapped.next().is_none() && first.is_ascii() == original.is_ascii()).unwrap_or(original)
 }
@@ -117,7 +120,7 @@ enum Piece {
     Character(char),
 }
 
-/// The `LIKE` pattern in an argument. The next is its escape character.
+/// Parses the `LIKE` pattern in argument `at`. The following argument is its escape character.
 fn pattern(call: &Call<'_>, at: usize) -> Result<Vec<Piece>> {
     let (text, escape) = (call.text(at), call.text(at + 1).chars().next());
     if text.len() > MAX_PATTERN_BYTES {
@@ -138,7 +141,7 @@ fn pattern(call: &Call<'_>, at: usize) -> Result<Vec<Piece>> {
 }
 
 fn like(text: &str, pattern: &[Piece], is_same: impl Fn(char, char) -> bool) -> bool {
-    // After a mismatch, the latest `%` takes one more character.
+    // After a mismatch, backtrack and let the most recent `%` consume one more character.
     let (mut rest, mut at, mut latest) = (text.chars(), 0, None);
     loop {
         let piece = pattern.get(at);
@@ -175,7 +178,8 @@ fn regex(call: &Call<'_>) -> Result<Arc<Regex>> {
     call.0.set_aux(1, regex).map_err(|error| SqlError::data(error.to_string()))
 }
 
-/// Visits the first matches in the first argument, and counts them. As in PostgreSQL, an empty one can follow another directly.
+/// Visits up to `most` matches of the regular expression in the first argument, and returns their number. As in
+/// PostgreSQL, an empty match can directly follow another match.
 fn for_each_match(call: &Call<'_>, most: usize, mut visit: impl FnMut(Captures<'_>) -> Result<()>) -> Result<usize> {
     let (text, regex) = (call.text(0), regex(call)?);
     let bytes_per_match = text.len() + call.text(call.0.len() - 1).len();
@@ -203,7 +207,7 @@ fn split_at_matches(call: &Call<'_>) -> Result<Value> {
     let (mut parts, mut start) = (Vec::new(), 0);
     for_each_match(call, usize::MAX, |groups| {
         let found = groups.get_match();
-        // An empty match separates nothing at either end, or after another match.
+        // An empty match does not split the text at its start or end, or directly after another match.
         if found.start() < text.len() && found.end() > start {
             parts.push(&text[start..found.start()]);
             start = found.end();

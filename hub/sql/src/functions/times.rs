@@ -1,4 +1,4 @@
-//! Calculates with times and intervals. The last argument is the zone whose calendar counts.
+//! Calculates with times and intervals. The last argument of a function is the time zone whose calendar is used.
 
 use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::TimeZone;
@@ -80,7 +80,7 @@ fn month_number(date: Date) -> i32 {
     i32::from(date.year()) * 12 + i32::from(date.month()) - 1
 }
 
-/// A day of a month, or its last.
+/// The given day of the month with this [`month_number`], or the month's last day if the month is shorter.
 fn in_month(number: i32, day: i8) -> Option<Date> {
     let first = Date::new(number.div_euclid(12).try_into().ok()?, number.rem_euclid(12) as i8 + 1, 1).ok()?;
     Date::new(first.year(), first.month(), day.min(first.days_in_month())).ok()
@@ -172,7 +172,7 @@ fn extract(call: &Call<'_>) -> Result<Value> {
 fn extract_from_interval(call: &Call<'_>) -> Result<Value> {
     let interval @ Interval { months, days, microseconds } = call.interval(1)?;
     Ok(match field(call).as_str() {
-        // Here a year has 365.25 days, which is 126 hours more than twelve months of 30.
+        // For `epoch`, a year has 365.25 days, which is 126 hours more than twelve months of 30 days.
         "epoch" => ((interval.length() + i128::from(months / 12) * i128::from(126 * HOUR)) as f64 / 1e6).into(),
         "year" => (months / 12).into(),
         "month" => (months % 12).into(),

@@ -45,7 +45,7 @@ impl Formats {
 pub(super) struct Cursor {
     pub fields: Fields,
     rows: std::vec::IntoIter<Vec<Value>>,
-    /// Released with the last row.
+    /// The result's share of the server's memory budget, which is released when the last row is sent.
     memory: Option<OwnedSemaphorePermit>,
 }
 

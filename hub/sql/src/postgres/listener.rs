@@ -24,9 +24,10 @@ use super::session::Session;
 use super::wire::{Wire, violation};
 use crate::error::{Result, SqlError, state};
 
-/// From the connection to the end of the login, which may ask an identity provider.
+/// The time limit from accepting a connection to the end of its login, which may involve an identity provider.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(15);
-/// The largest first message, and the largest password, as in PostgreSQL. An identity provider's token may list hundreds of groups.
+/// The largest first message, and the largest password, as in PostgreSQL. An identity provider's token may list
+/// hundreds of groups.
 const MAX_STARTUP_BYTES: usize = 10_000;
 const MAX_PASSWORD_BYTES: usize = 64 << 10;
 /// Pause after the system refused a connection, for example because there are no more file descriptors.
@@ -68,7 +69,7 @@ async fn connection(
     server: Arc<Server>,
 ) -> Result<()> {
     let start = Box::pin(async {
-        let (mut wire, is_encrypted) = negotiate(socket, &credentials, &slot).await?;
+        let Negotiated { mut wire, is_encrypted } = negotiate(socket, &credentials, &slot).await?;
         match log_in(&mut wire, is_encrypted, address, &server).await {
             Ok(Some(session)) => Ok(Some((wire, session))),
             ended => wire.close(ended.err()).await.map(|()| None),
@@ -84,14 +85,16 @@ async fn connection(
     wire.close(ended.err()).await
 }
 
-/// Starts TLS if the client wants it, and returns whether it did.
-async fn negotiate(
-    mut socket: TcpStream,
-    credentials: &Reloadable,
-    slot: &UnauthenticatedSlot,
-) -> Result<(Wire, bool)> {
+/// A connection that is ready for the startup message.
+struct Negotiated {
+    wire: Wire,
+    is_encrypted: bool,
+}
+
+/// Starts TLS if the client asks for it.
+async fn negotiate(mut socket: TcpStream, credentials: &Reloadable, slot: &UnauthenticatedSlot) -> Result<Negotiated> {
     socket.set_nodelay(true)?;
-    // Nothing is read ahead, so no plain text can pass for a part of the encrypted session.
+    // Read no more than each request, so that no buffered plain text can be mistaken for part of the encrypted session.
     let mut request = [0; 8];
     socket.peek(&mut request).await?;
     if request[0] != TLS_HANDSHAKE {
@@ -101,18 +104,20 @@ async fn negotiate(
             socket.read_exact(&mut request).await?;
         }
         if !SslRequest::is_ssl_request_packet(&request) {
-            return Ok((Wire::new(socket, &request), false));
+            return Ok(Negotiated { wire: Wire::new(socket, &request), is_encrypted: false });
         }
         socket.write_all(b"S").await?;
-        // A silent client holds no permit.
+        // Wait for the TLS handshake to begin before taking a permit, so that a silent client holds none.
         socket.peek(&mut request).await?;
     }
     let _permit = slot.permit().await;
     let config = tls_config(&credentials.server_config()).map_err(io::Error::other)?;
-    Ok((Wire::new(TlsAcceptor::from(Arc::new(config)).accept(socket).await?, &[]), true))
+    let wire = Wire::new(TlsAcceptor::from(Arc::new(config)).accept(socket).await?, &[]);
+    Ok(Negotiated { wire, is_encrypted: true })
 }
 
-/// The hub's current certificate, without its request for a client certificate.
+/// A TLS configuration with the hub's current certificate. Unlike the hub's own, it does not ask for a client
+/// certificate.
 fn tls_config(hub: &ServerConfig) -> Result<ServerConfig, rustls::Error> {
     let mut config = ServerConfig::builder_with_provider(hub.crypto_provider().clone())
         .with_protocol_versions(&[&rustls::version::TLS13])?
@@ -123,7 +128,8 @@ fn tls_config(hub: &ServerConfig) -> Result<ServerConfig, rustls::Error> {
     Ok(config)
 }
 
-/// Opens a session; `None` if the client only came to cancel a statement, which most do without TLS.
+/// Logs the client in and opens a session. Returns `None` if the client only connected to cancel a statement, which
+/// most clients do without TLS.
 async fn log_in(
     wire: &mut Wire,
     is_encrypted: bool,
@@ -147,7 +153,8 @@ async fn log_in(
     if startup.protocol_number_minor > 0 || !extensions.is_empty() {
         wire.put(NegotiateProtocolVersion::new(ProtocolVersion::PROTOCOL3_0.into(), extensions))?;
     }
-    // SCRAM would need a verifier, which neither a token's stored hash nor an identity provider offers.
+    // Ask for the password in clear text, inside TLS. SCRAM would need a verifier, which neither a token's stored hash
+    // nor an identity provider offers.
     wire.put(Authentication::CleartextPassword)?;
     wire.flush().await?;
     let Frontend::PasswordMessageFamily(password) = wire.receive(MAX_PASSWORD_BYTES).await? else {

@@ -25,11 +25,12 @@ use crate::dialect::syntax::statements;
 use crate::error::{Result, SqlError, state};
 
 const MAX_MESSAGE_BYTES: usize = 1024 * 1024;
-/// Room for the statement caches of drivers, which hold up to 512.
+/// The memory limit for a session's prepared statements. It leaves room for the statement caches of drivers, which hold
+/// up to 512 statements.
 const MAX_PREPARED_BYTES: usize = 4 * 1024 * 1024;
 const MAX_PORTALS: usize = 16;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
-/// Unfetched rows take memory from other sessions.
+/// How long a cursor may stay idle. Its unfetched rows use memory that other sessions need.
 const IDLE_CURSOR_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A bound statement, or a declared cursor.
@@ -38,7 +39,7 @@ struct Portal {
     formats: Formats,
     cursor: Option<Cursor>,
     is_described: bool,
-    /// Whether it outlives its transaction.
+    /// Whether the cursor stays open after its transaction ends (`WITH HOLD`).
     is_held: bool,
 }
 
@@ -48,7 +49,7 @@ struct Protocol<'a> {
     status: TransactionStatus,
     statements: HashMap<String, Arc<Statement>>,
     portals: HashMap<String, Portal>,
-    /// The settings as the client knows them.
+    /// The values of the settings that were last reported to the client.
     reported: Vec<(&'static str, String)>,
 }
 
@@ -263,7 +264,8 @@ impl Protocol<'_> {
             Command::Fetch { cursor, .. } => Some(cursor_of(&mut self.portals, cursor)?.fields.clone()),
             _ => None,
         };
-        self.wire.put(ParameterDescription::new(statement.parameters.iter().map(|(oid, _)| *oid).collect()))?;
+        self.wire
+            .put(ParameterDescription::new(statement.parameters.iter().map(|parameter| parameter.oid).collect()))?;
         let Some(fields) = fields else { return Ok(false) };
         self.wire.put(Formats::default().describe(&fields))?;
         *statement.described() = Described::Statement(fields);

@@ -13,11 +13,12 @@ use crate::error::{Result, SqlError, state};
 use crate::query::{Limits, Query, ResultSet};
 
 const MAX_SESSIONS: usize = 256;
-/// So that one connection pool cannot lock everybody else out.
+/// The session limit per user, so that one connection pool cannot lock everybody else out.
 const MAX_SESSIONS_PER_USER: usize = 64;
 /// Memory for results that clients have not fetched yet.
 const RESULT_BYTES: usize = 256 * 1024 * 1024;
-/// A result of this size needs no share of it, so that small queries work whatever others hold.
+/// Results up to this size do not count against the shared memory budget, so that small queries work even when other
+/// sessions have used it up.
 const SMALL_RESULT_BYTES: usize = 64 * 1024;
 /// Queries of the system tables that run at once.
 const INTROSPECTIONS: usize = 2;
@@ -38,7 +39,7 @@ pub trait User: Send + Sync {
     /// Checks that the token is still valid and that its user may still query.
     ///
     /// # Errors
-    /// A fatal one for the token.
+    /// If the user may no longer query. An invalid token gives a fatal error, which ends the session.
     fn authorize(&self) -> Result<()>;
 
     /// Runs a query on the rows that the user may see now.
@@ -103,7 +104,7 @@ impl Server {
         }
     }
 
-    /// Accounts for a result until the permit is dropped.
+    /// Reserves memory for a result, until the permit is dropped.
     pub(super) fn reserve(&self, bytes: usize) -> Result<OwnedSemaphorePermit> {
         let counted = u32::try_from(bytes.saturating_sub(SMALL_RESULT_BYTES)).unwrap_or(u32::MAX);
         self.memory.clone().try_acquire_many_owned(counted).map_err(|_| {

@@ -42,7 +42,8 @@ fn ended() -> SqlError {
 }
 
 impl Session {
-    /// The token decides who the user is, and the one database answers to any name.
+    /// Opens a session. The token has identified the user, and any database name is accepted, since there is only one
+    /// database.
     pub fn new(registration: Registration, user: Box<dyn User>, startup: &BTreeMap<String, String>) -> Result<Self> {
         let database = startup.get("database").map_or("fluvial", String::as_str);
         let context = Context {
@@ -53,7 +54,8 @@ impl Session {
         Ok(Self { registration, user, context, settings: Settings::new(startup)? })
     }
 
-    /// A long statement takes too much time for the threads that serve the hub's connections.
+    /// Translates a query on a blocking thread, because a long statement would stall the threads that serve the hub's
+    /// connections.
     pub async fn translate(&self, select: &str, types: &[Type]) -> Result<Translation> {
         let permit = self.registration.server.translations.clone().acquire_owned().await.map_err(|_| ended())?;
         let context = Context { now: Timestamp::now(), zone: self.settings.zone(), ..self.context.clone() };
@@ -65,7 +67,8 @@ impl Session {
         task.await.map_err(|_| ended())?
     }
 
-    /// Each run is translated anew, for its time and the session's zone.
+    /// Runs a query and returns a cursor over its result. Each run is translated again, because the translation depends
+    /// on the current time and the session's time zone.
     pub async fn open(&self, select: &str, types: &[Type], parameters: Vec<Value>) -> Result<Cursor> {
         let select = &self.translate(select, types).await?;
         if parameters.len() < select.parameters.len() {
@@ -84,7 +87,8 @@ impl Session {
         if result.columns.iter().any(|(_, kind)| kind.is_none()) {
             match self.run(select, Some(Vec::new())).await {
                 Ok(trial) => result = trial,
-                // Its parameters were NULL, which `LIMIT` refuses, for example.
+                // Ignore this error: the trial run passed NULL for every parameter, which `LIMIT`, for example,
+                // refuses.
                 Err(error) if !select.parameters.is_empty() && error.state != state::QUERY_CANCELED => {}
                 Err(error) => return Err(error),
             }

@@ -14,15 +14,15 @@ const MAX_VALUE_BYTES: usize = 256;
 /// What a setting can be set to.
 #[derive(Clone, Copy)]
 enum Values {
-    /// Only its default, in any spelling that begins like this.
+    /// Only the default value is accepted, in any spelling that begins with this text.
     Fixed(&'static str),
-    /// Anything, since it makes no difference to a read-only catalog with one schema.
+    /// Any value is accepted, since the setting makes no difference to a read-only catalog with one schema.
     Any,
     Zone,
     Timeout,
 }
 
-/// Name, default and values.
+/// Each setting's name, default value and accepted values.
 const SETTINGS: &[(&str, &str, Values)] = &[
     ("application_name", "", Values::Any),
     ("bytea_output", "hex", Values::Fixed("hex")),
@@ -80,7 +80,8 @@ impl Settings {
     pub fn new(parameters: &BTreeMap<String, String>) -> Result<Self> {
         let mut settings = Self::default();
         for (name, value) in parameters {
-            // Drivers send their machine's encoding and zone unasked, and are then told which values apply.
+            // Ignore a refused value. Drivers send their machine's encoding and time zone unasked, and are then told
+            // which values apply.
             let _ = settings.set(name, value, false);
         }
         let options = parameters.get("options").into_iter().flat_map(|options| options.split_whitespace());
@@ -133,7 +134,7 @@ impl Settings {
         self.transaction.clear();
     }
 
-    /// The zone in which times are read and shown, and days begin.
+    /// The session's time zone, which is used to parse and print times and to find the start of a day.
     pub fn zone(&self) -> TimeZone {
         self.get("TimeZone").ok().and_then(|(_, name)| TimeZone::get(&name).ok()).unwrap_or(TimeZone::UTC)
     }

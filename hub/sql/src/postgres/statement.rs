@@ -13,15 +13,22 @@ use crate::error::{Result, SqlError, state};
 use crate::types::Type;
 use crate::values;
 
-/// What a prepared statement counts beside its text.
+/// The bytes that a prepared statement counts towards the memory limit, in addition to its text.
 const STATEMENT_OVERHEAD: usize = 2048;
 /// The OIDs with which a client leaves a parameter's type open.
 const UNSPECIFIED: [u32; 2] = [0, 705];
 
+/// The type of a prepared statement's parameter.
+#[derive(Clone, Copy)]
+pub(super) struct ParameterType {
+    pub oid: u32,
+    /// Whether the client specified the type. Otherwise it was inferred from the statement.
+    pub is_given: bool,
+}
+
 pub(super) struct Statement {
     pub command: Command,
-    /// Each parameter's type OID, and whether the client gave it.
-    pub parameters: Vec<(u32, bool)>,
+    pub parameters: Vec<ParameterType>,
     pub types: Vec<Type>,
     pub bytes: usize,
     described: Mutex<Described>,
@@ -30,9 +37,9 @@ pub(super) struct Statement {
 /// What a client was told about a statement's columns.
 pub(super) enum Described {
     Never,
-    /// With its latest portal. The next may be described differently.
+    /// The columns were described for the statement's latest portal only. The next portal may have other types.
     Portal(Fields),
-    /// For all its portals.
+    /// The columns were described for the statement itself, so these types apply to all its portals.
     Statement(Fields),
 }
 
@@ -46,10 +53,10 @@ impl Statement {
         }
         let parameter = |(index, kind): (usize, &Type)| match given.get(index).filter(|oid| !UNSPECIFIED.contains(oid))
         {
-            Some(oid) => (*oid, true),
-            None => (kind.sent().oid(), false),
+            Some(oid) => ParameterType { oid: *oid, is_given: true },
+            None => ParameterType { oid: kind.sent().oid(), is_given: false },
         };
-        let parameters: Vec<(u32, bool)> = types.iter().enumerate().map(parameter).collect();
+        let parameters: Vec<ParameterType> = types.iter().enumerate().map(parameter).collect();
         let bytes = STATEMENT_OVERHEAD + text_bytes + size_of_val(&parameters[..]) + size_of_val(&types[..]);
         Ok(Arc::new(Self { command, parameters, types, bytes, described: Mutex::new(Described::Never) }))
     }
@@ -72,20 +79,25 @@ impl Statement {
         }
         let formats = Formats(bind.parameter_format_codes.clone());
         formats.check(given)?;
-        let values =
-            bind.parameters.iter().zip(&self.parameters).enumerate().map(|(index, (bytes, &(oid, is_given)))| {
-                let Some(bytes) = bytes else { return Ok(Value::Null) };
-                let binary = formats.is_binary(index);
-                // Text that is not of the predicted type stays text, such as a tag in the place of a version's number.
-                let as_text = || values::decode(bytes, Type::Text.oid(), false, zone).filter(|_| !is_given && !binary && !self.types[index].is_temporal());
-                values::decode(bytes, oid, binary, zone).or_else(as_text).ok_or_else(|| {
+        let values = bind.parameters.iter().zip(&self.parameters).enumerate().map(|(index, (bytes, parameter))| {
+            let Some(bytes) = bytes else { return Ok(Value::Null) };
+            let ParameterType { oid, is_given } = *parameter;
+            let binary = formats.is_binary(index);
+            // Text that does not parse as the inferred type stays text, such as a tag given for a version number.
+            let as_text = || {
+                if is_given || binary || self.types[index].is_temporal() {
+                    return None;
+                }
+                values::decode(bytes, Type::Text.oid(), false, zone)
+            };
+            values::decode(bytes, oid, binary, zone).or_else(as_text).ok_or_else(|| {
                 let message = format!(
                     "cannot read parameter ${} (type OID {oid}): use a number, text, boolean, time, interval, bytes or an array",
                     index + 1
                 );
                 SqlError::new(state::INVALID_TEXT_REPRESENTATION, message)
             })
-            });
+        });
         values.collect()
     }
 }

@@ -13,9 +13,9 @@ use crate::error::{Result, SqlError, state};
 
 /// How much output is collected before it is sent.
 const BUFFER_BYTES: usize = 64 * 1024;
-/// How long a client may take to accept that much.
+/// How long a client may take to accept one buffer of output.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Errors quote their input, and libpq has a limit on their length.
+/// Error messages are cut to this length, because they quote their input and libpq limits their size.
 const MAX_ERROR_CHARACTERS: usize = 2000;
 
 pub(super) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -46,7 +46,7 @@ impl Wire {
         Self { socket: Box::new(socket), context, input: received.into(), output: BytesMut::new() }
     }
 
-    /// The next message. One of more than `limit` bytes is refused by its header.
+    /// Receives the next message. A message longer than `limit` bytes is refused as soon as its header arrives.
     pub async fn receive(&mut self, limit: usize) -> Result<PgWireFrontendMessage> {
         loop {
             // Only the first message has no type before its length.

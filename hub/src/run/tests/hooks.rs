@@ -45,7 +45,7 @@ async fn notify(hub: &TestHub, path: &str, token: &str, body: Value) -> (StatusC
 
 async fn changes(hub: &TestHub, name: &str) -> u64 {
     let found = hub.hub.objects().get::<Dataset>("default", name, Consistency::Linearizable).await.unwrap();
-    found.unwrap().object.status.unwrap().source_changes
+    found.unwrap().object.status.unwrap().scan.source_changes
 }
 
 #[tokio::test(flavor = "multi_thread")]

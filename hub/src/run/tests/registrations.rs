@@ -162,7 +162,7 @@ async fn dataset_with_homes_survives_deregistration() {
         state: HomeState::Ready,
         verified_time: jiff::Timestamp::UNIX_EPOCH,
         seen_time: None,
-        absence: None,
+        outage: None,
         rule: String::new(),
         operation: String::new(),
         mirror: false,
@@ -286,15 +286,15 @@ async fn cluster_migrates_only_its_own_datasets_to_permitted_targets() {
     };
     // Edits made on the hub hold until the cluster changes the operation.
     let mut paused = found().await;
-    paused.spec.pause = true;
+    paused.spec.common.pause = true;
     hub.put(&paused.key(), serde_json::to_vec(&paused).unwrap()).await;
     alpha.operate(&offer).await.unwrap();
-    assert!(found().await.spec.pause);
+    assert!(found().await.spec.common.pause);
     offer.spec["cancel"] = json!(true);
     alpha.operate(&offer).await.unwrap();
     let spec = hub.hub.objects().get::<DataMigrate>("team", &offer.name, Consistency::Linearizable).await.unwrap();
     let spec = spec.unwrap().object.spec;
-    assert!(spec.cancel && !spec.pause);
+    assert!(spec.common.cancel && !spec.common.pause);
     offer.spec["mode"] = json!("move");
     let refused = alpha.operate(&offer).await.unwrap_err();
     assert!(refused.message().contains("mode"), "{refused}");

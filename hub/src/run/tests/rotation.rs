@@ -4,7 +4,7 @@ use axum::http::StatusCode;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use fluvial_certs::tls;
-use fluvial_model::rotation::SharedKey;
+use fluvial_model::fleet::rotation::SharedKey;
 use fluvial_proto::v1::hub_message::Message as ToAgent;
 use fluvial_proto::v1::hub_service_client::HubServiceClient;
 use serde_json::{Value, json};

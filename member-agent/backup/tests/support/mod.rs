@@ -15,7 +15,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use fluvial_backup::{BackupError, Dataset, Meter, Repository, Restore, Restored, Save, Saved, Target, restore, save};
 use fluvial_base::manifest::RelativePath;
-use fluvial_transfer::listing::OpenMount;
+use fluvial_transfer::records::listing::OpenMount;
 use fluvial_transfer::{BlockStore, CopyContext, Journal, Location, Progress};
 use tempfile::TempDir;
 use tokio::sync::watch;

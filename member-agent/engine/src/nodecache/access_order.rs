@@ -13,15 +13,15 @@ const MAX_FILES: usize = 8192;
 /// The maximum number of ranges per file.
 const MAX_RANGES: usize = 16;
 
-/// One file, and which of its parts were read: half-open ranges of part numbers, in the order in which they were read first.
-/// Without ranges it is all of it.
+/// A file and the parts of it that were read, as half-open ranges of part numbers in the order of their first read. An
+/// empty list of ranges means the whole file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Access {
     pub path: String,
     pub ranges: Vec<(u32, u32)>,
 }
 
-/// The order of one dataset.
+/// The order in which one dataset's files were first read.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct AccessOrder {
     accesses: Vec<Access>,
@@ -43,7 +43,7 @@ impl AccessOrder {
         order
     }
 
-    /// The order as text, if it has changed since the last time.
+    /// Serializes the order, if it has changed since the previous call.
     pub(super) fn write(&mut self) -> Option<String> {
         if !std::mem::take(&mut self.changed) {
             return None;
@@ -95,8 +95,8 @@ impl AccessOrder {
         }
     }
 
-    /// The files to prefetch after an open: the next `window` files that were not requested yet. If an already
-    /// requested file is `missing`, the cache has been emptied since.
+    /// Returns the files to prefetch after an open: the next `window` files that have not been requested yet. If the
+    /// opened file is `missing` although it was already requested, the cache must have been emptied since.
     pub(super) fn opened(&mut self, path: &str, missing: bool, window: usize) -> Vec<Access> {
         let Some(at) = self.by_path.get(path).copied() else { return Vec::new() };
         if missing && at < self.reached {

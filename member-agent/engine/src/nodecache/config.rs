@@ -28,9 +28,9 @@ pub struct Tier {
 /// `low`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Watermarks {
-    /// Eviction starts above this.
+    /// Eviction starts when usage exceeds this percentage.
     pub high: u8,
-    /// Eviction stops at this.
+    /// Eviction stops when usage falls to this percentage.
     pub low: u8,
 }
 

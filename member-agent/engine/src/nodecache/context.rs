@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use fluvial_base::manifest::{RelativePath, Root};
 use fluvial_runtime::failover::Health;
-use fluvial_transfer::listing::OpenMount;
+use fluvial_transfer::records::listing::OpenMount;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::config::PART_BYTES;
@@ -14,11 +14,11 @@ use super::peer_cache::{PartHashes, Peers};
 use super::store::Store;
 use crate::engine::{CacheRequest, EngineError};
 
-/// Where a version's bytes are read.
+/// The sources from which a version's files are read.
 pub(super) struct Sources {
     pub root: Root,
     aliases: Vec<Root>,
-    /// Deepest first: a path belongs to the deepest source above it.
+    /// The sources, with the deepest mount path first. A file belongs to the deepest source whose path contains it.
     pub mounts: Vec<OpenMount>,
     /// See [`CacheRequest::sources_may_change`].
     pub may_change: bool,
@@ -44,7 +44,8 @@ impl Sources {
     }
 }
 
-/// Downloads refer to it weakly, so an open file cannot start a fetch after the cache is dropped.
+/// The state that fetches need. Downloads hold it by a weak reference, so that an open file cannot start a fetch after
+/// the cache is dropped.
 pub(super) struct FetchContext {
     pub(super) store: Arc<Store>,
     /// Permits for parts in memory, and their total.
@@ -87,7 +88,7 @@ impl FetchContext {
         self.mounts().get(uid).into_iter().flatten().filter(|sources| sources.root == root).cloned().collect()
     }
 
-    /// The prepared root for what may be an alias.
+    /// Resolves a root hash that may be an alias to the root of the prepared version.
     pub(super) fn resolve(&self, uid: &str, root: Root) -> Root {
         let mounts = self.mounts();
         let known = || mounts.get(uid).into_iter().flatten();

@@ -1,10 +1,11 @@
-//! Fetches missing files: list the sources where digests are not known, then read files in parallel, verify, keep.
+//! Fetches missing files. If the version has no digests, its sources are listed first. The files are then read in
+//! parallel, verified and stored.
 
 use std::sync::Arc;
 
 use fluvial_base::manifest::{Entry, RelativePath};
 use fluvial_transfer::backend::{Detail, Found, LISTING_QUEUE};
-use fluvial_transfer::listing::OpenMount;
+use fluvial_transfer::records::listing::OpenMount;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
@@ -18,9 +19,10 @@ use super::state::{Shared, with_index};
 use super::store::reservation::Reservation;
 use crate::engine::{CacheRequest, EngineError, Loaded};
 
-/// Missing files that are looked up at a time: enough to keep all fetches busy, some 100 KiB of names.
+/// How many missing files are read from the index at a time: enough to keep all fetches busy, at about 100 KiB of
+/// names.
 const BATCH: u32 = 256;
-/// Listed files that are recorded at a time: one transaction each.
+/// How many listed files are written to the index in one transaction.
 const LISTED_BATCH: usize = 1000;
 
 /// The result of fetching one file.
@@ -116,7 +118,7 @@ impl Progress {
             .await?;
         }
         // A failed tier may recover later.
-        let failure = shared.store.tier_failure("load").filter(|_| partial.is_some());
+        let failure = if partial.is_some() { shared.store.tier_failure("load") } else { None };
         match (self.first_fault.or(failure), partial) {
             (Some(error), _) => Err(error),
             (None, Some(message)) => Ok(Loaded::Partial(message)),
@@ -186,11 +188,11 @@ impl Fetch {
 
 /// How to read a file after a cache miss.
 pub(super) enum Download {
-    /// It was completed meanwhile, in this tier.
+    /// The file has been completed in the meantime, in the named tier.
     Complete(String),
-    /// It is being fetched.
+    /// The file is being downloaded.
     Partial(Arc<Partial>),
-    /// It does not fit in the cache.
+    /// The file does not fit in the cache, so it is read from its origin.
     NoSpace(Box<Origin>),
 }
 
@@ -246,7 +248,7 @@ fn make_file(shared: &Shared, object: &str, bytes: u64) -> Result<Option<(Reserv
         let Some(reservation) = shared.store.reserve(object, bytes)? else { return Ok(None) };
         match reservation.create() {
             Ok(file) => return Ok(Some((reservation, file))),
-            // That tier is now skipped; try the next.
+            // The failed tier is skipped from now on, so try the next tier.
             Err(EngineError::TierFailed { .. }) => {}
             Err(error) => return Err(error),
         }

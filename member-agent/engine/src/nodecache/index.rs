@@ -5,8 +5,8 @@
 //! With `synchronous=NORMAL` a power failure may lose the latest rows; their files are removed as orphans at startup
 //! and fetched again. Files are synced in batches, and unsynced ones are verified again at startup.
 //!
-//! The column `uid` has a version's *key*: the dataset's uid for its main version, and `UID@ROOT` for the others. All keys of a
-//! dataset are therefore `uid = ?1 OR uid BETWEEN ?1 || '@' AND ?1 || 'A'`.
+//! The column `uid` has a version's *key*: the dataset's uid for its main version, and `UID@ROOT` for the others. All
+//! keys of a dataset are therefore `uid = ?1 OR uid BETWEEN ?1 || '@' AND ?1 || 'A'`.
 //!
 //! Invariant: a row is durably deleted before its file. Otherwise a power failure could restore a row marked as synced
 //! for a file that was fetched again and not synced.
@@ -16,7 +16,7 @@ use std::collections::{HashMap, HashSet};
 use std::path::Path;
 
 use fluvial_base::manifest::{Digest, Root};
-use fluvial_transfer::database::{Durability, open_exclusive};
+use fluvial_transfer::records::database::{Durability, open_exclusive};
 use rusqlite::{Connection, OptionalExtension, params};
 
 use super::config::PART_BYTES;
@@ -52,27 +52,27 @@ CREATE TEMP TABLE listed(
   PRIMARY KEY(uid, path)) WITHOUT ROWID;
 ";
 
-/// The database.
+/// The connection to the index database.
 pub(super) struct Index {
     connection: Connection,
     memo: RefCell<Memo>,
 }
 
-/// Results of the queries that scan a whole dataset or tier, until an object or a version is added or removed. With a
-/// million files each takes seconds, under the lock that every open needs.
+/// Cached results of the queries that scan a whole dataset or tier, valid until an object or a version is added or
+/// removed. With a million files, each query takes seconds and holds the lock that every open needs.
 #[derive(Default)]
 struct Memo {
-    /// By dataset uid.
+    /// The totals of each dataset, by uid.
     totals: HashMap<String, DatasetTotals>,
-    /// By tier: the most that eviction can free.
+    /// For each tier, the most bytes that eviction can free.
     max_evictable: HashMap<String, u64>,
-    /// The objects that do not count towards it because they are open.
+    /// The objects that were left out of `max_evictable` because they are open.
     open: HashSet<String>,
 }
 
 /// A prepared version.
 pub(super) struct Prepared {
-    /// What its rows have in the column `uid`.
+    /// The version's key, which is the value of the column `uid` in its rows.
     pub key: String,
     /// The dataset's name.
     pub dataset: String,
@@ -94,7 +94,7 @@ pub(super) struct Missing {
     pub bytes: u64,
     pub mtime_ns: i64,
     pub digest: Option<Digest>,
-    /// The version at the source, as listed; looked up for files without a digest only.
+    /// The file as the source listed it. This is looked up only for files without a digest.
     pub listed: Option<ListedFile>,
 }
 
@@ -107,7 +107,7 @@ pub(super) struct ListedFile {
     pub tag: String,
 }
 
-/// A file of a prepared version, as it is opened.
+/// What the index knows about a path that is being opened.
 #[derive(Debug, Clone)]
 pub(super) struct Openable {
     pub dataset: String,
@@ -115,7 +115,7 @@ pub(super) struct Openable {
     pub file: Option<(Missing, Option<(String, i64)>)>,
 }
 
-/// Sums over one dataset.
+/// The file and byte counts of one dataset.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct DatasetTotals {
     pub root: String,
@@ -124,23 +124,24 @@ pub(super) struct DatasetTotals {
     pub total_bytes: u64,
     pub cached_files: u64,
     pub total_files: u64,
-    /// Bytes on disk by tier, for a main version with those of the dataset's others; an object that two paths use counts once.
+    /// The bytes on disk in each tier. For a dataset's main version, this includes its other versions. An object that
+    /// two paths use counts once.
     pub by_tier: Vec<(String, u64)>,
 }
 
-/// A file that is not complete.
+/// The checkpoint of a partially downloaded file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Unfinished {
-    /// The object that it becomes.
+    /// The id of the object that the file becomes once it is complete.
     pub object: String,
     pub tier: String,
-    /// Its name in the tier's directory of unfinished files.
+    /// The file's name in the tier's directory of unfinished files.
     pub file: String,
     /// Bytes of the complete file.
     pub bytes: u64,
     /// The source version of its parts, if the file has no digest.
     pub tag: Option<String>,
-    /// One bit for each part, the lowest of each byte first.
+    /// A bitmap of the parts that are present, starting at the lowest bit of each byte.
     pub parts: Vec<u8>,
 }
 
@@ -162,7 +163,7 @@ fn failed(op: &'static str) -> impl Fn(rusqlite::Error) -> EngineError {
     move |source| EngineError::Index { op, source }
 }
 
-/// What [`stored`] wrote.
+/// Reads a number that was converted with [`stored`].
 fn number(row: &rusqlite::Row<'_>, column: usize) -> rusqlite::Result<u64> {
     Ok(row.get::<_, i64>(column)?.max(0).cast_unsigned())
 }
@@ -252,7 +253,7 @@ impl Index {
         added.map(|rows| rows == 1).map_err(failed("record object"))
     }
 
-    /// The dataset's name, and what opening a path of a prepared version needs.
+    /// Looks up what is needed to open a path of a prepared version, including the dataset's name.
     pub(super) fn openable(&self, uid: &str, root: Root, path: &str) -> Result<Openable, EngineError> {
         let Prepared { key, dataset } = self.prepared(uid, root, path)?;
         let read = || {
@@ -285,7 +286,7 @@ impl Index {
             rows.collect::<Result<Vec<_>, _>>()
         };
         let rows = read().map_err(failed("list objects that are not synced"))?;
-        // A digest that cannot be read matches nothing.
+        // If the stored digest cannot be parsed, use one that will not match the file.
         let digest = |text: String| text.parse().unwrap_or_else(|_| Digest::of(text.as_bytes()));
         Ok(rows.into_iter().map(|(object, text)| (object, digest(text))).collect())
     }
@@ -378,7 +379,7 @@ impl Index {
         self.connection.execute("DELETE FROM listed WHERE uid = ?1", [uid]).map(drop).map_err(failed("clear listing"))
     }
 
-    /// Adds to the listing.
+    /// Adds files to the stored listing of the dataset's sources.
     pub(super) fn add_listed(&mut self, uid: &str, files: &[ListedFile]) -> Result<(), EngineError> {
         let mut add = || {
             let transaction = self.connection.transaction()?;
@@ -395,7 +396,7 @@ impl Index {
         add().map_err(failed("record listing"))
     }
 
-    /// Sums over a dataset; `None` if it is not known.
+    /// The totals of a dataset, or `None` if the index does not have the dataset.
     pub(super) fn totals(&self, uid: &str) -> Result<Option<DatasetTotals>, EngineError> {
         if let Some(totals) = self.memo.borrow().totals.get(uid) {
             return Ok(Some(totals.clone()));

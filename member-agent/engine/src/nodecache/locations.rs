@@ -1,4 +1,4 @@
-//! Lists the locations of cached files, at which mounts and local programs open them without asking the agent.
+//! Lists the locations of cached files, so that mounts and local programs can open them without asking the agent.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Seek as _, Write as _};
@@ -12,7 +12,7 @@ use super::store::{self, Store};
 use crate::cached_file::CachedFile;
 use crate::engine::EngineError;
 
-/// Files listed at a time. Readers get the index between pages.
+/// The number of files listed at a time. The index is unlocked between pages, so that readers are not blocked.
 const PAGE: u32 = 1024;
 
 /// See [`crate::Engine::locations`].

@@ -62,7 +62,7 @@ pub(super) fn checkpoint(shared: &Shared) -> Result<(), EngineError> {
     }
     let lost = shared.store.sync_tiers_of(&files);
     let synced = |file: &Unfinished| !lost.contains(&file.tier);
-    // Before the store's lock is taken: downloads take the two locks in the other order.
+    // Do this before locking the store, because downloads take these two locks in the opposite order.
     open.iter().filter(|it| !synced(&it.file)).for_each(|it| it.retry_checkpoint());
     {
         let mut inner = shared.store.lock();
@@ -71,7 +71,8 @@ pub(super) fn checkpoint(shared: &Shared) -> Result<(), EngineError> {
         good.extend(suspended.iter().filter(|file| synced(file) && inner.mark_checkpointed(file)));
         inner.index.write_checkpoints(&good)?;
     }
-    // Dropping a download's last reference suspends it, which takes the lock.
+    // Drop the downloads while the store is unlocked: dropping the last reference suspends a download, which locks the
+    // store.
     drop(open);
     Ok(())
 }

@@ -14,22 +14,31 @@ use super::state::Shared;
 use super::uncached::Direct;
 use crate::engine::{Contents, EngineError, OpenFile};
 
+/// An open file, with what identifies its contents.
+pub(super) struct OpenedObject {
+    /// The id of the file's object in the cache.
+    pub object: String,
+    /// The file's version at the source, if it is known and needed.
+    pub tag: Option<String>,
+    pub file: OpenFile,
+}
+
 pub(super) async fn open(
     shared: &Arc<Shared>,
     uid: &str,
     root: Root,
     path: &RelativePath,
 ) -> Result<OpenFile, EngineError> {
-    open_as(shared, uid, root, path, true).await.map(|(_, _, open)| open)
+    open_as(shared, uid, root, path, true).await.map(|opened| opened.file)
 }
 
-/// Opens a file for a peer. Also returns its object id and, if known and needed, its source version.
+/// Opens a file to serve it to another node. The open is not recorded in the access order.
 pub(super) async fn open_for_peer(
     shared: &Arc<Shared>,
     uid: &str,
     root: Root,
     path: &RelativePath,
-) -> Result<(String, Option<String>, OpenFile), EngineError> {
+) -> Result<OpenedObject, EngineError> {
     open_as(shared, uid, root, path, false).await
 }
 
@@ -40,7 +49,7 @@ async fn open_as(
     root: Root,
     path: &RelativePath,
     reads: bool,
-) -> Result<(String, Option<String>, OpenFile), EngineError> {
+) -> Result<OpenedObject, EngineError> {
     let root = shared.fetch.resolve(uid, root);
     // Most opens are of complete files, which need only one blocking call.
     let (dataset, file) = match lookup(shared, uid, root, path).await? {
@@ -48,7 +57,7 @@ async fn open_as(
             if reads {
                 pattern_prefetch::opened(shared, uid, root, path.as_str(), false);
             }
-            return Ok((object, None, open));
+            return Ok(OpenedObject { object, tag: None, file: open });
         }
         Lookup::Missing(dataset, file) => (dataset, file),
     };
@@ -65,7 +74,7 @@ async fn open_as(
             let shared = shared.clone();
             let object = Object { id: object.clone(), tier, bytes: size };
             let gone = || EngineError::Stopped { op: "open" };
-            // If it was just evicted, a retry fetches it again.
+            // If the file was evicted just now, fail with a transient error, so that a retry fetches it again.
             blocking("open", move || complete(&shared, &object, 0)?.ok_or_else(gone)).await?
         }
         Download::Partial(partial) => {
@@ -83,7 +92,7 @@ async fn open_as(
             OpenFile { size, contents: Contents::Uncached(Arc::new(reader)), lease: None }
         }
     };
-    Ok((object, tag, open))
+    Ok(OpenedObject { object, tag, file: open })
 }
 
 /// Opens a file if it is complete.

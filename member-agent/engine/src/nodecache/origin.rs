@@ -30,9 +30,9 @@ pub(super) struct Origin {
     of: DatasetVersion,
     pub file: Missing,
     context: Weak<FetchContext>,
-    /// The places that it has been looked for at, with the one that delivered last at the front.
+    /// The places at which the file has been requested. The place that last delivered data comes first.
     places: Mutex<Vec<Arc<Place>>>,
-    /// Size and time prove nothing, since the file was seen to change.
+    /// Set once the file was seen to change. Matching size and time then no longer prove that it is the right version.
     is_suspect: AtomicBool,
     /// The source version to read, if there is no digest to verify against.
     tag: Option<Tag>,
@@ -40,15 +40,15 @@ pub(super) struct Origin {
     unseen: bool,
 }
 
-/// A file at one backend.
+/// One place where the file can be read: a backend and the path there.
 struct Place {
     backend: Arc<dyn Reader>,
     path: RelativePath,
     /// See [`Sources::may_change`].
     may_change: bool,
     health: Arc<Health>,
-    /// The version of a file that may change before its digest is checked. It is looked up on the first read, so that peers
-    /// can supply the file without the source.
+    /// The version of a file that may change before its digest is checked. It is looked up on the first read, so that
+    /// peers can supply the file without the source.
     tag: OnceCell<Tag>,
 }
 
@@ -116,9 +116,9 @@ impl Origin {
         }
     }
 
-    /// The version to read at a place; `None` if any will do.
+    /// The source version to read at a place, or `None` if any version is acceptable.
     async fn tag_at<'a>(&'a self, place: &'a Place) -> Result<Option<&'a Tag>, EngineError> {
-        // A file of one part is verified before anybody reads it.
+        // A file of one part needs no fixed source version, because its digest is checked before any reader sees it.
         if self.file.digest.is_none() || !place.may_change || self.file.bytes <= PART_BYTES {
             return Ok(self.tag.as_ref());
         }
@@ -128,8 +128,8 @@ impl Origin {
     async fn matching_tag(&self, place: &Place) -> Result<Tag, EngineError> {
         let found = self.stat(place).await?;
         let tag = Tag(found.tag);
-        // An object that a mirror took over from another tool has the time of its upload, and a whole second may have been
-        // advanced to tell two versions apart.
+        // The modification time may differ from the manifest's: an object that a mirror took over from another tool has
+        // its upload time, and a time in whole seconds may have been advanced to tell two versions apart.
         let may_have_other_time = place.backend.keeps_attributes() || place.backend.capabilities().has_whole_seconds;
         let differs = match self.check(place, found.bytes, found.mtime_ns) {
             Ok(()) if !self.is_suspect.load(Ordering::Relaxed) => return Ok(tag),
@@ -165,7 +165,7 @@ impl Origin {
         })
     }
 
-    /// Its version at the source, if that is known and needed.
+    /// The file's version at the source, if it is known and needed.
     pub(super) fn tag(&self) -> Option<String> {
         self.tag.as_ref().map(|tag| tag.0.clone())
     }
@@ -174,11 +174,13 @@ impl Origin {
         self.places.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Where to read, in order of preference: where the file would be read if it were opened now. The place that delivered last
-    /// comes before those if it is no longer among them, as after a rotation of keys or when the version is no longer held.
+    /// The places to read from, in the order that a new open of the file would use. If the place that last delivered
+    /// data is no longer among them, it comes first. That happens after a rotation of keys, or when the version is no
+    /// longer held.
     fn places(&self) -> Vec<(Arc<Place>, Arc<Health>)> {
         let held = self.context.upgrade().map(|it| it.alternatives(&self.of.uid, self.of.root)).unwrap_or_default();
-        // Without a digest a file is known by its tag, which means nothing elsewhere.
+        // A file without a digest is identified by its tag, which is valid only at its own source, so it has no
+        // fallbacks.
         let fallbacks = if self.file.digest.is_some() { usize::MAX } else { 0 };
         let all = held.iter().flat_map(|it| std::iter::once(it).chain(it.fallbacks.iter().take(fallbacks)));
         let (mut known, mut places) = (self.known_places(), Vec::<(Arc<Place>, Arc<Health>)>::new());
@@ -199,7 +201,7 @@ impl Origin {
         places
     }
 
-    /// Reads exactly this range.
+    /// Reads exactly `length` bytes at `offset`.
     pub(super) async fn read(&self, offset: u64, length: u64) -> Result<Bytes, EngineError> {
         let places = self.places();
         let health: Vec<&Health> = places.iter().map(|(_, health)| &**health).collect();
@@ -210,7 +212,7 @@ impl Origin {
         };
         let read = first_success(&health, attempt, on_outage).await;
         let (place, data) = read.map_err(|errors| {
-            // The reader waits for a copy that is out of reach.
+            // Prefer a transient error, so that the reader retries until an unreachable copy is back.
             let error = errors.into_iter().min_by_key(|error| !error.is_transient());
             error.unwrap_or(EngineError::Stopped { op: "read" })
         })?;
@@ -220,7 +222,7 @@ impl Origin {
         Ok(data)
     }
 
-    /// Reads at one place, and returns it as it is to be used from now on.
+    /// Reads a range at one place. Also returns the place to use for later reads, which may have been refreshed.
     async fn attempt(
         &self,
         mut place: Arc<Place>,
@@ -229,7 +231,8 @@ impl Origin {
         has_others: bool,
     ) -> Result<(Arc<Place>, Bytes), EngineError> {
         let mut read = self.read_from(&place, offset, length).await;
-        // It changed while it was open. A sync may only have set it aside.
+        // The source file changed while it was open. A sync may only have set the old version aside, so it may still be
+        // readable.
         if place.tag.initialized() && matches!(read, Err(EngineError::SourceDiffers { .. })) {
             self.is_suspect.store(true, Ordering::Relaxed);
             let (backend, path, health) = (place.backend.clone(), place.path.clone(), place.health.clone());
@@ -240,7 +243,8 @@ impl Origin {
         if data.len() as u64 != length {
             return Err(self.differs("it is shorter than expected"));
         }
-        // The check of the complete file is too late to turn to another place, and an uncached file never gets it.
+        // Check the source file now. The digest check of the complete file comes too late to switch to another place,
+        // and an uncached file never gets that check.
         let is_unchecked = (place.may_change || has_others) && !place.tag.initialized() && length == self.file.bytes;
         if is_unchecked && self.file.digest.is_some_and(|digest| digest != Digest::of(&data)) {
             return Err(self.mismatch());

@@ -16,9 +16,9 @@ use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 
 /// Available memory is divided by this to give the budget.
 const SHARE: u64 = 2;
-/// Files that are read at a time, by all loads of one request together.
+/// The number of files that one load reads into the page cache at a time.
 const READERS: u32 = 4;
-/// Bytes that one of them reads at a time.
+/// The size of each read.
 const PIECE: usize = 1 << 20;
 
 /// One load's page cache budget; clones share it.
@@ -76,8 +76,8 @@ impl Drop for Permit<'_> {
     }
 }
 
-/// Reads a file into the page cache if all of it fits, and returns the bytes cached. With half a file, its reader would
-/// still have to wait. Blocks on disk I/O.
+/// Reads a file into the page cache and returns the bytes cached. A file that does not fit entirely is skipped, because
+/// its reader would still have to wait for the disk. Blocks on disk I/O.
 pub(super) fn prefetch(file: &File, bytes: u64, budget: &Budget) -> io::Result<u64> {
     let Some(_permit) = budget.take(bytes) else { return Ok(0) };
     // Ask for a larger readahead window; failure is harmless.
@@ -105,7 +105,7 @@ fn read_some(file: &File, piece: &mut [u8], at: u64) -> io::Result<usize> {
     }
 }
 
-/// A line of `/proc/meminfo`, in bytes.
+/// Parses the named line of `/proc/meminfo`, and returns its value in bytes.
 fn kib(text: &str, name: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     line.split_whitespace().next()?.parse::<u64>().ok().map(|kib| kib << 10)

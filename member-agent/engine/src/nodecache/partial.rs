@@ -4,8 +4,8 @@
 //! fetched once. A claim is released when its holder fails or is dropped. The task that fetches the last part verifies
 //! the file and turns it into an object.
 //!
-//! Synced parts are checkpointed in the index periodically ([`super::maintenance`]). Closing an incomplete file suspends its
-//! download, which can resume even after a restart.
+//! Synced parts are checkpointed in the index periodically ([`super::maintenance`]). Closing an incomplete file
+//! suspends its download, which can resume even after a restart.
 //!
 //! Invariant: a part is marked present only after its bytes, from the requested source version, have been written.
 
@@ -36,7 +36,7 @@ use super::store::reservation::Reservation;
 use super::store::{Lease, PartialBytes};
 use crate::engine::{EngineError, Filling};
 
-/// Parts of one fetch.
+/// The maximum number of parts in one fetch.
 const RANGE_PARTS: usize = (RANGE_BYTES / PART_BYTES) as usize;
 
 /// A file being downloaded.
@@ -47,7 +47,7 @@ pub(super) struct Partial {
     origin: Origin,
     file: Arc<File>,
     reservation: Mutex<Option<Reservation>>,
-    /// The tier and the file's name there.
+    /// The file's tier, and its name in that tier.
     place: (String, String),
     /// Set before the file's first checkpoint is written.
     checkpointed: Arc<AtomicBool>,
@@ -70,13 +70,13 @@ struct Parts {
     parts: Vec<Part>,
     /// The number of missing parts.
     left: usize,
-    /// Parts have arrived since the last checkpoint.
+    /// Whether parts have arrived since the last checkpoint.
     uncheckpointed: bool,
-    /// The file is an object.
+    /// Whether the file has been verified and turned into a cache object.
     complete: bool,
     /// How often verification has failed.
     refused: u32,
-    /// Where the parts are from.
+    /// Which sources or peers supplied the parts.
     from: Provenance,
     /// Set if the tier failed; the file can then never complete.
     broken: Option<(String, String)>,
@@ -99,7 +99,8 @@ enum Step {
 }
 
 impl Partial {
-    /// Wraps the sparse file in the reservation `reservation`, with the parts it already has.
+    /// Creates a download into the sparse `file` of a reservation. `resumed` describes the parts that the file already
+    /// has.
     pub(super) fn new(
         context: &Arc<FetchContext>,
         partials: &Arc<Partials>,
@@ -139,17 +140,17 @@ impl Partial {
         self.file.clone()
     }
 
-    /// The object that it becomes.
+    /// The id of the object that the file becomes once it is complete.
     pub(super) fn object(&self) -> &str {
         &self.origin.file.object
     }
 
-    /// Its version at the source, if that is known and needed.
+    /// The file's version at the source, if it is known and needed.
     pub(super) fn tag(&self) -> Option<String> {
         self.origin.tag()
     }
 
-    /// A part's hash on arrival.
+    /// The hash that a part had when it arrived.
     pub(super) fn hash_of(&self, part: usize) -> Option<blake3::Hash> {
         self.parts().from.hashes.get(part).copied().flatten()
     }
@@ -171,7 +172,7 @@ impl Partial {
         parts.uncheckpointed = true;
         self.epoch.fetch_add(1, Ordering::AcqRel);
         drop(parts);
-        // Their checkpoint is no longer valid.
+        // The checkpoint lists the corrupt parts as present, so discard it.
         if let Some(Err(error)) = self.reservation().as_ref().map(Reservation::discard_checkpoint) {
             tracing::warn!(error = &error as &dyn std::error::Error, "cannot discard corrupt contents");
         }
@@ -187,7 +188,7 @@ impl Partial {
         self.parts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The tier that it is in, by its key.
+    /// The key of the tier that holds the file.
     pub(super) fn tier(&self) -> &str {
         &self.place.0
     }
@@ -251,7 +252,7 @@ impl Partial {
         loop {
             let changed = self.changed.notified();
             tokio::pin!(changed);
-            // From here on no change is missed.
+            // Subscribe before checking the parts, so that no change is missed.
             changed.as_mut().enable();
             match self.step(&wanted, refused) {
                 Step::Done => return Ok(()),
@@ -276,8 +277,8 @@ impl Partial {
         }
         let whole = wanted.start == 0 && wanted.end >= parts.parts.len();
         if parts.left == 0 {
-            // The task that fetched the last part verifies the file. A caller that needs the whole file waits for that,
-            // and takes over if it failed.
+            // The task that fetched the last part verifies the file. A caller that needs the whole file waits for the
+            // verification, and does it itself if that task failed.
             return match (whole, self.reservation().is_some()) {
                 (false, _) => Step::Done,
                 (true, true) => Step::Fetch(Claim { partial: self.clone(), parts: 0..0 }),
@@ -309,7 +310,8 @@ impl Partial {
         let Some(context) = self.context.upgrade() else { return Err(EngineError::Stopped { op: "load" }) };
         let start = claim.parts.start as u64 * PART_BYTES;
         let end = (claim.parts.end as u64 * PART_BYTES).min(self.origin.file.bytes);
-        // Held until the bytes are written and, for a file hashed from memory, until it is hashed.
+        // The memory permit is held until the bytes are written and, for a file that is hashed from memory, until it is
+        // hashed.
         let (mut whole, mut permit) = (None, None);
         if end > start {
             let given = if source_only { None } else { self.ask(&context, start, end - start).await };
@@ -340,7 +342,7 @@ impl Partial {
         if !claim.mark_present() {
             return Ok(());
         }
-        // Runs in the background, since a reader of one part does not wait for it.
+        // Verify the file in the background, since a reader of one part need not wait for the verification.
         let partial = self.clone();
         let finishing = blocking("keep file", move || {
             let _permit = permit;
@@ -395,7 +397,7 @@ impl Partial {
             // Another task may have verified it meanwhile and restarted the download.
             if parts.left == 0 { self.reservation().take() } else { None }
         };
-        // Another task is verifying it.
+        // Without the reservation, another task is already verifying the file.
         let Some(mut reservation) = taken else { return Ok(()) };
         self.epoch.fetch_add(1, Ordering::AcqRel);
         let verified = self.verify(whole).map_err(|error| reservation.mark_tier_failed("read cached file", &error));
@@ -406,7 +408,7 @@ impl Partial {
         if matches!(finished, Ok(None))
             && let Err(error) = reservation.discard_checkpoint()
         {
-            // The digest check would detect it again.
+            // A warning is enough, because the next digest check would detect the corruption again.
             tracing::warn!(error = &error as &dyn std::error::Error, "cannot discard corrupt contents");
         }
         let mut parts = self.parts();
@@ -512,7 +514,7 @@ impl Drop for Partial {
         let reservation = self.reservation.get_mut().unwrap_or_else(PoisonError::into_inner).take();
         let mut parts = self.parts();
         let file = self.unfinished(&parts);
-        // Otherwise the reservation is released here.
+        // If the download is not suspended here, dropping the reservation releases its space.
         if let Some(reservation) = reservation
             && parts.broken.is_none()
             && file.present_bytes() > 0
@@ -548,9 +550,9 @@ impl PendingCheckpoint {
 /// A reader's handle to a partial file.
 pub(super) struct Filler {
     pub(super) partial: Arc<Partial>,
-    /// The dataset that it was opened in.
+    /// The uid of the dataset in which the file was opened.
     pub(super) uid: String,
-    /// Where its reads are recorded.
+    /// The access orders, which record this reader's reads.
     pub(super) orders: Arc<AccessOrders>,
 }
 

@@ -1,8 +1,8 @@
 //! Access-pattern prefetch: opening a file prefetches the ranges that followed it in the recorded order.
 //!
-//! Demand reads have priority. Prefetch uses at most [`PARTS`] parts, and a quarter of those in flight, and never
-//! evicts. The background task saves the orders. They outlive the cached data, and the oldest are dropped when there
-//! are too many.
+//! Reads by programs have priority. Prefetch uses at most [`PARTS`] parts and at most a quarter of the in-flight limit,
+//! and never evicts files. The maintenance task saves the access orders. They outlive the cached data, and the oldest
+//! are dropped when there are too many.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -22,7 +22,7 @@ use crate::engine::EngineError;
 const WINDOW: usize = 32;
 /// Files that are fetched at a time.
 const CONCURRENT_FILES: usize = 8;
-/// Parts that all replays together may have in flight, at most.
+/// The maximum number of parts that all access-pattern prefetches together may have in flight.
 pub(super) const PARTS: u32 = 16;
 
 /// Writes the orders that have changed.

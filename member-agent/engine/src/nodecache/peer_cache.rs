@@ -17,23 +17,23 @@ use fluvial_base::manifest::{Digest, RelativePath, Root};
 
 use super::config::PART_BYTES;
 
-/// Hashes of parts that are kept: 32 MiB, for 1 TiB of files.
+/// The number of part hashes kept in memory: 32 MiB of hashes, which cover 1 TiB of files.
 const HASHES_KEPT: usize = 1 << 20;
 
-/// A range of a file of a version.
+/// A byte range of a file, as one node requests it from another.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SharedRange {
-    /// The dataset.
+    /// The dataset's uid.
     pub uid: String,
-    /// The version.
+    /// The version's root hash.
     pub root: Root,
-    /// The file.
+    /// The file's path in the version.
     pub path: RelativePath,
-    /// Its digest, if the version gives one.
+    /// The file's digest, if the version has digests.
     pub digest: Option<Digest>,
-    /// Its version at the source, if that is known and there is no digest.
+    /// The file's version at the source, if it is known and the file has no digest.
     pub tag: Option<String>,
-    /// The first byte.
+    /// The offset of the first byte.
     pub offset: u64,
     /// The length; at most [`fluvial_base::cache::RANGE_BYTES`].
     pub length: u64,
@@ -42,7 +42,7 @@ pub struct SharedRange {
 /// Data received from a peer.
 #[derive(Debug, Clone)]
 pub struct FromPeer {
-    /// The node.
+    /// The name of the node that sent the data.
     pub node: String,
     /// The bytes.
     pub data: Bytes,
@@ -51,10 +51,11 @@ pub struct FromPeer {
 /// The other nodes of the cluster.
 #[async_trait]
 pub trait Peers: Send + Sync + 'static {
-    /// Whether there are any.
+    /// Whether the cluster has any other nodes.
     fn any(&self) -> bool;
 
-    /// The range from the node that owns it; nothing if that is this node, there is none, or it did not answer in time.
+    /// Reads a range from the node that owns it. Returns `None` if this node is the owner, there is no owner, or the
+    /// owner does not answer in time.
     async fn read(&self, range: &SharedRange) -> Option<FromPeer>;
 
     /// Avoids a node for a while because it sent wrong bytes.
@@ -100,7 +101,7 @@ impl PartHashes {
     }
 }
 
-/// The hashes of the parts in `data`, whose first byte begins a part.
+/// The hashes of the parts in `data`, which must start at a part boundary.
 pub(super) fn hashes_of(data: &[u8]) -> impl Iterator<Item = blake3::Hash> + '_ {
     data.chunks(usize::try_from(PART_BYTES).unwrap_or(usize::MAX)).map(blake3::hash)
 }

@@ -23,18 +23,28 @@ use super::ranges::PathRanges;
 use super::state::{Shared, with_index};
 use crate::engine::{EngineError, PrefetchProgress, PrefetchRequest};
 
-/// Files that are looked up at a time.
+/// The number of files read from the index at a time.
 const BATCH: u32 = 256;
 /// The interval between progress reports.
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Protects a load's files from eviction.
-struct Guard {
+struct EvictionGuard {
     shared: Arc<Shared>,
     number: u64,
 }
 
-impl Drop for Guard {
+impl EvictionGuard {
+    fn new(shared: &Arc<Shared>, uid: &str, paths: &PathRanges) -> Self {
+        let mut inner = shared.store.lock();
+        inner.load_number += 1;
+        let number = inner.load_number;
+        inner.loads.push((number, uid.to_owned(), paths.clone()));
+        Self { shared: shared.clone(), number }
+    }
+}
+
+impl Drop for EvictionGuard {
     fn drop(&mut self) {
         let mut inner = self.shared.store.lock();
         inner.loads.retain(|(number, ..)| *number != self.number);
@@ -42,7 +52,7 @@ impl Drop for Guard {
     }
 }
 
-/// A load as it runs.
+/// The state of a running load.
 struct Run {
     shared: Arc<Shared>,
     dataset: String,
@@ -54,7 +64,7 @@ struct Run {
     in_flight: Mutex<Vec<Weak<Partial>>>,
 }
 
-/// How one file ended.
+/// The outcome of loading one file.
 enum Ended {
     Present { in_memory: u64, left_out: u64 },
     NoSpace { path: String },
@@ -78,13 +88,7 @@ pub(super) async fn prefetch(
     let mounts = shared.fetch.mounts_of(uid, root)?;
     let budget =
         if *page_cache { Some(blocking("read memory usage", || Ok(Budget::of_this_machine())).await?) } else { None };
-    let _guard = {
-        let mut inner = shared.store.lock();
-        inner.load_number += 1;
-        let number = inner.load_number;
-        inner.loads.push((number, uid.clone(), paths.clone()));
-        Guard { shared: shared.clone(), number }
-    };
+    let _guard = EvictionGuard::new(shared, uid, &paths);
     if request.paths.is_empty() {
         pattern_prefetch::everything(shared, uid, root);
     }
@@ -117,7 +121,7 @@ pub(super) async fn prefetch(
             && let Some((file, tier)) = queue.pop_front()
         {
             if most_bytes.is_some_and(|max| brought.saturating_add(file.bytes) > max) {
-                without_space.push((file.path, file.bytes));
+                without_space.push(SkippedFile { path: file.path, bytes: file.bytes });
                 continue;
             }
             brought += file.bytes;
@@ -146,7 +150,7 @@ pub(super) async fn prefetch(
                 done.page_cache_bytes += in_memory;
                 done.page_cache_left_out += left_out;
             }
-            Ok(Ended::NoSpace { path }) => without_space.push((path, bytes)),
+            Ok(Ended::NoSpace { path }) => without_space.push(SkippedFile { path, bytes }),
             // The other files would fail the same way; the caller retries.
             Err(error) if error.is_transient() => return Err(error),
             Err(error) => {
@@ -158,14 +162,24 @@ pub(super) async fn prefetch(
     if let Some(error) = first_fault {
         return Err(error);
     }
-    done.without_space = without_space.first().map(|(path, _)| {
-        let bytes: u64 = without_space.iter().map(|(_, bytes)| bytes).sum();
-        let files = without_space.len();
-        format!("no room in the cache for {files} files of {bytes} bytes, starting with {path:?}")
-    });
+    done.without_space = no_space_message(&without_space);
     done.page_cache_budget = run.budget.as_ref().map_or(0, Budget::budget);
     progress.send_replace(done.clone());
     Ok(done)
+}
+
+/// A file that a load left out, because it does not fit in the cache or the quota.
+struct SkippedFile {
+    path: String,
+    bytes: u64,
+}
+
+/// Tells the user which files did not fit, if there are any.
+fn no_space_message(skipped: &[SkippedFile]) -> Option<String> {
+    let path = &skipped.first()?.path;
+    let bytes: u64 = skipped.iter().map(|file| file.bytes).sum();
+    let files = skipped.len();
+    Some(format!("no room in the cache for {files} files of {bytes} bytes, starting with {path:?}"))
 }
 
 impl Run {
@@ -193,7 +207,7 @@ impl Run {
         }
         let (shared, budget) = (self.shared.clone(), self.budget.clone());
         blocking("load", move || {
-            // Opening it also updates its last open time.
+            // Opening the object also updates its last open time.
             let opened = shared.store.open_object(&object, 0)?;
             let (Some(budget), Some((file, _lease))) = (budget, opened) else {
                 return Ok(Ended::Present { in_memory: 0, left_out: 0 });

@@ -20,7 +20,7 @@ pub(super) struct Provenance {
 }
 
 impl Provenance {
-    /// For a file that predates a restart.
+    /// The provenance of a file whose parts were fetched before a restart.
     pub(super) fn earlier() -> Self {
         Self { earlier: true, ..Self::default() }
     }

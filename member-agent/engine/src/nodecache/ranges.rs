@@ -1,11 +1,12 @@
-//! Files and directories as ranges of the index's paths, so that the cost of a query does not grow with their number.
+//! Represents a set of files and directories as ranges of paths, so that the cost of an index query does not grow with
+//! the size of the set.
 
 use std::ops::Range;
 use std::sync::Arc;
 
 use fluvial_base::manifest::RelativePath;
 
-/// Sorted and disjoint. Clones share them.
+/// Sorted, disjoint ranges of paths. Clones share the ranges.
 #[derive(Clone)]
 pub(super) struct PathRanges(Arc<[Range<String>]>);
 
@@ -13,10 +14,10 @@ impl PathRanges {
     /// The paths and everything below them; the whole tree if there are none.
     pub(super) fn new(paths: &[RelativePath]) -> Self {
         if paths.is_empty() || paths.iter().any(RelativePath::is_root) {
-            // Longer than any name.
+            // One range covers the whole tree: its upper bound sorts after every possible name.
             return Self(std::iter::once(String::new()..char::MAX.to_string().repeat(64)).collect());
         }
-        // `0` comes after `/`: everything in between begins with the path and a slash.
+        // `0` is the character after `/`, so the range from `PATH/` to `PATH0` holds exactly the paths below `PATH`.
         let of =
             |path: &RelativePath| [path.to_string()..successor(path.as_str()), format!("{path}/")..format!("{path}0")];
         let mut ranges: Vec<_> = paths.iter().flat_map(of).collect();
@@ -25,7 +26,7 @@ impl PathRanges {
         Self(ranges.into())
     }
 
-    /// What is left of the ranges after a path.
+    /// The parts of the ranges that sort after `path`.
     pub(super) fn after(&self, path: &str) -> impl Iterator<Item = (String, &str)> {
         let first = successor(path);
         let rest = &self.0[self.0.partition_point(|range| range.end <= first)..];
@@ -37,7 +38,7 @@ impl PathRanges {
     }
 }
 
-/// The next path in byte order: none contains NUL.
+/// The lowest possible path after `path` in byte order, given that no path contains NUL.
 fn successor(path: &str) -> String {
     format!("{path}\u{1}")
 }

@@ -10,7 +10,7 @@ use fluvial_base::manifest::RelativePath;
 
 use super::blocking::blocking;
 use super::config::{PART_BYTES, RANGE_BYTES};
-use super::open::open_for_peer;
+use super::open::{OpenedObject, open_for_peer};
 use super::peer_cache::{SharedRange, hashes_of};
 use super::state::Shared;
 use crate::engine::{Contents, EngineError, OpenFile};
@@ -29,7 +29,8 @@ pub(super) async fn serve(shared: &Arc<Shared>, asked: SharedRange) -> Result<By
         let source = std::io::Error::from(std::io::ErrorKind::InvalidInput);
         return Err(EngineError::Io { op: "share", file: path.to_string(), source });
     }
-    let (object, known_tag, OpenFile { size, contents, lease }) = open_for_peer(shared, &uid, root, &path).await?;
+    let OpenedObject { object, tag: known_tag, file: OpenFile { size, contents, lease } } =
+        open_for_peer(shared, &uid, root, &path).await?;
     if let (Some(asked), Some(known)) = (&tag, &known_tag)
         && asked != known
     {
@@ -62,7 +63,7 @@ pub(super) async fn serve(shared: &Arc<Shared>, asked: SharedRange) -> Result<By
             partial.fill_from_source(offset, length).await?;
             blocking("share", move || {
                 read_checked(&file, offset, length, parts, |part| partial.hash_of(part), &path).inspect_err(|_| {
-                    // The next read fetches it again.
+                    // Mark the range as missing, so that the next read fetches it again.
                     partial.mark_missing(offset, length);
                 })
             })
@@ -102,7 +103,7 @@ fn hash_parts(
     Ok(Some(hashes))
 }
 
-/// A range of a file, each part compared with its hash.
+/// Reads a range of a file, and checks each part against its hash.
 fn read_checked(
     file: &File,
     offset: u64,

@@ -25,12 +25,13 @@ use crate::engine::EngineError;
 pub(super) mod reservation;
 mod suspended;
 
-/// Directory of unfinished files in a tier; on the same file system, so that a rename is enough.
+/// The subdirectory of a tier that holds partial files. It is on the tier's file system, so a finished file is moved
+/// into place by a rename.
 const UNFINISHED: &str = "unfinished";
 
 /// The granularity of last-open times, in seconds.
 pub(super) const OPEN_TIME_GRANULARITY: i64 = 30;
-/// Files that are synced together.
+/// The number of new files that triggers a sync.
 const SYNC_BATCH: usize = 512;
 /// Bytes deleted per attempt to make space for the index on a full disk.
 const EMERGENCY_EVICTION_BYTES: u64 = 16 << 20;
@@ -41,7 +42,7 @@ const TIER_BACKOFF: Duration = Duration::from_secs(10);
 /// The maximum number of suspended downloads.
 const MAX_SUSPENDED: usize = 64;
 
-/// Tiers and index.
+/// The cache's storage: its tiers and its index.
 pub(super) struct Store {
     tiers: Vec<Tier>,
     index_directory: PathBuf,
@@ -219,7 +220,7 @@ impl Store {
             Some(Err(error)) if matches!(error.raw_os_error(), Some(nix::libc::EMFILE | nix::libc::ENFILE)) => {
                 return Err(failed("open", Path::new(&object.tier))(error));
             }
-            // It was evicted since the caller looked it up.
+            // The object was evicted after the caller looked it up.
             _ if inner.index.tier_of(id)?.as_ref() != Some(&object.tier) => return Ok(None),
             lost => {
                 tracing::warn!(object = id, "cached file cannot be opened; it will be fetched again");
@@ -311,7 +312,7 @@ impl Store {
         })
     }
 
-    /// Use of the media, given the bytes of each tier by its key.
+    /// Converts bytes per tier, given by tier key, into usage per storage medium.
     pub(super) fn media_of(&self, by_tier: &[(String, u64)]) -> Vec<MediumUsage> {
         self.by_medium(|tier| {
             by_tier.iter().filter(|(name, _)| *name == key(&self.tiers[tier])).map(|(_, bytes)| *bytes).sum()
@@ -350,7 +351,8 @@ fn is_backing_off(error: &Option<(Instant, String)>) -> bool {
     error.as_ref().is_some_and(|(since, _)| since.elapsed() < TIER_BACKOFF)
 }
 
-/// Frees space by deleting partial files, or else [`EMERGENCY_EVICTION_BYTES`] bytes of arbitrary objects. Returns false if nothing is left.
+/// Frees space by deleting partial files, or else [`EMERGENCY_EVICTION_BYTES`] bytes of arbitrary objects. Returns
+/// false if nothing is left.
 fn free_space_for_index(tiers: &[Tier]) -> bool {
     let mut removed = 0;
     for tier in tiers {
@@ -410,12 +412,12 @@ fn recover_suspended(index: &Index, tiers: &[Tier], used: &[u64]) -> Result<VecD
                 && taken[*tier].saturating_add(file.bytes) <= tiers[*tier].quota_bytes
         });
         let wanted = index.is_used(&file.object)? && index.tier_of(&file.object)?.is_none();
-        match there.filter(|_| wanted && found.len() < MAX_SUSPENDED) {
-            Some(tier) => {
+        match there {
+            Some(tier) if wanted && found.len() < MAX_SUSPENDED => {
                 taken[tier] += file.bytes;
                 found.push_back(Suspended { file, from: Provenance::earlier(), tier, checkpointed: true });
             }
-            None => index.forget_unfinished(&file.object, &file.file)?,
+            _ => index.forget_unfinished(&file.object, &file.file)?,
         }
     }
     Ok(found)
@@ -434,8 +436,8 @@ fn entries(dir: &Path) -> Result<Vec<fs::DirEntry>, EngineError> {
     }
 }
 
-/// Keeps other users out of a directory: a cached file has neither its source's mode nor that of the directories above it.
-/// A tier that is full or read-only must not stop the agent.
+/// Makes a directory private, because a cached file keeps neither its source's mode nor that of the directories above
+/// it. Errors are not returned, since a full or read-only tier must not stop the agent.
 fn make_private(directory: &Path) {
     let restrict = |()| fs::set_permissions(directory, fs::Permissions::from_mode(0o700));
     if let Err(error) = fs::create_dir_all(directory).and_then(restrict) {
@@ -449,7 +451,7 @@ fn fan_out_directories(tier: &Tier) -> Result<Vec<PathBuf>, EngineError> {
     Ok(all.map(|entry| entry.path()).filter(|path| path.is_dir()).collect())
 }
 
-/// Whether it is named like an object or a partial file. A tier may be a directory that has a user's files too.
+/// Whether a file is named like an object or a partial file. A tier's directory may also contain a user's files.
 fn is_cache_file(file: &fs::DirEntry) -> bool {
     let is_hex = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     file.file_name().to_str().is_some_and(|name| match name.split_once('-') {
@@ -458,7 +460,7 @@ fn is_cache_file(file: &fs::DirEntry) -> bool {
     })
 }
 
-/// Removes the cache's files in a directory that are not known.
+/// Removes the cache files in a directory whose names are not in `known`.
 fn remove_others(dir: &Path, known: &HashSet<String>) -> Result<(), EngineError> {
     for file in entries(dir)?.into_iter().filter(is_cache_file) {
         if !file.file_name().to_str().is_some_and(|name| known.contains(name)) {
@@ -479,7 +481,7 @@ pub(super) struct PartialBytes {
 pub(super) fn partial_files(inner: &Inner, open: Vec<PartialBytes>) -> Result<Vec<PartialBytes>, EngineError> {
     let mut partial_files = Vec::new();
     for file in open {
-        // It may have completed meanwhile.
+        // The download may have completed in the meantime, and must not be counted twice.
         if inner.index.tier_of(&file.object)?.is_none() {
             partial_files.push(file);
         }

@@ -1,9 +1,9 @@
 //! Uncached reads with readahead, for files that do not fit in the cache.
 //!
-//! A sequential reader is served from in-memory pieces of [`PIECE`] bytes: the current ones and the next [`READAHEAD_DEPTH`]. A
-//! piece is dropped once fully read, or when the file has [`PIECES`] of them (32 MiB). [`super::InFlight`] limits the
-//! total. A read goes directly to the source if no buffer is free, after a seek, or if its piece was already dropped.
-//! Between seeks no piece is fetched twice, however the kernel orders its reads.
+//! A sequential reader is served from in-memory pieces of [`PIECE`] bytes: the current ones and the next
+//! [`READAHEAD_DEPTH`]. A piece is dropped once fully read, or when the file has [`PIECES`] of them (32 MiB).
+//! [`super::InFlight`] limits the total. A read goes directly to the source if no buffer is free, after a seek, or if
+//! its piece was already dropped. Between seeks no piece is fetched twice, however the kernel orders its reads.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,7 +16,7 @@ use super::origin::Origin;
 use super::state::Shared;
 use crate::engine::{EngineError, UncachedFile};
 
-/// Bytes of a piece.
+/// The size of one readahead buffer.
 pub(super) const PIECE: u64 = 4 << 20;
 /// The number of pieces to read ahead.
 const READAHEAD_DEPTH: u64 = 3;
@@ -125,7 +125,7 @@ impl Window {
         let mut begun = Vec::new();
         for wanted in self.next.max(number)..=last.min(number + READAHEAD_DEPTH) {
             if self.kept.len() >= PIECES {
-                // Skipped, or read ahead for nothing.
+                // Find the pieces behind the reader, which were skipped or read ahead needlessly.
                 let behind = self.kept.iter().enumerate().filter(|(_, piece)| piece.number < number);
                 let Some((furthest, _)) = behind.min_by_key(|(_, piece)| piece.number) else { break };
                 self.kept.remove(furthest);
@@ -189,7 +189,9 @@ mod tests {
         let mut reads = 0..pieces * READS;
         let mut waiting: Vec<u64> = reads.by_ref().take(under_way).collect();
         let (mut bytes, mut picks) = (0, picks.iter().cycle());
-        while let Some(pick) = picks.next().filter(|_| !waiting.is_empty()) {
+        while let Some(pick) = picks.next()
+            && !waiting.is_empty()
+        {
             let number = waiting.remove(pick.index(waiting.len())) / READS;
             waiting.extend(reads.next());
             bytes += window.begin(number, pieces - 1, &room).len() as u64 * PIECE;

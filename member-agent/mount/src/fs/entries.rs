@@ -15,7 +15,8 @@ use crate::tree::{Inode, Tree};
 const LINK_MODE: u16 = 0o777;
 
 impl DatasetFs {
-    /// A directory as it is now or, if it follows the dataset, in the version `begun_in` of a listing.
+    /// Resolves a directory. One that follows the dataset is resolved in the version `begun_in`, in which a listing
+    /// began, or else in the current version.
     pub(super) fn directory(&self, ino: INodeNo, begun_in: Option<u32>) -> Result<(Inode, BlockRef), Errno> {
         let inode = self.shared.inode_in(ino, begun_in)?;
         match inode.place.item {
@@ -24,7 +25,7 @@ impl DatasetFs {
         }
     }
 
-    /// The number of an entry of the directory `ino`, which is `parent`.
+    /// The inode number of an entry in the directory `parent`, whose own number is `ino`.
     fn child_number(&self, ino: INodeNo, parent: &Inode, preorder: u64, name: &str, item: &Item) -> u64 {
         if let (Some(directories), Item::Directory { .. }) = (&self.shared.directories, item)
             && follows(ino)
@@ -85,8 +86,8 @@ impl DatasetFs {
     }
 
     /// Passes directory entries from `offset` to `add` until it returns true (full). The offset after an entry is 1
-    /// plus the next entry's pre-order index, relative to the directory's. Like an inode number it includes the version,
-    /// so that a listing continues in the version that it began in.
+    /// plus the next entry's pre-order index, relative to the directory's. Like an inode number it includes the
+    /// version, so that a listing continues in the version that it began in.
     pub(super) fn list(
         &self,
         ino: INodeNo,

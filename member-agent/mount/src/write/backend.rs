@@ -32,9 +32,9 @@ pub struct Attr {
     pub identity: u64,
     /// The entry type.
     pub kind: Kind,
-    /// Bytes.
+    /// The size in bytes.
     pub size: u64,
-    /// Blocks of 512 bytes that it takes.
+    /// The disk space used, in blocks of 512 bytes.
     pub blocks: u64,
     /// Permission bits, `0o7777` at most.
     pub mode: u32,
@@ -42,22 +42,22 @@ pub struct Attr {
     pub links: u32,
     /// Owner and group.
     pub owner: (u32, u32),
-    /// Last read.
+    /// The time of the last access.
     pub accessed: SystemTime,
-    /// Last written.
+    /// The time of the last change to the contents.
     pub modified: SystemTime,
-    /// Last changed in any way.
+    /// The time of the last change to the contents or attributes.
     pub changed: SystemTime,
 }
 
 /// An entry of a directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listed {
-    /// Its name.
+    /// The entry's name.
     pub name: String,
     /// The entry type.
     pub kind: Kind,
-    /// As [`Attr::number`].
+    /// The preferred inode number, as in [`Attr::number`].
     pub number: u64,
 }
 
@@ -73,11 +73,11 @@ pub struct CreateAttrs {
 /// How a file is opened.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct OpenMode {
-    /// For writing too.
+    /// Opens the file for writing as well as reading.
     pub write: bool,
     /// Every write goes to the end.
     pub append: bool,
-    /// Emptied first.
+    /// Truncates the file to zero bytes.
     pub truncate: bool,
     /// Fails if the file exists (`O_EXCL`).
     pub exclusive: bool,
@@ -97,15 +97,15 @@ pub enum Time {
 pub struct Changes {
     /// Permission bits.
     pub mode: Option<u32>,
-    /// Owner.
+    /// The new owner's user id.
     pub user: Option<u32>,
-    /// Group.
+    /// The new group id.
     pub group: Option<u32>,
-    /// Bytes.
+    /// The new size in bytes.
     pub size: Option<u64>,
-    /// Last read.
+    /// The new access time.
     pub accessed: Option<Time>,
-    /// Last written.
+    /// The new modification time.
     pub modified: Option<Time>,
 }
 
@@ -124,7 +124,7 @@ pub struct Space {
     pub files_free: u64,
 }
 
-/// A tree that is written in place.
+/// A directory tree that a writable mount reads and changes in place.
 pub trait WritableBackend: Send + Sync + 'static {
     /// Returns an entry's current attributes.
     ///
@@ -132,7 +132,7 @@ pub trait WritableBackend: Send + Sync + 'static {
     /// `ENOENT`, or a backend error.
     fn stat(&self, path: &RelativePath) -> io::Result<Attr>;
 
-    /// Everything in a directory, in no order.
+    /// Lists all entries of a directory, in no particular order.
     ///
     /// # Errors
     /// As [`WritableBackend::stat`], `ENOTDIR`.
@@ -199,7 +199,7 @@ pub trait WritableBackend: Send + Sync + 'static {
     /// If the backend fails.
     fn sync_directory(&self, path: &RelativePath) -> io::Result<()>;
 
-    /// Whether it is an engine's mount.
+    /// Whether this backend is the mount of an external cache engine.
     fn is_engine(&self) -> bool {
         false
     }
@@ -219,7 +219,7 @@ pub trait OpenFile: Send + Sync {
     /// If the backend fails.
     fn attr(&self) -> io::Result<Attr>;
 
-    /// The file that the kernel may read in its place.
+    /// The underlying file, if the kernel may read it directly (FUSE passthrough).
     fn for_passthrough(&self) -> Option<&File> {
         None
     }
@@ -261,7 +261,7 @@ pub trait OpenFile: Send + Sync {
     fn sync(&self, data_only: bool) -> io::Result<()>;
 }
 
-/// An error by its number.
+/// Creates an I/O error from an errno.
 #[must_use]
 pub fn errno(number: i32) -> io::Error {
     io::Error::from_raw_os_error(number)

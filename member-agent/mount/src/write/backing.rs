@@ -1,7 +1,8 @@
 //! Lets the kernel read an engine's large files from the engine's own mount (passthrough).
 //!
-//! The kernel forbids mixing passthrough and cached I/O on one inode, so the first open decides until the last is closed. A
-//! writer that joins passthrough readers uses direct I/O, which still sends its writes to this process.
+//! The kernel forbids mixing passthrough and cached I/O on one inode, so the first open chooses the mode until the last
+//! handle is closed. A writer that opens a file with passthrough readers uses direct I/O, so its writes still reach
+//! this process.
 
 use std::fs::File;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,11 +13,12 @@ use nix::sys::memfd::{MFdFlags, memfd_create};
 use crate::passthrough::Passthrough;
 use crate::raw;
 
-/// Smaller files are forwarded: passthrough opens a file at the engine a second time, which costs more than one read.
+/// The size above which passthrough is used. Passthrough opens the file at the engine a second time, which for a small
+/// file costs more than forwarding one read.
 pub(super) const MIN_BYTES: u64 = 128 << 10;
 
-/// Whether a type of file system may have passthrough in a writable mount. The kernel opens the backing file for a writer too,
-/// and never writes to it. A program that uploads on close might then store an empty file.
+/// Whether a writable mount may use passthrough to this type of file system. The kernel also opens the backing file for
+/// a writer, but never writes to it. A file system that uploads on close might then store an empty file.
 pub(super) fn tolerates_idle_writers(fs_type: &str) -> bool {
     // Alluxio admits no writer while a file has readers.
     matches!(fs_type, "fuse.juicefs" | "fuse.alluxio-fuse") || !fs_type.starts_with("fuse")
@@ -35,7 +37,7 @@ impl Drop for Backing {
     }
 }
 
-/// Registers the files of one mount.
+/// Registers one mount's backing files with the kernel.
 pub(super) struct Registrar {
     device: Arc<File>,
     passthrough: Mutex<Passthrough>,
@@ -50,7 +52,8 @@ impl Registrar {
         self.passthrough.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Registers a file, unless the kernel refuses or programs could no longer map it, as with an engine that uses direct I/O.
+    /// Registers a file for passthrough. Returns `None` if the kernel refuses, or if programs could then no longer map
+    /// the file into memory, as with an engine that uses direct I/O.
     pub(super) fn register(&self, file: &File) -> Option<Arc<Backing>> {
         if !raw::can_map_shared(file) {
             return None;
@@ -59,8 +62,9 @@ impl Registrar {
         Some(Arc::new(Backing { device: self.device.clone(), number }))
     }
 
-    /// Ends the registrations of earlier processes, which would keep files open at the engine. The kernel's ids count up, so
-    /// theirs are below the next one. Call before any file is registered.
+    /// Unregisters the backing files of earlier mount processes, which would otherwise stay open at the engine. The
+    /// kernel's backing ids increase, so all inherited ids are below the next id that it issues. Call this before any
+    /// file is registered.
     pub(super) fn release_inherited(&self) {
         let Ok(marker) = memfd_create("marker", MFdFlags::MFD_CLOEXEC) else { return };
         let Ok(last) = BackingId::create_raw(&self.device, &marker) else { return };

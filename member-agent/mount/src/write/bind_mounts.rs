@@ -1,5 +1,5 @@
-//! Finds the inodes of a mount that bind mounts hold, such as pods' `subPath`s. The kernel never looks those up again, so a process
-//! that takes the mount over must know their paths beforehand.
+//! Finds the inodes of a mount that bind mounts hold, such as pods' `subPath`s. The kernel never looks these inodes up
+//! again, so a process that takes over the mount must learn their paths in advance.
 
 use std::io;
 use std::path::Path;
@@ -20,7 +20,7 @@ pub struct BoundInode {
     pub kind: Kind,
 }
 
-/// The bind mounts of entries of the mount at `directory`. This sends the mount no request.
+/// Finds the bind mounts whose root is an entry of the mount at `directory`, without sending a request to that mount.
 ///
 /// # Errors
 /// If the mount table cannot be read.
@@ -29,7 +29,7 @@ pub fn find(directory: &Path) -> io::Result<Vec<BoundInode>> {
     let bound = |line: device::MountLine| {
         let root = line.root.strip_suffix(DROPPED).unwrap_or(&line.root);
         let path = RelativePath::parse(root.trim_matches('/')).ok().filter(|path| !path.is_root())?;
-        // Its pod may have ended since the table was read.
+        // The bind mount may be gone, if its pod has ended since the mount table was read.
         let cached = raw::cached_inode(&line.directory).ok().filter(|cached| cached.device == own.device)?;
         Some(BoundInode {
             number: cached.number,

@@ -17,7 +17,7 @@ pub struct WriteNotifier {
 }
 
 impl WriteNotifier {
-    /// Something was written.
+    /// Records that something was written through the mount.
     pub fn record_write(&self) {
         self.wrote.notify_one();
     }

@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use fluvial_base::manifest::RelativePath;
+use fluvial_transfer::access::protected::Protected;
 use fluvial_transfer::backend::written_mode;
-use fluvial_transfer::protected::Protected;
 use nix::fcntl::{AtFlags, FallocateFlags, OFlag, OpenHow, RenameFlags, ResolveFlag, fallocate, openat2, renameat2};
 use nix::libc;
 use nix::sys::stat::{FileStat, Mode, UtimensatFlags, fchmod, fstat, fstatat, futimens, mkdirat, utimensat};
@@ -29,7 +29,7 @@ use crate::write::read_order::ReadOrder;
 
 const SET_GROUP_ID: u32 = 0o2000;
 
-/// A directory.
+/// A write target that is a directory on this machine.
 #[derive(Debug)]
 pub struct Directory {
     root: OwnedFd,
@@ -55,13 +55,14 @@ impl Directory {
         })
     }
 
-    /// Refuses these paths, which are relative to the directory. They are listed, but can be neither read nor changed.
+    /// Protects these paths, which are relative to the directory. They appear in listings, but cannot be read or
+    /// changed.
     #[must_use]
     pub fn protecting(self, protected: Protected) -> Self {
         Self { protected, ..self }
     }
 
-    /// Whether a path is protected or on the way to one that is, and so can be neither moved nor replaced.
+    /// Whether a path is protected or is an ancestor of a protected path. Such a path cannot be moved or replaced.
     #[must_use]
     pub fn is_fixed(&self, path: &RelativePath) -> bool {
         self.protected.overlap(Path::new(path.as_str())).is_some()
@@ -71,12 +72,13 @@ impl Directory {
         if self.protected.covers(Path::new(path.as_str())) { Err(errno(libc::EACCES)) } else { Ok(()) }
     }
 
-    /// [`Self::parent`] for an entry that is moved or removed, or made as anything but a directory.
+    /// Like [`Self::parent`], but refuses protected paths and their ancestors. Use it before moving or removing an
+    /// entry, or creating anything but a directory.
     fn parent_of_replaceable<'p>(&self, path: &'p RelativePath) -> io::Result<(OwnedFd, &'p str)> {
         if self.is_fixed(path) { Err(errno(libc::EACCES)) } else { self.parent(path) }
     }
 
-    /// Marks it as an engine's mount, in which every entry named `hidden` is refused.
+    /// Marks the directory as an engine's mount. Every entry whose name equals `hidden` is refused.
     pub(crate) fn of_engine(self, hidden: Option<String>, passthrough: bool) -> Self {
         Self { is_engine: true, passthrough, hidden, ..self }
     }
@@ -117,7 +119,8 @@ impl Directory {
         self.parent_of_listed(path)
     }
 
-    /// [`Self::parent`] for what a listing of that directory tells, also of a protected entry.
+    /// Like [`Self::parent`], but also accepts a protected entry. Use it only to read what a listing of the parent
+    /// would show.
     fn parent_of_listed<'p>(&self, path: &'p RelativePath) -> io::Result<(OwnedFd, &'p str)> {
         let (parent, name) = split(path)?;
         if self.hidden.as_deref() == Some(name) {
@@ -202,16 +205,28 @@ fn spec(time: Option<Time>) -> TimeSpec {
     }
 }
 
+/// The ownership to give to a new entry, in the form that `chown` takes.
+struct NewOwner {
+    user: Option<Uid>,
+    group: Option<Gid>,
+    /// The setgid bit if the parent has it, which a new directory inherits. Otherwise 0.
+    inherited_mode: u32,
+}
+
 /// The owner of a new entry. A setgid parent directory passes on its group.
-fn owner(parent: &OwnedFd, attrs: CreateAttrs) -> io::Result<(Option<Uid>, Option<Gid>, u32)> {
+fn owner(parent: &OwnedFd, attrs: CreateAttrs) -> io::Result<NewOwner> {
     let stat = fstat(parent)?;
     let inherits = stat.st_mode & SET_GROUP_ID != 0;
     let group = if inherits { stat.st_gid } else { attrs.owner.1 };
-    Ok((Some(Uid::from_raw(attrs.owner.0)), Some(Gid::from_raw(group)), if inherits { SET_GROUP_ID } else { 0 }))
+    Ok(NewOwner {
+        user: Some(Uid::from_raw(attrs.owner.0)),
+        group: Some(Gid::from_raw(group)),
+        inherited_mode: if inherits { SET_GROUP_ID } else { 0 },
+    })
 }
 
-/// Ignores `EPERM` from `chown` on a new entry that does not belong to root: this process is unprivileged, or an NFS
-/// server treats it so (`root_squash`).
+/// Ignores `EPERM` from `chown` on a new entry that does not belong to root. The error then means that this process is
+/// unprivileged, or that an NFS server treats it as unprivileged (`root_squash`).
 fn ignore_unprivileged(given: nix::Result<()>, stat: impl FnOnce() -> nix::Result<FileStat>) -> io::Result<()> {
     match given {
         Err(nix::errno::Errno::EPERM) if stat()?.st_uid != 0 => Ok(()),
@@ -234,9 +249,15 @@ impl WritableBackend for Directory {
         for entry in std::fs::read_dir(by_number(&directory))? {
             let entry = entry?;
             let kind = entry.file_type().ok().and_then(|kind| {
-                let file = kind.is_file().then_some(Kind::File);
-                let directory = || kind.is_dir().then_some(Kind::Directory);
-                file.or_else(directory).or_else(|| kind.is_symlink().then_some(Kind::Link))
+                if kind.is_file() {
+                    Some(Kind::File)
+                } else if kind.is_dir() {
+                    Some(Kind::Directory)
+                } else if kind.is_symlink() {
+                    Some(Kind::Link)
+                } else {
+                    None
+                }
             });
             // Hide entries that a dataset cannot hold. A scan of the source reports them as errors.
             if let (Ok(name), Some(kind)) = (entry.file_name().into_string(), kind) {
@@ -256,7 +277,8 @@ impl WritableBackend for Directory {
         let (parent, name) = self.parent_of_replaceable(path)?;
         // The creator can write to the file regardless of its mode.
         let flags = OFlag::O_RDWR | OFlag::O_CREAT | OFlag::O_EXCL;
-        // An engine may pass only the first mode on to its source.
+        // An engine may store only the mode given at creation in its source, so create the file with its final mode
+        // there.
         let mode = if self.is_engine { attrs.mode & 0o777 } else { 0o600 };
         let file = match below(&parent, name, flags, mode) {
             Err(error) if error.raw_os_error() == Some(libc::EEXIST) && !how.exclusive => {
@@ -264,7 +286,7 @@ impl WritableBackend for Directory {
             }
             file => file?,
         };
-        let (user, group, _) = owner(&parent, attrs)?;
+        let NewOwner { user, group, .. } = owner(&parent, attrs)?;
         ignore_unprivileged(fchown(&file, user, group), || fstat(&file))?;
         let made = fstat(&file)?;
         let has_owner = (user, group) == (Some(Uid::from_raw(made.st_uid)), Some(Gid::from_raw(made.st_gid)));
@@ -275,16 +297,16 @@ impl WritableBackend for Directory {
     fn make_directory(&self, path: &RelativePath, attrs: CreateAttrs) -> io::Result<()> {
         let (parent, name) = self.parent(path)?;
         mkdirat(&parent, name, Mode::from_bits_truncate(0o700))?;
-        let (user, group, inherited) = owner(&parent, attrs)?;
+        let NewOwner { user, group, inherited_mode } = owner(&parent, attrs)?;
         let made = below(&parent, name, OFlag::O_RDONLY | OFlag::O_DIRECTORY, 0)?;
         ignore_unprivileged(fchown(&made, user, group), || fstat(&made))?;
-        Ok(fchmod(&made, Mode::from_bits_truncate(attrs.mode | inherited))?)
+        Ok(fchmod(&made, Mode::from_bits_truncate(attrs.mode | inherited_mode))?)
     }
 
     fn make_link(&self, path: &RelativePath, target: &str, attrs: CreateAttrs) -> io::Result<()> {
         let (parent, name) = self.parent_of_replaceable(path)?;
         symlinkat(target, &parent, name)?;
-        let (user, group, _) = owner(&parent, attrs)?;
+        let NewOwner { user, group, .. } = owner(&parent, attrs)?;
         let flags = AtFlags::AT_SYMLINK_NOFOLLOW;
         ignore_unprivileged(fchownat(&parent, name, user, group, flags), || fstatat(&parent, name, flags))
     }
@@ -377,7 +399,7 @@ struct Open {
     file: File,
     /// An `O_APPEND` descriptor for the same file. Writeback of mapped pages has fixed offsets and uses `file`.
     append: Option<File>,
-    /// Only for engines.
+    /// Keeps consecutive reads in order. Set only for the files of engines.
     reads: Option<ReadOrder>,
     passthrough: bool,
 }
@@ -400,7 +422,10 @@ impl OpenFile for Open {
     }
 
     fn write(&self, offset: u64, data: &[u8], append: bool) -> io::Result<()> {
-        let file = self.append.as_ref().filter(|_| append).unwrap_or(&self.file);
+        let file = match &self.append {
+            Some(appending) if append => appending,
+            _ => &self.file,
+        };
         file.write_all_at(data, offset)
     }
 

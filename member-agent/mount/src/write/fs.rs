@@ -50,7 +50,8 @@ pub struct WritableFs {
     runtime: Handle,
 }
 
-/// Answers with the result or with the error. `$undo` gets a result that the kernel never sees, because the caller was interrupted.
+/// Replies with the result or the error. If the caller was interrupted, the kernel never sees the result, so `$undo`
+/// receives it to clean up.
 macro_rules! respond {
     ($reply:ident, $done:expr, $good:expr) => {
         respond!($reply, $done, $good, |_| ())
@@ -84,8 +85,8 @@ fn respond_opened(reply: ReplyOpen, Opened { handle, flags, backing }: Opened) {
 }
 
 impl WritableFs {
-    /// Creates a file system over these write targets that signals writes through `debounce`. With the mount's `device`, it
-    /// offers the files of engines for passthrough. `is_successor` says that another process has served the mount before.
+    /// Creates a file system over these write targets. If the mount's `device` is given, the files of engines are
+    /// offered for passthrough. `is_successor` says that another process has served the mount before.
     #[must_use]
     pub fn new(
         targets: WriteTargets,
@@ -100,7 +101,7 @@ impl WritableFs {
         Self { shared: Arc::new(shared), requests: Requests::start(&runtime, || false), runtime }
     }
 
-    /// Goes on serving the inodes that bind mounts have from an earlier process.
+    /// Continues to serve the inodes that bind mounts obtained from an earlier mount process.
     pub fn inherit(&self, bound: &[BoundInode]) {
         bound.iter().for_each(|inode| self.shared.nodes().inherit(inode));
     }
@@ -111,7 +112,7 @@ impl WritableFs {
         WritableFsProbe::new(self.shared.clone())
     }
 
-    /// Runs the work of a request for these inodes on a thread of its own.
+    /// Runs the work of a request that concerns these inodes on a separate thread.
     fn call<R: Reply, const N: usize>(
         &self,
         inodes: [INodeNo; N],
@@ -126,7 +127,7 @@ impl WritableFs {
         });
     }
 
-    /// [`Self::call`] for a request that waits during a hold if it has an effect.
+    /// Like [`Self::call`], but a request with an [`Effect`] on the write targets waits while writes are held.
     fn gated_call<R: Reply, const N: usize>(
         &self,
         effect: Option<Effect>,
@@ -306,7 +307,7 @@ impl Filesystem for WritableFs {
                 let name = name?;
                 let path = shared.child(parent, &name)?;
                 let target = target.to_str().ok_or_else(|| errno(libc::EILSEQ))?;
-                // Refused now rather than when the sources are listed.
+                // Refuse an invalid link now, or it would fail the next scan of the sources.
                 check_link(&path, target).map_err(|_| errno(libc::EPERM))?;
                 shared.changed(shared.targets().make_link(&path, target, attrs))?;
                 shared.enter(parent, &name, &path)
@@ -343,8 +344,9 @@ impl Filesystem for WritableFs {
     }
 
     fn open(&self, req: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
-        let reply = self.requests.track(req, open_mode(flags).truncate.then_some(ino).as_slice(), reply);
         let how = open_mode(flags);
+        let changes: &[INodeNo] = if how.truncate { std::slice::from_ref(&ino) } else { &[] };
+        let reply = self.requests.track(req, changes, reply);
         let effect = (how.write || how.truncate).then_some(Effect::OpensForWriting);
         self.gated_call(effect, [ino], reply, move |shared, reply| {
             let opened = shared.with_paths(|| shared.open(ino, how));
@@ -372,7 +374,8 @@ impl Filesystem for WritableFs {
                     reply.created(&Duration::ZERO, &attr, shared.generation, handle, flags);
                 }
                 (Ok((attr, opened)), reply) => {
-                    // Unless it was interrupted, the file exists and is open with passthrough. The kernel will look it up and open it.
+                    // Unless the request was interrupted, the file already exists and is open with passthrough.
+                    // `ESTALE` makes the kernel look it up and open it.
                     reply.into_iter().for_each(|reply| reply.error(Errno::ESTALE));
                     shared.release(attr.ino, opened.handle);
                     shared.nodes().forget(attr.ino.0, 1);
@@ -525,7 +528,7 @@ impl Filesystem for WritableFs {
         _position: u32,
         reply: ReplyEmpty,
     ) {
-        // Datasets have no extended attributes: the kernel need not ask again.
+        // Datasets have no extended attributes. `ENOSYS` tells the kernel not to send this request again.
         reply.error(Errno::ENOSYS);
     }
 

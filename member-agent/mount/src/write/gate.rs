@@ -1,7 +1,7 @@
-//! Holds a mount's writes during a cutover.
+//! Pauses a mount's writes during a cutover. Such a pause is called a hold.
 //!
-//! Invariant: once a hold is confirmed, nothing changes through the mount until the agent ends the hold. A call that has
-//! waited too long fails, because the dataset may have another source by then.
+//! Invariant: once a hold is confirmed, nothing changes through the mount until the agent ends the hold. A call that
+//! has waited too long fails, because the dataset may have another source by then.
 
 use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -14,7 +14,8 @@ use crate::write::backend::errno;
 
 /// How long a call waits for the end of a hold.
 const TIMEOUT: Duration = Duration::from_secs(300);
-/// How long an `open` waits for other files to be closed. Their writer may be the caller.
+/// How long an `open` waits during a hold for other files to be closed. The wait is limited because the caller itself
+/// may have those files open.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What a call does to the write targets.
@@ -28,11 +29,11 @@ pub(super) enum Effect {
 struct State {
     hold: Option<String>,
     calls: usize,
-    /// The files that are open for writing.
+    /// The number of files that are open for writing.
     files: usize,
 }
 
-/// Counts what may write, and admits nothing more under a hold once that count is zero.
+/// Counts the calls and open files that may write. During a hold, no new call is admitted once that count is zero.
 #[derive(Default)]
 pub struct Gate {
     state: Mutex<State>,
@@ -40,7 +41,7 @@ pub struct Gate {
     confirmed: watch::Sender<Option<String>>,
 }
 
-/// A call that is under way.
+/// Counts a call as running until it is dropped.
 pub(super) struct Permit(Arc<Gate>);
 
 impl Drop for Permit {
@@ -57,7 +58,7 @@ impl Gate {
     fn update(&self, change: impl FnOnce(&mut State)) {
         let mut state = self.state();
         change(&mut state);
-        let confirmed = state.hold.clone().filter(|_| state.calls + state.files == 0);
+        let confirmed = if state.calls + state.files == 0 { state.hold.clone() } else { None };
         if *self.confirmed.borrow() != confirmed {
             self.confirmed.send_replace(confirmed);
         }
@@ -69,12 +70,13 @@ impl Gate {
         self.released.notify_all();
     }
 
-    /// Watches the hold under which nothing writes.
+    /// Subscribes to the confirmed hold: the id of the current hold, once no call or open file can write any more.
     pub fn confirmed(&self) -> watch::Receiver<Option<String>> {
         self.confirmed.subscribe()
     }
 
-    /// Blocks until a call may go ahead. While files are open it may, since their writers must be able to finish.
+    /// Blocks until a call may proceed. During a hold, calls still proceed while files are open for writing, so that
+    /// the writers can finish.
     pub(super) fn enter(self: &Arc<Self>, effect: Effect) -> io::Result<Permit> {
         let mut state = self.state();
         if effect == Effect::OpensForWriting {
@@ -90,12 +92,12 @@ impl Gate {
         Ok(Permit(self.clone()))
     }
 
-    /// A call with a permit has opened a file for writing.
+    /// Records that a call with a permit has opened a file for writing.
     pub(super) fn opened(&self) {
         self.update(|state| state.files += 1);
     }
 
-    /// Such a file is closed and stored.
+    /// Records that a file opened for writing has been closed and stored.
     pub(super) fn closed(&self) {
         self.update(|state| state.files = state.files.saturating_sub(1));
     }

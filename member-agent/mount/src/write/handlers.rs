@@ -33,8 +33,8 @@ pub(super) const BLOCK_SIZE: u32 = 128 << 10;
 const MAX_NODES: usize = 200_000;
 /// Inodes to invalidate per batch.
 const INVALIDATION_BATCH: usize = 20_000;
-/// How long the kernel keeps an engine's attributes and directory names: long enough for a burst of opens, and short beside the
-/// engines' own caches.
+/// How long the kernel caches an engine's attributes and directory names: long enough for a burst of opens, but short
+/// compared with the engines' own caches.
 const ENGINE_TTL: Duration = Duration::from_millis(100);
 
 /// The answer to an open.
@@ -54,14 +54,14 @@ pub(super) struct Shared {
     /// Distinguishes this process's inodes and handles from a predecessor's, which the kernel may still hold.
     pub(super) generation: Generation,
     pub(super) directories: Mutex<HashMap<u64, Arc<Vec<Listed>>>>,
-    /// By open handle: whether it has written since its last flush. `None` if it is read-only.
+    /// For each open handle, whether it has written since its last flush. `None` for a read-only handle.
     written: Mutex<HashMap<u64, Option<bool>>>,
     pub(super) next_handle: AtomicU64,
     pub(super) transfers: Arc<Semaphore>,
     pub(super) write_notifier: Arc<WriteNotifier>,
     pub(super) gate: Arc<Gate>,
     pub(super) usage: Arc<Counter>,
-    /// Only in a mount that began with an engine.
+    /// Registers files for passthrough. Set only if the mount started on an engine's mount.
     pub(super) registrar: Option<Registrar>,
     notifier: OnceLock<Notifier>,
     forgetting: AtomicBool,
@@ -80,7 +80,7 @@ impl WritableFsProbe {
         &self.0.usage
     }
 
-    /// Open files.
+    /// The number of open files.
     #[must_use]
     pub fn open_files(&self) -> usize {
         self.0.written.lock().unwrap_or_else(PoisonError::into_inner).len()
@@ -90,7 +90,7 @@ impl WritableFsProbe {
         self.0.nodes().has_backings()
     }
 
-    /// The gate that writes pass.
+    /// The gate that holds back writes during a cutover.
     #[must_use]
     pub fn gate(&self) -> &Gate {
         &self.0.gate
@@ -127,7 +127,7 @@ impl Shared {
         is_successor: bool,
     ) -> Self {
         let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        // The kernel keeps 31 bits: the milliseconds of 24 days.
+        // The kernel keeps 31 bits of the generation, so a count of milliseconds wraps after 24 days.
         let generation = u64::try_from(since.as_millis()).unwrap_or_default() & u64::from(u32::MAX >> 1);
         Self {
             generation: Generation(generation),
@@ -203,7 +203,10 @@ impl Shared {
         let handle = {
             let nodes = self.nodes();
             nodes.check_attached(ino.0)?;
-            let given = fh.filter(|_| changes.size.is_some()).and_then(|fh| nodes.handle(ino.0, fh.0));
+            let given = match fh {
+                Some(fh) if changes.size.is_some() => nodes.handle(ino.0, fh.0),
+                _ => None,
+            };
             given.or_else(|| if nodes.is_gone(ino.0) { nodes.any_handle(ino.0) } else { None })
         };
         match handle {
@@ -224,11 +227,11 @@ impl Shared {
         }
     }
 
-    /// A new handle of an open file.
+    /// Creates a handle for a file that was just opened.
     fn add(&self, number: u64, file: Arc<dyn OpenFile>, how: OpenMode) -> Done<Opened> {
         let (identity, size) = file.attr().map_or((None, 0), |attr| (Some(attr.identity), attr.size));
         let writes = how.write || how.truncate;
-        let large = file.for_passthrough().filter(|_| !writes && size > backing::MIN_BYTES);
+        let large = if !writes && size > backing::MIN_BYTES { file.for_passthrough() } else { None };
         let offered = large.and_then(|file| self.registrar.as_ref()?.register(file));
         let handle = self.next_handle.fetch_add(1, Ordering::Relaxed);
         let backing = {
@@ -241,7 +244,7 @@ impl Shared {
         if writes {
             self.gate.opened();
         } else {
-            // Passthrough reads are invisible here, so the whole file counts.
+            // This process does not see passthrough reads, so count the whole file as read.
             self.usage.add(1, if backing.is_some() { size } else { 0 });
         }
         let mut flags = FopenFlags::empty();
@@ -263,8 +266,11 @@ impl Shared {
         } else {
             self.targets().open(&self.path(ino)?, how)?
         };
-        if let Some(notifier) = self.notifier.get().filter(|_| self.targets().is_engine()) {
-            // An engine may learn of another node's write only on open. A negative offset drops just the attributes.
+        if let Some(notifier) = self.notifier.get()
+            && self.targets().is_engine()
+        {
+            // An engine may learn of another node's write only on open, so invalidate the kernel's cached attributes.
+            // The negative offset keeps the cached pages.
             let _ = notifier.inval_inode(ino, -1, 0);
         }
         self.add(ino.0, file, how)
@@ -288,7 +294,8 @@ impl Shared {
         self.nodes().handle(ino.0, fh.0).ok_or_else(|| errno(libc::EBADF))
     }
 
-    /// Handles a `close`. A reader's must not store the file, which a writer may be halfway through.
+    /// Handles a `close`. Closing a read-only handle must not store the file, because a writer may be only halfway
+    /// through it.
     pub(super) fn flush(&self, ino: INodeNo, fh: FileHandle) -> Done<()> {
         let is_read_only = self.written().get(&fh.0) == Some(&None);
         if is_read_only { Ok(()) } else { self.settle(ino, fh, |file| file.flush()) }
@@ -311,13 +318,15 @@ impl Shared {
 
     /// Handles the last close, flushing any mmap writes made since the last flush.
     pub(super) fn release(&self, ino: INodeNo, fh: FileHandle) {
-        // Writes to a mapping of a backing file are invisible here.
+        // This process does not see writes to a memory mapping of a backing file, so assume that there were some.
         if self.nodes().has_backing(ino.0) {
             self.mark_written(fh.0);
         }
         let wrote = self.written().remove(&fh.0).flatten();
         let file = self.nodes().closed(ino.0, fh.0);
-        if let Some(file) = file.filter(|_| wrote == Some(true)) {
+        if let Some(file) = file
+            && wrote == Some(true)
+        {
             if let Err(error) = file.flush() {
                 tracing::error!(%error, "data written after the last close was not saved to the source");
             }

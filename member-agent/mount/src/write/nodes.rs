@@ -14,10 +14,10 @@ use crate::write::backend::{Attr, Kind, OpenFile, errno};
 use crate::write::backing::Backing;
 use crate::write::bind_mounts::BoundInode;
 
-/// The root.
+/// The inode number of the root directory.
 pub const ROOT: u64 = 1;
-/// Start of the fallback inode numbers, used when the write target's number is taken. Above those that file systems
-/// assign.
+/// The first of the fallback inode numbers, which are used when the write target's own number is taken. It is above the
+/// numbers that file systems assign.
 const OWN_NUMBERS: u64 = 1 << 63;
 
 /// An inode that the kernel knows.
@@ -28,11 +28,11 @@ struct Node {
     identity: u64,
     /// The kernel's lookup count.
     lookups: u64,
-    /// Whether it was unlinked or replaced.
+    /// Whether the inode was unlinked or replaced.
     gone: bool,
-    /// Whether it belongs to the write targets from before a cutover.
+    /// Whether the inode belongs to the write targets from before a cutover.
     detached: bool,
-    /// Its open handles.
+    /// The inode's open handles.
     handles: Vec<(u64, Arc<dyn OpenFile>)>,
 }
 
@@ -40,10 +40,10 @@ struct Node {
 pub struct Nodes {
     by_number: HashMap<u64, Node>,
     by_place: HashMap<(u64, Arc<str>), u64>,
-    /// What the kernel reads in place of the inodes that are open with passthrough.
+    /// The backing files of the inodes that are open with passthrough.
     backings: HashMap<u64, Arc<Backing>>,
     next: u64,
-    /// The bits in which its numbers differ from the write targets'.
+    /// The bits that are flipped in a write target's inode numbers to give this table's numbers.
     salt: u64,
 }
 
@@ -65,8 +65,9 @@ pub fn bad_path(error: &PathError) -> io::Error {
 }
 
 impl Nodes {
-    /// The table of a process that takes over a mount, with numbers that depend on its 31-bit `generation`. The kernel goes on
-    /// forgetting the inodes of earlier processes by their numbers, which must not drop inodes that are in use.
+    /// Creates the table of a process that takes over a mount. Its inode numbers depend on the 31-bit `generation`,
+    /// because the kernel still sends `forget` for the numbers of earlier processes, and that must not drop inodes that
+    /// are now in use.
     #[must_use]
     pub fn of_successor(generation: u64) -> Self {
         let salt = generation << 24;
@@ -74,8 +75,8 @@ impl Nodes {
         Self { by_number, by_place, backings, next: OWN_NUMBERS | salt, salt }
     }
 
-    /// Keeps an inode of an earlier process for good. No lookup leads to it, since the kernel would take the new generation for
-    /// another file and fail the old one.
+    /// Keeps an inode of an earlier process permanently. Lookups never return it, because the kernel would treat the
+    /// new generation as another file and invalidate the old inode.
     pub fn inherit(&mut self, bound: &BoundInode) {
         let node = Node {
             parent: ROOT,
@@ -90,13 +91,13 @@ impl Nodes {
         self.by_number.insert(bound.number, node);
     }
 
-    /// How many there are.
+    /// The number of inodes in the table.
     #[must_use]
     pub fn len(&self) -> usize {
         self.by_number.len()
     }
 
-    /// Whether there are none.
+    /// Whether the table has no inodes.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.by_number.is_empty()
@@ -133,7 +134,7 @@ impl Nodes {
         if number == ROOT { Some(Kind::Directory) } else { self.by_number.get(&number).map(|node| node.kind) }
     }
 
-    /// A name's assigned inode number, or else the one that follows from the write target's `number`.
+    /// The inode number assigned to a name. If it has none, a number derived from the write target's inode `number`.
     #[must_use]
     pub fn inode_number(&self, parent: u64, name: &str, number: u64) -> u64 {
         self.by_place.get(&(parent, Arc::from(name))).copied().unwrap_or(number ^ self.salt)
@@ -194,7 +195,7 @@ impl Nodes {
         self.by_number.remove(&number);
     }
 
-    /// Takes their names from all open files.
+    /// Detaches all open files from their names, so that the next lookup of such a name gives a new inode.
     pub fn detach_open_files(&mut self) {
         for node in self.by_number.values_mut().filter(|node| !node.handles.is_empty()) {
             if !node.gone {
@@ -207,12 +208,12 @@ impl Nodes {
     /// Checks that an inode may be opened or changed.
     ///
     /// # Errors
-    /// `ESTALE` if it was detached, on which the kernel looks its path up again.
+    /// `ESTALE` if the inode was detached, which makes the kernel look its path up again.
     pub fn check_attached(&self, number: u64) -> io::Result<()> {
         if self.by_number.get(&number).is_some_and(|node| node.detached) { Err(errno(libc::ESTALE)) } else { Ok(()) }
     }
 
-    /// A name was removed.
+    /// Records that a name was removed from a directory.
     pub fn removed(&mut self, parent: u64, name: &str) {
         if let Some(number) = self.by_place.remove(&(parent, Arc::from(name)))
             && let Some(node) = self.by_number.get_mut(&number)
@@ -236,10 +237,12 @@ impl Nodes {
         }
     }
 
-    /// The backing file that a new handle must use: `offered` for an inode's first, and otherwise that of the others.
+    /// The backing file that a new handle must use. An inode's first handle uses `offered`; later handles use the same
+    /// backing file as the existing ones.
     ///
     /// # Errors
-    /// `ESTALE` if the others read a file that has been replaced, on which the kernel looks the path up again.
+    /// `ESTALE` if the existing handles read a file that has since been replaced, which makes the kernel look the path
+    /// up again.
     pub(super) fn backing(
         &mut self,
         number: u64,
@@ -265,7 +268,7 @@ impl Nodes {
         !self.backings.is_empty()
     }
 
-    /// An inode was opened.
+    /// Records a new open handle of an inode.
     pub fn opened(&mut self, number: u64, handle: u64, file: Arc<dyn OpenFile>, identity: Option<u64>) {
         if let Some(node) = self.by_number.get_mut(&number) {
             node.identity = identity.unwrap_or(node.identity);
@@ -273,20 +276,20 @@ impl Nodes {
         }
     }
 
-    /// A handle of an inode.
+    /// The open file behind one of an inode's handles.
     #[must_use]
     pub fn handle(&self, number: u64, handle: u64) -> Option<Arc<dyn OpenFile>> {
         let node = self.by_number.get(&number)?;
         node.handles.iter().find(|(known, _)| *known == handle).map(|(_, file)| file.clone())
     }
 
-    /// Any handle of an inode, the latest first.
+    /// The open file behind the most recent of an inode's handles.
     #[must_use]
     pub fn any_handle(&self, number: u64) -> Option<Arc<dyn OpenFile>> {
         self.by_number.get(&number)?.handles.last().map(|(_, file)| file.clone())
     }
 
-    /// A handle was closed.
+    /// Removes a closed handle from its inode, and returns the handle's file.
     pub fn closed(&mut self, number: u64, handle: u64) -> Option<Arc<dyn OpenFile>> {
         let node = self.by_number.get_mut(&number)?;
         let at = node.handles.iter().position(|(known, _)| *known == handle)?;

@@ -1,7 +1,8 @@
 //! Keeps consecutive reads of an open file in order.
 //!
-//! The kernel sends the next readahead before the last one is answered. Forwarded in parallel, the two look like seeks,
-//! and a streaming client such as Alluxio's starts a new stream for each. Other reads still run in parallel.
+//! The kernel sends the next readahead request before the previous one is answered. If both were forwarded in parallel,
+//! they could arrive out of order like seeks, and a streaming client such as Alluxio's would start a new stream for
+//! each. Other reads still run in parallel.
 
 use std::ops::Range;
 use std::sync::{Condvar, Mutex, PoisonError};

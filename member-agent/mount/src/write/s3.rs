@@ -2,7 +2,8 @@
 //!
 //! The layout matches the transfer crate's S3 backend, so scans see these writes: a file is an object with mode and
 //! mtime metadata, a symlink is a marked object, and a directory is an empty `dir/` marker, written before its last
-//! entry is removed so that it persists. Every open queries the store; only attributes are cached, for [`ATTR_CACHE_TTL`].
+//! entry is removed so that it persists. Every open queries the store; only attributes are cached, for
+//! [`ATTR_CACHE_TTL`].
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -121,7 +122,7 @@ impl S3Target {
                 let mode = if marked { self.context.wait(self.backend().directory_mode(path))? } else { None };
                 let entry = mode.map_or(Entry::DIRECTORY, |mode| Entry::Directory { mode });
                 let found = Found { entry, ..directory_at(path) };
-                // The kernel looks up every directory of a path, for each call.
+                // Cache directories, because the kernel looks up every directory of a path on each call.
                 self.context.seen.insert(path.clone(), (Instant::now(), found.clone()));
                 Ok(found)
             }
@@ -286,10 +287,13 @@ impl WritableBackend for S3Target {
                 self.context.seen.insert(found.path.clone(), (here, found));
             }
         }
-        // New files that are not closed yet.
+        // Also list new files that are still open, and so have no object yet.
         for (open, staged) in self.table().iter() {
             let new = staged.upgrade().is_some_and(|staged| !staged.exists_in_store());
-            if new && let Some(name) = open.name().filter(|_| open.parent().as_ref() == Some(path)) {
+            if new
+                && let Some(name) = open.name()
+                && open.parent().as_ref() == Some(path)
+            {
                 listed.insert(name.to_owned(), Kind::File);
             }
         }
@@ -427,7 +431,8 @@ impl WritableBackend for S3Target {
         let found = self.stat_uncached(path)?;
         let entry = match &found.entry {
             Entry::File(entry) => entry,
-            // Owners, and times of directories and links, are dropped without an error: `tar` and `cp -a` set them.
+            // Changes of owners, and of the times of directories and links, are ignored without an error, because `tar`
+            // and `cp -a` set them.
             Entry::Directory { mode } if !path.is_root() => {
                 let changed = changes.mode.map(|changed| changed & 0o7777).filter(|changed| changed != mode);
                 return changed.map_or(Ok(()), |mode| self.put_directory(path, mode));

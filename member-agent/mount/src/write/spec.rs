@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use fluvial_base::causes::chain;
 use fluvial_base::manifest::RelativePath;
-use fluvial_transfer::protected::Protected;
-use fluvial_transfer::{Location, TransferError};
+use fluvial_transfer::access::protected::Protected;
+use fluvial_transfer::{Location, TransferContext, TransferError};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 
@@ -21,17 +21,17 @@ use crate::write::s3::S3Target;
 use crate::write::staging::{Staging, Unfinished};
 use crate::write::targets::{MountedSource, WriteTargets};
 
-/// An option of a directory that is an engine's mount: its [`device::devices_below`].
+/// The option that marks a directory as an engine's mount. Its value is the directory's [`device::devices_below`].
 pub const MOUNTED_DEVICES: &str = "mounted_devices";
-/// An option of such a directory: a file name that cannot be opened through the mount.
+/// An option of an engine's mount: the name of files that cannot be opened through the writable mount.
 pub const HIDDEN_NAME: &str = "hidden_name";
 
 /// A write target and its credentials.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriteTargetSpec {
-    /// Where it appears in the dataset's tree; empty for all of it.
+    /// The write target's path in the dataset's tree, or empty if it is the whole tree.
     pub path: String,
-    /// Where it is.
+    /// The URI of the directory or bucket prefix.
     pub uri: String,
     /// Non-secret options.
     pub options: BTreeMap<String, String>,
@@ -39,13 +39,14 @@ pub struct WriteTargetSpec {
     pub secrets: BTreeMap<String, String>,
     /// Whether writes are rejected.
     pub read_only: bool,
-    /// The paths of other people's files in a mirror.
+    /// In a mirror, the paths of files that do not belong to the dataset. The mount hides them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub hidden: Vec<RelativePath>,
-    /// In a directory: the [protected](fluvial_transfer::protected) paths, relative to it. Only the agent knows them all.
+    /// For a directory: the [protected](fluvial_transfer::access::protected) paths, relative to the directory. The
+    /// agent sends them, because only the agent knows them all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub protected: Vec<String>,
-    /// It is a user's directory, so the state of any hub or agent in it is protected too.
+    /// Whether a user chose the directory. If so, the state of any hub or agent inside it is protected too.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub confined: bool,
     /// The id of the mount's [hold](crate::write::gate). It is sent with the targets so that both change at once.
@@ -79,7 +80,7 @@ pub enum OpenError {
     /// A directory cannot be opened.
     #[error("open {uri} for writing")]
     Directory {
-        /// The write target.
+        /// The write target's URI.
         uri: String,
         /// The cause.
         #[source]
@@ -88,7 +89,7 @@ pub enum OpenError {
     /// A store cannot be opened.
     #[error("open {uri} for writing")]
     Store {
-        /// The write target.
+        /// The write target's URI.
         uri: String,
         /// The cause.
         #[source]
@@ -97,21 +98,21 @@ pub enum OpenError {
     /// The URI scheme does not support writable mounts.
     #[error("open {uri} for writing: only file:// and s3:// can be written through a mount; mount it with --read-only")]
     Scheme {
-        /// The write target.
+        /// The write target's URI.
         uri: String,
     },
     /// The path is invalid.
     #[error("open {uri} for writing: invalid path in the dataset: {why}")]
     Path {
-        /// The write target.
+        /// The write target's URI.
         uri: String,
-        /// What is wrong with it.
+        /// Why the path is invalid.
         why: String,
     },
     /// Files cannot be staged.
     #[error("open staging directory {directory}")]
     Staging {
-        /// The directory.
+        /// The staging directory.
         directory: String,
         /// The cause.
         #[source]
@@ -126,7 +127,8 @@ pub enum OpenError {
 pub async fn open(specs: &[WriteTargetSpec], staging: &StagingSpec) -> Result<(WriteTargets, Opener), OpenError> {
     let failed = |source| OpenError::Staging { directory: staging.directory.display().to_string(), source };
     let (staging, unfinished) = Staging::open(&staging.directory, staging.most_bytes).map_err(failed)?;
-    let mut opener = Opener { staging, buckets: BTreeMap::new(), specs: Vec::new() };
+    let mut opener =
+        Opener { staging, buckets: BTreeMap::new(), specs: Vec::new(), context: TransferContext::default() };
     Ok((opener.open(specs, &unfinished).await?, opener))
 }
 
@@ -135,7 +137,7 @@ fn open_directory(path: &Path, spec: &WriteTargetSpec) -> io::Result<Directory> 
     let protected: Protected = protected.iter().map(PathBuf::from).collect();
     let directory = Directory::open(path)?.protecting(protected.with_state(spec.confined.then_some(path)));
     match options.get(MOUNTED_DEVICES) {
-        // Writes would go to the empty mount point.
+        // The engine's mount is gone or was replaced, so writes could go to the bare mount point.
         Some(devices) if *devices != device::devices_below(path)? => Err(io::Error::other("its engine has stopped")),
         Some(_) => {
             let is_safe = |mount: &device::MountLine| backing::tolerates_idle_writers(&mount.fs_type);
@@ -150,10 +152,13 @@ fn open_directory(path: &Path, spec: &WriteTargetSpec) -> io::Result<Directory> 
 #[derive(Clone)]
 pub struct Opener {
     staging: Staging,
-    /// By index. A bucket knows its open files, so it is kept for as long as its spec stays the same.
+    /// The open buckets, by the index of their write target. A bucket tracks its open files, so it is reused as long as
+    /// its spec is unchanged.
     buckets: BTreeMap<usize, (WriteTargetSpec, Arc<S3Target>)>,
-    /// What was opened last.
+    /// The specs of the write targets that were opened last.
     specs: Vec<WriteTargetSpec>,
+    /// Keeps connections and tokens when a bucket is opened again.
+    context: TransferContext,
 }
 
 /// The hold that these write targets are under.
@@ -166,17 +171,17 @@ impl Opener {
         hold(&self.specs)
     }
 
-    /// Whether what is open is an engine's mount.
+    /// Whether the open write target is an engine's mount.
     pub(crate) fn is_engine(&self) -> bool {
         self.specs.iter().any(|spec| spec.options.contains_key(MOUNTED_DEVICES))
     }
 
-    /// Whether `specs` replace an engine's client, or change the access to it.
+    /// Whether `specs` replace an engine's client, or change how the engine's mount may be accessed.
     pub(crate) fn changes_engine(&self, specs: &[WriteTargetSpec]) -> bool {
         self.is_engine() && self.specs != specs
     }
 
-    /// Whether `specs` name other locations than those that are open.
+    /// Whether `specs` name other locations than the write targets that are open now.
     pub(crate) fn is_elsewhere(&self, specs: &[WriteTargetSpec]) -> bool {
         self.specs.iter().map(|it| (&it.uri, &it.options)).ne(specs.iter().map(|it| (&it.uri, &it.options)))
     }
@@ -212,6 +217,7 @@ impl Opener {
                         uri: uri.clone(),
                         options: spec.options.clone(),
                         secrets: spec.secrets.iter().map(|(key, value)| (key.clone(), value.as_str().into())).collect(),
+                        context: self.context.clone(),
                         ..Location::default()
                     };
                     let backend = S3Target::open(&location, self.staging.clone(), index, Handle::current());

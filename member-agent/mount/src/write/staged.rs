@@ -42,7 +42,7 @@ pub(super) struct Context {
 }
 
 impl Context {
-    /// Waits for the store. Called from threads that may block.
+    /// Blocks until a call to the store completes. Call this only from threads that may block.
     pub fn wait<T>(&self, call: impl Future<Output = Result<T, TransferError>>) -> io::Result<T> {
         self.runtime.block_on(call).map_err(|error| to_io_error(&error))
     }
@@ -74,7 +74,7 @@ pub(super) fn nanoseconds(time: SystemTime) -> i64 {
     }
 }
 
-/// Nanoseconds as a time.
+/// Converts Unix nanoseconds to a time.
 pub(super) fn system_time(nanoseconds: i64) -> SystemTime {
     let distance = std::time::Duration::from_nanos(nanoseconds.unsigned_abs());
     if nanoseconds < 0 { SystemTime::UNIX_EPOCH - distance } else { SystemTime::UNIX_EPOCH + distance }
@@ -93,12 +93,19 @@ struct Content {
     /// Chunks that are staged.
     present_chunks: Vec<u64>,
     staged_chunks: u64,
-    /// Whether the data or, in `dirty_metadata`, the metadata has changes to upload.
+    /// Whether the file's data has changes to upload. `dirty_metadata` says the same of its metadata.
     dirty: bool,
     dirty_metadata: bool,
 }
 
-/// A file that is open.
+/// A byte range of the object version on which a staged file is based.
+struct BaseRange {
+    tag: Tag,
+    start: u64,
+    end: u64,
+}
+
+/// An open file of a bucket, with its local copy.
 pub struct Staged {
     context: Arc<Context>,
     identity: u64,
@@ -138,11 +145,15 @@ impl Content {
         }
     }
 
-    /// The part of a chunk that must come from the write target, if any of it must.
-    fn missing_range(&self, chunk: u64) -> Option<(Tag, u64, u64)> {
+    /// The range of a chunk that must be fetched from the base object, if any.
+    fn missing_range(&self, chunk: u64) -> Option<BaseRange> {
         let (tag, valid) = self.base.as_ref()?;
         let start = chunk * CHUNK_BYTES;
-        (!self.has(chunk) && start < *valid).then(|| (tag.clone(), start, (start + CHUNK_BYTES).min(*valid)))
+        (!self.has(chunk) && start < *valid).then(|| BaseRange {
+            tag: tag.clone(),
+            start,
+            end: (start + CHUNK_BYTES).min(*valid),
+        })
     }
 
     fn entry(&self) -> FileEntry {
@@ -159,12 +170,12 @@ fn chunks(offset: u64, end: u64) -> std::ops::Range<u64> {
 }
 
 impl Staged {
-    /// A file that is not at the write target yet.
+    /// Creates a new file, which has no object in the store yet.
     pub(super) fn new(context: Arc<Context>, path: RelativePath, number: u64, mode: u32) -> io::Result<Self> {
         Self::make(context, path, number, FileEntry { size: 0, mtime_ns: 0, mode, digest: None }, None)
     }
 
-    /// A file as it is at the write target.
+    /// Opens a file that already exists as an object in the store.
     pub(super) fn of(context: Arc<Context>, number: u64, entry: &FileEntry, found: &Found) -> io::Result<Self> {
         Self::make(context, found.path.clone(), number, *entry, Some((found.tag.clone(), entry.size)))
     }
@@ -203,18 +214,18 @@ impl Staged {
         self.content().is_dirty()
     }
 
-    /// Whether it is based on this version.
+    /// Whether the file is based on the object version with this tag.
     pub(super) fn is_of(&self, tag: &Tag) -> bool {
         self.content().base.as_ref().is_some_and(|(base, _)| base == tag)
     }
 
-    /// Whether it has a base object in the store.
+    /// Whether the file has a base object in the store.
     pub(super) fn exists_in_store(&self) -> bool {
         self.content().base.is_some()
     }
 
-    /// Makes room for a read or a write by dropping this file's chunks, if all of them can be fetched again. It comes before the
-    /// first chunk is staged: later it would drop chunks that the same call relies on.
+    /// Frees staging space for a read or a write by dropping this file's chunks, if all of them can be fetched again.
+    /// Call this before staging the first chunk, or it would drop chunks that the same read or write needs.
     fn make_space(&self, content: &mut Content, needed: std::ops::Range<u64>) -> io::Result<()> {
         if content.dirty || content.gone || content.base.is_none() {
             return Ok(());
@@ -247,7 +258,7 @@ impl Staged {
 
     /// Fetches a chunk's data from the base object, if needed, and returns it with its offset.
     fn fetch(&self, content: &Content, chunk: u64) -> io::Result<Option<(Bytes, u64)>> {
-        let Some((tag, start, end)) = content.missing_range(chunk) else { return Ok(None) };
+        let Some(BaseRange { tag, start, end }) = content.missing_range(chunk) else { return Ok(None) };
         let data = self.context.wait(self.context.backend.read(&content.path, Some(&tag), start, end - start))?;
         if data.len() as u64 != end - start {
             return Err(errno(libc::EIO));
@@ -297,7 +308,7 @@ impl Staged {
         Ok(())
     }
 
-    /// Empties it.
+    /// Truncates the file to zero bytes.
     pub(super) fn truncate(&self) -> io::Result<()> {
         let mut content = self.content();
         self.resize(&mut content, 0)?;
@@ -311,7 +322,8 @@ impl Staged {
         for chunk in chunks(0, content.size) {
             if content.missing_range(chunk).is_some() {
                 match self.stage(&mut content, chunk) {
-                    // A file larger than the staging area can still be removed. Reading the rest of it fails afterwards.
+                    // A file larger than the staging area can still be removed. Later reads of its unstaged chunks will
+                    // fail.
                     Err(full) if full.raw_os_error() == Some(libc::ENOSPC) && !content.dirty => break,
                     staged => staged?,
                 }
@@ -396,7 +408,7 @@ impl Staged {
         let mut data = read_file(&content.file, start, length)?;
         data.resize(length as usize, 0);
         for chunk in chunks(start, end) {
-            let Some((tag, first, last)) = content.missing_range(chunk) else { continue };
+            let Some(BaseRange { tag, start: first, end: last }) = content.missing_range(chunk) else { continue };
             let last = last.min(end);
             let read = self.context.backend.read(from, Some(&tag), first, last - first).await;
             let read = read.map_err(|error| to_io_error(&error))?;
@@ -444,7 +456,8 @@ impl OpenFile for Staged {
         let offset = if append { content.size } else { offset };
         let end = offset.checked_add(data.len() as u64).ok_or_else(|| errno(libc::EFBIG))?;
         self.make_space(&mut content, chunks(offset, end))?;
-        // Chunks that are overwritten whole need not be fetched. They count as staged only once the write has succeeded.
+        // Chunks that are overwritten whole need not be fetched. They count as staged only once the write has
+        // succeeded.
         let mut replaced = Vec::new();
         for chunk in chunks(offset, end) {
             let whole = offset <= chunk * CHUNK_BYTES && (chunk + 1) * CHUNK_BYTES <= end;

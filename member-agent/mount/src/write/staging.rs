@@ -21,7 +21,7 @@ pub struct Unfinished {
     /// The write target's index within the mount.
     #[serde(rename = "home")]
     pub target: usize,
-    /// The file.
+    /// The path of the file being uploaded.
     pub path: String,
     /// The store's upload id.
     pub upload: String,

@@ -1,4 +1,5 @@
-//! Combines several write targets into one tree. Each owns the subtree at its path; the directories above are synthetic.
+//! Combines several write targets into one tree. Each owns the subtree at its path; the directories above are
+//! synthetic.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -34,7 +35,7 @@ pub struct WriteTargets {
     since: SystemTime,
 }
 
-/// Where a path leads.
+/// What a path of the combined tree resolves to.
 enum Found<'h> {
     WritableBackend(usize, &'h MountedSource, RelativePath),
     /// A synthetic directory above one or more write targets.

@@ -14,8 +14,8 @@ use serde_json::{Map, Value, json};
 /// must not be applied.
 pub(super) const DEFAULT: &str = "x-fluvial-default";
 
-/// The schemas that `k8s-openapi` generates, without descriptions. Generating them is most of that library's compile time,
-/// so only a test does it.
+/// The schemas that `k8s-openapi` generates, without descriptions. Generating them is most of that library's compile
+/// time, so only a test does it.
 const KUBERNETES_SCHEMAS: &str = include_str!("embedded.json");
 
 /// The prefix of type names in schema titles.
@@ -61,7 +61,7 @@ static TYPES: LazyLock<BTreeMap<String, Value>> = LazyLock::new(|| {
     if let Some(amount) = types.get_mut(AMOUNT) {
         amount["pattern"] = json!(QUANTITY);
     }
-    // Kubernetes had it until 1.30, and Fluid's definitions have it still.
+    // Kubernetes had the field `source` until 1.30, and Fluid's definitions still have it.
     if let Some(claim) = types.get_mut("io.k8s.api.core.v1.PodResourceClaim") {
         claim["properties"]["source"] = open();
     }
@@ -115,7 +115,7 @@ fn resolved(schema: &Value) -> Value {
 }
 
 fn reference(fields: &Map<String, Value>) -> Option<&'static Value> {
-    // Some are written as the only member of `allOf`, where they had a description beside them.
+    // A reference that had a description beside it is written as the only member of an `allOf`.
     let target = match fields.get("allOf").and_then(Value::as_array).map(Vec::as_slice) {
         Some([only]) => only.get("$ref")?,
         _ => fields.get("$ref")?,

@@ -23,7 +23,7 @@ pub(super) fn of(kind: &Kind) -> Value {
     {
         preserve_unknown_status(status);
     }
-    // No controller writes the status of the others.
+    // Only these kinds get a default status, because no controller writes the status of the others.
     if kind.info.status && kind.info.scope == Scope::Namespaced {
         schema["properties"]["status"]["default"] = json!({ "observedGeneration": UNOBSERVED });
     }

@@ -23,7 +23,7 @@ pub struct Config {
 /// The settings of every engine's pods.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PodSettings {
-    /// Empty for none.
+    /// The name of the pods' PriorityClass. Empty for none.
     pub priority_class: String,
     /// The chart's value `imagePullSecrets`.
     pub pull_secrets: Vec<serde_json::Value>,

@@ -15,20 +15,20 @@ use tokio::time::Instant;
 
 use super::plan::{MAX_PROBLEM_CHARS, has_role, node_of};
 
-/// How long a node is unready before a log is quoted, and how often it is read again.
+/// How long a node must be unready before its pod's log is quoted, and how often the log is read again.
 const QUOTE_INTERVAL: Duration = Duration::from_secs(10);
 const LOG_TIMEOUT: Duration = Duration::from_secs(5);
 const LOG_LINES: i64 = 50;
 const LOG_BYTES: i64 = 64 << 10;
 
-/// The memory of one engine.
+/// What is remembered about one engine's pods.
 #[derive(Debug, Default)]
 pub struct PodHistory {
-    /// The last failed write, which delays the next.
+    /// The time and the message of the last failed write to the API server. It delays the next write.
     pub(super) failure: Option<(Instant, String)>,
-    /// The restart count of each node that was seen.
+    /// The last known restart count of each node.
     restarts: HashMap<String, u32>,
-    /// For each unready node: when its log was last due, and the quote.
+    /// For each unready node: when its pod's log was last read, or the node became unready, and the quoted line.
     quotes: HashMap<String, (Instant, Option<String>)>,
 }
 
@@ -39,7 +39,9 @@ impl PodHistory {
         for NodeReport { node, exits, .. } in &report.nodes {
             let count = exits.as_ref().map_or(0, |exits| exits.count);
             let new = self.restarts.insert(node.clone(), count).map_or(0, |known| count.saturating_sub(known));
-            if let Some(exits) = exits.as_ref().filter(|_| new > 0) {
+            if let Some(exits) = exits
+                && new > 0
+            {
                 let dataset = format!("{}/{}", work.dataset.namespace, work.dataset.name);
                 tracing::warn!(dataset, restarts = count, "{}", exits.describe(&work.engine, node));
             }
@@ -48,7 +50,8 @@ impl PodHistory {
         total
     }
 
-    /// Adds a log line to the problem of each node that stays unready while its pods run. It reads one log a call.
+    /// Adds the last log line to the problem of each node that stays unready while its pods run. Each call reads at
+    /// most one log.
     pub(super) async fn quote_logs(
         &mut self,
         api: &Api<Pod>,
@@ -78,13 +81,16 @@ impl PodHistory {
     }
 }
 
-/// `None` if the log is empty or cannot be read. One that the limit cuts is not quoted, because it may end in a secret.
+/// The last line of a pod's log. `None` if the log is empty or cannot be read. A log that the size limit cuts off is
+/// not quoted either, because it may end in part of a secret, which redaction would miss.
 async fn last_log_line(api: &Api<Pod>, pod: &Pod) -> Option<String> {
     let container = Some(pod.spec.as_ref()?.containers.first()?.name.clone());
     let tail =
         LogParams { container, tail_lines: Some(LOG_LINES), limit_bytes: Some(LOG_BYTES), ..LogParams::default() };
     let (log, mut bytes) = (api.log_stream(&pod.name_any(), &tail).await.ok()?, Vec::new());
     std::pin::pin!(log).read_to_end(&mut bytes).await.ok()?;
-    let text = String::from_utf8_lossy(&bytes);
-    last_line(&text, false).filter(|_| (bytes.len() as u64) < LOG_BYTES.unsigned_abs()).map(str::to_owned)
+    if bytes.len() as u64 >= LOG_BYTES.unsigned_abs() {
+        return None;
+    }
+    last_line(&String::from_utf8_lossy(&bytes), false).map(str::to_owned)
 }

@@ -60,7 +60,7 @@ pub(super) fn plan(
     let revision = renderer.work.revision();
     let is_unwanted = |pod: &&Arc<Pod>| match report.nodes.iter().find(|node| node.node == node_of(pod)) {
         Some(node) => node.revision == revision && !node.components.iter().any(|it| has_role(pod, it.role)),
-        // Applications on a disconnected node may still read through its client.
+        // Keep the client pod of a node that does not report, because applications there may still read through it.
         None => !has_role(pod, Role::Client) && !topology.workers.iter().any(|worker| worker == node_of(pod)),
     };
     changes.delete.extend(pods.iter().filter(is_unwanted).cloned());
@@ -86,7 +86,7 @@ pub(super) fn plan(
 }
 
 impl Changes {
-    /// Takes the next step towards the desired pod. Returns why it does not serve yet.
+    /// Plans the next step towards the desired pod. Returns why the pod does not serve yet, or `None` if it does.
     fn converge(
         &mut self,
         desired: Value,

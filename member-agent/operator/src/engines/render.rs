@@ -18,12 +18,12 @@ pub(super) const REVISION: &str = "fluvial.io/revision";
 const GRACE_SECONDS: u32 = 10;
 /// The requests of a container that has neither a request nor a limit for the resource.
 const REQUESTS: [(&str, &str); 2] = [("cpu", "25m"), ("memory", "128Mi")];
-/// The most CPUs and memory that a runtime may ask for in a pod of a system priority class. The kubelet evicts other
-/// pods to make room for those.
+/// The most CPUs and memory that a runtime may request for a pod with a system priority class. The kubelet evicts other
+/// pods to make room for such a pod.
 const MAX_CRITICAL_CPUS: f64 = 2.0;
 const MAX_CRITICAL_MEMORY: u64 = 4 << 30;
 const SHELL: &str = "/bin/sh";
-/// The fields of a profile's `fuse` that are those of a container.
+/// The fields of a profile's `fuse` section that are copied into the container.
 const CONTAINER_FIELDS: [&str; 9] = [
     "command",
     "args",
@@ -44,7 +44,8 @@ pub(super) enum Source {
 }
 
 impl Source {
-    /// The template without its commands and variables, which go into the pod and may hold secrets.
+    /// The template that is sent to the nodes. The components' arguments and variables are removed: they go directly
+    /// into the pod, and may hold secrets.
     pub(super) fn template(&self) -> Option<Template> {
         let (_, mut template) = Template::read(self.object())?;
         for command in template.components.values_mut() {
@@ -143,11 +144,14 @@ impl Renderer<'_> {
         self.class_config_maps().map(copy).collect()
     }
 
-    /// The masters and workers of a class are numbered like the pods of a StatefulSet, because they address each other so.
+    /// The name of a component's pod. The masters and workers of a class are numbered like the pods of a StatefulSet,
+    /// because they address each other by such names.
     fn pod_name(&self, node: &str, role: Role) -> String {
         let rank = self.work.topology.iter().flat_map(|topology| &topology.workers).position(|worker| worker == node);
-        let rank = rank.filter(|_| role != Role::Client && self.class_component(role).is_object());
-        let suffix = rank.map_or_else(|| short_hash(node, 10), |rank| rank.to_string());
+        let suffix = match rank {
+            Some(rank) if role != Role::Client && self.class_component(role).is_object() => rank.to_string(),
+            _ => short_hash(node, 10),
+        };
         format!("{}-{suffix}", self.work.component_name(role.as_str()))
     }
 
@@ -155,7 +159,10 @@ impl Renderer<'_> {
     fn base_spec(&self, role: Role) -> Value {
         let profile = match self.source {
             Source::Images(Images { image, master_image }) => {
-                let image = master_image.as_ref().filter(|_| role == Role::Master).unwrap_or(image);
+                let image = match master_image {
+                    Some(master_image) if role == Role::Master => master_image,
+                    _ => image,
+                };
                 return json!({ "containers": [{ "name": role, "image": image }] });
             }
             Source::Template(object) if object["kind"] == "ThinRuntimeProfile" => &object["spec"],
@@ -176,7 +183,7 @@ impl Renderer<'_> {
 
     /// Adds the variables and files that Fluid gives the containers of a profile or class.
     fn add_contract(&self, spec: &mut Value, template: &Template, role: Role, directory: &str) {
-        // The kubelet must not expand references in a runtime's options.
+        // Escape `$`, so that the kubelet does not expand variable references in a runtime's options.
         let variable = |(name, value): (String, String)| json!({ "name": name, "value": value.replace('$', "$$") });
         let env: Vec<Value> = contract_env(self.work, template, role, directory).into_iter().map(variable).collect();
         for list in ["initContainers", "containers"] {
@@ -213,7 +220,7 @@ impl Renderer<'_> {
             container["securityContext"]["privileged"] = true.into();
             container["volumeMounts"][0]["mountPropagation"] = "Bidirectional".into();
         } else if container["securityContext"].is_null() {
-            // Raw sockets would see the node's traffic.
+            // Drop `NET_RAW`, because the pod uses the host's network, and raw sockets would see the node's traffic.
             container["securityContext"] =
                 json!({ "allowPrivilegeEscalation": false, "capabilities": { "drop": ["NET_RAW", "MKNOD"] } });
         }
@@ -234,7 +241,8 @@ impl Renderer<'_> {
         })
     }
 
-    /// Whether the runtime's requests are small enough for a system priority class. A limit stands in for a request.
+    /// Whether the runtime's requests are small enough for a system priority class. If there is no request, the limit
+    /// counts.
     fn is_modest(&self, role: Role) -> bool {
         let asked = |resource: &str| {
             let of = |bound: &str| self.resources(role).find(|set| (set.0, set.1) == (bound, resource));
@@ -249,7 +257,8 @@ impl Renderer<'_> {
             && asked("memory").is_none_or(|text| bytes(text).is_some_and(|bytes| bytes <= MAX_CRITICAL_MEMORY))
     }
 
-    /// Adds what a running pod is not replaced for, so that an upgrade loses no open files or objects.
+    /// Adds the defaults that are not part of the pod's revision. A change to them replaces no running pod, so an
+    /// upgrade loses no open files or objects.
     fn add_defaults(&self, spec: &mut Value, role: Role, directory: &str) {
         let class = &self.settings.priority_class;
         let may_have = !class.starts_with("system-") || self.is_modest(role);
@@ -262,7 +271,7 @@ impl Renderer<'_> {
                 container["resources"]["requests"][resource] = quantity.into();
             }
         }
-        // Images without a distribution have their shell elsewhere in `PATH`.
+        // Find the shell through `PATH`, because images without a distribution do not have it at `/bin/sh`.
         let runs_script = items(&container["command"]).nth(1).is_some_and(|it| *it == script_path(directory, role));
         if runs_script && items(&container["env"]).all(|variable| variable["name"] != "PATH") {
             container["command"][0] = "sh".into();
@@ -302,7 +311,8 @@ impl Renderer<'_> {
         }
         let mut metadata = self.metadata(&name);
         metadata["labels"][ROLE] = role.as_str().into();
-        // The component's revision covers the folders, which a node that has just restarted may not report yet.
+        // Compute the revision before the folders' volumes are added. The component's own revision covers the folders,
+        // and a node that has just restarted may not report them yet.
         let revision = json!([component.revision, name, spec, self.config_maps()]).to_string();
         metadata["annotations"] = json!({ REVISION: short_hash(&revision, 16) });
         self.add_defaults(&mut spec, role, directory);

@@ -1,8 +1,8 @@
 //! Decides what happens to each object of a cluster that Fluid has served. Pure.
 //!
-//! Invariants: nothing that Fluvial made or reported is changed, so the plan can be made again after any step and in a
-//! cluster that has joined; no Dataset, and no runtime or operation that a user wrote, is deleted; a claim is deleted
-//! only if a Dataset will get one of the same name.
+//! Invariants: no object or status that Fluvial wrote is changed, so the plan can be made again after any step, and in
+//! a cluster that has already joined; no Dataset is deleted, nor any runtime or operation that a user wrote; a claim is
+//! deleted only if a Dataset will get a new claim of the same name.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,6 +14,7 @@ use kube::api::DynamicObject;
 use serde_json::{Value, json};
 
 use super::{DRIVER, is_finalizer, is_made_by_fluid, verdict};
+use crate::agent::NamespacedName;
 use crate::context::read;
 use crate::crd::{self, PART_OF};
 use crate::dataset::{FROM_HUB, MANAGED_BY, MANAGER};
@@ -39,7 +40,7 @@ pub const OTHERS: [(&str, &str); 7] = [
     ("v1", VOLUME),
     ("v1", NODE),
 ];
-/// The kinds of which a plan needs more than the metadata, beside Fluid's own.
+/// The kinds whose full objects a plan needs, in addition to Fluid's own kinds. For the others, the metadata is enough.
 pub const WITH_SPEC: [&str; 3] = [POD, CLAIM, VOLUME];
 /// The name of the Deployment that every installation of Fluid has.
 pub const CONTROLLER: &str = "dataset-controller";
@@ -77,7 +78,7 @@ pub enum Action {
 /// Why a cluster cannot be taken over yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Obstacle {
-    /// Something still works with Fluid.
+    /// A pod, a job or Fluid's controller still depends on Fluid.
     InUse,
     /// A Dataset would be left without a claim.
     Unserved,
@@ -113,7 +114,7 @@ impl<'a> Step<'a> {
         Self { obstacle: Some(obstacle), ..self.note(note) }
     }
 
-    /// Drops a status that only Fluid has written.
+    /// Clears the object's status if only Fluid has written it.
     fn clear_status(self) -> Self {
         if has_fluids_status(self.object) { self.act(Action::ClearStatus, "Fluid's status is cleared") } else { self }
     }
@@ -139,7 +140,7 @@ fn claims_of(pod: &DynamicObject) -> impl Iterator<Item = &str> {
     volumes.filter_map(|volume| volume["persistentVolumeClaim"]["claimName"].as_str())
 }
 
-/// Whether a plan may depend on an object, so that a large cluster need not be kept in memory.
+/// Whether an object can affect the plan. Callers drop the others, so that a large cluster need not be kept in memory.
 #[must_use]
 pub fn is_relevant(kind: &str, object: &DynamicObject) -> bool {
     match kind {
@@ -156,7 +157,8 @@ pub fn plan(inventory: &Inventory) -> Vec<Step<'_>> {
     let mut steps = planner.installation();
     steps.extend(planner.pods());
     steps.extend(planner.claims());
-    // Workloads go before their owners change, because an operation's status decides whether its Job stays.
+    // Delete workloads before their owners are changed. An operation's status decides whether its Job stays, and an
+    // interrupted run must still find that status.
     let owners: Vec<_> = planner.operations().into_iter().chain(planner.runtimes()).chain(planner.datasets()).collect();
     steps.extend(planner.workloads(&owners));
     steps.extend(owners);
@@ -185,7 +187,7 @@ impl<'a> Planner<'a> {
         self.named.get(&(kind, namespace.to_owned(), name.to_owned())).copied()
     }
 
-    /// The object of a kind with the namespace and name of another.
+    /// The object of this kind that has the same namespace and name as `of`.
     fn namesake(&self, kind: &'static str, of: &DynamicObject) -> Option<&'a DynamicObject> {
         self.get(kind, &of.namespace().unwrap_or_default(), &of.name_any())
     }
@@ -251,7 +253,8 @@ impl<'a> Planner<'a> {
         claims.chain(volumes).collect()
     }
 
-    /// What Fluid made for Datasets, runtimes and those operations that run again.
+    /// Deletes the workloads that Fluid created for Datasets, for runtimes, and for the operations that Fluvial will
+    /// run again.
     fn workloads(&self, owners: &[Step<'a>]) -> Vec<Step<'a>> {
         let is_reset =
             |step: &&Step<'_>| !OPERATIONS.contains(&step.kind) || step.actions.contains(&Action::ClearStatus);
@@ -304,8 +307,8 @@ impl<'a> Planner<'a> {
         RUNTIMES.into_iter().flat_map(|info| self.all(info.kind)).map(decide).collect()
     }
 
-    /// By Dataset, the other namespaces whose references Fluid serves.
-    fn readers(&self) -> BTreeMap<(String, String), BTreeSet<String>> {
+    /// For each Dataset, the other namespaces that have a reference to it which Fluid serves.
+    fn readers(&self) -> BTreeMap<NamespacedName, BTreeSet<String>> {
         let mut readers: BTreeMap<_, BTreeSet<String>> = BTreeMap::new();
         for Step { object, .. } in self.all(DATASET) {
             let Some(Ok(source)) = read(object).ok().and_then(|dataset| shared::refers_to(&dataset)) else { continue };
@@ -321,12 +324,13 @@ impl<'a> Planner<'a> {
         let readers = self.readers();
         let own = self.all(DATASET).filter(|step| !step.object.labels().contains_key(FROM_HUB));
         let mut steps: Vec<_> = own.map(|step| self.dataset(step, &readers).clear_status().release()).collect();
-        // A reference's status is the evidence for sharing its source, so the sources come first.
+        // Share the referenced Datasets first. A reference's status is the evidence that its source must be shared, and
+        // a later step clears that status.
         steps.sort_by_key(|step| !step.actions.iter().any(|action| matches!(action, Action::Patch(_))));
         steps
     }
 
-    fn dataset(&self, step: Step<'a>, readers: &BTreeMap<(String, String), BTreeSet<String>>) -> Step<'a> {
+    fn dataset(&self, step: Step<'a>, readers: &BTreeMap<NamespacedName, BTreeSet<String>>) -> Step<'a> {
         let object = step.object;
         if object.metadata.deletion_timestamp.is_some() {
             return step.note("its deletion completes");
@@ -373,7 +377,7 @@ impl<'a> Planner<'a> {
     }
 }
 
-/// Gives the namespaces that read a Dataset today the consent that Fluid did not ask for.
+/// Shares a Dataset with the namespaces that read it today. Fluid needed no such consent, but Fluvial does.
 fn share<'a>(step: Step<'a>, dataset: &Dataset, readers: Option<&BTreeSet<String>>) -> Step<'a> {
     let lacking = readers.into_iter().flatten().filter(|namespace| !is_shared_with(&dataset.metadata, namespace));
     let lacking = lacking.map(String::as_str).collect::<Vec<_>>().join(",");

@@ -5,7 +5,8 @@ use fluvial_model::field::FieldErrors;
 use fluvial_model::kinds::Dataset;
 use fluvial_model::resource::Resource as _;
 
-/// Who serves a dataset with this runtime, whichever engines are enabled. The error says why nothing can.
+/// Says what will serve a Dataset with this runtime, without knowing which engines are enabled. The error says why
+/// nothing can serve it.
 pub(super) fn service(dataset: &Dataset, runtime: Option<&Runtime>) -> Result<String, String> {
     let mut errors = FieldErrors::default();
     dataset.validate(None, &mut errors);

@@ -1,14 +1,15 @@
 //! ⑤ The controller of the AdmissionChecks with `controllerName: fluvial.io/datasets`.
 //!
-//! One loop passes over all waiting Workloads, since they share loads. It decides in
-//! [`fluvial_model::kueue::admission`]. Its memory may be lost: a new agent joins the running loads, or starts new ones.
+//! One loop handles all waiting Workloads, because they share loads. The decisions are made in
+//! [`fluvial_model::fleet::kueue::admission`]. The controller's state is only in memory: after a restart, it joins the
+//! running loads or starts new ones.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use fluvial_model::causes::chain;
-use fluvial_model::kueue::admission::{self, Finding, State, Waited};
+use fluvial_model::fleet::kueue::admission::{self, Finding, State, Waited};
 use k8s_openapi::api::authorization::v1::SelfSubjectAccessReview;
 use kube::api::{Api, DynamicObject, Patch, PatchParams, PostParams};
 use kube::runtime::events::EventType;
@@ -32,14 +33,14 @@ const MESSAGE_INTERVAL: Duration = Duration::from_secs(3);
 /// Kueue's limit for a check's message.
 const MESSAGE_BYTES: usize = 32_768;
 
-/// What is remembered of one wait.
+/// What the controller remembers about one waiting Workload.
 struct Wait {
     since: Instant,
-    /// See [`admission::progress`], and when it last changed.
+    /// The value of [`admission::progress`], and when it last changed.
     progress: (u64, Instant),
     joined: Joined,
     written: Option<Instant>,
-    /// The end of the pause after an error.
+    /// After an error, the Workload is not reconciled again before this time.
     resume: Instant,
 }
 
@@ -50,7 +51,7 @@ struct Controller {
     loads: Loads,
 }
 
-/// Whether the cluster has Kueue, and the agent may take part.
+/// Whether the cluster has Kueue, and the agent may update the status of Workloads.
 async fn is_enabled(client: &Client) -> Result<bool, Error> {
     let kind = kind("Workload");
     match client.list_api_group_resources(&kind.api_version).await {
@@ -110,7 +111,8 @@ impl Controller {
         }
     }
 
-    /// Sets the condition without which Kueue stops the queues that use a check.
+    /// Sets the condition `Active` on this controller's AdmissionChecks. Without it, Kueue stops the queues that use
+    /// the check.
     async fn activate(&self) -> Result<(), Error> {
         let kind = kind("AdmissionCheck");
         let checks = Api::<DynamicObject>::all_with(self.context.client.clone(), &kind);
@@ -165,7 +167,7 @@ impl Controller {
             return Ok(());
         }
         wait.written = Some(Instant::now());
-        // Kueue replaces the message when it evicts the Workload.
+        // Also record an event, because Kueue replaces the check's message when it evicts the Workload.
         if matches!(state, State::Retry(_) | State::Rejected) {
             self.workloads.record(waiting, EventType::Warning, "DatasetsNotCached", &message).await;
         }

@@ -3,13 +3,13 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use fluvial_model::dataset_controller::writes::{self, WriteAccess};
+use fluvial_model::datasets::dataset_controller::writes::{self, WriteAccess};
 use fluvial_model::engines::holds_objects;
+use fluvial_model::fleet::kueue::admission::{self, Finding};
+use fluvial_model::fleet::kueue::workload::Claim;
 use fluvial_model::kinds::datamigrate::DatasetRef;
 use fluvial_model::kinds::dataset::reference::split_reference;
 use fluvial_model::kinds::{DataLoadSpec, Dataset, DatasetPhase};
-use fluvial_model::kueue::admission::{self, Finding};
-use fluvial_model::kueue::workload::Claim;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kube::api::Api;
 use tokio::time::Instant;
@@ -23,14 +23,14 @@ use crate::shared::{refers_to, version_of};
 
 /// How long the API server's answer about a claim is reused.
 const LOOKUP_TTL: Duration = Duration::from_secs(5);
-/// The reasons of a Dataset that is not Bound until someone creates or changes another object.
+/// The reasons for which a Dataset stays unbound until a user creates or changes another object.
 const NEEDS_USER: [&str; 3] = ["NoRuntime", "NotShared", "VersionNotPlaced"];
 
 /// What a claim needs before its pods start.
 pub(super) enum Need {
-    /// It is no dataset's claim.
+    /// The claim does not belong to a dataset.
     Nothing,
-    /// No load would help, or none is necessary.
+    /// The outcome is known without a load: either no load would help, or none is necessary.
     Known(Finding),
     Load(Box<DataLoadSpec>),
 }
@@ -52,7 +52,7 @@ fn local_dataset(context: &Context, (namespace, name): &NamespacedName) -> Resul
     context.datasets.get(&reference(&context.kind, namespace, name)).map(|object| read(&object)).transpose()
 }
 
-/// Why pods cannot read a Dataset through its claim, if so.
+/// Why pods cannot read a Dataset through its claim, or `None` if they can.
 fn obstacle(dataset: &Dataset) -> Option<Finding> {
     let status = dataset.status.clone().unwrap_or_default();
     let reason = dataset::reason(&status);
@@ -67,7 +67,7 @@ fn obstacle(dataset: &Dataset) -> Option<Finding> {
     Some(if needs_user { Finding::Missing(message) } else { Finding::Waiting(message, 0) })
 }
 
-/// What a claim with these access modes needs of the Dataset `source`, or of one of its versions.
+/// Decides what must be loaded of the Dataset `source`, or of one of its versions, for a claim with these access modes.
 fn need_of(context: &Context, source: NamespacedName, version: Option<&str>, claim: &Claim, modes: &[String]) -> Need {
     let (namespace, name) = source;
     let states = context.dataset_states();
@@ -170,7 +170,8 @@ impl Claims {
             (None, Some(Ok(source))) if context.source_of(&name.0, &name.1).as_ref() == Some(&source) => {
                 need_of(context, source, version_of(&own), claim, &own.spec.access_modes)
             }
-            // Its status may describe an earlier spec, so nothing says yet that the source is shared with it.
+            // The reference's status may describe an earlier spec, so it is not known yet whether the source is shared
+            // with it.
             (None, Some(Ok(_))) => Need::Known(Finding::Waiting("the Dataset is being reconciled".to_owned(), 0)),
             (None, None) => need_of(context, name, None, claim, &own.spec.access_modes),
         })

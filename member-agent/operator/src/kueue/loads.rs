@@ -1,13 +1,13 @@
 //! ⑤ The admission check's DataLoads. Workloads that need the same files share one.
 //!
-//! Invariant: a load's outcome counts only for Workloads that saw it unfinished, because what an earlier one fetched may
-//! have been evicted. That needs no comparison of clocks.
+//! Invariant: a load's outcome counts only for the Workloads that saw the load unfinished, because the data of an
+//! earlier load may have been evicted since. This rule needs no comparison of clocks.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
-use fluvial_model::kinds::{DataLoad, DataLoadSpec, OperationKind, OperationStatus};
-use fluvial_model::kueue::admission::Finding;
+use fluvial_model::fleet::kueue::admission::Finding;
+use fluvial_model::kinds::{CommonSpec, DataLoad, DataLoadSpec, OperationKind, OperationStatus};
 use fluvial_model::manifest::short_hash;
 use fluvial_model::resource::Resource as _;
 use kube::ResourceExt as _;
@@ -27,13 +27,13 @@ const TTL_SECONDS: i64 = 600;
 /// How long the informer cache may take to show a new load.
 const INFORMER_LAG: Duration = Duration::from_secs(30);
 
-/// The load that one Workload has joined for each digest: its name, and what it last showed.
+/// The loads that one Workload has joined, by the digest of their spec: each load's name and its last known state.
 pub(super) type Joined = HashMap<String, (String, Finding)>;
 
 struct Load {
     name: String,
     status: OperationStatus,
-    /// When we created it, until the informer cache shows it.
+    /// When this controller created the load. `None` once the informer cache shows it.
     created: Option<Instant>,
 }
 
@@ -42,7 +42,7 @@ struct Load {
 pub(super) struct Loads(HashMap<(String, String), Vec<Load>>);
 
 impl Loads {
-    /// Takes over the state of the informer cache. False if that has not synced yet.
+    /// Updates the loads from the informer cache. Returns false if that cache has not synced yet.
     pub(super) fn refresh(&mut self, context: &Context) -> bool {
         let Some(informer) = context.operations.of(OperationKind::DataLoad).filter(|it| it.is_synced()) else {
             return false;
@@ -61,7 +61,8 @@ impl Loads {
         true
     }
 
-    /// The state of a Workload's load of `spec`. It joins an unfinished one, or else starts one.
+    /// Returns the state of a Workload's load of `spec`. A Workload without one joins an unfinished load, or else
+    /// starts a new one.
     pub(super) async fn follow(
         &mut self,
         context: &Context,
@@ -70,7 +71,7 @@ impl Loads {
     ) -> Result<Finding, Error> {
         let (namespace, digest) = (spec.dataset.namespace.clone(), short_hash(&serde_json::to_string(&spec)?, 32));
         let own = joined.get(&digest);
-        // The load may expire while the Workload waits for another one.
+        // Remember that the load is done, because its object may expire while the Workload waits for another load.
         if let Some((_, done @ Finding::Done(_))) = own {
             return Ok(done.clone());
         }
@@ -95,7 +96,8 @@ impl Loads {
 async fn create(context: &Context, spec: DataLoadSpec, digest: &str) -> Result<String, Error> {
     let kind = resource(&DataLoad::INFO);
     let loads = Api::<DynamicObject>::namespaced_with(context.client.clone(), &spec.dataset.namespace, &kind);
-    let spec = DataLoadSpec { ttl_seconds_after_finished: Some(TTL_SECONDS), ..spec };
+    let spec =
+        DataLoadSpec { common: CommonSpec { ttl_seconds_after_finished: Some(TTL_SECONDS), ..spec.common }, ..spec };
     let load: DynamicObject = serde_json::from_value(json!({
         "apiVersion": kind.api_version, "kind": kind.kind, "spec": spec,
         "metadata": { "generateName": "kueue-", "labels": { MANAGED_BY: MANAGER, DIGEST: digest } },

@@ -4,7 +4,7 @@ use std::future::ready;
 use std::sync::Arc;
 
 use fluvial_model::causes::chain;
-use fluvial_model::kueue::workload::{Check, Workload};
+use fluvial_model::fleet::kueue::workload::{Check, Workload};
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, stream};
 use kube::api::{Api, ApiResource, DynamicObject, GroupVersionKind, Patch, PatchParams};
@@ -32,7 +32,7 @@ pub fn is_active(object: &DynamicObject) -> bool {
     conditions.any(|condition| condition["type"] == "Active" && condition["status"] == "True")
 }
 
-/// A Workload with quota, and one of its pending checks.
+/// A Workload that has reserved quota, together with one of its pending checks.
 #[derive(Debug, Clone)]
 pub struct Waiting {
     pub object: Arc<DynamicObject>,
@@ -43,7 +43,7 @@ pub struct Waiting {
 }
 
 impl Waiting {
-    /// Identifies the wait. It changes when the Workload is evicted and gets quota again.
+    /// A key that identifies this wait. It changes when the Workload is evicted and gets quota again.
     #[must_use]
     pub fn key(&self) -> String {
         let (uid, Check { name, retries, .. }) = (self.object.uid().unwrap_or_default(), &self.check);
@@ -56,7 +56,7 @@ impl Waiting {
     }
 }
 
-/// The informer caches, for the AdmissionChecks with one `controllerName`.
+/// Informer caches of Kueue's Workloads and AdmissionChecks, for the controller with one `controllerName`.
 pub struct Workloads {
     client: Client,
     controller: &'static str,
@@ -65,11 +65,12 @@ pub struct Workloads {
 }
 
 impl Workloads {
-    /// The caches, and the future that fills them. It never ends.
+    /// Returns the caches, and a future that fills them and never ends.
     pub fn watch(client: &Client, controller: &'static str) -> (Self, BoxFuture<'static, ()>) {
         let all = |name: &str| Api::<DynamicObject>::all_with(client.clone(), &kind(name));
         let (checks, of_checks) = follow(all("AdmissionCheck"), kind("AdmissionCheck"), watcher::Config::default());
-        // Most Workloads are queued, running or finished, and their pod templates are large.
+        // Drop the contents of Workloads that wait for no check. Most are queued, running or finished, and their pod
+        // templates are large.
         let strip = |object: &mut DynamicObject| {
             if Workload::waiting(&object.data).is_none() {
                 object.data = Value::Null;
@@ -88,7 +89,7 @@ impl Workloads {
         checks
     }
 
-    /// The Workloads that wait for them, in the order in which they got their quota.
+    /// The Workloads that wait for this controller's checks, in the order in which they got their quota.
     #[must_use]
     pub fn waiting(&self) -> Vec<Waiting> {
         let (checks, mut waiting) = (self.checks(), Vec::new());
@@ -109,10 +110,11 @@ impl Workloads {
         waiting
     }
 
-    /// Sends a patch that has the Workload's `resourceVersion`. False if the Workload has changed or is gone.
+    /// Patches a Workload's status. The patch must contain the Workload's `resourceVersion`. Returns false if the
+    /// Workload has changed or is gone.
     ///
     /// # Errors
-    /// If the API server refuses it otherwise, or does not answer.
+    /// If the API server refuses the patch for another reason, or does not answer.
     pub async fn patch_status(
         &self,
         waiting: &Waiting,
@@ -132,7 +134,8 @@ impl Workloads {
     pub async fn record(&self, waiting: &Waiting, type_: EventType, reason: &str, message: &str) {
         let note = Some(message[..message.floor_char_boundary(EVENT_BYTES)].to_owned());
         let event = Event { type_, reason: reason.to_owned(), note, action: "Admit".to_owned(), secondary: None };
-        // A recorder that is kept would count a new message as a repetition of the first.
+        // Use a new recorder each time, because a recorder that is reused would count a new message as a repetition of
+        // the first.
         let recorder = Recorder::new(self.client.clone(), MANAGER.to_owned().into());
         if let Err(error) = recorder.publish(&event, &waiting.object.object_ref(&kind("Workload"))).await {
             tracing::warn!(name = waiting.object.name_any(), reason, error = chain(&error), "cannot record an event");

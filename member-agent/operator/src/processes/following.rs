@@ -1,21 +1,21 @@
-//! ⑤ Notices when a dataset changes under a process that was created in the cluster. The hub does not know such a process,
-//! and so keeps no version for it.
+//! ⑤ Notices when a dataset changes under a process that was created in the cluster. The hub does not know such a
+//! process, and so keeps no version for it.
 
 use fluvial_model::kinds::dataset::history::VersionId;
-use fluvial_model::process::version_change;
+use fluvial_model::operations::process::version_change;
 use serde_json::Value;
 
 use crate::context::Context;
 
 impl Context {
-    /// The present versions of the read-only datasets that a Job claims without a version.
+    /// The current versions of the read-only datasets that a Job mounts without naming a version.
     pub(super) fn followed_versions(&self, namespace: &str, job: &Value) -> Vec<VersionId> {
         let volumes = job["spec"]["template"]["spec"]["volumes"].as_array().into_iter().flatten();
         let claims = volumes.filter_map(|volume| volume["persistentVolumeClaim"]["claimName"].as_str());
         claims.filter_map(|claim| self.followed_version(namespace, claim)).collect()
     }
 
-    /// The message about the first of these versions that has been replaced.
+    /// A message about the first of these versions that is no longer its dataset's current version, if there is one.
     pub(super) fn first_version_change(&self, namespace: &str, inputs: &[VersionId]) -> Option<String> {
         inputs.iter().find_map(|start| version_change(start, self.followed_version(namespace, &start.dataset)?.version))
     }
@@ -23,7 +23,8 @@ impl Context {
     fn followed_version(&self, namespace: &str, dataset: &str) -> Option<VersionId> {
         let on_hub = (namespace.to_owned(), self.hub_name_of(namespace, dataset)?);
         let states = self.dataset_states();
-        let cache = states.get(&on_hub)?.cache.as_ref().filter(|it| it.write_targets.is_empty() && !it.adopted)?;
+        let cache =
+            states.get(&on_hub)?.cache.as_ref().filter(|it| it.write_targets.is_empty() && !it.served_by_fluid)?;
         let (uid, root) = (cache.dataset.uid.clone(), cache.root.clone());
         Some(VersionId { dataset: dataset.to_owned(), uid, version: cache.current_version?, root })
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use fluvial_model::kinds::DataProcess;
 use fluvial_model::kinds::dataset::reference::split_reference;
+use fluvial_model::reason::Reason;
 use kube::ResourceExt as _;
 use kube::runtime::reflector::ObjectRef;
 use serde_json::{Value, json};
@@ -12,20 +13,19 @@ use crate::context::Context;
 use crate::dataset::FROM_HUB;
 use crate::informer;
 use crate::jobs::{DATASET_VOLUME, VERSIONS};
-use crate::shared::Refused;
 use crate::version_claims::{VERSION_CLAIM, claim_name};
 
 /// Why a Job is not created.
 pub(super) enum Blocked {
     Waits(String),
-    Fails(Refused),
+    Fails((Reason, String)),
 }
 
 impl Context {
     pub(super) fn pin_volumes(&self, process: &DataProcess, job: &mut Value) -> Result<(), Blocked> {
         let numbers = process.metadata.annotations.get(VERSIONS).map_or("{}", String::as_str);
         let numbers: BTreeMap<String, u64> = serde_json::from_str(numbers)
-            .map_err(|error| Blocked::Fails(("Invalid", format!("annotation {VERSIONS}: {error}"))))?;
+            .map_err(|error| Blocked::Fails((Reason::Invalid, format!("annotation {VERSIONS}: {error}"))))?;
         for volume in job["spec"]["template"]["spec"]["volumes"].as_array_mut().into_iter().flatten() {
             let Some(written) = volume["persistentVolumeClaim"]["claimName"].as_str() else { continue };
             let (key, (dataset, reference)) = if volume["name"] == DATASET_VOLUME {
@@ -45,15 +45,16 @@ impl Context {
         let namespace = &process.metadata.namespace;
         let waits = || Blocked::Waits(format!("waiting for the claim of {dataset}@{reference}"));
         let on_hub = (namespace.clone(), self.hub_name_of(namespace, dataset).ok_or_else(waits)?);
-        // The hub assigns the versions of its own jobs just after the jobs.
+        // The version may still arrive: the hub assigns the versions for its own jobs shortly after the jobs
+        // themselves.
         let may_arrive = process.metadata.labels.contains_key(FROM_HUB) || !self.dataset_states().contains_key(&on_hub);
         let version = self
             .placed_version(&on_hub, reference)
-            .map_err(|refused| if may_arrive { waits() } else { Blocked::Fails(refused) })?;
+            .map_err(|(reason, why)| if may_arrive { waits() } else { Blocked::Fails((reason.into(), why)) })?;
         let name = claim_name(dataset, &version.number.to_string());
         let owner = self.datasets.get(&informer::reference(&self.kind, namespace, &name)).ok_or_else(waits)?;
         if !owner.labels().contains_key(VERSION_CLAIM) {
-            return Err(Blocked::Fails(("NameTaken", format!("the cluster has another Dataset \"{name}\""))));
+            return Err(Blocked::Fails((Reason::NameTaken, format!("the cluster has another Dataset \"{name}\""))));
         }
         let claim = self.claims.get(&ObjectRef::new(&name).within(namespace));
         claim.filter(|claim| claim.metadata.deletion_timestamp.is_none()).map(|_| name).ok_or_else(waits)

@@ -1,15 +1,16 @@
-//! ⑤ A cluster's recurring DataProcess. Each run is a DataProcess that it owns, scheduled by the same rules as on the hub.
+//! ⑤ Recurring DataProcesses in a cluster. Each run is a DataProcess that the recurring one owns. Runs are scheduled by
+//! the same rules as on the hub.
 //!
-//! A run is created before it is recorded in the status. After a crash in between, a scheduled run is found again by its name; an
-//! event runs a second time.
+//! A run is created before it is recorded in the status. After a crash between the two, a scheduled run is found again
+//! by its name, whereas a run for an event happens a second time.
 
 use std::time::Duration;
 
 use fluvial_model::kinds::trigger::Repetition;
 use fluvial_model::kinds::{DataProcess, DataProcessStatus, Operation as _, OperationKind, Recurring as _};
 use fluvial_model::meta::OwnerReference;
+use fluvial_model::operations::schedule::{self, Inputs, RUN_OF, Run};
 use fluvial_model::resource::Resource as _;
-use fluvial_model::schedule::{self, Inputs, RUN_OF, Run};
 use kube::ResourceExt as _;
 use kube::api::{Api, DynamicObject, Patch, PatchParams};
 use kube::runtime::controller::Action;
@@ -20,7 +21,7 @@ use crate::controller::with_readiness;
 use crate::error::Error;
 use crate::informer::{reference, resource};
 
-/// The resolution of schedules. A pass with nothing to do reads only the informer caches.
+/// How often schedules are checked. A check with nothing to do reads only the informer caches.
 const TICK: Duration = Duration::from_secs(1);
 
 impl Context {
@@ -50,7 +51,8 @@ impl Context {
         });
         let api = Api::<DynamicObject>::namespaced_with(self.client.clone(), &meta.namespace, &kind);
         if let Some(name) = &plan.begin {
-            // A stale cache may lack the record of the previous run.
+            // Read the object from the API server, because the informer cache may not show the record of the previous
+            // run yet.
             let latest = api.get_opt(&meta.name).await.map_err(Error::api("read a recurring DataProcess"))?;
             if latest.and_then(|latest| latest.resource_version()) != object.resource_version() {
                 return Ok(Action::requeue(TICK));
@@ -65,7 +67,7 @@ impl Context {
                 "cancel a run of a DataProcess",
             )?;
         }
-        // The plan has the conditions of the latest run, whose readiness is not that of the schedule.
+        // The planned status has the conditions of the latest run, so derive the schedule's own readiness again.
         status.operation = plan.status;
         let next = with_readiness(&kind.kind, object, serde_json::to_value(&status)?);
         if process.status != serde_json::from_value::<Option<DataProcessStatus>>(next.clone())? {

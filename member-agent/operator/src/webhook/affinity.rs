@@ -30,7 +30,7 @@ pub struct Data {
     pub bytes: u64,
     /// Cached bytes by node name.
     pub held: BTreeMap<String, u64>,
-    /// Whether the pod may run only where some of it is.
+    /// Whether the pod may run only where some of the dataset is cached.
     pub required: bool,
 }
 
@@ -109,13 +109,13 @@ fn key(name: &str) -> &str {
     if name == NODE { HOSTNAME } else { name }
 }
 
-/// The bucket of `held / total`; at least one.
+/// The weight bucket for the fraction `held / total`, from 1 to [`STEPS`].
 fn step(held: u64, total: u64) -> i64 {
     let part = i128::from(held) * i128::from(STEPS) / i128::from(total.max(1));
     i64::try_from(part).unwrap_or(STEPS).clamp(1, STEPS)
 }
 
-/// Those with the most bytes.
+/// The [`MAX_VALUES`] label values with the most bytes.
 fn largest(bytes: BTreeMap<String, u64>) -> Vec<(String, u64)> {
     let mut all: Vec<_> = bytes.into_iter().collect();
     all.sort_by_key(|(_, bytes)| Reverse(*bytes));
@@ -138,7 +138,7 @@ fn names(pod: &Value, key: &str) -> bool {
     selects || pod.pointer("/spec/affinity/nodeAffinity").is_some_and(|affinity| mentions(affinity, key))
 }
 
-/// Adds to a list that may not be there.
+/// Appends items to a JSON array, which is created if it is missing.
 pub(super) fn extend(list: &mut Value, items: impl IntoIterator<Item = Value>) {
     let mut all = take_array(list);
     all.extend(items);

@@ -1,4 +1,4 @@
-//! ⑤ The webhook's self-signed certificates, which form its whole CA bundle.
+//! ⑤ The webhook's self-signed certificates. The webhook's CA bundle consists of just these certificates.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,15 +1,17 @@
-//! ⑤ Gives a pod that asks for it its datasets without any mount: an unprivileged init container downloads each into an `emptyDir`. Pure.
+//! ⑤ Delivers datasets to a pod without any mount, if the pod asks for that: an unprivileged init container downloads
+//! each dataset into an `emptyDir`. Pure.
 //!
-//! Invariant: the pod keeps no volume of a dataset, since serverless nodes refuse pods with volumes that they cannot mount.
+//! Invariant: the pod keeps no volume of a dataset, since serverless nodes refuse pods with volumes that they cannot
+//! mount.
 
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::sidecar::{self, INJECTED_VOLUMES, Sidecar, WORK};
+use super::sidecar::{self, ClaimVolume, INJECTED_VOLUMES, Sidecar, WORK};
 use crate::chart_settings::{NOBODY, restricted_context};
 
-/// The annotation with which a pod asks for it.
+/// The annotation with which a pod asks for downloads.
 const ANNOTATION: &str = "fluvial.io/download";
 
 pub(super) fn is_requested(pod: &Value) -> bool {
@@ -17,13 +19,13 @@ pub(super) fn is_requested(pod: &Value) -> bool {
 }
 
 /// Replaces the volumes that [`sidecar::mounted`] has returned.
-pub(super) fn add(pod: &mut Value, read: &[(String, String)], sidecar: &Sidecar) {
+pub(super) fn add(pod: &mut Value, read: &[ClaimVolume], sidecar: &Sidecar) {
     let user = user_of(pod);
     let mut containers = Vec::new();
     for (index, (volume, claim)) in read.iter().enumerate() {
         let mut paths = Some(BTreeSet::new());
         for mount in sidecar::volume_mounts(pod).filter(|mount| mount["name"] == volume.as_str()) {
-            // What is written would reach no source.
+            // Mount it read-only, because writes to the download would never reach the dataset's source.
             mount["readOnly"] = true.into();
             match (&mut paths, mount["subPath"].as_str().filter(|path| !path.is_empty())) {
                 (Some(paths), Some(path)) => drop(paths.insert(path.to_owned())),
@@ -45,7 +47,7 @@ pub(super) fn add(pod: &mut Value, read: &[(String, String)], sidecar: &Sidecar)
             "name": name, "image": sidecar.image,
             "args": arguments.into_iter().chain([format!("--data-dir=/work/{name}")]).chain(paths).collect::<Vec<_>>(),
             "securityContext": context,
-            // So that `kubectl describe` shows why it failed.
+            // This lets `kubectl describe` show why a download failed.
             "terminationMessagePolicy": "FallbackToLogsOnError",
             "volumeMounts": [
                 { "name": volume, "mountPath": "/volume" },
@@ -57,7 +59,8 @@ pub(super) fn add(pod: &mut Value, read: &[(String, String)], sidecar: &Sidecar)
     sidecar::inject(pod, containers, sidecar, "a download before it starts: requested by its annotation");
 }
 
-/// The user that the pod runs as, unless that is root. A platform such as OpenShift allows no other.
+/// The user for the download containers: the pod's own user, unless that is root or unset. A platform such as OpenShift
+/// allows no other user.
 fn user_of(pod: &Value) -> i64 {
     let named = ["/spec/securityContext/runAsUser", "/spec/containers/0/securityContext/runAsUser"];
     named.into_iter().filter_map(|path| pod.pointer(path)?.as_i64()).find(|user| *user != 0).unwrap_or(NOBODY)

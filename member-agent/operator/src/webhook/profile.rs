@@ -8,7 +8,7 @@ pub const NODE: &str = "fluid.io/node";
 /// The name of Fluid's data locality plugin.
 const PLUGIN: &str = "NodeAffinityWithCache";
 
-/// A label of nodes: those with the same value are near each other.
+/// A level of locality, given by a node label. Nodes with the same value of that label are near each other.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Tier {
     pub name: String,
@@ -20,9 +20,9 @@ pub struct Tier {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct Profile {
-    /// What a pod prefers.
+    /// The levels of locality that a pod prefers, with their weights.
     pub preferred: Vec<Tier>,
-    /// Labels that a pod's nodes must share with the data that it requires.
+    /// If a pod requires locality, its node must have the same values of these labels as a node that caches its data.
     pub required: Vec<String>,
 }
 

@@ -27,7 +27,7 @@ const PROGRAM: &str = "/fluvial";
 /// Names of the injected volumes.
 pub(crate) const INJECTED_VOLUMES: &str = "fluvial-given";
 pub(super) const WORK: &str = "fluvial-work";
-/// The start of the annotations that become files.
+/// The prefix of the pod annotations that are projected as configuration files.
 const FILES: &str = "agent.fluvial.io/";
 /// The dataset's subdirectory in the volume. A killed container leaves its mount behind, and at the volume's root that
 /// would keep the next container from mounting the volume.
@@ -52,6 +52,9 @@ impl Sidecar {
     }
 }
 
+/// The name of a pod's volume, and the name of the claim behind it.
+pub type ClaimVolume = (String, String);
+
 /// How a pod gets its datasets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ServedBy {
@@ -62,7 +65,7 @@ pub enum ServedBy {
 
 /// Volume and claim names of the `datasets` that a container mounts. Empty for a copy of a pod that already has
 /// sidecars.
-pub fn mounted(pod: &Value, datasets: &BTreeSet<&str>) -> Vec<(String, String)> {
+pub fn mounted(pod: &Value, datasets: &BTreeSet<&str>) -> Vec<ClaimVolume> {
     fn all<'a>(object: &'a Value, path: &'static str) -> impl Iterator<Item = &'a Value> {
         object.pointer(path).and_then(Value::as_array).into_iter().flatten()
     }
@@ -108,7 +111,8 @@ pub fn require_agent_node(pod: &mut Value, chart: &ChartSettings) {
     let selected: Vec<Value> =
         selected.map(|(key, value)| json!({ "key": key, "operator": "In", "values": [value] })).collect();
     let own = &mut pod["spec"]["affinity"]["nodeAffinity"][REQUIRED];
-    // A node must match one of the pod's terms and one of the agents'.
+    // A node must match one of the pod's terms and one of the node agents' terms, so build every combination of the
+    // two.
     let mut terms = Vec::new();
     for term in agents["affinity"]["nodeAffinity"][REQUIRED][TERMS].as_array().into_iter().flatten() {
         let mut both = own.clone();
@@ -121,7 +125,7 @@ pub fn require_agent_node(pod: &mut Value, chart: &ChartSettings) {
 
 /// Injects a sidecar for each volume returned by [`mounted`]. The PVC volumes stay so that the claims count as in use,
 /// but no container mounts them, so the node does not either.
-pub fn add(pod: &mut Value, why: &str, read: &[(String, String)], sidecar: &Sidecar) {
+pub fn add(pod: &mut Value, why: &str, read: &[ClaimVolume], sidecar: &Sidecar) {
     let own = |index: usize| format!("fluvial-{index}");
     for mount in volume_mounts(pod) {
         if let Some(index) = read.iter().position(|(volume, _)| mount["name"] == volume.as_str()) {
@@ -146,7 +150,8 @@ pub(super) fn volume_mounts(pod: &mut Value) -> impl Iterator<Item = &mut Value>
     containers.filter_map(|container| container.get_mut("volumeMounts")?.as_array_mut()).flatten()
 }
 
-/// Puts containers of our image before all others, with what they need to join the cluster's agent.
+/// Puts containers of Fluvial's image before a pod's other init containers, and adds what they need to join the
+/// cluster's agent.
 pub(super) fn inject(pod: &mut Value, mut containers: Vec<Value>, sidecar: &Sidecar, served_by: &str) {
     let spec = &mut pod["spec"];
     containers.iter_mut().for_each(|container| sidecar.settings.configure_container(container));
@@ -161,7 +166,8 @@ pub(super) fn inject(pod: &mut Value, mut containers: Vec<Value>, sidecar: &Side
     pod["metadata"]["annotations"][SERVED_BY] = served_by.into();
 }
 
-/// The sidecar that mounts a claim's dataset in the pod volume `volume`, and has the same name.
+/// The sidecar container that mounts a claim's dataset in the pod volume `volume`. The container is named after that
+/// volume.
 fn container(claim: &str, volume: &str, image: &str, fs_group: Option<i64>) -> Value {
     const VOLUME: &str = "/volume";
     let data = format!("{VOLUME}/{DATA}");

@@ -1,25 +1,30 @@
-//! Repeats a pass until the archived objects that it has asked for are copied, and asks buckets for their settings.
+//! Repeats a pass until the store has restored the archived objects that the pass needs, and the pass has copied them.
+//! Also reads the settings of the source buckets.
 //!
-//! To the hub all rounds are one pass, which is priced and charged once. A restarted agent begins with the next round.
+//! Each repetition is called a round. The hub sees all rounds as one pass, which is priced and charged once. After a
+//! restart, the agent continues with the next round.
 
 use std::time::Duration;
 
 use fluvial_model::archive::{BucketSettings, Restores};
-use fluvial_model::desired::MigrateWork;
 use fluvial_model::display::human_bytes;
-use fluvial_model::report::{MigratePhase, MigrateReport, Problem, Report};
+use fluvial_model::protocol::desired::MigrateWork;
+use fluvial_model::protocol::report::{MigratePhase, MigrateReport, Problem, Report};
+use fluvial_model::reason::Reason;
 use fluvial_model::transfer::Changes;
 use fluvial_transfer::copy::Restored;
 use tokio_util::sync::CancellationToken;
 
 use super::super::report::WorkError;
-use super::context::WorkContext;
-use crate::ledger::Secrets;
+use super::tasks::CopyTasks;
+use crate::state::ledger::Secrets;
 
-/// A round lists both ends, so the pause between two is a quarter of the pass's age, within these bounds.
+/// Bounds of the pause between two rounds. Each round lists the source and the target, so the pause grows: it is a
+/// quarter of the time since the pass was assigned.
 const MIN_PAUSE: Duration = Duration::from_secs(1);
 const MAX_PAUSE: Duration = Duration::from_hours(1);
-/// A store may call objects readable and go on refusing them. The pass ends after this many such rounds.
+/// A store may report objects as restored and still refuse to serve them. The pass ends after this many rounds in a row
+/// that copy nothing and wait for nothing.
 const MAX_FUTILE_ROUNDS: u32 = 3;
 
 fn waiting(Restores { pending, pending_bytes, queued, .. }: Restores, pause: Duration) -> Problem {
@@ -27,10 +32,11 @@ fn waiting(Restores { pending, pending_bytes, queued, .. }: Restores, pause: Dur
     let mut message = format!("waiting until the source has restored {pending} archived {objects} ({size})");
     message.extend((queued > 0).then(|| format!(", with {queued} more in later batches")));
     message += &format!("; that takes minutes to days, and it is asked again after {} s", pause.as_secs());
-    Problem { reason: Problem::RESTORING.to_owned(), message, retrying: true }
+    Problem { reason: Reason::Restoring, message, retrying: true }
 }
 
-/// The changes of a round together with those of the `earlier` ones, whose files it has found unchanged.
+/// Adds up the changes of the `earlier` rounds and of the `last` one. The last round has counted the files that earlier
+/// rounds copied as unchanged, so they are subtracted there.
 fn combined(earlier: Changes, last: Changes) -> Changes {
     Changes {
         added: earlier.added + last.added,
@@ -48,7 +54,7 @@ fn combined(earlier: Changes, last: Changes) -> Changes {
     }
 }
 
-impl WorkContext {
+impl CopyTasks {
     pub(super) async fn migrate_with_restores(
         &self,
         id: &str,
@@ -59,7 +65,7 @@ impl WorkContext {
     ) -> Result<Report, WorkError> {
         let (mut earlier, mut futile, restored) = (None, 0, Restored::default());
         loop {
-            let mut report = Box::pin(self.migrate(id, generation, work, (secrets, &restored), cancel)).await?;
+            let mut report = Box::pin(self.migrate(id, generation, work, secrets, &restored, cancel)).await?;
             let (Report::Migrate(MigrateReport { result: Some(result), progress, .. }), Some(pass)) =
                 (&mut report, &work.pass)
             else {
@@ -88,7 +94,9 @@ impl WorkContext {
                 (progress.bytes_per_second, progress.bottleneck) = (0.0, None);
                 let waits =
                     MigrateReport::unfinished(MigratePhase::Copying, progress.clone(), Some(waiting(restores, pause)));
-                self.publish(id, generation, Report::Migrate(MigrateReport { pass: pass.number, ..waits })).await?;
+                self.core
+                    .publish(id, generation, Report::Migrate(MigrateReport { pass: pass.number, ..waits }))
+                    .await?;
             }
             cancel.run_until_cancelled(tokio::time::sleep(pause)).await.ok_or(WorkError::Cancelled)?;
         }
@@ -102,7 +110,8 @@ impl WorkContext {
         let ((_, mounts), mut found) = (self.sources(work, secrets)?, Vec::new());
         for (source, mount) in work.sources.iter().zip(&mounts) {
             if let Some(bucket) = mount.backend.as_bucket() {
-                // The plan then says that they are unknown.
+                // If the settings cannot be read, report the defaults. The plan then says that the settings are
+                // unknown.
                 let settings = bucket.settings().await.unwrap_or(Some(BucketSettings::default()));
                 found.extend(settings.map(|settings| (source.uri.to_string(), settings)));
             }

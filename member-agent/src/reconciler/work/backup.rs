@@ -5,23 +5,26 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use fluvial_backup::{BackupError, Dataset, Meter, Repository, Restore, Save, Snapshot, Target, restore, save};
-use fluvial_model::desired::{BackupWork, Endpoint, REPOSITORY_PASSWORD, RepositoryTask, RepositoryWork, RestoreWork};
 use fluvial_model::kinds::{self, Retention, SnapshotInfo};
 use fluvial_model::manifest::{Root, TreeBuilder, walk};
-use fluvial_model::report::{
+use fluvial_model::protocol::desired::{
+    BackupWork, Endpoint, REPOSITORY_PASSWORD, RepositoryTask, RepositoryWork, RestoreWork,
+};
+use fluvial_model::protocol::report::{
     BackupReport, FoundSnapshots, MigrateReport, Report, RepositoryReport, RestoreReport, WrittenSnapshot,
 };
-use fluvial_transfer::{BlockStore, CopyContext, Intent, Progress};
+use fluvial_transfer::{BlockStore, CopyContext, Intent, Progress, TransferContext};
 use secrecy::SecretString;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::context::{WorkContext, ticker};
+use super::context::ticker;
 use super::migrate::await_allowance;
-use crate::ledger::Secrets;
+use super::tasks::BackupTasks;
 use crate::reconciler::report::{self, WorkError};
-use crate::{blocks, locate};
+use crate::state::ledger::Secrets;
+use crate::state::{blocks, locate};
 
 /// The host name that restic shows for our snapshots.
 const HOST: &str = "fluvial";
@@ -31,7 +34,7 @@ pub(super) fn unfinished(copy: MigrateReport) -> Report {
     Report::Restore(RestoreReport { copy, snapshot: None, catalog: None, top_mode: None })
 }
 
-impl WorkContext {
+impl BackupTasks {
     pub(super) async fn backup(
         &self,
         id: &str,
@@ -40,13 +43,15 @@ impl WorkContext {
         secrets: &Secrets,
         cancel: &CancellationToken,
     ) -> Result<Report, WorkError> {
-        let repository = target(&work.repository, secrets)?;
-        let source_root = self.pulled(work.root.as_deref()).await?;
+        let repository = target(&work.repository, secrets, &self.core.env.transfer)?;
+        let source_root = self.core.pulled(work.root.as_deref()).await?;
         let job = Save {
             id: work.operation.clone(),
             repository: repository.clone(),
             dataset: Dataset { namespace: work.dataset.namespace.clone(), name: work.dataset.name.clone() },
-            sources: self.open(&work.dataset, &locate::mounts(&work.sources, secrets)?)?,
+            sources: self
+                .core
+                .open(&work.dataset, &locate::mounts(&work.sources, secrets, &self.core.env.transfer)?)?,
             incarnation: work.incarnation.as_deref().cloned(),
             source_root,
             catalog: serde_json::from_str(&work.catalog).unwrap_or_default(),
@@ -55,8 +60,8 @@ impl WorkContext {
         };
         let (meter, started) = (Arc::new(Meter::default()), Instant::now());
         let saving = async {
-            let _permit = self.copies.acquire().await.map_err(|_| WorkError::Cancelled)?;
-            save(job, &self.blocks, meter.clone(), cancel.clone()).await.map_err(WorkError::from)
+            let _permit = self.copies.copy_permits.acquire().await.map_err(|_| WorkError::Cancelled)?;
+            save(job, &self.core.blocks, meter.clone(), cancel.clone()).await.map_err(WorkError::from)
         };
         let mut saving = Box::pin(saving);
         let mut tick = ticker();
@@ -65,12 +70,13 @@ impl WorkContext {
                 saved = &mut saving => break saved?,
                 _ = tick.tick() => {
                     let progress = progress(&meter, started);
-                    self.publish(id, generation, Report::Backup(BackupReport { progress, ..BackupReport::default() })).await?;
+                    let report = Report::Backup(BackupReport { progress, ..BackupReport::default() });
+                    self.core.publish(id, generation, report).await?;
                 }
             }
         };
-        blocks::push_report(&self.link, &self.blocks, &saved.files).await?;
-        let (store, root) = (self.blocks.clone(), saved.root);
+        blocks::push_report(&self.core.link, &self.core.blocks, &saved.files).await?;
+        let (store, root) = (self.core.blocks.clone(), saved.root);
         let listed_as = fluvial_runtime::spawn_blocking(move || without_digests(root, &store)).await.ok().flatten();
         let mut written = WrittenSnapshot {
             listed_as: listed_as.map(|root| root.to_string()),
@@ -136,32 +142,33 @@ impl WorkContext {
         let location = work.copy.sources.first().ok_or(WorkError::Cancelled)?;
         let job = Restore {
             id: work.copy.operation.clone(),
-            repository: target(location, secrets)?,
+            repository: target(location, secrets, &self.core.env.transfer)?,
             snapshot: work.snapshot.clone(),
             dataset: Dataset { namespace: work.origin.0.clone(), name: work.origin.1.clone() },
             namespaces: work.namespaces.clone(),
             incarnations: work.incarnations.clone(),
             paths: work.paths.iter().map(|path| locate::path(path)).collect::<Result<_, _>>()?,
-            target: locate::location(&work.copy.target, secrets)?,
+            target: locate::location(&work.copy.target, secrets, &self.core.env.transfer)?,
             streams: usize::try_from(work.copy.streams.max(1)).unwrap_or(usize::MAX),
-            memory: Some(self.env.memory.bytes_per_copy()),
+            memory: Some(self.copies.memory.bytes_per_copy()),
         };
         let progress = watch::Sender::new(Progress::default());
         let changes = progress.subscribe();
-        let mut context = CopyContext::new(self.journal.clone(), self.blocks.clone(), progress, cancel.clone());
-        context.gate = Some(self.gate_of_pass(&work.copy, secrets)?);
+        let mut context =
+            CopyContext::new(self.copies.journal.clone(), self.core.blocks.clone(), progress, cancel.clone());
+        context.gate = Some(self.copies.gate_of_pass(&work.copy, secrets)?);
         context.max_size = work.copy.allowance.as_ref().map(|allowance| allowance.bytes);
         let copy = async {
-            let _permit = self.copies.acquire().await.map_err(|_| WorkError::Cancelled)?;
+            let _permit = self.copies.copy_permits.acquire().await.map_err(|_| WorkError::Cancelled)?;
             Box::pin(restore(job, context)).await.map_err(|error| match error {
-                BackupError::Transfer(error) => self.copy_error(&work.copy, error),
+                BackupError::Transfer(error) => self.copies.copy_error(&work.copy, error),
                 error => error.into(),
             })
         };
         let copy = await_allowance(Box::pin(copy), &work.copy, cancel);
-        let restored = self.follow_copy(id, generation, changes, copy, unfinished).await?;
-        blocks::push(&self.link, &self.blocks, restored.copy.root).await?;
-        blocks::push_report(&self.link, &self.blocks, &restored.lacks).await?;
+        let restored = self.copies.follow_copy(id, generation, changes, copy, unfinished).await?;
+        blocks::push(&self.core.link, &self.core.blocks, restored.copy.root).await?;
+        blocks::push_report(&self.core.link, &self.core.blocks, &restored.lacks).await?;
         let mut copy = report::copied(&restored.copy, &work.copy.target);
         copy.result.get_or_insert_default().files = restored.lacks;
         Ok(Report::Restore(RestoreReport {
@@ -178,10 +185,13 @@ impl WorkContext {
         secrets: &Secrets,
         cancel: &CancellationToken,
     ) -> Result<Report, WorkError> {
-        let location = target(&work.endpoint, secrets)?;
+        let location = target(&work.endpoint, secrets, &self.core.env.transfer)?;
         let task = work.task.clone();
         if let RepositoryTask::List { create: true } = task {
-            self.gate(location.location.clone(), work.guard.as_deref(), secrets).open(Intent::Create).await?;
+            self.copies
+                .gate(location.location.clone(), work.preconditions.as_deref(), secrets)
+                .open(Intent::Create)
+                .await?;
             let (location, handle, cancel) = (location.clone(), Handle::current(), cancel.clone());
             blocking(move || Repository::create(&location, &handle, cancel)).await?;
         }
@@ -197,7 +207,8 @@ impl WorkContext {
             Ok((problems, open.snapshots()))
         });
         let (problems, found) = done.await?;
-        // Corruption found by the check may be why listing snapshots failed.
+        // If the check has found corruption, that may be why the snapshots could not be listed. Report the check's
+        // findings instead of the error.
         let found = match found {
             Err(_) if problems.as_ref().is_some_and(|problems| !problems.is_empty()) => (Vec::new(), 0),
             found => found?,
@@ -208,7 +219,8 @@ impl WorkContext {
     }
 }
 
-/// The root that a scan of the same files has; `None` if the manifest is not in `blocks`.
+/// Rebuilds a manifest without digests, which gives the root that a scan of the same files would report. `None` if the
+/// manifest is not in `blocks`.
 fn without_digests(root: Root, blocks: &BlockStore) -> Option<Root> {
     let mut builder = TreeBuilder::new(|_, _: Vec<u8>| Ok::<(), Infallible>(()));
     for step in walk(root, blocks.getter()) {
@@ -219,8 +231,8 @@ fn without_digests(root: Root, blocks: &BlockStore) -> Option<Root> {
 }
 
 /// Resolves a repository's location and password.
-fn target(endpoint: &Endpoint, secrets: &Secrets) -> Result<Target, WorkError> {
-    let mut location = locate::location(endpoint, secrets)?;
+fn target(endpoint: &Endpoint, secrets: &Secrets, context: &TransferContext) -> Result<Target, WorkError> {
+    let mut location = locate::location(endpoint, secrets, context)?;
     let password = location.secrets.remove(REPOSITORY_PASSWORD).unwrap_or_else(|| SecretString::from(""));
     let untrimmed_password = location.secrets.remove(fluvial_model::dialect::UNTRIMMED_PASSWORD);
     Ok(Target { location, password, untrimmed_password })

@@ -3,29 +3,31 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_model::desired::{CacheWork, Work};
-use fluvial_model::report::{CachePhase, CacheReport, Report};
+use fluvial_model::protocol::desired::{CacheWork, Work};
+use fluvial_model::protocol::report::{CachePhase, CacheReport, Report};
 use tokio::time::Instant;
 
 use super::super::report::WorkError;
 use super::cache_versions::lack_of_space;
-use super::context::{WorkContext, ticker};
-use crate::ledger::Secrets;
-use crate::workers::folder_rules;
+use super::context::ticker;
+use super::engine::until_engine_unused;
+use super::tasks::CacheTasks;
+use crate::state::ledger::Secrets;
+use crate::state::workers::folder_rules;
 
 /// Minimum interval between reports for an on-demand cache.
 pub(super) const FOLLOW_INTERVAL: Duration = Duration::from_secs(2);
 /// Poll interval per monitored cache: 5,000 caches cost 250 polls per second in total.
 const FOLLOW_ONE: Duration = Duration::from_millis(4);
-/// The pause after computing a status, as a multiple of the time that it took.
+/// The pause after computing a cache's status, as a multiple of the time that the computation took.
 const STATUS_PAUSE_FACTOR: u32 = 9;
 const MAX_STATUS_PAUSE: Duration = Duration::from_secs(30);
 /// Grace period before a non-worker node evicts a dataset. A restarted cluster agent needs time to learn who the
 /// workers are.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(20);
 
-impl WorkContext {
-    /// Runs cache work, and again whenever this node gains or loses the dataset's folders.
+impl CacheTasks {
+    /// Runs cache work. It starts over whenever this node gains or loses the host directories that the dataset reads.
     pub(super) async fn cache(
         &self,
         id: &str,
@@ -35,7 +37,7 @@ impl WorkContext {
     ) -> Result<Report, WorkError> {
         let rules = folder_rules(&work.dataset, &work.sources);
         loop {
-            let lacked = self.env.workers.fails_any(&rules);
+            let lacked = self.workers.fails_any(&rules);
             tokio::select! {
                 ended = Box::pin(self.fill_and_follow(id, generation, work, secrets)) => return ended,
                 () = self.until_folders_change(&rules, lacked), if !rules.is_empty() => {}
@@ -44,13 +46,14 @@ impl WorkContext {
     }
 
     async fn until_folders_change(&self, rules: &[String], lacked: bool) {
-        let mut nodes = self.env.workers.changed();
-        while self.env.workers.fails_any(rules) == lacked {
+        let mut nodes = self.workers.changed();
+        while self.workers.fails_any(rules) == lacked {
             if nodes.changed().await.is_err() {
                 return std::future::pending().await;
             }
-            if lacked && !self.env.workers.fails_any(rules) {
-                // A restarted cluster agent lists the nodes before it knows their labels.
+            if lacked && !self.workers.fails_any(rules) {
+                // Wait before believing that the node has the directories: a restarted cluster agent lists the nodes
+                // before it knows their labels.
                 tokio::time::sleep(GIVE_UP_AFTER).await;
             }
         }
@@ -64,14 +67,16 @@ impl WorkContext {
         secrets: &Secrets,
     ) -> Result<Report, WorkError> {
         let (request, mut others) = Box::pin(self.prepare_cache(work, secrets)).await?;
-        if let Some(kubernetes) = self.env.kubernetes.as_ref().filter(|_| work.adopted) {
-            return Box::pin(self.follow_adopted(id, generation, work, kubernetes)).await;
+        if let Some(kubernetes) = &self.core.env.kubernetes
+            && work.served_by_fluid
+        {
+            return Box::pin(self.follow_fluid_cache(id, generation, work, kubernetes)).await;
         }
         if let Some(external) = &work.external {
             return Box::pin(self.follow_engine_cache(id, generation, work, external, &request.paths)).await;
         }
         let uid = &work.dataset.uid;
-        if !self.env.caches {
+        if !self.core.env.caches {
             let mut held = self.cache_status(uid).await?.unwrap_or_default();
             for version in &mut held.versions {
                 if work.versions.iter().any(|placed| placed.root == version.root && !placed.on_demand) {
@@ -83,11 +88,12 @@ impl WorkContext {
         }
         let load = async {
             self.fill_versions(&mut others).await?;
-            let _permit = self.loads.acquire().await.map_err(|_| WorkError::Cancelled)?;
+            let _permit = self.load_permits.acquire().await.map_err(|_| WorkError::Cancelled)?;
             self.engine.load(&request).await.map(|loaded| (loaded, others)).map_err(WorkError::from)
         };
         tokio::pin!(load);
-        // An attempt after a failure is not worth a report until it gets further.
+        // After a failure, report progress only once more bytes are cached than before, so that the hub keeps showing
+        // the failure until then.
         let failed_at = if self.cache_has_failed(id, generation) {
             Some(self.cache_status(uid).await?.unwrap_or_default().cached_bytes)
         } else {
@@ -100,7 +106,7 @@ impl WorkContext {
                 _ = tick.tick() => {
                     let (held, pause) = self.status_and_pause(uid).await?;
                     if failed_at != Some(held.cached_bytes) {
-                        self.publish(id, generation, Report::Cache(held)).await?;
+                        self.core.publish(id, generation, Report::Cache(held)).await?;
                     }
                     tick.reset_after(pause.max(tick.period()));
                 }
@@ -108,41 +114,42 @@ impl WorkContext {
         };
         let held = self.cache_status(uid).await?.unwrap_or_default();
         let problem = lack_of_space(loaded);
-        // Reads and loads add to a cache that does not hold everything.
+        // If the cache does not hold the whole dataset, reads and loads can still add to it, so keep monitoring it.
         if problem.is_none() && (work.on_demand || !work.paths.is_empty() || !held.versions.is_empty()) {
-            self.publish(id, generation, Report::Cache(held.clone())).await?;
+            self.core.publish(id, generation, Report::Cache(held.clone())).await?;
             let follow = Box::pin(self.follow(id, generation, work, held));
             return tokio::try_join!(follow, Box::pin(self.retry_versions(unfilled))).map(|(report, ())| report);
         }
         Ok(Report::Cache(CacheReport { problem, ..held }))
     }
 
-    /// Whether the last report of this generation is that of a failed cache.
+    /// Whether the last report of this generation says that the cache has failed.
     pub(super) fn cache_has_failed(&self, id: &str, generation: u64) -> bool {
-        let last = self.ledger.last_report(id).filter(|last| last.generation == generation);
+        let last = self.core.ledger.last_report(id).filter(|last| last.generation == generation);
         last.is_some_and(|last| matches!(last.report, Report::Cache(cache) if cache.phase == CachePhase::Failed))
     }
 
-    /// A cache's status, and the least pause before the next. Counting a million files takes seconds and holds up
-    /// downloads and opens, so it gets a small share of the time.
+    /// Returns a cache's status, and the minimum pause before it is computed again. Counting a million files takes
+    /// seconds and holds up downloads and opens, so it may take only a small share of the time.
     async fn status_and_pause(&self, uid: &str) -> Result<(CacheReport, Duration), WorkError> {
         let started = Instant::now();
         let held = self.cache_status(uid).await?.unwrap_or_default();
         Ok((held, (started.elapsed() * STATUS_PAUSE_FACTOR).min(MAX_STATUS_PAUSE)))
     }
 
-    /// Waits until no pod reads an unassigned cache. Returns false if it is assigned again first, as when its runtime is replaced.
+    /// Waits until no pod reads an unassigned cache. Returns false if the cache is assigned again before that, which
+    /// happens when its runtime is replaced.
     pub(in crate::reconciler) async fn until_evictable(&self, id: &str) -> bool {
-        let work = self.ledger.assignment(id).map(|assignment| assignment.work);
+        let work = self.core.ledger.assignment(id).map(|assignment| assignment.work);
         let Some(work @ (Work::Cache(_) | Work::Engine(_))) = work else { return true };
         let unused = async {
             self.volumes.until_unused(&work.dataset().uid).await;
-            self.env.nodes.until_no_readers(&work.dataset().uid).await;
-            self.until_engine_unused(id).await;
+            self.core.env.nodes.until_no_readers(&work.dataset().uid).await;
+            until_engine_unused(&self.core.env.nodes, id).await;
         };
         let assigned_again = async {
-            let mut changes = self.ledger.changes();
-            while self.ledger.entry(id).is_some_and(|entry| entry.assignment.unassigned)
+            let mut changes = self.core.ledger.changes();
+            while self.core.ledger.entry(id).is_some_and(|entry| entry.assignment.unassigned)
                 && changes.changed().await.is_ok()
             {}
         };
@@ -151,6 +158,14 @@ impl WorkContext {
             () = unused => true,
             () = assigned_again => false,
         }
+    }
+
+    /// Deletes an unassigned cache, and forgets what is known about it.
+    pub(super) async fn evict(&self, work: &CacheWork) -> Result<(), WorkError> {
+        self.engine.evict(&work.dataset.uid).await?;
+        self.version_problems().remove(&work.dataset.uid);
+        self.workers.forget(&work.dataset.uid);
+        Ok(())
     }
 
     /// Monitors an on-demand cache and enforces its quota until cancelled. A non-worker node evicts the dataset once it
@@ -173,7 +188,7 @@ impl WorkContext {
             let media = status.nodes.iter().flat_map(|node| &node.media);
             let held = media.map(|medium| medium.cached_bytes).fold(0, u64::saturating_add);
             // Choosing workers scans all nodes, so skip it when nothing is cached.
-            let is_kept = held == 0 || self.env.workers.is_local_worker(uid) || self.mounts.show(uid);
+            let is_kept = held == 0 || self.workers.is_local_worker(uid) || self.mounts.show(uid);
             given_up = if is_kept { None } else { given_up.or_else(|| Some(Instant::now())) };
             let is_over = given_up.is_some_and(|since| since.elapsed() > GIVE_UP_AFTER);
             let max = if is_over { Some(0) } else { work.quota_bytes };
@@ -182,7 +197,7 @@ impl WorkContext {
                 (status, pause) = self.status_and_pause(uid).await?;
             }
             if status != known {
-                self.publish(id, generation, Report::Cache(status.clone())).await?;
+                self.core.publish(id, generation, Report::Cache(status.clone())).await?;
                 known = status;
             }
         }

@@ -1,4 +1,4 @@
-//! The versions of a cache assignment. One that cannot be read or filled does not hold up the others.
+//! The dataset versions of a cache assignment. A version that cannot be read or filled does not hold up the others.
 
 use std::collections::HashMap;
 use std::sync::{Arc, MutexGuard, PoisonError};
@@ -6,40 +6,41 @@ use std::time::Duration;
 
 use fluvial_engine::{CacheRequest, EngineError, Fallback, Loaded};
 use fluvial_model::backoff::Backoff;
-use fluvial_model::desired::{CacheWork, Endpoint, PinnedVersion, Work};
-use fluvial_model::lending::{Access, NOT_LENT};
 use fluvial_model::manifest::RelativePath;
-use fluvial_model::report::{CachePhase, CacheReport, Problem};
+use fluvial_model::protocol::desired::{CacheWork, Endpoint, PinnedVersion, Work};
+use fluvial_model::protocol::report::{CachePhase, CacheReport, Problem};
+use fluvial_model::reason::Reason;
+use fluvial_model::tenancy::lending::Access;
 use fluvial_transfer::backend::readonly::ReadOnly;
-use fluvial_transfer::listing::OpenMount;
+use fluvial_transfer::records::listing::OpenMount;
 
 use super::super::folders;
 use super::super::report::{self, WorkError};
-use super::context::WorkContext;
-use crate::ledger::Secrets;
-use crate::peer_cache::NodesBackend;
-use crate::workers::folder_rules;
-use crate::{blocks, locate};
+use super::tasks::CacheTasks;
+use crate::peers::peer_cache::NodesBackend;
+use crate::state::ledger::Secrets;
+use crate::state::workers::folder_rules;
+use crate::state::{blocks, locate};
 
-const NO_SPACE: &str = "NoSpace";
-/// The backoff of a pinned version that is not filled.
+/// Bounds of the delay before a pinned version that could not be filled is tried again.
 const INITIAL_RETRY_DELAY: Duration = Duration::from_secs(2);
 const MAX_RETRY_DELAY: Duration = Duration::from_mins(10);
 
-/// What is wrong after a load that has ended without an error.
+/// The problem to report if a load ended without an error, but did not fit into the cache.
 pub(super) fn lack_of_space(loaded: Loaded) -> Option<Problem> {
     match loaded {
         Loaded::Complete => None,
-        Loaded::Partial(message) => Some(Problem { reason: NO_SPACE.to_owned(), message, retrying: false }),
+        Loaded::Partial(message) => Some(Problem { reason: Reason::NoSpace, message, retrying: false }),
     }
 }
 
-impl WorkContext {
+impl CacheTasks {
     pub(super) fn version_problems(&self) -> MutexGuard<'_, HashMap<String, HashMap<String, Problem>>> {
         self.version_problems.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Prepares all versions. Returns the main one, and the others that are to be filled.
+    /// Prepares all versions of the assignment in the engine. Returns the request for the main version, and the
+    /// requests for the other versions that are to be filled.
     pub(super) async fn prepare_cache(
         &self,
         work: &CacheWork,
@@ -55,16 +56,20 @@ impl WorkContext {
             on_demand: work.on_demand,
             ..PinnedVersion::default()
         };
-        let (first, rest) =
-            work.versions.split_first().filter(|_| work.only_pinned).unwrap_or((&current, &work.versions));
-        // After a withdrawal the engine must drop the sources that it has open, so the error comes last.
+        let (first, rest) = match work.versions.split_first() {
+            Some(split) if work.only_pinned => split,
+            _ => (&current, work.versions.as_slice()),
+        };
+        // If the hub no longer lends the agent's cloud identity to a source, the engine must close the sources that it
+        // has open. So prepare the version without sources first, and return the error at the end.
         let refusal = first.sources.iter().find_map(|source| source.identity_refusal(Access::Read));
         let sources = if refusal.is_some() { Vec::new() } else { self.backends(work, first, secrets)? };
         let fallbacks = if refusal.is_some() { Vec::new() } else { self.fallbacks(work, first, secrets) };
         let main = CacheRequest { fallbacks, ..self.cache_request(work, first, sources)? };
         let (mut others, mut problems) = (Vec::new(), HashMap::new());
         for version in rest {
-            // The engine knows a place by its backend, and must not take one for its own fallback.
+            // A pinned version that equals the main one shares its backends. The engine tells places apart by their
+            // backends, and would otherwise treat a place as a fallback for itself.
             let is_same =
                 !version.sources.is_empty() && (&version.root, &version.sources) == (&first.root, &first.sources);
             let opened = if is_same { Ok(main.sources.clone()) } else { self.backends(work, version, secrets) };
@@ -78,12 +83,12 @@ impl WorkContext {
             let fallbacks = if is_same { main.fallbacks.clone() } else { self.fallbacks(work, version, secrets) };
             others.push(CacheRequest { fallbacks, ..self.cache_request(work, version, sources)? });
         }
-        self.env.workers.set_desired(work);
+        self.workers.set_desired(work);
         let mounted = self.volumes.fixed_roots(work);
         match self.engine.prepare_versions(&main, &others, &mounted).await {
             Err(error) if report::lacks_blocks(&error) => {
                 for request in others.iter().chain([&main]) {
-                    blocks::pull(&self.link, &self.blocks, request.root).await?;
+                    blocks::pull(&self.core.link, &self.core.blocks, request.root).await?;
                 }
                 self.engine.prepare_versions(&main, &others, &mounted).await?;
             }
@@ -94,7 +99,9 @@ impl WorkContext {
         });
         self.version_problems().insert(work.dataset.uid.clone(), problems);
         match refusal {
-            Some(message) => Err(WorkError::Problem(Problem { reason: NOT_LENT.to_owned(), message, retrying: false })),
+            Some(message) => {
+                Err(WorkError::Problem(Problem { reason: Reason::IdentityNotLent, message, retrying: false }))
+            }
             None => Ok((main, others)),
         }
     }
@@ -106,22 +113,27 @@ impl WorkContext {
         secrets: &Secrets,
     ) -> Result<Vec<OpenMount>, WorkError> {
         let lacks_folders =
-            self.env.caches && self.env.workers.fails_any(&folder_rules(&work.dataset, &version.sources));
+            self.core.env.caches && self.workers.fails_any(&folder_rules(&work.dataset, &version.sources));
         if !version.through_nodes && !lacks_folders {
-            return self.open(&work.dataset, &locate::mounts(&version.sources, secrets)?);
+            return self.core.open(&work.dataset, &locate::mounts(&version.sources, secrets, &self.core.env.transfer)?);
         }
-        let backend =
-            NodesBackend::new(self.env.share.clone(), self.blocks.clone(), &work.dataset, version.root.parse()?);
+        let backend = NodesBackend::new(
+            self.core.env.share.clone(),
+            self.core.blocks.clone(),
+            &work.dataset,
+            version.root.parse()?,
+        );
         Ok(vec![OpenMount { path: RelativePath::root(), backend: Arc::new(ReadOnly(backend)) }])
     }
 
-    /// The version's fallbacks that can be opened here.
+    /// Opens the places that a version is read from if its sources fail. Those that this agent cannot open are left
+    /// out.
     fn fallbacks(&self, work: &CacheWork, version: &PinnedVersion, secrets: &Secrets) -> Vec<Fallback> {
         let open = |sources: &[Endpoint]| -> Result<Vec<OpenMount>, WorkError> {
             let alone = Work::Cache(CacheWork { sources: sources.to_vec(), ..CacheWork::default() });
-            match folders::refused(&alone, self.env.folder.as_deref(), self.env.caches) {
+            match folders::refused(&alone, self.core.env.folder.as_deref(), self.core.env.caches) {
                 Some(problem) => Err(WorkError::Problem(problem)),
-                None => self.open(&work.dataset, &locate::mounts(sources, secrets)?),
+                None => self.core.open(&work.dataset, &locate::mounts(sources, secrets, &self.core.env.transfer)?),
             }
         };
         let mut opened = Vec::new();
@@ -152,14 +164,14 @@ impl WorkContext {
             fallbacks: Vec::new(),
             paths: version.paths.iter().map(|path| locate::path(path)).collect::<Result<_, _>>()?,
             pinned: work.pinned,
-            on_demand: version.on_demand || !self.env.caches || work.external.is_some(),
+            on_demand: version.on_demand || !self.core.env.caches || work.external.is_some(),
         })
     }
 
-    /// Makes one attempt at each version, and keeps those that are worth another.
+    /// Tries once to fill each version. Afterwards, `versions` holds the failed ones that are worth another attempt.
     pub(super) async fn fill_versions(&self, versions: &mut Vec<CacheRequest>) -> Result<(), WorkError> {
         for request in std::mem::take(versions) {
-            let _permit = self.loads.acquire().await.map_err(|_| WorkError::Cancelled)?;
+            let _permit = self.load_permits.acquire().await.map_err(|_| WorkError::Cancelled)?;
             let problem = match self.engine.load(&request).await.map_err(WorkError::from) {
                 Err(WorkError::Problem(problem)) => Some(problem),
                 loaded => lack_of_space(loaded?),
@@ -168,14 +180,16 @@ impl WorkContext {
             let (problems, root) = (all.entry(request.dataset.uid.clone()).or_default(), request.root.to_string());
             problems.remove(&root);
             if let Some(problem) = problem {
-                versions.extend((problem.retrying || may_pass(&problem)).then_some(request));
+                if problem.retrying || may_pass(&problem) {
+                    versions.push(request);
+                }
                 problems.insert(root, problem);
             }
         }
         Ok(())
     }
 
-    /// Repeats [`Self::fill_versions`] until none is left.
+    /// Repeats [`Self::fill_versions`], with backoff, until no version is left to retry.
     pub(super) async fn retry_versions(&self, mut versions: Vec<CacheRequest>) -> Result<(), WorkError> {
         let mut backoff = Backoff::new(INITIAL_RETRY_DELAY, MAX_RETRY_DELAY);
         while !versions.is_empty() {
@@ -191,7 +205,7 @@ impl WorkContext {
         let problems = self.version_problems();
         for held in status.iter_mut().flat_map(|all| &mut all.versions).filter(|held| held.phase != CachePhase::Ready) {
             held.problem = problems.get(uid).and_then(|problems| problems.get(&held.root)).cloned();
-            if held.problem.as_ref().is_some_and(|problem| !problem.retrying && problem.reason != NO_SPACE) {
+            if held.problem.as_ref().is_some_and(|problem| !problem.retrying && problem.reason != Reason::NoSpace) {
                 held.phase = CachePhase::Failed;
             }
         }
@@ -199,7 +213,8 @@ impl WorkContext {
     }
 }
 
-/// Whether a cache that has failed is tried again. Not after a corrupt download, which each attempt would pay for again.
+/// Whether a cache's problem may go away by itself, so that the cache is tried again. A corrupt download is not
+/// retried, because every attempt would pay for the same download again.
 pub(super) fn may_pass(problem: &Problem) -> bool {
-    ["NotFound", "AccessDenied", NO_SPACE].contains(&problem.reason.as_str())
+    [Reason::NotFound, Reason::AccessDenied, Reason::NoSpace].contains(&problem.reason)
 }

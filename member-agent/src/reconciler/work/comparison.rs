@@ -1,17 +1,17 @@
-//! Compares the sources that a cutover has left with what it copied from them.
+//! After a cutover, compares the dataset's former sources with what was copied from them, to find later changes.
 
-use fluvial_model::desired::{Comparison, MigrateWork};
 use fluvial_model::kinds::Progress;
-use fluvial_model::report::{MigratePhase, MigrateReport, PassResult, Report};
-use fluvial_transfer::compare::{Baseline, compare_sources};
+use fluvial_model::protocol::desired::{Comparison, MigrateWork};
+use fluvial_model::protocol::report::{MigratePhase, MigrateReport, PassResult, Report};
+use fluvial_transfer::inspect::compare::{Baseline, compare_sources};
 
 use super::super::report::WorkError;
-use super::context::WorkContext;
-use crate::blocks;
-use crate::ledger::Secrets;
+use super::tasks::CopyTasks;
+use crate::state::blocks;
+use crate::state::ledger::Secrets;
 
-impl WorkContext {
-    /// `job` is the journal's name for the mirror.
+impl CopyTasks {
+    /// Reports how the sources differ from the version that was copied. `job` is the mirror's name in the journal.
     pub(super) async fn compare_sources(
         &self,
         work: &MigrateWork,
@@ -21,10 +21,10 @@ impl WorkContext {
     ) -> Result<Report, WorkError> {
         let (_, sources) = self.sources(work, secrets)?;
         let copied_by = (!work.reads_source()).then(|| (self.journal.clone(), job));
-        let baseline = self.pulled(comparison.root.as_deref()).await?.map(|root| Baseline { root, copied_by });
-        let _permit = self.scans.acquire().await.map_err(|_| WorkError::Cancelled)?;
-        let (changes, files) = Box::pin(compare_sources(&sources, baseline, &self.blocks)).await?;
-        blocks::push_report(&self.link, &self.blocks, &files).await?;
+        let baseline = self.core.pulled(comparison.root.as_deref()).await?.map(|root| Baseline { root, copied_by });
+        let _permit = self.core.scan_permits.acquire().await.map_err(|_| WorkError::Cancelled)?;
+        let (changes, files) = Box::pin(compare_sources(&sources, baseline, &self.core.blocks)).await?;
+        blocks::push_report(&self.core.link, &self.core.blocks, &files).await?;
         Ok(Report::Migrate(MigrateReport {
             pass: work.pass_number(),
             result: Some(Box::new(PassResult { changes, files, ..PassResult::default() })),

@@ -1,142 +1,97 @@
-//! The stores, limits and environment that all tasks share.
+//! [`Core`]: what every kind of work may use. The state of single kinds is in [`super::tasks`].
 
-use std::collections::HashMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_engine::Engine;
-use fluvial_model::description::FoundCopy;
-use fluvial_model::report::Problem;
-use fluvial_transfer::{BlockStore, Journal};
-use tokio::sync::{Semaphore, mpsc};
+use fluvial_model::manifest::Root;
+use fluvial_model::protocol::report::Report;
+use fluvial_transfer::{BlockStore, TransferContext};
+use tokio::sync::Semaphore;
 use tokio::time::MissedTickBehavior;
 
-use crate::blocks::HubLink;
-use crate::dial::Dialler;
-use crate::engines::Engines;
-use crate::journal_backups::JournalBackups;
-use crate::ledger::Ledger;
-use crate::listener::AgentHandler;
-use crate::memory::{COPIES, MemoryLimit};
-use crate::mounts::Mounts;
-use crate::nodes::Nodes;
-use crate::peer_cache::Sharing;
-use crate::platform::kubernetes::Kubernetes;
-use crate::processes::Processes;
-use crate::rates::Rates;
-use crate::relay::Relays;
-use crate::stores::Stores;
-use crate::volumes::Volumes;
-use crate::workers::Workers;
+use super::super::report::WorkError;
+use super::trace;
+use crate::machine::engines::Engines;
+use crate::machine::platform::kubernetes::Kubernetes;
+use crate::peers::nodes::Nodes;
+use crate::peers::peer_cache::Sharing;
+use crate::state::blocks::{self, HubLink};
+use crate::state::ledger::{self, Ledger};
+use crate::state::stores::Stores;
 
 /// Maximum concurrent scans: each is a listing with its database and a few connections.
 const SCANS: usize = 4;
-/// Maximum concurrent polls of quiet followers: each holds a few pages of a listing.
-const POLLS: usize = 16;
-/// Maximum concurrent cache fills; the engine bounds their total memory.
-const LOADS: usize = 4;
-/// Maximum descriptions that are written at a time; each holds a few MiB.
-const DESCRIPTIONS: usize = 4;
 /// Minimum interval between progress reports.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The tasks' environment: other agents, resource limits and the platform.
-#[derive(Clone)]
-pub struct TaskEnvironment {
-    /// Connects to other agents.
-    pub dialler: Dialler,
-    /// Sources served to other agents.
-    pub relays: Relays,
-    /// Handles other agents' requests and expected reverse connections.
-    pub handler: AgentHandler,
+/// Where the agent runs, and how it reaches the sources of datasets from there.
+pub(crate) struct TaskEnvironment {
     /// The cluster's other machines. Empty on a node agent.
     pub nodes: Nodes,
-    /// This machine's node name; `is_cluster_agent` is set on the cluster agent.
+    /// This machine's node name.
     pub node: String,
     pub is_cluster_agent: bool,
-    /// Whether this machine caches, or leaves that to the others.
+    /// Whether this machine caches data, or leaves caching to the cluster's other nodes.
     pub caches: bool,
-    /// Which nodes cache each dataset; `share` reads from them.
-    pub workers: Arc<Workers>,
+    /// Reads from the caches and the exported folders of the cluster's other nodes.
     pub share: Arc<Sharing>,
     /// The root that host directories are restricted to, if any.
     pub folder: Option<PathBuf>,
-    /// Rate allocations on Links to other clusters.
-    pub rates: Rates,
-    /// The agent's memory limit.
-    pub memory: MemoryLimit,
+    /// The connections, tokens and other state that the agent's transfers share.
+    pub transfer: TransferContext,
     /// External cache engines on this machine.
     pub engines: Engines,
-    /// Jobs on this machine.
-    pub processes: Processes,
-    /// The cluster's API server, which has secrets of its own.
+    /// The Kubernetes cluster, if the agent manages one. Assignments may name its Secrets.
     pub kubernetes: Option<Kubernetes>,
-    /// Only if the data directory ends with the agent's pod.
-    pub(crate) journal_backups: Option<Arc<JournalBackups>>,
 }
 
-/// The survey of a Storage, between two requests of the hub. Dropping it ends its task.
-pub(super) struct Survey {
-    pub(super) found: mpsc::Receiver<Result<FoundCopy, Problem>>,
-    pub(super) next_page: u32,
+/// What all kinds of work share: assignments with their secrets and reports, manifests, and the environment.
+pub(crate) struct Core {
+    pub(in crate::reconciler) ledger: Ledger,
+    pub(in crate::reconciler) blocks: BlockStore,
+    pub(in crate::reconciler) link: HubLink,
+    pub(in crate::reconciler) env: TaskEnvironment,
+    /// Limits scans, and the other work that only lists or compares, such as dry runs.
+    pub(super) scan_permits: Semaphore,
 }
 
-/// The context shared by all tasks.
-pub struct WorkContext {
-    pub(crate) ledger: Ledger,
-    pub(crate) blocks: BlockStore,
-    pub(super) journal: Journal,
-    pub(crate) engine: Arc<dyn Engine>,
-    pub(crate) link: HubLink,
-    pub(super) mounts: Mounts,
-    pub(super) volumes: Volumes,
-    pub(crate) env: TaskEnvironment,
-    pub(super) scans: Semaphore,
-    pub(super) polls: Semaphore,
-    pub(super) copies: Semaphore,
-    pub(super) loads: Semaphore,
-    pub(super) descriptions: Semaphore,
-    /// By their ids.
-    pub(super) surveys: Mutex<HashMap<String, Survey>>,
-    /// The reference count tracks how many caches are being monitored.
-    pub(super) followed: Arc<()>,
-    /// Why pinned versions are not filled, by dataset uid and root.
-    pub(super) version_problems: Mutex<HashMap<String, HashMap<String, Problem>>>,
-}
-
-impl WorkContext {
-    /// Creates the context from the agent's stores.
-    #[must_use]
-    pub fn new(
-        stores: Stores,
-        journal: Journal,
-        engine: Arc<dyn Engine>,
-        mounts: Mounts,
-        volumes: Volumes,
-        env: TaskEnvironment,
-    ) -> Self {
+impl Core {
+    pub(crate) fn new(stores: Stores, env: TaskEnvironment) -> Self {
         let Stores { ledger, blocks, link, .. } = stores;
-        let (scans, copies, loads) = (Semaphore::new(SCANS), Semaphore::new(COPIES), Semaphore::new(LOADS));
-        let followed = Arc::default();
-        Self {
-            ledger,
-            blocks,
-            journal,
-            engine,
-            link,
-            mounts,
-            volumes,
-            env,
-            scans,
-            polls: Semaphore::new(POLLS),
-            copies,
-            loads,
-            descriptions: Semaphore::new(DESCRIPTIONS),
-            surveys: Mutex::default(),
-            followed,
-            version_problems: Mutex::default(),
+        Self { ledger, blocks, link, env, scan_permits: Semaphore::new(SCANS) }
+    }
+
+    /// Stores the latest report of an assignment in the ledger, from which the uplink sends it.
+    pub(in crate::reconciler) async fn publish(
+        &self,
+        id: &str,
+        generation: u64,
+        report: Report,
+    ) -> Result<(), ledger::Error> {
+        trace::reported(&report);
+        let id = id.to_owned();
+        let nodes = self.env.nodes.clone();
+        self.ledger.call(move |ledger| nodes.publish(ledger, &id, generation, report)).await
+    }
+
+    /// Parses a root, and pulls the missing blocks of its manifest from the hub.
+    pub(super) async fn pulled(&self, root: Option<&str>) -> Result<Option<Root>, WorkError> {
+        let Some(root) = root.map(str::parse).transpose()? else { return Ok(None) };
+        blocks::pull(&self.link, &self.blocks, root).await?;
+        Ok(Some(root))
+    }
+
+    /// Parses roots, and pulls the missing blocks of their manifests from the hub. If the work covers only a few
+    /// changed paths (`is_partial`), manifests that were pulled before are not checked again.
+    pub(super) async fn pulled_all(&self, roots: &[String], is_partial: bool) -> Result<Vec<Root>, WorkError> {
+        let roots = roots.iter().map(|root| root.parse()).collect::<Result<Vec<Root>, _>>()?;
+        if is_partial {
+            blocks::pull_once(&self.link, &self.blocks, &roots).await?;
+        } else {
+            blocks::pull_unless_intact(&self.link, &self.blocks, &roots).await?;
         }
+        Ok(roots)
     }
 }
 

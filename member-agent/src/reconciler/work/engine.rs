@@ -4,18 +4,20 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use fluvial_model::caching::peer_cache::WorkerRequirements;
 use fluvial_model::engines::{EngineReport, EngineWork, NodeReport, Topology};
-use fluvial_model::peer_cache::WorkerRequirements;
-use fluvial_model::report::{Problem, Report};
+use fluvial_model::protocol::report::{Problem, Report};
+use fluvial_model::reason::Reason;
 use fluvial_operator::engines::{EnginePods, PodHistory};
 use fluvial_operator::runtime::NO_NODE_MATCHES;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::WorkError;
-use super::context::WorkContext;
-use crate::engines::Supervisor;
-use crate::ledger::Secrets;
+use super::tasks::EngineTasks;
+use crate::machine::engines::Supervisor;
+use crate::peers::nodes::Nodes;
+use crate::state::ledger::Secrets;
 
 /// How long a worker may be disconnected before another node takes its place.
 const WORKER_GRACE: Duration = Duration::from_secs(60);
@@ -24,10 +26,25 @@ const MERGE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The problem of work that waits for an engine.
 pub(super) fn not_ready(message: String) -> Problem {
-    Problem { reason: "EngineNotReady".to_owned(), message, retrying: true }
+    Problem { reason: Reason::EngineNotReady, message, retrying: true }
 }
 
-impl WorkContext {
+/// Waits until no node reads through the engine pods of this assignment, if it has any. If a node's agent disconnects,
+/// the node's readers still count for [`WORKER_GRACE`].
+pub(super) async fn until_engine_unused(nodes: &Nodes, id: &str) {
+    let mut last_used = HashMap::new();
+    loop {
+        for node in nodes.engine_reports(id) {
+            last_used.insert(node.node, node.in_use.then(Instant::now));
+        }
+        if !last_used.values().flatten().any(|at| at.elapsed() < WORKER_GRACE) {
+            return;
+        }
+        tokio::time::sleep(MERGE_INTERVAL).await;
+    }
+}
+
+impl EngineTasks {
     /// Runs an engine until cancelled, which leaves its components running.
     pub(super) async fn run_engine(
         &self,
@@ -37,9 +54,9 @@ impl WorkContext {
         secrets: &Secrets,
     ) -> Result<Report, WorkError> {
         let (own, mut changes) = watch::channel(None);
-        self.env.engines.count_restarts(&work.engine, 0);
+        self.core.env.engines.count_restarts(&work.engine, 0);
         let supervise = async {
-            let env = &self.env;
+            let env = &self.core.env;
             if !env.caches {
                 return std::future::pending().await;
             }
@@ -54,30 +71,30 @@ impl WorkContext {
             let (mut last, mut last_seen) = (None, HashMap::new());
             let (mut topology, mut history) = (self.last_topology(id, work), PodHistory::default());
             let values: Vec<&str> = secrets.0.values().map(String::as_str).collect();
-            if self.env.caches {
+            if self.core.env.caches {
                 // Cannot fail: the sender outlives this future.
                 let _ = changes.changed().await;
             }
             loop {
                 let nodes = changes.borrow_and_update().clone().into_iter().collect();
                 let mut report = EngineReport { engine: work.engine.clone(), topology, nodes, problem: None };
-                if self.env.is_cluster_agent {
+                if self.core.env.is_cluster_agent {
                     self.coordinate(id, work, &mut report, &mut last_seen);
                     if let Some(pods) = self.engine_pods() {
                         let restarts = Box::pin(pods.reconcile(work, &values, &mut report, &mut history)).await;
-                        self.env.engines.count_restarts(&work.engine, restarts);
+                        self.core.env.engines.count_restarts(&work.engine, restarts);
                     }
                     let is_worker = |name| report.topology.iter().any(|topology| topology.workers.contains(&name));
                     report.nodes.retain(|node| !node.components.is_empty() || is_worker(node.node.clone()));
                 }
                 topology = report.topology.clone();
                 if last.as_ref() != Some(&report) {
-                    self.publish(id, generation, Report::Engine(report.clone())).await?;
+                    self.core.publish(id, generation, Report::Engine(report.clone())).await?;
                     last = Some(report);
                 }
                 tokio::select! {
                     _ = changes.changed() => {}
-                    () = tokio::time::sleep(MERGE_INTERVAL), if self.env.is_cluster_agent => {}
+                    () = tokio::time::sleep(MERGE_INTERVAL), if self.core.env.is_cluster_agent => {}
                 }
             }
         };
@@ -88,41 +105,27 @@ impl WorkContext {
     }
 
     fn engine_pods(&self) -> Option<&EnginePods> {
-        self.env.kubernetes.as_ref()?.engine_pods()
+        self.core.env.kubernetes.as_ref()?.engine_pods()
     }
 
-    /// Waits until no node reads through the pods of this assignment, if it has any. The readers of a node whose
-    /// agent disconnects count for [`WORKER_GRACE`].
-    pub(super) async fn until_engine_unused(&self, id: &str) {
-        let mut last_used = HashMap::new();
-        loop {
-            for node in self.env.nodes.engine_reports(id) {
-                last_used.insert(node.node, node.in_use.then(Instant::now));
-            }
-            if !last_used.values().flatten().any(|at| at.elapsed() < WORKER_GRACE) {
-                return;
-            }
-            tokio::time::sleep(MERGE_INTERVAL).await;
-        }
-    }
-
-    /// Waits until every connected node has deleted its engines. The hub has a deadline for a cluster that leaves.
+    /// Waits until this machine and every connected node have deleted their engines' data. No timeout is needed here,
+    /// because the hub has a deadline for a cluster that leaves.
     pub(super) async fn until_engines_removed(&self) {
-        while self.env.engines.has_data() || self.env.nodes.has_engine_data() {
+        while self.core.env.engines.has_data() || self.core.env.nodes.has_engine_data() {
             tokio::time::sleep(MERGE_INTERVAL).await;
         }
     }
 
     /// The topology that this agent last chose, which the hub may not have returned yet.
     fn last_topology(&self, id: &str, work: &EngineWork) -> Option<Topology> {
-        match self.ledger.last_report(id).map(|stored| stored.report) {
-            _ if !self.env.is_cluster_agent => None,
+        match self.core.ledger.last_report(id).map(|stored| stored.report) {
+            _ if !self.core.env.is_cluster_agent => None,
             Some(Report::Engine(report)) => report.topology,
             _ => work.topology.clone(),
         }
     }
 
-    /// Adds the other nodes to the report, and updates its topology.
+    /// Adds the reports of the other nodes to `report`, and chooses the engine's workers.
     fn coordinate(
         &self,
         id: &str,
@@ -130,10 +133,10 @@ impl WorkContext {
         report: &mut EngineReport,
         last_seen: &mut HashMap<String, Instant>,
     ) {
-        report.nodes.extend(self.env.nodes.engine_reports(id));
+        report.nodes.extend(self.core.env.nodes.engine_reports(id));
         let find = |name: &str| report.nodes.iter().find(|node| node.node == name);
-        let mut ranked = self.env.workers.ranked(&work.dataset.uid, WorkerRequirements::on(work.worker_nodes.as_ref()));
-        // Scans and migrations run on this machine, so it is the best first worker.
+        let mut ranked = self.workers.ranked(&work.dataset.uid, WorkerRequirements::on(work.worker_nodes.as_ref()));
+        // Prefer the cluster agent's machine as the first worker, because scans and migrations run there.
         ranked.sort_by_key(|node| !node.is_cluster_agent);
         let eligible: Vec<String> =
             ranked.into_iter().map(|node| node.name).filter(|name| find(name).is_some()).collect();
@@ -154,7 +157,7 @@ impl WorkContext {
             };
             report.problem = Some(problem.to_owned());
         } else {
-            self.env.workers.record_master(&work.dataset.uid, topology.workers.first());
+            self.workers.record_master(&work.dataset.uid, topology.workers.first());
             report.topology = Some(topology);
             report.update_worker_addresses();
         }
@@ -168,11 +171,11 @@ impl WorkContext {
 
     /// Stops an engine and deletes its cache.
     pub(super) async fn remove_engine(&self, work: &EngineWork) -> Result<(), WorkError> {
-        self.env.workers.record_master(&work.dataset.uid, None);
+        self.workers.record_master(&work.dataset.uid, None);
         if let Some(pods) = self.engine_pods() {
-            pods.remove(&work.dataset.uid).await.map_err(|error| WorkError::new("Unreachable", &error, true))?;
+            pods.remove(&work.dataset.uid).await.map_err(|error| WorkError::new(Reason::Unreachable, &error, true))?;
         }
-        let removed = self.env.engines.remove(&work.dataset.uid).await;
+        let removed = self.core.env.engines.remove(&work.dataset.uid).await;
         removed.map_err(|error| WorkError::Problem(not_ready(format!("remove engine {}: {error}", work.engine))))
     }
 }

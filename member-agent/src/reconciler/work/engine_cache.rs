@@ -1,29 +1,32 @@
-//! Caches and loads of datasets whose external engine has its own cache. They report as the native cache does.
+//! Caches and loads of datasets whose external engine has its own cache. Their reports have the same form as those of
+//! the native cache.
 
 use std::time::Duration;
 
 use fluvial_engine::PrefetchProgress;
-use fluvial_model::desired::{CacheWork, ExternalCache};
 use fluvial_model::display::human_bytes;
 use fluvial_model::engines::{self, Access};
 use fluvial_model::kinds::cachelocation::MediumUsage;
 use fluvial_model::manifest::RelativePath;
-use fluvial_model::report::{CachePhase, CacheReport, Problem, Report};
+use fluvial_model::protocol::desired::{CacheWork, ExternalCache};
+use fluvial_model::protocol::report::{CachePhase, CacheReport, Problem, Report};
+use fluvial_model::reason::Reason;
 use tokio::sync::watch;
 
 use super::WorkError;
-use super::context::WorkContext;
 use super::engine::not_ready;
-use crate::engines::State;
-use crate::engines::prefetch::{Pass, Prefetch};
+use super::tasks::CacheTasks;
+use crate::machine::engines::State;
+use crate::machine::engines::prefetch::{Pass, Prefetch};
 
-/// How long an engine may take to write what was read to its cache.
+/// How long an engine may take to write data to its cache after the data was read.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
-/// Maximum passes of a load over its files.
+/// How often a load reads its files at most.
 const MAX_READ_PASSES: usize = 8;
 
-impl WorkContext {
-    /// Reports this node's part of an engine's cache until cancelled. A placed dataset is loaded first.
+impl CacheTasks {
+    /// Reports this node's part of an engine's cache until cancelled. Unless the cache fills on demand, a worker first
+    /// loads its part of the dataset.
     pub(super) async fn follow_engine_cache(
         &self,
         id: &str,
@@ -36,7 +39,7 @@ impl WorkContext {
         let totals = self.engine.status(uid).await?.unwrap_or_default();
         let node = self.engine.usage().await?.into_iter().next().unwrap_or_default();
         let has_objects = engines::holds_objects(&external.engine);
-        let is_worker = external.workers.contains(&self.env.node);
+        let is_worker = external.workers.contains(&self.core.env.node);
         let (mut phase, mut problem) = match (work.on_demand || has_objects, is_worker || external.workers.is_empty()) {
             (true, _) => (CachePhase::OnDemand, None),
             (false, true) => (CachePhase::Filling, None),
@@ -44,7 +47,7 @@ impl WorkContext {
         };
         let progress = watch::Sender::default();
         let mut load = Box::pin(self.load_engine(uid, external, paths, &progress));
-        let (mut state, mut last) = (self.env.engines.watch(uid), None);
+        let (mut state, mut last) = (self.core.env.engines.watch(uid), None);
         loop {
             let usage = state.borrow_and_update().usage.clone();
             let medium = if has_objects { "MEM" } else { "SSD" }.to_owned();
@@ -54,7 +57,8 @@ impl WorkContext {
                 fluvial_model::kinds::NodeUsage { media, ..node.clone() }
             });
             let cached_bytes = usage.as_ref().map_or(0, |usage| usage.cached_bytes);
-            // Engines count blocks, so files are known to be cached only when all are.
+            // Engines report cached bytes, not files. So the number of cached files is known only when everything is
+            // cached.
             let cached_files = if cached_bytes >= totals.total_bytes { totals.total_files } else { 0 };
             let report = CacheReport {
                 engine: external.engine.clone(),
@@ -66,12 +70,12 @@ impl WorkContext {
                 ..totals.clone()
             };
             if last.as_ref() != Some(&report) {
-                self.publish(id, generation, Report::Cache(report.clone())).await?;
+                self.core.publish(id, generation, Report::Cache(report.clone())).await?;
                 last = Some(report);
             }
             tokio::select! {
                 loaded = &mut load, if is_worker && phase == CachePhase::Filling => {
-                    let no_space = |message| Problem { reason: "NoSpace".to_owned(), message, retrying: false };
+                    let no_space = |message| Problem { reason: Reason::NoSpace, message, retrying: false };
                     problem = loaded?.without_space.map(no_space);
                     phase = if problem.is_some() { CachePhase::Partial } else { CachePhase::Ready };
                 }
@@ -92,13 +96,14 @@ impl WorkContext {
         else {
             let message =
                 format!("{} stores objects written by applications, so there is nothing to load", external.engine);
-            return Err(WorkError::Problem(Problem { reason: "Unsupported".to_owned(), message, retrying: false }));
+            return Err(WorkError::Problem(Problem { reason: Reason::Unsupported, message, retrying: false }));
         };
-        let mut attachment = self.env.engines.attach(uid);
+        let mut attachment = self.core.env.engines.attach(uid);
         let serving = attachment.ready().await.map_err(|why| WorkError::Problem(not_ready(why)))?;
-        let rank =
-            external.workers.iter().position(|worker| *worker == self.env.node).filter(|_| definition.distributed);
-        let (share, shares) = rank.map_or((0, 1), |rank| (rank as u64, external.workers.len() as u64));
+        let (share, shares) = match external.workers.iter().position(|worker| *worker == self.core.env.node) {
+            Some(rank) if definition.distributed => (rank as u64, external.workers.len() as u64),
+            _ => (0, 1),
+        };
         let prefetch = Prefetch { serving: &serving, paths, share, shares };
         prefetch.run(Pass::Count, progress).await?;
         let needed = progress.borrow().bytes_total;
@@ -110,7 +115,8 @@ impl WorkContext {
         }
         let uncounted = watch::Sender::default();
         let read = |pass| prefetch.run(Pass::Read, if pass == 0 { progress } else { &uncounted });
-        // With several workers, some of this part may be cached by another.
+        // With several workers, another worker may cache some of what this one reads, so no minimum can be expected
+        // here.
         let expected = if shares > 1 { 0 } else { needed };
         let Some(cached) = read_until_cached(&mut attachment.state, expected, read).await? else {
             return Ok(progress.borrow().clone());

@@ -1,30 +1,31 @@
 //! Mounts of datasets that an external engine serves directly.
 //!
-//! Applications use one of Fluvial's mounts, which forwards to the engine's. When the engine's client restarts, that
-//! mount stays in place and switches over.
+//! Applications use a mount of Fluvial's, which forwards their calls to the engine's mount. When the engine's client
+//! restarts, Fluvial's mount stays in place and switches to the new client.
 
-use fluvial_model::desired::MountWork;
 use fluvial_model::engines::Access;
-use fluvial_model::report::{MountReport, Report};
+use fluvial_model::protocol::desired::MountWork;
+use fluvial_model::protocol::report::{MountReport, Report};
 use fluvial_model::usage::Consumer;
-use fluvial_mount::guard;
+use fluvial_mount::placeholder;
 use fluvial_mount::serve::MountContent;
 
 use super::super::report;
 use super::WorkError;
-use super::context::WorkContext;
 use super::engine::not_ready;
-use crate::mounts::{self, DesiredMount};
+use super::tasks::MountTasks;
+use crate::machine::mounts::{self, DesiredMount};
 
-impl WorkContext {
+impl MountTasks {
     /// Maintains the mount and reports status changes until cancelled.
     pub(super) async fn mount_engine(&self, id: &str, generation: u64, work: &MountWork) -> Result<Report, WorkError> {
         super::mount::check_privileges(work)?;
-        let (engines, uid) = (&self.env.engines, &work.dataset.uid);
+        let (engines, uid) = (&self.core.env.engines, &work.dataset.uid);
         let directory = self.mount_point(work).await?;
-        // Only the job reaches its mount, and it runs as an unprivileged user.
+        // A job runs as an unprivileged user, so its mount is opened to all users. Nobody but the job can reach that
+        // mount.
         let for_all = mounts::is_job_mount(&work.directory).await?;
-        self.restore_guard(id, work).await?;
+        self.restore_placeholder(id, work).await?;
         let source = mounts::source(&work.dataset, &work.mount);
         let read_only = !work.read_only_paths.is_empty();
         let mut attachment = engines.attach(uid);
@@ -34,8 +35,8 @@ impl WorkContext {
             if let Some(serving) = serving.as_ref().ok().filter(|serving| current.as_ref() != Some(*serving)) {
                 if serving.access == Access::Socket {
                     let failed = |source| mounts::Error::Directory { directory: work.directory.clone(), source };
-                    self.mounts.guard(&work.mount, &directory, &source).await?;
-                    guard::take_over(&directory, &source).map_err(failed)?;
+                    self.mounts.cover(&work.mount, &directory, &source).await?;
+                    placeholder::take_over(&directory, &source).map_err(failed)?;
                     engines.bind_socket(uid, &directory).map_err(failed)?;
                 } else {
                     let (targets, staging) = (vec![serving.write_target(read_only)], self.mounts.staging(&work.mount));
@@ -46,7 +47,7 @@ impl WorkContext {
                         source: source.clone(),
                         directory: directory.clone(),
                         content: MountContent::WriteTargets { targets, staging, for_all },
-                        guarded: mounts::needs_guard(&directory),
+                        has_placeholder: mounts::needs_placeholder(&directory),
                         consumer: Consumer::new(&work.dataset, &work.reader),
                     }));
                 }
@@ -60,7 +61,7 @@ impl WorkContext {
             };
             report.problem = serving.err().map(not_ready).or(report.problem);
             if last.as_ref() != Some(&report) {
-                self.publish(id, generation, Report::Mount(report.clone())).await?;
+                self.core.publish(id, generation, Report::Mount(report.clone())).await?;
                 last = Some(report);
             }
             let changed = tokio::select! {

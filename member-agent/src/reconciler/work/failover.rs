@@ -1,19 +1,21 @@
-//! Ends a pass or a scan whose source does not answer, so that the hub can give it another or show the outage.
+//! Ends a pass or a scan whose source does not answer, so that the hub can assign another source or show the outage.
 
 use std::time::Duration;
 
 use fluvial_model::causes::chain;
-use fluvial_model::report::Problem;
+use fluvial_model::protocol::report::Problem;
+use fluvial_model::reason::Reason;
 use fluvial_transfer::copy::STOP_LIMIT;
-use fluvial_transfer::listing::OpenMount;
-use fluvial_transfer::look::in_time;
+use fluvial_transfer::inspect::health::in_time;
+use fluvial_transfer::records::listing::OpenMount;
 use fluvial_transfer::{Access, Phase, Progress, TransferError};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::super::report::WorkError;
 
-/// After this long without progress, the sources are probed. While they answer, the pauses grow.
+/// The sources are probed once a pass has made no progress for this long. While they answer, the pause between probes
+/// doubles up to the longest.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(4);
 /// How often the sources of a long scan are probed, and how many probes in a row must fail.
@@ -27,14 +29,15 @@ async fn probe(sources: &[OpenMount]) -> Result<(), TransferError> {
     Ok(())
 }
 
-/// Fails within seconds if a server is down.
+/// Fails within seconds if the server of a source is down. Permanent errors are ignored here.
 pub(super) async fn check_reachable(sources: &[OpenMount]) -> Result<(), TransferError> {
     probe(sources).await.or_else(|error| if error.is_transient() { Err(error) } else { Ok(()) })
 }
 
-/// Returns once the servers of a scan have been silent for most of a minute. Their stores' own retries would take several.
+/// Returns once the servers of a scan's sources have not answered for most of a minute. Without this, the backends' own
+/// retries would take several minutes to fail.
 pub(super) async fn silence(sources: &[OpenMount]) -> TransferError {
-    // A busy disk is slow to answer too.
+    // File systems are not probed, because a disk that is merely busy is slow to answer too.
     let servers: Vec<OpenMount> =
         sources.iter().filter(|it| !it.backend.capabilities().has_directories()).cloned().collect();
     let mut failures = 0;
@@ -48,7 +51,7 @@ pub(super) async fn silence(sources: &[OpenMount]) -> TransferError {
     }
 }
 
-/// Returns once a pass stands still and its sources fail.
+/// Returns once a pass has stopped making progress and a probe of its sources fails.
 async fn outage(sources: &[OpenMount], progress: watch::Receiver<Progress>) -> TransferError {
     let (mut pause, mut last) = (FIRST_PAUSE, (0, 0));
     loop {
@@ -67,7 +70,8 @@ async fn outage(sources: &[OpenMount], progress: watch::Receiver<Progress>) -> T
     }
 }
 
-/// Runs a pass, which `stop` cancels. It fails with [`Problem::COPY_UNREADABLE`] if one of `sources` cannot be read.
+/// Runs a pass, and fails with [`Reason::CopyUnreadable`] if one of `sources` cannot be read. Cancelling `stop` must
+/// stop the pass.
 pub(super) async fn unless_unreadable<T>(
     pass: impl Future<Output = Result<T, WorkError>>,
     sources: &[OpenMount],
@@ -82,18 +86,14 @@ pub(super) async fn unless_unreadable<T>(
         },
         error = outage(sources, progress), if !sources.is_empty() => {
             stop.cancel();
-            // It writes what it has read already.
+            // Give the pass time to write the data that it has already read. It may even finish.
             if let Ok(Ok(done)) = tokio::time::timeout(STOP_LIMIT.min(FIRST_PAUSE * 2), pass).await {
                 return Ok(done);
             }
             error
         }
     };
-    Err(WorkError::Problem(Problem {
-        reason: Problem::COPY_UNREADABLE.to_owned(),
-        message: chain(&error),
-        retrying: false,
-    }))
+    Err(WorkError::Problem(Problem { reason: Reason::CopyUnreadable, message: chain(&error), retrying: false }))
 }
 
 #[cfg(test)]
@@ -128,7 +128,7 @@ mod tests {
 
         let ended = unless_unreadable::<()>(std::future::pending(), &sources, progress, &stop).await;
 
-        assert!(matches!(&ended, Err(WorkError::Problem(it)) if it.reason == Problem::COPY_UNREADABLE), "{ended:?}");
+        assert!(matches!(&ended, Err(WorkError::Problem(it)) if it.reason == Reason::CopyUnreadable), "{ended:?}");
         assert!(stop.is_cancelled());
         // A second without progress, five for the probe, and two for the pass to write what it has.
         assert_eq!(started.elapsed().as_secs(), 8);

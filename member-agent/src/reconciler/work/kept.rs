@@ -1,30 +1,22 @@
-//! The versions that homes keep: what a pass is to keep, imports, and the maintenance of an area.
+//! Old versions that are kept beside a copy, in a directory called its area: which versions a pass must keep, importing
+//! versions into an area, and maintaining an area.
 
-use fluvial_model::desired::{KeepWork, MigrateWork};
 use fluvial_model::kinds::Progress;
-use fluvial_model::manifest::Root;
-use fluvial_model::report::{Inventory, KeepReport, MigratePhase, MigrateReport, PassResult, Problem, Report, Version};
+use fluvial_model::protocol::desired::{KeepWork, MigrateWork};
+use fluvial_model::protocol::report::{
+    Inventory, KeepReport, MigratePhase, MigrateReport, PassResult, Problem, Report, Version,
+};
+use fluvial_model::reason::Reason;
 use fluvial_transfer::kept::{Keep, covered_by, import, maintain};
 use fluvial_transfer::{Access, Intent, Location};
 
 use super::super::report::{self, WorkError};
-use super::context::WorkContext;
-use crate::ledger::Secrets;
-use crate::{blocks, locate};
+use super::tasks::CopyTasks;
+use crate::state::ledger::Secrets;
+use crate::state::{blocks, locate};
 
-impl WorkContext {
-    /// Roots whose blocks are on this machine. Work that `is_partial` does not check again those that were here before.
-    pub(super) async fn pulled_all(&self, roots: &[String], is_partial: bool) -> Result<Vec<Root>, WorkError> {
-        let roots = roots.iter().map(|root| root.parse()).collect::<Result<Vec<Root>, _>>()?;
-        if is_partial {
-            blocks::pull_once(&self.link, &self.blocks, &roots).await?;
-        } else {
-            blocks::pull_unless_intact(&self.link, &self.blocks, &roots).await?;
-        }
-        Ok(roots)
-    }
-
-    /// The versions that a pass over `target` keeps or checks, with their blocks on this machine.
+impl CopyTasks {
+    /// The versions that a pass to `target` must keep or check. Their manifests are pulled from the hub.
     pub(super) async fn kept_by(
         &self,
         work: &MigrateWork,
@@ -33,25 +25,26 @@ impl WorkContext {
     ) -> Result<Option<Keep>, WorkError> {
         let Some(keep) = work.keep() else { return Ok(None) };
         let area = Location { uri: keep.area.to_string(), ..target.clone() };
-        Ok(Some(Keep { area, roots: self.pulled_all(&keep.roots, is_partial).await? }))
+        Ok(Some(Keep { area, roots: self.core.pulled_all(&keep.roots, is_partial).await? }))
     }
 
-    /// Writes a version's files into the area of a mirror, from a copy that may be behind a relay.
+    /// Writes the files of kept versions into a mirror's area. They are read from another copy, possibly through a
+    /// relay.
     pub(super) async fn import_kept(&self, work: &MigrateWork, secrets: &Secrets) -> Result<Report, WorkError> {
-        let target = locate::location(&work.target, secrets)?;
-        let (keep, base) = (self.kept_by(work, &target, false).await?, self.pulled(work.root.as_deref()).await?);
-        let _permit = self.copies.acquire().await.map_err(|_| WorkError::Cancelled)?;
+        let target = locate::location(&work.target, secrets, &self.core.env.transfer)?;
+        let (keep, base) = (self.kept_by(work, &target, false).await?, self.core.pulled(work.root.as_deref()).await?);
+        let _permit = self.copy_permits.acquire().await.map_err(|_| WorkError::Cancelled)?;
         let (sources, _) = self.limited(&work.operation, self.sources(work, secrets)?.1).await;
         let (Some(Keep { area, roots }), Some(base), [source]) = (keep, base, &sources[..]) else {
             let message = "an import needs a version, a mirror and one source".to_owned();
-            return Err(WorkError::Problem(Problem { reason: "Invalid".to_owned(), message, retrying: false }));
+            return Err(WorkError::Problem(Problem { reason: Reason::Invalid, message, retrying: false }));
         };
-        // A source that is not there must not count as one that has lost the files.
+        // Probe first, so that an unreachable source is not mistaken for one that has lost the files.
         source.backend.probe(Access::Read).await?;
         let permit = self.gate_of_pass(work, secrets)?.open(Intent::Change).await?.for_area(&area.uri);
         let mut inventory = Inventory::default();
         for root in roots {
-            let found = report::inventory(&import(&permit, root, base, &*source.backend, &self.blocks).await?);
+            let found = report::inventory(&import(&permit, root, base, &*source.backend, &self.core.blocks).await?);
             inventory.bytes = found.bytes;
             inventory.versions.extend(found.versions);
         }
@@ -62,16 +55,16 @@ impl WorkContext {
         }))
     }
 
-    /// Finds the candidates of which the home has every file. It reads only manifests.
+    /// Finds the candidate versions whose files are all in the copy's current version. It reads only manifests.
     async fn find_covered(&self, work: &KeepWork) -> Result<Report, WorkError> {
-        let _permit = self.scans.acquire().await.map_err(|_| WorkError::Cancelled)?;
+        let _permit = self.core.scan_permits.acquire().await.map_err(|_| WorkError::Cancelled)?;
         let (base, mut covered) = (work.root.parse()?, Vec::new());
-        blocks::pull(&self.link, &self.blocks, base).await?;
-        for root in self.pulled_all(&work.candidates, false).await? {
-            let store = self.blocks.clone();
+        blocks::pull(&self.core.link, &self.core.blocks, base).await?;
+        for root in self.core.pulled_all(&work.candidates, false).await? {
+            let store = self.core.blocks.clone();
             let found = fluvial_runtime::spawn_blocking(move || covered_by(root, base, &store)).await;
             let Some(built) = found.map_err(|_| WorkError::Cancelled)?? else { continue };
-            blocks::push(&self.link, &self.blocks, built.root).await?;
+            blocks::push(&self.core.link, &self.core.blocks, built.root).await?;
             let version =
                 Version { root: built.root.to_string(), totals: report::totals(built.totals), digested: true };
             covered.push((root.to_string(), version));
@@ -83,23 +76,30 @@ impl WorkContext {
         if !work.candidates.is_empty() {
             return self.find_covered(work).await;
         }
-        let (area, roots) = (locate::location(&work.area, secrets)?, self.pulled_all(&work.roots, false).await?);
+        let (area, roots) = (
+            locate::location(&work.area, secrets, &self.core.env.transfer)?,
+            self.core.pulled_all(&work.roots, false).await?,
+        );
         let (root, mut imports) = (work.root.parse()?, Vec::new());
         for endpoint in &work.imports {
-            imports.extend(self.open_kept(&work.dataset, &locate::mount(endpoint, secrets)?)?);
+            imports.extend(
+                self.core.open_kept(&work.dataset, &locate::mount(endpoint, secrets, &self.core.env.transfer)?)?,
+            );
         }
         if !imports.is_empty() {
-            blocks::pull(&self.link, &self.blocks, root).await?;
+            blocks::pull(&self.core.link, &self.core.blocks, root).await?;
         }
-        // Syncs wait for a collection, so it must not wait for copies to end.
-        let permits = if imports.is_empty() { &self.scans } else { &self.copies };
+        // Syncs wait while an area's garbage is collected, so a collection must not queue behind copies. Only
+        // maintenance that imports files takes a copy's permit.
+        let permits = if imports.is_empty() { &self.core.scan_permits } else { &self.copy_permits };
         let _permit = permits.acquire().await.map_err(|_| WorkError::Cancelled)?;
-        // The claim is that of the copy, to which the area belongs.
-        let claim = work.guard.as_ref().and_then(|guard| guard.claim.as_ref());
+        // An area has no claim of its own, so the gate checks the claim of the copy that the area belongs to.
+        let claim = work.preconditions.as_ref().and_then(|preconditions| preconditions.claim.as_ref());
         let copy = claim.and_then(|(storage, token)| storage.join(&token.claim.path).ok());
         let copy = Location { uri: copy.map_or_else(|| area.uri.clone(), |uri| uri.to_string()), ..area.clone() };
-        let permit = self.gate(copy, work.guard.as_deref(), secrets).open(Intent::Change).await?.for_area(&area.uri);
-        let inventory = maintain(&permit, &roots, root, &imports, &self.blocks).await?;
+        let permit =
+            self.gate(copy, work.preconditions.as_deref(), secrets).open(Intent::Change).await?.for_area(&area.uri);
+        let inventory = maintain(&permit, &roots, root, &imports, &self.core.blocks).await?;
         Ok(Report::Keep(KeepReport { inventory: Some(report::inventory(&inventory)), ..KeepReport::default() }))
     }
 }

@@ -3,39 +3,43 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use fluvial_model::budget::OVER_BUDGET;
-use fluvial_model::desired::{DatasetKey, Endpoint, MigrateWork, Pass, RemoveWork, Task};
+use fluvial_model::copies::cutover;
 use fluvial_model::display::human_bytes;
 use fluvial_model::kinds::{self, MigrateVerify};
-use fluvial_model::manifest::{RelativePath, Root, lookup};
-use fluvial_model::quota::OVER_QUOTA;
-use fluvial_model::report::{MigratePhase, MigrateReport, Problem, RemoveReport, Report, RestoreReport, StoredReport};
-use fluvial_model::{cutover, transfer};
+use fluvial_model::manifest::{RelativePath, lookup};
+use fluvial_model::protocol::desired::{DatasetKey, Endpoint, MigrateWork, Pass, RemoveWork, Task};
+use fluvial_model::protocol::report::{
+    MigratePhase, MigrateReport, Problem, RemoveReport, Report, RestoreReport, StoredReport,
+};
+use fluvial_model::reason::Reason;
+use fluvial_model::transfer;
 use fluvial_transfer::backend::limited::{Limit, Limited, Rate};
 use fluvial_transfer::copy::{
     Mode, Restored, abort_uploads, clear_spool, copy_between, discard, discard_from_shared, forget,
 };
-use fluvial_transfer::listing::OpenMount;
+use fluvial_transfer::records::listing::OpenMount;
 use fluvial_transfer::{
-    CopyContext, CopyJob, CopyReport, Intent, Progress, TransferError, Verify, remove_mirror, remove_tree,
+    CopyContext, CopyJob, CopyReport, Intent, Location, Progress, SourceMount, TransferError, Verify, remove_mirror,
+    remove_tree,
 };
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::super::report::{self, WorkError};
-use super::context::{WorkContext, ticker};
+use super::context::ticker;
 use super::failover;
-use crate::copies::CopyClient;
-use crate::journal_backups::Backup;
-use crate::ledger::Secrets;
-use crate::{blocks, locate};
+use super::tasks::CopyTasks;
+use crate::peers::copies::CopyClient;
+use crate::state::journal_backups::Backup;
+use crate::state::ledger::Secrets;
+use crate::state::{blocks, locate};
 
-/// The journal's name for a mirror, which all operations on it share.
+/// The name of a mirror's job in the journal. All operations on that mirror share the job.
 fn mirror_job(dataset: &DatasetKey, target: &Endpoint) -> String {
     format!("{}{} {}", mirror_jobs(dataset), target.uri, target.server())
 }
 
-/// How those names begin for all mirrors of a dataset.
+/// The prefix of the journal's job names for all mirrors of a dataset.
 pub(super) fn mirror_jobs(dataset: &DatasetKey) -> String {
     format!("mirror {} ", dataset.uid)
 }
@@ -53,7 +57,8 @@ fn job_id(work: &MigrateWork) -> String {
 }
 
 fn apply_options(pass: &Pass, job: &mut CopyJob) {
-    // No `..`: a new field either reaches the job here, or is named as one that other code reads.
+    // The pattern has no `..`, so that the compiler asks about every new field: either apply it to the job here, or
+    // list it as one that other code reads.
     let Pass {
         dry_run,
         max_bytes,
@@ -78,7 +83,7 @@ fn apply_options(pass: &Pass, job: &mut CopyJob) {
     job.server_side = server_side;
 }
 
-/// What a user can do about a full target, with a separator before it.
+/// Advice on what a user can do about a full target. It starts with a separator, to be appended to a message.
 fn way_to_space(work: &MigrateWork) -> &'static str {
     match work.task() {
         Task::Create | Task::Continue => ", and cancelling it removes what was copied",
@@ -103,13 +108,14 @@ pub(super) fn copy_of(stored: &StoredReport) -> Option<&MigrateReport> {
     }
 }
 
-/// Whether an attempt has got further than the one that failed.
+/// Whether the current attempt has made more progress than the attempt that failed.
 fn has_passed(failed: &kinds::Progress, phase: MigratePhase, now: &kinds::Progress) -> bool {
     let has_listed = failed.files_total == 0 && phase != MigratePhase::Planning;
     has_listed || now.bytes_done > failed.bytes_done || now.files_done > failed.files_done
 }
 
-/// Runs a copy. One that exceeds its allowance waits for the next assignment, while its progress tells the hub its size.
+/// Runs a copy. If the copy exceeds a quota allowance that the hub may still raise, this waits to be cancelled by the
+/// next assignment. Meanwhile, the reported progress tells the hub how large the copy is.
 pub(super) async fn await_allowance<T>(
     copy: impl Future<Output = Result<T, WorkError>>,
     work: &MigrateWork,
@@ -117,17 +123,18 @@ pub(super) async fn await_allowance<T>(
 ) -> Result<T, WorkError> {
     let may_grow = work.allowance.as_ref().is_some_and(|allowance| allowance.refusal.is_none());
     match copy.await {
-        Err(WorkError::Problem(problem)) if may_grow && problem.reason == OVER_QUOTA => {}
+        Err(WorkError::Problem(problem)) if may_grow && problem.reason == Reason::OverQuota => {}
         ended => return ended,
     }
     cancel.cancelled().await;
     Err(WorkError::Cancelled)
 }
 
-impl WorkContext {
-    /// Throttles sources to the operation's Link rate allocation. A relay counts its own bytes, after compression.
+impl CopyTasks {
+    /// Limits reads from the sources to the operation's rate allocation on its Link. A relay applies the limit itself,
+    /// to the bytes after compression.
     pub(super) async fn limited(&self, operation: &str, sources: Vec<OpenMount>) -> (Vec<OpenMount>, Arc<Limit>) {
-        let rate = self.env.rates.of(operation).await;
+        let rate = self.rates.of(operation).await;
         let rate: Rate = Arc::new(move || rate.now());
         let limit = Arc::new(Limit::new(rate.clone()));
         let limited = |mut mount: OpenMount| {
@@ -145,7 +152,8 @@ impl WorkContext {
         id: &str,
         generation: u64,
         work: &MigrateWork,
-        (secrets, restored): (&Secrets, &Restored),
+        secrets: &Secrets,
+        restored: &Restored,
         cancel: &CancellationToken,
     ) -> Result<Report, WorkError> {
         if let Some(comparison) = work.comparison() {
@@ -153,29 +161,17 @@ impl WorkContext {
             return Box::pin(compared).await.ok_or(WorkError::Cancelled)?;
         }
         Box::pin(self.check_replacements(work)).await?;
-        let target = locate::location(&work.target, secrets)?;
+        let target = locate::location(&work.target, secrets, &self.core.env.transfer)?;
         let (mounts, sources) = self.sources(work, secrets)?;
-        let mut job = CopyJob::new(job_id(work), mounts, target);
-        job.source_root = self.pulled(work.root.as_deref()).await?;
-        if let Some(follows) = work.pass.as_ref().and_then(|pass| pass.follows.as_ref()) {
-            (job.keeps_listings, job.changed_prefixes) = (true, follows.prefixes.clone());
-        }
+        let mut job = self.new_job(work, mounts, target).await?;
         let is_partial = !job.changed_prefixes.is_empty();
-        job.mode = match work.task() {
-            Task::Create => Mode::Create,
-            Task::Continue => Mode::Continue,
-            Task::Mirror { previous_root, rules } => Mode::Mirror {
-                previous: self.pulled_all(previous_root.as_slice(), is_partial).await?.pop(),
-                rules: *rules,
-            },
-            Task::Check => Mode::Check,
-        };
         let gate = self.gate_of_pass(work, secrets)?;
-        let backups = self.env.journal_backups.as_deref().filter(|_| job.mode != Mode::Check);
+        let backups = if job.mode == Mode::Check { None } else { self.journal_backups.as_deref() };
         if backups.is_some() {
             gate.restore_journal(&job.id).await?;
         }
-        let backup = Backup { queue: backups.filter(|_| !work.is_dry_run()), job: job.id.clone(), gate: gate.clone() };
+        let queue = if work.is_dry_run() { None } else { backups };
+        let backup = Backup { queue, job: job.id.clone(), gate: gate.clone() };
         job.keep = self.kept_by(work, &job.target, is_partial).await?;
         let parent = job.target.uri.rsplit_once('/').map_or("", |(parent, _)| parent);
         job.series = Some(format!("{} {parent}", work.dataset.uid));
@@ -189,7 +185,7 @@ impl WorkContext {
             MigrateVerify::ReadBack => Verify::ReadBack,
         };
         job.rereads_source = work.reads_source();
-        job.memory = Some(self.env.memory.bytes_per_copy());
+        job.memory = Some(self.memory.bytes_per_copy());
         job.adapts = work.streams == 0;
         if work.streams > 0 {
             job.streams = usize::try_from(work.streams).unwrap_or(usize::MAX);
@@ -199,20 +195,20 @@ impl WorkContext {
         let stop = cancel.child_token();
         let watched =
             if work.pass.as_ref().is_some_and(|pass| pass.has_fallback) { sources.clone() } else { Vec::new() };
-        let mut context = CopyContext::new(self.journal.clone(), self.blocks.clone(), progress, stop.clone());
+        let mut context = CopyContext::new(self.journal.clone(), self.core.blocks.clone(), progress, stop.clone());
         context.gate = Some(gate);
         context.restored = restored.clone();
         context.max_size = work.allowance.as_ref().map(|allowance| allowance.bytes);
         let copy = async {
-            // An estimate is a listing, and must not wait for copies to end.
-            let permits = if job.dry_run { &self.scans } else { &self.copies };
+            // A dry run only lists, so it takes a scan's permit and does not queue behind copies.
+            let permits = if job.dry_run { &self.core.scan_permits } else { &self.copy_permits };
             let admitted = cancel.run_until_cancelled(async {
                 let permit = permits.acquire().await.ok()?;
                 if job.dry_run || sources.is_empty() {
                     return Some((permit, sources));
                 }
                 let (sources, limit) = self.limited(&work.operation, sources).await;
-                context.cluster = CopyClient::of(work, secrets, limit, &self.env.nodes, &self.env.dialler);
+                context.cluster = CopyClient::of(work, secrets, limit, &self.core.env.nodes, &self.dialler);
                 Some((permit, sources))
             });
             let (_permit, sources) = admitted.await.flatten().ok_or(WorkError::Cancelled)?;
@@ -225,31 +221,55 @@ impl WorkContext {
         let copy = await_allowance(copy, work, cancel);
         let numbered = |report| Report::Migrate(MigrateReport { pass: work.pass_number(), ..report });
         let copied = self.follow_copy(id, generation, changes.clone(), copy, numbered).await?;
-        blocks::push(&self.link, &self.blocks, copied.root).await?;
-        blocks::push_report(&self.link, &self.blocks, &copied.files).await?;
+        blocks::push(&self.core.link, &self.core.blocks, copied.root).await?;
+        blocks::push_report(&self.core.link, &self.core.blocks, &copied.files).await?;
         let progress = report::progress(&changes.borrow());
         let mut report = self.result(work, &copied, progress);
-        if let Some(result) = report.result.as_mut().filter(|_| work.root.is_none() && work.relay.is_none()) {
-            // The copy stands even if its source has been unmounted since.
-            let found = self.find_folders(&work.folders, &work.sources).await;
+        if let Some(result) = &mut report.result
+            && work.root.is_none()
+            && work.relay.is_none()
+        {
+            // The copy is valid even if its source folder has been unmounted since, so an error here is ignored.
+            let found = self.core.find_folders(&work.folders, &work.sources).await;
             result.folders = found.unwrap_or_else(|_| work.folders.known.clone());
         }
         Ok(numbered(report))
     }
 
-    /// A root whose blocks are on this machine.
-    pub(super) async fn pulled(&self, root: Option<&str>) -> Result<Option<Root>, WorkError> {
-        let Some(root) = root.map(str::parse).transpose()? else { return Ok(None) };
-        blocks::pull(&self.link, &self.blocks, root).await?;
-        Ok(Some(root))
+    /// The job of a pass, with its mode. The manifests that the job compares with are pulled from the hub.
+    async fn new_job(
+        &self,
+        work: &MigrateWork,
+        mounts: Vec<SourceMount>,
+        target: Location,
+    ) -> Result<CopyJob, WorkError> {
+        let mut job = CopyJob::new(job_id(work), mounts, target);
+        job.source_root = self.core.pulled(work.root.as_deref()).await?;
+        if let Some(follows) = work.pass.as_ref().and_then(|pass| pass.follows.as_ref()) {
+            (job.keeps_listings, job.changed_prefixes) = (true, follows.prefixes.clone());
+        }
+        let is_partial = !job.changed_prefixes.is_empty();
+        job.mode = match work.task() {
+            Task::Create => Mode::Create,
+            Task::Continue => Mode::Continue,
+            Task::Mirror { previous_root, rules } => Mode::Mirror {
+                previous: self.core.pulled_all(previous_root.as_slice(), is_partial).await?.pop(),
+                rules: *rules,
+            },
+            Task::Check => Mode::Check,
+        };
+        Ok(job)
     }
 
-    /// The final report of a pass that has run to its end or to a limit.
+    /// The final report of a pass that has finished, or has stopped at a limit.
     fn result(&self, work: &MigrateWork, copied: &CopyReport, progress: kinds::Progress) -> MigrateReport {
         let mut report = report::copied(copied, &work.target);
-        if let Some(result) = report.result.as_mut().filter(|_| work.updates_mirror()) {
+        if let Some(result) = &mut report.result
+            && work.updates_mirror()
+        {
             let is_copied = |name: &&str| {
-                let found = RelativePath::parse(name).map(|path| lookup(copied.root, &path, &self.blocks.getter()));
+                let found =
+                    RelativePath::parse(name).map(|path| lookup(copied.root, &path, &self.core.blocks.getter()));
                 matches!(found, Ok(Ok(Some(_))))
             };
             result.reserved = cutover::RESERVED.into_iter().filter(is_copied).map(str::to_owned).collect();
@@ -264,18 +284,22 @@ impl WorkContext {
         if !copied.is_complete() {
             let (reason, message) = if copied.stopped_by == Some(transfer::Limit::Bytes) {
                 let bytes = human_bytes(copied.changes.bytes + copied.changes.compared_bytes);
-                (OVER_BUDGET, format!("nothing was copied: the {bytes} to transfer by now exceed the cost limit"))
+                (
+                    Reason::OverBudget,
+                    format!("nothing was copied: the {bytes} to transfer by now exceed the cost limit"),
+                )
             } else {
-                (Problem::INCOMPLETE, "some files could not be copied".to_owned())
+                (Reason::Incomplete, "some files could not be copied".to_owned())
             };
-            report.problem = Some(Problem { reason: reason.to_owned(), message, retrying: false });
+            report.problem = Some(Problem { reason, message, retrying: false });
             (report.phase, report.kept) =
                 (MigratePhase::Failed, copied.restores.pending == 0 && self.keep_output(work));
         }
         report
     }
 
-    /// Keeps what a failed pass has written, for the next one. Returns whether there is anything.
+    /// Keeps what a failed pass has written, so that the next pass can continue from it. Returns whether anything was
+    /// kept.
     pub(super) fn keep_output(&self, work: &MigrateWork) -> bool {
         match work.task() {
             _ if work.pass.is_none() || work.is_dry_run() => false,
@@ -288,15 +312,16 @@ impl WorkContext {
         }
     }
 
-    /// Losing access in mid-copy is retried: failing would throw away what was copied, and could not even remove it.
-    /// Credentials that never worked still fail at once, and so does a pass in place, which loses nothing by it.
-    /// A full target is retried too.
+    /// Converts the error of a copy, and decides whether it is retried. A full target is retried. So is access that is
+    /// lost in the middle of a copy, because failing would abandon the copied files without being able to remove them.
+    /// Credentials that never worked fail at once, and so does a pass that updates a mirror in place, since it loses
+    /// nothing by failing.
     pub(super) fn copy_error(&self, work: &MigrateWork, error: TransferError) -> WorkError {
         if let TransferError::TooLarge { bytes } = error
             && let Some(refusal) = work.allowance.as_ref().and_then(|allowance| allowance.refusal.as_ref())
         {
             let message = format!("the copy would have {}, but {refusal}", human_bytes(bytes));
-            return WorkError::Problem(Problem { reason: OVER_QUOTA.to_owned(), message, retrying: false });
+            return WorkError::Problem(Problem { reason: Reason::OverQuota, message, retrying: false });
         }
         let lost_access = match &error {
             TransferError::CredentialsRefused { .. } => true,
@@ -336,12 +361,12 @@ impl WorkContext {
     ) -> Result<T, WorkError> {
         tokio::pin!(copy);
         let mut tick = ticker();
-        // The failure of the last attempt is still the news until this one gets further.
-        let last = self.ledger.last_report(id).filter(|last| last.generation == generation);
+        // Keep reporting the previous attempt's failure until this attempt has made more progress.
+        let last = self.core.ledger.last_report(id).filter(|last| last.generation == generation);
         let last = last
             .as_ref()
             .and_then(copy_of)
-            .filter(|it| it.problem.as_ref().is_some_and(|it| it.reason != Problem::SKIPPING));
+            .filter(|it| it.problem.as_ref().is_some_and(|it| it.reason != Reason::Skipping));
         let mut failed = last.cloned();
         loop {
             tokio::select! {
@@ -350,15 +375,18 @@ impl WorkContext {
                     let report = {
                         let now = changes.borrow_and_update();
                         let (phase, progress) = (report::phase(now.phase), report::progress(&now));
-                        let skipped = Problem { reason: Problem::SKIPPING.to_owned(), message: now.skipped.clone(), retrying: true };
-                        let unreachable = |message| Problem { reason: Problem::UNREACHABLE.to_owned(), message, retrying: true };
+                        let skipped = Problem { reason: Reason::Skipping, message: now.skipped.clone(), retrying: true };
+                        let unreachable = |message| Problem { reason: Reason::Unreachable, message, retrying: true };
                         let problem = now.outage.clone().map_or(skipped, unreachable);
                         failed.take_if(|last| has_passed(&last.progress, phase, &progress));
                         let problem = Some(problem).filter(|it| !it.message.is_empty());
-                        let earlier = failed.as_ref().and_then(|last| last.problem.clone()).filter(|_| now.outage.is_none());
+                        let earlier = match &failed {
+                            Some(last) if now.outage.is_none() => last.problem.clone(),
+                            _ => None,
+                        };
                         MigrateReport::unfinished(phase, progress, earlier.or(problem))
                     };
-                    self.publish(id, generation, reported(report)).await?;
+                    self.core.publish(id, generation, reported(report)).await?;
                 }
             }
         }
@@ -370,10 +398,28 @@ impl WorkContext {
         Ok(MigrateReport { pass: work.pass_number(), kept: self.keep_output(work), ..discarded })
     }
 
-    /// Ends a pass for good: aborts its uploads, and removes a new copy unless it `stays`.
-    pub(super) async fn release(&self, work: &MigrateWork, secrets: &Secrets, stays: bool) -> Result<(), WorkError> {
+    /// Cleans up after a migration or a restore that has been unassigned.
+    pub(super) async fn clean_up(&self, id: &str, work: &MigrateWork, secrets: &Secrets) -> Result<(), WorkError> {
+        let last = self.core.ledger.last_report(id);
+        // Ask the journal as well as the last report: the hub may have acted on a `Done` report that a later generation
+        // has since replaced with a progress report.
+        let is_done = |copy: &MigrateReport| copy.phase == MigratePhase::Done && copy.pass == work.pass_number();
+        let stays = last.as_ref().and_then(copy_of).is_some_and(is_done)
+            || (!work.cancel && (self.journal.is_done(&work.operation)? || self.journal.is_kept(&work.operation)?));
+        // A copy that is finished or kept belongs to the dataset now, so the hub decides when to remove it. Its journal
+        // stays, so that a repeat of the same operation can be answered.
+        self.release(work, secrets, stays).await?;
+        if let Some(kubernetes) = &self.core.env.kubernetes {
+            kubernetes.forget_migration(&work.operation);
+        }
+        Ok(())
+    }
+
+    /// Ends a pass permanently: aborts its unfinished uploads and, unless `stays` is set, removes a new copy.
+    async fn release(&self, work: &MigrateWork, secrets: &Secrets, stays: bool) -> Result<(), WorkError> {
         let job = job_id(work);
-        // A copy that is continued is a home already, which the hub has removed if need be.
+        // A copy that a pass continues is already recorded on the hub, which removes it if necessary. So it is removed
+        // here only if the operation was cancelled.
         let discards = !stays && (*work.task() == Task::Create || (*work.task() == Task::Continue && work.cancel));
         if (discards && self.journal.has_started(&job)?) || self.journal.has_uploads(&job)? {
             self.clean_target(work, secrets, discards).await?;
@@ -384,20 +430,21 @@ impl WorkContext {
 
     async fn clean_target(&self, work: &MigrateWork, secrets: &Secrets, discards: bool) -> Result<(), WorkError> {
         let mut secrets = secrets.clone();
-        if let Some(kubernetes) = &self.env.kubernetes {
+        if let Some(kubernetes) = &self.core.env.kubernetes {
             kubernetes.complete_for_discard(work, &mut secrets).await.map_err(|problem| {
                 // A DataMigrate or Secret that was deleted from the cluster will not come back.
-                let is_gone = ["AccessDenied", "NotFound"].contains(&problem.reason.as_str());
+                let is_gone = [Reason::AccessDenied, Reason::NotFound].contains(&problem.reason);
                 WorkError::Problem(Problem { retrying: !is_gone, ..problem })
             })?;
         }
-        let target =
-            locate::location(&work.target, &secrets).map_err(|error| WorkError::new("Invalid", &error, false))?;
+        let target = locate::location(&work.target, &secrets, &self.core.env.transfer)
+            .map_err(|error| WorkError::new(Reason::Invalid, &error, false))?;
         let (job, journal) = (&job_id(work), &self.journal);
         let cleaned = match work.task() {
             _ if discards => {
                 let discarded = async {
-                    let permit = self.gate(target, work.guard.as_deref(), &secrets).open(Intent::Remove).await?;
+                    let permit =
+                        self.gate(target, work.preconditions.as_deref(), &secrets).open(Intent::Remove).await?;
                     let discard = if work.shares_target { discard_from_shared } else { discard };
                     discard(job, &permit, journal).await?;
                     permit.release().await
@@ -416,13 +463,13 @@ impl WorkContext {
         secrets: &Secrets,
         cancel: &CancellationToken,
     ) -> Result<Report, WorkError> {
-        let target = locate::location(&work.target, secrets)?;
-        let gate = self.gate(target.clone(), work.guard.as_deref(), secrets);
-        let previous = self.pulled(work.mirror_root.as_deref().filter(|root| !root.is_empty())).await?;
+        let target = locate::location(&work.target, secrets, &self.core.env.transfer)?;
+        let gate = self.gate(target.clone(), work.preconditions.as_deref(), secrets);
+        let previous = self.core.pulled(work.mirror_root.as_deref().filter(|root| !root.is_empty())).await?;
         let removal = async {
             let permit = gate.open(Intent::Remove).await?;
             if work.mirror_root.is_some() {
-                let (journal, blocks) = (self.journal.clone(), self.blocks.clone());
+                let (journal, blocks) = (self.journal.clone(), self.core.blocks.clone());
                 let context = CopyContext::new(journal, blocks, watch::Sender::default(), cancel.clone());
                 remove_mirror(&mirror_job(&work.dataset, &work.target), &permit, previous, context).await?;
             } else {
@@ -434,7 +481,8 @@ impl WorkContext {
             }
             permit.release().await
         };
-        // Retry every error but a refusal, since the copy must eventually be removed; the dataset shows the problem meanwhile.
+        // Retry every error except a refusal, because the copy must be removed eventually. Meanwhile the dataset shows
+        // the problem.
         Box::pin(removal).await.map_err(|error| match WorkError::from(error) {
             WorkError::Problem(problem) => WorkError::Problem(Problem { retrying: !problem.is_refusal(), ..problem }),
             cancelled => cancelled,

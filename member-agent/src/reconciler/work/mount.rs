@@ -2,8 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use fluvial_model::desired::{JOB_MOUNTS, MountWork};
-use fluvial_model::report::{MountReport, Problem, Report};
+use fluvial_model::protocol::desired::{JOB_MOUNTS, MountWork};
+use fluvial_model::protocol::report::{MountReport, Problem, Report};
+use fluvial_model::reason::Reason;
 use fluvial_model::usage::Consumer;
 use fluvial_mount::device;
 use fluvial_mount::serve::MountContent;
@@ -11,23 +12,23 @@ use fluvial_mount::tree::ShownVersion;
 
 use super::super::folders;
 use super::super::report::{self, WorkError};
-use super::context::WorkContext;
-use crate::engines::Engines;
-use crate::ledger::Secrets;
-use crate::mounts::{self, DesiredMount};
-use crate::{blocks, locate};
+use super::tasks::MountTasks;
+use crate::machine::engines::Engines;
+use crate::machine::mounts::{self, DesiredMount};
+use crate::state::ledger::Secrets;
+use crate::state::{blocks, locate};
 
-/// Fails for good if this agent cannot mount.
+/// Fails permanently if this agent lacks the privileges to mount.
 pub(super) fn check_privileges(work: &MountWork) -> Result<(), WorkError> {
     device::check_privileges().map_err(|error| {
         let is_for_job = Path::new(&work.directory).starts_with(JOB_MOUNTS);
         let context = if is_for_job { "a job on a host reads through a mount, but " } else { "" };
         let message = format!("{context}{error}");
-        WorkError::Problem(Problem { reason: "CannotMount".to_owned(), message, retrying: false })
+        WorkError::Problem(Problem { reason: Reason::CannotMount, message, retrying: false })
     })
 }
 
-/// Why the mount's user may not use its directory.
+/// Why the user who created the mount may not use its directory, or `None` if the user may.
 async fn refusal(work: &MountWork) -> Result<Option<Problem>, WorkError> {
     if work.folder_access.is_unrestricted() {
         return Ok(None);
@@ -37,24 +38,25 @@ async fn refusal(work: &MountWork) -> Result<Option<Problem>, WorkError> {
     fluvial_runtime::spawn_blocking(check).await.map_err(|_| WorkError::Cancelled)
 }
 
-impl WorkContext {
-    /// Checks and resolves the mount's directory. A mount that its user may no longer have is ended.
+impl MountTasks {
+    /// Checks and resolves the mount's directory. If the mount's user may no longer use the directory, the mount is
+    /// removed.
     pub(super) async fn mount_point(&self, work: &MountWork) -> Result<PathBuf, WorkError> {
         if let Some(problem) = refusal(work).await? {
             self.unmount(work).await?;
             return Err(WorkError::Problem(problem));
         }
-        // Also as it is written, since resolving it makes its parents.
+        // Check the path before resolving it too, because resolving creates its parent directories.
         folders::check_mount_point(Path::new(&work.directory)).map_err(WorkError::Problem)?;
         let directory = mounts::resolve(Path::new(&work.directory)).await?;
         folders::check_mount_point(&directory).map_err(WorkError::Problem)?;
         Ok(directory)
     }
 
-    /// Ends a mount on this machine.
+    /// Removes a mount from this machine.
     pub(super) async fn unmount(&self, work: &MountWork) -> Result<(), WorkError> {
         let directory = Path::new(&work.directory);
-        // Resolving would make the parents of a refused directory.
+        // `mounts::resolve` creates parent directories, which must not happen for a directory that is refused.
         let directory = if refusal(work).await?.is_some() {
             let Ok(directory) = device::mount_point(directory) else { return Ok(()) };
             directory
@@ -62,7 +64,7 @@ impl WorkContext {
             mounts::resolve(directory).await?
         };
         Engines::unbind_socket(&work.dataset.uid, &directory)
-            .map_err(|error| WorkError::new("Internal", &error, true))?;
+            .map_err(|error| WorkError::new(Reason::Internal, &error, true))?;
         Ok(self.mounts.remove_mount(&work.mount, &directory, &mounts::source(&work.dataset, &work.mount)).await?)
     }
 
@@ -76,18 +78,20 @@ impl WorkContext {
     ) -> Result<Report, WorkError> {
         check_privileges(work)?;
         let directory = self.mount_point(work).await?;
-        self.restore_guard(id, work).await?;
+        self.restore_placeholder(id, work).await?;
         let content = if work.write_targets.is_empty() {
             let root = work.root.parse()?;
-            blocks::pull(&self.link, &self.blocks, root).await?;
-            // Only the job reaches its mount, and its unprivileged user must be able to enter.
+            blocks::pull(&self.core.link, &self.core.blocks, root).await?;
+            // A job's unprivileged user must be able to enter the mount, so the top directory's own mode is not
+            // applied. Nobody but the job can reach that mount.
             let for_job = work.top_mode.is_some() && mounts::is_job_mount(&work.directory).await?;
             match self.mounts.shown(&work.mount) {
-                // Even a new mode of the top directory would replace all inodes.
+                // Keep a pinned version exactly as it is shown: even a new mode of the top directory would replace all
+                // inodes.
                 Some(MountContent::Version(shown)) if work.pinned && shown.root == root => MountContent::Version(shown),
                 _ => MountContent::Version(ShownVersion {
                     root,
-                    top_mode: work.top_mode.filter(|_| !for_job),
+                    top_mode: if for_job { None } else { work.top_mode },
                     owner: None,
                 }),
             }
@@ -106,30 +110,31 @@ impl WorkContext {
             source: mounts::source(&work.dataset, &work.mount),
             directory,
             content,
-            guarded: mounts::needs_guard(Path::new(&work.directory)),
+            has_placeholder: mounts::needs_placeholder(Path::new(&work.directory)),
             consumer: Consumer::new(&work.dataset, &work.reader),
         };
         let mut state = self.mounts.set_desired(&desired);
         loop {
             let now = state.borrow_and_update().clone();
-            self.publish(id, generation, Report::Mount(report::mount(&work.root, &now))).await?;
+            self.core.publish(id, generation, Report::Mount(report::mount(&work.root, &now))).await?;
             if state.changed().await.is_err() {
                 return Err(WorkError::Cancelled);
             }
         }
     }
 
-    /// Guards a directory that was mounted before the machine restarted, since its engine or source may take a while.
-    pub(super) async fn restore_guard(&self, id: &str, work: &MountWork) -> Result<(), WorkError> {
-        let last = self.ledger.last_report(id).map(|stored| stored.report);
+    /// Covers the directory with a placeholder if it was mounted before the machine restarted. The mount's engine or
+    /// source may take a while, and programs must not use the bare directory meanwhile.
+    pub(super) async fn restore_placeholder(&self, id: &str, work: &MountWork) -> Result<(), WorkError> {
+        let last = self.core.ledger.last_report(id).map(|stored| stored.report);
         if matches!(last, Some(Report::Mount(MountReport { mounted: true, .. }))) {
             let directory = mounts::resolve(Path::new(&work.directory)).await?;
-            self.mounts.guard(&work.mount, &directory, &mounts::source(&work.dataset, &work.mount)).await?;
+            self.mounts.cover(&work.mount, &directory, &mounts::source(&work.dataset, &work.mount)).await?;
         }
         Ok(())
     }
 
-    /// Stops serving a mount, and keeps programs out of its directory.
+    /// Stops serving a mount, and leaves a placeholder that keeps programs out of its directory.
     pub(super) async fn pause_mount(&self, id: &str, generation: u64, work: &MountWork) -> Result<(), WorkError> {
         if !self.is_elsewhere(work) && device::check_privileges().is_ok() {
             if refusal(work).await?.is_some() {
@@ -139,12 +144,12 @@ impl WorkContext {
                 self.mounts.suspend(&work.mount, &directory, &mounts::source(&work.dataset, &work.mount)).await?;
             }
         }
-        Ok(self.publish(id, generation, Report::Mount(MountReport::default())).await?)
+        Ok(self.core.publish(id, generation, Report::Mount(MountReport::default())).await?)
     }
 
-    /// Whether another node of this cluster has the mount.
+    /// Whether the mount belongs on another node of this cluster.
     pub(super) fn is_elsewhere(&self, work: &MountWork) -> bool {
-        self.env.is_cluster_agent && !work.node.is_empty() && work.node != self.env.node
+        self.core.env.is_cluster_agent && !work.node.is_empty() && work.node != self.core.env.node
     }
 
     /// Forwards a node's mount status until cancelled.
@@ -154,13 +159,13 @@ impl WorkContext {
         generation: u64,
         work: &MountWork,
     ) -> Result<Report, WorkError> {
-        let nodes = &self.env.nodes;
+        let nodes = &self.core.env.nodes;
         let mut changed = nodes.changed();
         loop {
             changed.borrow_and_update();
             let away = || {
                 let message = format!("node \"{}\" has no session with its cluster's agent", work.node);
-                let problem = Problem { reason: "NodeAway".to_owned(), message, retrying: true };
+                let problem = Problem { reason: Reason::NodeAway, message, retrying: true };
                 MountReport { root: work.root.clone(), problem: Some(problem), ..MountReport::default() }
             };
             let report = match nodes.last_report(&work.node, id, generation) {
@@ -171,7 +176,7 @@ impl WorkContext {
                 }
                 _ => Report::Mount(away()),
             };
-            self.publish(id, generation, report).await?;
+            self.core.publish(id, generation, report).await?;
             if changed.changed().await.is_err() {
                 return Err(WorkError::Cancelled);
             }

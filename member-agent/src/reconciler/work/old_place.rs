@@ -1,29 +1,31 @@
-//! Before a cutover, searches the copy's metadata files for the old place, whatever their format.
+//! Before a cutover, searches the copy's metadata files, whatever their format, for paths that still name the old
+//! location.
 //!
-//! The logs of Delta Lake and Iceberg are parsed instead ([`super::tables`]). Invariant: every other metadata file is searched, lies in a
-//! directory that is named already, or is counted as not searched.
+//! The logs of Delta Lake and Iceberg are parsed instead ([`super::tables`]). Invariant: every other metadata file is
+//! searched, or is in a directory that already has a warning, or is counted as not searched.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use fluvial_iceberg::{Found, OldPlace, Place};
-use fluvial_model::desired::MigrateWork;
 use fluvial_model::display::first_paths;
 use fluvial_model::display::human_bytes;
 use fluvial_model::manifest::RelativePath;
+use fluvial_model::protocol::desired::MigrateWork;
 use fluvial_transfer::TransferError;
-use fluvial_transfer::listing::{Listed, OpenMount};
-use fluvial_transfer::table_formats::metadata::absolute_by_name;
+use fluvial_transfer::records::listing::{Listed, OpenMount};
+use fluvial_transfer::records::table_formats::metadata::absolute_by_name;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
-/// The budget of one search.
+/// Limits on what one search reads.
 pub(super) const MAX_FILES: usize = 2000;
 const MAX_BYTES: u64 = 256 << 20;
 const MAX_FILE_BYTES: u64 = 16 << 20;
 const CONCURRENT_READS: usize = 16;
-/// The directories that get a warning each.
+/// How many directories get a warning of their own. The others share one warning.
 const NAMED: usize = 20;
 
-/// The spellings of the work's sources, except of one whose URI the copy keeps, as a bucket of the same name at another provider does.
+/// The ways in which a file may spell the locations of the work's sources. A source whose URI equals the target's is
+/// left out; that happens with a bucket of the same name at another provider.
 pub(super) fn spellings(work: &MigrateWork) -> Option<OldPlace> {
     let moved = work.sources.iter().filter(|source| !source.path.is_empty() || source.uri != work.target.uri);
     OldPlace::new(moved.filter_map(|source| {
@@ -36,7 +38,8 @@ pub(super) fn spellings(work: &MigrateWork) -> Option<OldPlace> {
     }))
 }
 
-/// Returns the warnings. `directories` has some metadata files of each directory, and `unlisted` more are not among them.
+/// Searches for the old location, and returns warnings for the user. `directories` has some of the metadata files of
+/// each directory. `unlisted` counts the metadata files that are not in it.
 pub(super) async fn search(
     old: &OldPlace,
     mounts: &[OpenMount],
@@ -46,7 +49,8 @@ pub(super) async fn search(
     let by_name = |row: &Listed| Some(format!("{}: {:?}", absolute_by_name(&row.path)?, row.path.as_str()));
     let mut named: BTreeMap<&RelativePath, String> =
         directories.iter().filter_map(|(directory, rows)| Some((directory, rows.iter().find_map(by_name)?))).collect();
-    // The directories take turns, each from its last file, so that a large one does not use up the budget.
+    // Take one file from each directory in turn, starting with its last file, so that a large directory does not use up
+    // the limits.
     let mut turns: Vec<_> = (directories.iter())
         .flat_map(|(directory, rows)| rows.iter().rev().enumerate().map(move |(turn, row)| (turn, directory, row)))
         .collect();
@@ -77,7 +81,7 @@ pub(super) async fn search(
         }
     }
     unsearched.retain(|directory| !named.contains_key(directory));
-    // A table's warning covers what is inside it, such as its branches.
+    // The warning for a table also covers the directories inside the table, such as its branches.
     let outer: BTreeSet<_> = named.keys().copied().filter(|directory| !directory.is_root()).collect();
     named.retain(|directory, _| {
         !std::iter::successors(directory.parent(), RelativePath::parent).any(|it| outer.contains(&it))
@@ -85,7 +89,7 @@ pub(super) async fn search(
     Ok(warnings(&named, &unsearched, unlisted))
 }
 
-/// `None` if the file cannot be read.
+/// Searches one file for the old location. `None` if the file cannot be read.
 async fn search_file(old: &OldPlace, mounts: &[OpenMount], row: &Listed) -> Result<Option<Found>, TransferError> {
     let mount = &mounts[row.mount];
     match mount.backend.read(&mount.below(&row.path), None, 0, row.entry.totals().bytes).await {
@@ -102,7 +106,7 @@ pub(super) fn shown(directory: &RelativePath) -> &str {
     if directory.is_root() { "." } else { directory.as_str() }
 }
 
-/// The first few of some directories, as a list.
+/// Formats the first few of these directories as a list for a message.
 pub(super) fn listed<'a>(directories: impl IntoIterator<Item = &'a RelativePath>) -> String {
     let all: BTreeSet<_> = directories.into_iter().collect();
     first_paths(&all.into_iter().map(shown).collect::<Vec<_>>())

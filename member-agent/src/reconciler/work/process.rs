@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use fluvial_model::desired::ProcessWork;
-use fluvial_model::report::{Problem, ProcessPhase, ProcessReport, Report};
+use fluvial_model::protocol::desired::ProcessWork;
+use fluvial_model::protocol::report::{Problem, ProcessPhase, ProcessReport, Report};
+use fluvial_model::reason::Reason;
 use tokio::time::Instant;
 
-use super::context::WorkContext;
+use super::tasks::JobTasks;
 use crate::reconciler::report::WorkError;
 
 /// Poll interval for host jobs.
@@ -14,10 +15,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Poll interval for Kubernetes jobs.
 const API_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-impl WorkContext {
+impl JobTasks {
     /// Runs a job and reports its status until it finishes.
     pub(super) async fn process(&self, id: &str, generation: u64, work: &ProcessWork) -> Result<Report, WorkError> {
-        let pause = if self.env.kubernetes.is_some() { API_POLL_INTERVAL } else { POLL_INTERVAL };
+        let pause = if self.core.env.kubernetes.is_some() { API_POLL_INTERVAL } else { POLL_INTERVAL };
         let (mut reported, since) = (self.last_process(id), Instant::now());
         loop {
             let has_started = work.has_started
@@ -27,7 +28,7 @@ impl WorkContext {
                 return Ok(Report::Process(now));
             }
             if reported.as_ref() != Some(&now) {
-                self.publish(id, generation, Report::Process(now.clone())).await?;
+                self.core.publish(id, generation, Report::Process(now.clone())).await?;
                 reported = Some(now);
             }
             tokio::time::sleep(pause).await;
@@ -36,7 +37,7 @@ impl WorkContext {
 
     /// The job's latest report, which may predate an agent restart.
     fn last_process(&self, id: &str) -> Option<ProcessReport> {
-        match self.ledger.last_report(id)?.report {
+        match self.core.ledger.last_report(id)?.report {
             Report::Process(last) => Some(last),
             _ => None,
         }
@@ -48,36 +49,36 @@ impl WorkContext {
         has_started: bool,
         elapsed: Duration,
     ) -> Result<ProcessReport, WorkError> {
-        if let Some(kubernetes) = &self.env.kubernetes {
+        if let Some(kubernetes) = &self.core.env.kubernetes {
             return kubernetes.reconcile_process(work, has_started).await.map_err(WorkError::Problem);
         }
-        let (processes, work) = (self.env.processes.clone(), work.clone());
-        let looked = fluvial_runtime::spawn_blocking(move || processes.reconcile(&work, elapsed))
+        let (processes, work) = (self.processes.clone(), work.clone());
+        let reconciled = fluvial_runtime::spawn_blocking(move || processes.reconcile(&work, elapsed))
             .await
             .map_err(|_| WorkError::Cancelled)?;
-        looked.map_err(WorkError::Problem)
+        reconciled.map_err(WorkError::Problem)
     }
 
     /// Pauses a job.
     pub(super) async fn pause_process(&self, work: &ProcessWork) -> Result<(), WorkError> {
-        if let Some(kubernetes) = &self.env.kubernetes {
+        if let Some(kubernetes) = &self.core.env.kubernetes {
             return kubernetes.pause_process(work).await.map_err(WorkError::Problem);
         }
-        let (processes, work) = (self.env.processes.clone(), work.clone());
+        let (processes, work) = (self.processes.clone(), work.clone());
         let paused =
             fluvial_runtime::spawn_blocking(move || processes.pause(&work)).await.map_err(|_| WorkError::Cancelled)?;
-        paused.map_err(|error| WorkError::new("Internal", &error, true))
+        paused.map_err(|error| WorkError::new(Reason::Internal, &error, true))
     }
 
     /// Stops an unassigned job and deletes its log.
     pub(super) async fn remove_process(&self, work: &ProcessWork) -> Result<(), WorkError> {
-        if let Some(kubernetes) = &self.env.kubernetes {
+        if let Some(kubernetes) = &self.core.env.kubernetes {
             return kubernetes.remove_process(work).await.map_err(WorkError::Problem);
         }
-        let (processes, work) = (self.env.processes.clone(), work.clone());
+        let (processes, work) = (self.processes.clone(), work.clone());
         let removed =
             fluvial_runtime::spawn_blocking(move || processes.remove(&work)).await.map_err(|_| WorkError::Cancelled)?;
-        removed.map_err(|error| WorkError::new("Internal", &error, true))
+        removed.map_err(|error| WorkError::new(Reason::Internal, &error, true))
     }
 }
 

@@ -1,21 +1,23 @@
-//! Lets requests that are not assignments use locations under the same rules as assignments.
+//! Opens and checks locations for requests that are not assignments, such as reads. The same rules apply as for
+//! assignments.
 
 use std::sync::Arc;
 
 use fluvial_engine::Engine;
-use fluvial_model::desired::{CacheWork, DatasetKey, Endpoint, RemoveWork, Work};
-use fluvial_model::reads::DatasetVersion;
-use fluvial_model::report::Problem;
-use fluvial_model::storage_check::{CheckReport, LookedAt};
-use fluvial_transfer::listing::OpenMount;
-use fluvial_transfer::{Access, TransferError};
+use fluvial_model::protocol::desired::{CacheWork, DatasetKey, Endpoint, RemoveWork, Work};
+use fluvial_model::protocol::report::Problem;
+use fluvial_model::reason::Reason;
+use fluvial_model::routing::reads::DatasetVersion;
+use fluvial_model::storage_check::{CheckReport, CheckedCopy};
+use fluvial_transfer::records::listing::OpenMount;
+use fluvial_transfer::{Access, TransferContext, TransferError};
 
 use super::super::folders;
 use super::super::report::WorkError;
-use super::context::WorkContext;
-use crate::ledger::Secrets;
-use crate::locate;
-use crate::peer_cache::Sharing;
+use super::tasks::Requests;
+use crate::peers::peer_cache::Sharing;
+use crate::state::ledger::Secrets;
+use crate::state::locate;
 
 /// Where a cluster caches a version.
 pub(crate) enum CachedAt {
@@ -23,13 +25,13 @@ pub(crate) enum CachedAt {
     Nodes(Arc<Sharing>),
 }
 
-impl WorkContext {
+impl Requests {
     /// Checks that the work's host directories are allowed, and adds the cluster's own Secrets.
     async fn admit_request(&self, work: &Work, secrets: &mut Secrets) -> Result<(), WorkError> {
-        if let Some(problem) = folders::refused(work, self.env.folder.as_deref(), self.env.caches) {
+        if let Some(problem) = folders::refused(work, self.core.env.folder.as_deref(), self.core.env.caches) {
             return Err(WorkError::Problem(problem));
         }
-        match &self.env.kubernetes {
+        match &self.core.env.kubernetes {
             Some(kubernetes) => kubernetes.complete(work, secrets).await.map_err(WorkError::Problem),
             None => Ok(()),
         }
@@ -53,7 +55,7 @@ impl WorkContext {
         sources: &[Endpoint],
         secrets: &Secrets,
     ) -> Result<Vec<OpenMount>, WorkError> {
-        self.open(dataset, &locate::mounts(sources, secrets)?)
+        self.core.open(dataset, &locate::mounts(sources, secrets, &self.core.env.transfer)?)
     }
 
     /// Checks that a location may be written from here, and completes its secrets.
@@ -63,64 +65,78 @@ impl WorkContext {
         target: &Endpoint,
         secrets: &mut Secrets,
     ) -> Result<(), WorkError> {
-        let work =
-            Work::Remove(RemoveWork { mirror_root: None, area: None, dataset, target: target.clone(), guard: None });
+        let work = Work::Remove(RemoveWork {
+            mirror_root: None,
+            area: None,
+            dataset,
+            target: target.clone(),
+            preconditions: None,
+        });
         self.admit_request(&work, secrets).await
     }
 
-    /// Writes and deletes a small file at a location.
+    /// Checks that a location is writable, by writing and deleting a small file.
     pub(crate) async fn check_writable(&self, target: &Endpoint, mut secrets: Secrets) -> Result<(), WorkError> {
         self.admit_target(DatasetKey::default(), target, &mut secrets).await?;
-        match fluvial_transfer::probe(&locate::location(target, &secrets)?, Access::Write).await {
+        match fluvial_transfer::probe(&locate::location(target, &secrets, &self.core.env.transfer)?, Access::Write)
+            .await
+        {
             Err(
                 error @ (TransferError::Denied { op: "remove", .. }
                 | TransferError::Refused { op: "remove", .. }
                 | TransferError::Server { op: "remove", .. }),
             ) => {
                 let message = format!("a file .fluvial-probe-ID was written and could not be deleted: {error}");
-                Err(WorkError::Problem(Problem {
-                    reason: Problem::NOT_CLEANED_UP.to_owned(),
-                    message,
-                    retrying: false,
-                }))
+                Err(WorkError::Problem(Problem { reason: Reason::NotCleanedUp, message, retrying: false }))
             }
             other => Ok(other?),
         }
     }
 
-    /// Finds a file of each of these copies in a Storage.
-    pub(crate) async fn look(
+    /// Checks the health of these copies in a Storage, by looking up one file of each.
+    pub(crate) async fn check_health(
         &self,
         storage: &Endpoint,
         mut secrets: Secrets,
-        copies: Vec<LookedAt>,
-    ) -> Result<Vec<LookedAt>, WorkError> {
+        copies: Vec<CheckedCopy>,
+    ) -> Result<Vec<CheckedCopy>, WorkError> {
         self.admit_target(DatasetKey::default(), storage, &mut secrets).await?;
-        let location = locate::location_for(fluvial_model::lending::Access::Read, storage, &secrets)?;
-        Ok(fluvial_transfer::look::look(&location, copies).await?)
+        let location = locate::location_for(
+            fluvial_model::tenancy::lending::Access::Read,
+            storage,
+            &secrets,
+            &self.core.env.transfer,
+        )?;
+        Ok(fluvial_transfer::inspect::health::check_copies(&location, copies).await?)
     }
 
-    /// Tries every call at a location.
+    /// Tries every kind of storage call at a location, and reports which ones work.
     pub(crate) async fn check_calls(&self, target: &Endpoint, mut secrets: Secrets) -> Result<CheckReport, WorkError> {
         self.admit_target(DatasetKey::default(), target, &mut secrets).await?;
-        Ok(fluvial_transfer::check::check(&locate::location(target, &secrets)?).await?)
+        Ok(fluvial_transfer::inspect::check::check(&locate::location(target, &secrets, &self.core.env.transfer)?)
+            .await?)
     }
 
-    /// The native cache that is assigned this version, if any.
+    /// The connections and tokens that the agent's transfers share.
+    pub(crate) fn transfer(&self) -> &TransferContext {
+        &self.core.env.transfer
+    }
+
+    /// Where the cluster's native cache has this version. `None` if the version is not assigned to that cache.
     pub(crate) fn cached_at(&self, version: &DatasetVersion) -> Option<CachedAt> {
-        let assignment = self.ledger.entry(&version.dataset.cache_id())?.assignment;
+        let assignment = self.core.ledger.entry(&version.dataset.cache_id())?.assignment;
         let Work::Cache(work) = &assignment.work else { return None };
         if assignment.unassigned
-            || work.adopted
+            || work.served_by_fluid
             || work.external.is_some()
             || !work.roots().any(|root| *root == version.root.to_string())
         {
             return None;
         }
-        Some(if self.env.caches {
+        Some(if self.core.env.caches {
             CachedAt::Here(self.engine.clone())
         } else {
-            CachedAt::Nodes(self.env.share.clone())
+            CachedAt::Nodes(self.core.env.share.clone())
         })
     }
 }

@@ -2,70 +2,22 @@
 
 use std::sync::Arc;
 
-use fluvial_model::desired::{DatasetKey, MigrateWork, Relay, ServeWork};
-use fluvial_model::report::{Problem, Report, ServeReport};
-use fluvial_model::uri::{ENGINE_URI, Uri};
+use fluvial_model::protocol::desired::{MigrateWork, Relay, ServeWork};
+use fluvial_model::protocol::report::{Problem, Report, ServeReport};
+use fluvial_model::reason::Reason;
 use fluvial_transfer::backend::Reader;
 use fluvial_transfer::backend::readonly::ReadOnly;
-use fluvial_transfer::kept::KeptVersion;
-use fluvial_transfer::listing::OpenMount;
+use fluvial_transfer::records::listing::OpenMount;
 use fluvial_transfer::{Location, SourceMount};
 
 use super::super::report::WorkError;
-use super::context::WorkContext;
-use crate::engines::EngineBackend;
-use crate::ledger::Secrets;
-use crate::relay::{ExportedBackend, RelayBackend};
-use crate::{blocks, listener, locate};
+use super::tasks::CopyTasks;
+use crate::peers::listener;
+use crate::peers::relay::RelayBackend;
+use crate::state::ledger::Secrets;
+use crate::state::locate;
 
-impl WorkContext {
-    /// Sources of a dataset, opened; nothing is contacted yet.
-    pub(in crate::reconciler) fn open(
-        &self,
-        dataset: &DatasetKey,
-        mounts: &[SourceMount],
-    ) -> Result<Vec<OpenMount>, WorkError> {
-        let open = |mount: &SourceMount| match self.open_kept(dataset, mount)? {
-            Some(version) => Ok(OpenMount { path: mount.path.clone(), backend: Arc::new(ReadOnly(version)) }),
-            None => self.open_files(dataset, mount),
-        };
-        mounts.iter().map(open).collect()
-    }
-
-    /// The version that a home is to show, if the mount names one.
-    pub(super) fn open_kept(&self, dataset: &DatasetKey, home: &SourceMount) -> Result<Option<KeptVersion>, WorkError> {
-        let Some((root, uri)) = home.location.selection.version.clone() else { return Ok(None) };
-        let area = SourceMount { path: home.path.clone(), location: Location { uri, ..home.location.clone() } };
-        let (copy, area) = (self.open_files(dataset, home)?.backend, self.open_files(dataset, &area)?.backend);
-        let fetcher = blocks::Fetcher(self.link.clone(), self.blocks.clone());
-        let version = KeptVersion::new(root, copy, area, self.blocks.clone(), fetcher);
-        Ok(Some(version.of_damaged_copy(home.location.selection.is_damaged)))
-    }
-
-    fn open_files(&self, dataset: &DatasetKey, mount: &SourceMount) -> Result<OpenMount, WorkError> {
-        let share = || self.env.share.clone();
-        let is_engine = mount.location.uri == ENGINE_URI;
-        if is_engine && self.env.caches {
-            let engine = EngineBackend { engines: self.env.engines.clone(), uid: dataset.uid.clone() };
-            return Ok(OpenMount { path: mount.path.clone(), backend: Arc::new(ReadOnly(engine)) });
-        }
-        let backend = match Uri::parse(&mount.location.uri) {
-            _ if is_engine => ExportedBackend::engine(share(), &dataset.uid),
-            Ok(uri) if uri.is_claim() => {
-                ExportedBackend::claim(share(), &dataset.namespace, &uri).selecting(&mount.location)?
-            }
-            Ok(uri) if uri.is_folder() && !self.env.caches => {
-                ExportedBackend::folder(share(), dataset, &uri).selecting(&mount.location)?
-            }
-            _ => {
-                let mut mount = mount.clone();
-                mount.location.selection.link_boundary.clone_from(&self.env.folder);
-                return Ok(mount.open()?);
-            }
-        };
-        Ok(OpenMount { path: mount.path.clone(), backend: Arc::new(ReadOnly(backend)) })
-    }
-
+impl CopyTasks {
     /// Serves sources to another agent until cancelled.
     pub(super) async fn serve(
         &self,
@@ -74,19 +26,19 @@ impl WorkContext {
         work: &ServeWork,
         secrets: &Secrets,
     ) -> Result<Report, WorkError> {
-        if !self.env.handler.awaited.port && work.peer_address.is_empty() {
+        if !self.handler.awaited.port && work.peer_address.is_empty() {
             let message = format!(
                 "serve sources: neither this agent nor that of {} listens: run one of them with --listen and --advertise",
                 work.peer
             );
-            return Err(WorkError::Problem(Problem { reason: "Unsupported".to_owned(), message, retrying: false }));
+            return Err(WorkError::Problem(Problem { reason: Reason::Unsupported, message, retrying: false }));
         }
-        let mounts = locate::mounts(&work.sources, secrets)?;
-        let backends = self.open(&work.dataset, &mounts)?.into_iter().map(|mount| mount.backend).collect();
-        let _served = self.env.relays.serve(&work.operation, &work.peer, backends);
-        self.publish(id, generation, Report::Serve(ServeReport { problem: None })).await?;
+        let mounts = locate::mounts(&work.sources, secrets, &self.core.env.transfer)?;
+        let backends = self.core.open(&work.dataset, &mounts)?.into_iter().map(|mount| mount.backend).collect();
+        let _served = self.relays.serve(&work.operation, &work.peer, backends);
+        self.core.publish(id, generation, Report::Serve(ServeReport { problem: None })).await?;
         if !work.peer_address.is_empty() {
-            let (dialler, handler) = (&self.env.dialler.for_other_clusters(), &self.env.handler);
+            let (dialler, handler) = (&self.dialler.for_other_clusters(), &self.handler);
             listener::keep_dialling(dialler, handler, &work.peer, &work.peer_address, &work.operation).await;
         }
         std::future::pending().await
@@ -99,16 +51,16 @@ impl WorkContext {
         secrets: &Secrets,
     ) -> Result<(Vec<SourceMount>, Vec<OpenMount>), WorkError> {
         let Some(Relay { cluster, address }) = &work.relay else {
-            let mounts = locate::mounts(&work.sources, secrets)?;
-            let open = self.open(&work.dataset, &mounts)?;
+            let mounts = locate::mounts(&work.sources, secrets, &self.core.env.transfer)?;
+            let open = self.core.open(&work.dataset, &mounts)?;
             return Ok((mounts, open));
         };
-        let awaited = &self.env.handler.awaited;
+        let awaited = &self.handler.awaited;
         let connections = awaited
-            .connections(&self.env.dialler.for_other_clusters(), cluster, address, &work.operation)
+            .connections(&self.dialler.for_other_clusters(), cluster, address, &work.operation)
             .map_err(|error| {
                 let message = fluvial_model::causes::chain(&error);
-                WorkError::Problem(Problem { reason: "Unreachable".to_owned(), message, retrying: true })
+                WorkError::Problem(Problem { reason: Reason::Unreachable, message, retrying: true })
             })?;
         let (mut mounts, mut open) = (Vec::new(), Vec::new());
         for (number, endpoint) in (0..).zip(&work.sources) {

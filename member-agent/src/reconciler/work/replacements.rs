@@ -1,32 +1,36 @@
-//! Refuses a pass if the version that it is expected to copy replaces too many of its mirror's files, or more bytes than there is
-//! room to set aside.
+//! Refuses a pass if the version that it is expected to copy replaces too many of the mirror's files, or replaces more
+//! bytes than the Storage has room to keep.
 //!
-//! It compares manifests. The plan of a pass would also count every file that was last copied from another place.
+//! The check compares manifests. It cannot use the plan of the pass, which also counts every file that was last copied
+//! from another place.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher as _, RandomState};
 use std::ops::ControlFlow;
 
-use fluvial_model::desired::{MigrateWork, Task};
 use fluvial_model::display::human_bytes;
 use fluvial_model::manifest::{Aspect, Change, Difference, Entry, ReadError, RelativePath, Root, diff, lookup};
-use fluvial_model::report::Problem;
+use fluvial_model::protocol::desired::{MigrateWork, Task};
+use fluvial_model::protocol::report::Problem;
+use fluvial_model::reason::Reason;
 use fluvial_transfer::BlockStore;
-use fluvial_transfer::table_formats::table_of_commit;
+use fluvial_transfer::records::table_formats::table_of_commit;
 
 use super::super::report::WorkError;
-use super::context::WorkContext;
+use super::tasks::CopyTasks;
 
-/// What a change takes from a version.
+/// What a newer version replaces or removes of an older one.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Loss {
-    /// The files that are replaced or removed, and not just renamed or compacted or vacuumed in a table.
+    /// The number of files that are replaced or removed. Renamed files do not count, nor do those that a table's
+    /// compaction or vacuum removes.
     files: u64,
-    /// The size of the files that leave their paths, renamed ones included.
+    /// The size of all files that are replaced or removed at their paths, including renamed files.
     bytes: u64,
 }
 
-/// The files that a change adds, as far as they may be renamed ones. A renamed file keeps its size, and its name or its time.
+/// The files that a newer version adds, indexed for detecting renames. A renamed file keeps its size, and either its
+/// name or its modification time.
 #[derive(Default)]
 struct Additions {
     hasher: RandomState,
@@ -43,7 +47,7 @@ impl Additions {
         self.keys(path, entry).into_iter().for_each(|key| *self.counts.entry(key).or_default() += 1);
     }
 
-    /// Whether an added file may be this removed one. Each stands for one only.
+    /// Whether this removed file may have been renamed to an added file. Each added file matches only one removed file.
     fn take(&mut self, path: &RelativePath, entry: &Entry) -> bool {
         for key in self.keys(path, entry) {
             if let Some(count @ 1..) = self.counts.get_mut(&key) {
@@ -55,11 +59,12 @@ impl Additions {
     }
 }
 
-/// The tables whose own writers seem to be at work. The pass decides which of their removals are routine, and defers the others.
+/// Collects the tables that seem to be changed by their own writers. Their removals are not counted here: the pass
+/// decides which of them are routine, and defers the others.
 #[derive(Default)]
 struct ActiveTables {
     with_new_commits: HashSet<RelativePath>,
-    /// With the directory of their commits.
+    /// The tables that have lost commits, each with the directory that holds its commits.
     with_removed_commits: HashMap<RelativePath, RelativePath>,
     with_new_files: HashSet<RelativePath>,
 }
@@ -76,14 +81,17 @@ impl ActiveTables {
         }
     }
 
-    /// Those that have committed, and those that have only cleaned up. Encrypted files are new ones, and a deleted table has no log.
+    /// Returns the tables that have new commits, and those that have only cleaned up old commits. The latter must have
+    /// no new files, which encryption of the table would create, and must still have their log, which a deleted table
+    /// lacks.
     fn finish(mut self, exists: impl Fn(&RelativePath) -> bool) -> HashSet<RelativePath> {
         self.with_removed_commits.retain(|table, log| !self.with_new_files.contains(table) && exists(log));
         self.with_new_commits.into_iter().chain(self.with_removed_commits.into_keys()).collect()
     }
 }
 
-/// The second comparison, which looks for renames and for compaction and vacuum, is made only if more than `max` files seem to be lost.
+/// Counts what `after` replaces or removes of `before`. Only if more than `max` files seem to be lost are the versions
+/// compared again, to excuse renames and the compaction and vacuum of tables.
 fn loss(before: Root, after: Root, max: u64, blocks: &BlockStore) -> Result<Loss, ReadError> {
     let count = |additions: &mut Additions, tables: &HashSet<RelativePath>| {
         let is_in_table = |path: &RelativePath| {
@@ -123,23 +131,24 @@ fn loss(before: Root, after: Root, max: u64, blocks: &BlockStore) -> Result<Loss
     count(&mut additions, &active.finish(|log| matches!(lookup(after, log, &blocks.getter()), Ok(Some(_)))))
 }
 
-impl WorkContext {
+impl CopyTasks {
     pub(super) async fn check_replacements(&self, work: &MigrateWork) -> Result<(), WorkError> {
         let (Task::Mirror { previous_root, .. }, Some(pass)) = (work.task(), &work.pass) else { return Ok(()) };
         let Some((expected, max)) = pass.replace_limit.clone() else { return Ok(()) };
         let base = pass.replace_base.as_ref().or(previous_root.as_ref());
-        let roots = (self.pulled(base.map(String::as_str)).await?, self.pulled(Some(&expected)).await?);
-        let ((Some(before), Some(after)), blocks) = (roots, self.blocks.clone()) else { return Ok(()) };
+        let roots = (self.core.pulled(base.map(String::as_str)).await?, self.core.pulled(Some(&expected)).await?);
+        let ((Some(before), Some(after)), blocks) = (roots, self.core.blocks.clone()) else { return Ok(()) };
         let counted = fluvial_runtime::spawn_blocking(move || loss(before, after, max, &blocks)).await;
-        let Loss { files, bytes } =
-            counted.map_err(|_| WorkError::Cancelled)?.map_err(|error| WorkError::new("Internal", &error, false))?;
+        let Loss { files, bytes } = counted
+            .map_err(|_| WorkError::Cancelled)?
+            .map_err(|error| WorkError::new(Reason::Internal, &error, false))?;
         let (reason, fact) = match pass.spare_bytes {
             _ if files > max => (
-                Problem::TOO_MANY_REPLACEMENTS,
+                Reason::TooManyReplacements,
                 format!("{files} files have changed at the source or left it, which is more than the {max} allowed"),
             ),
             Some(spare) if bytes > spare && work.keep().is_some() => (
-                "NoSpace",
+                Reason::NoSpace,
                 format!(
                     "the files that it replaces take {}, and the Storage has room to keep {}",
                     human_bytes(bytes),
@@ -149,7 +158,7 @@ impl WorkContext {
             _ => return Ok(()),
         };
         let message = format!("{fact}; nothing was changed");
-        Err(WorkError::Problem(Problem { reason: reason.to_owned(), message, retrying: false }))
+        Err(WorkError::Problem(Problem { reason, message, retrying: false }))
     }
 }
 

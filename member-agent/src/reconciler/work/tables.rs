@@ -1,5 +1,5 @@
-//! The tables of a cutover: a trial of their relocation after each pass, and the real one after the switch. A cutover that
-//! relocates nothing still has its Delta logs read, and its other metadata searched for the old place.
+//! Relocates the tables of a cutover: as a trial after each pass, and for real after the switch to the copy. If a
+//! cutover relocates no tables, its Delta logs are still read, and its other metadata is searched for the old location.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -7,39 +7,40 @@ use std::sync::Arc;
 use bytes::Bytes;
 use fluvial_iceberg::{Error, Files, Identity, Relocated, check_delta, identify, relocate};
 use fluvial_model::causes::chain;
-use fluvial_model::desired::{Endpoint, MigrateWork, Relocation};
-use fluvial_model::file_report::{self, Reason, ReportedFile, Summary};
+use fluvial_model::file_report::{self, FileReason, ReportedFile, Summary};
 use fluvial_model::kinds::Progress;
 use fluvial_model::kinds::datamigrate::RelocatedTable;
 use fluvial_model::manifest::{Entry, File, RelativePath};
 use fluvial_model::place::is_within;
-use fluvial_model::report::{MigratePhase, MigrateReport, PassResult, Report};
+use fluvial_model::protocol::desired::{Endpoint, MigrateWork, Relocation};
+use fluvial_model::protocol::report::{MigratePhase, MigrateReport, PassResult, Report};
+use fluvial_model::reason::Reason;
 use fluvial_transfer::TransferError;
 use fluvial_transfer::backend::{Attributes, Reader, StorageBackend};
-use fluvial_transfer::listing::tables::{Metadata, TableLog};
-use fluvial_transfer::listing::{Listed, Listing, OpenMount};
+use fluvial_transfer::records::listing::tables::{Metadata, TableLog};
+use fluvial_transfer::records::listing::{Listed, Listing, OpenMount};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
 use super::super::report::WorkError;
-use super::context::WorkContext;
 use super::old_place;
-use crate::ledger::Secrets;
-use crate::{blocks, locate};
+use super::tasks::CopyTasks;
+use crate::state::ledger::Secrets;
+use crate::state::{blocks, locate};
 
 const CONCURRENT_TABLES: usize = 8;
-/// The tables that a status names, and the length of a problem there.
+/// How many tables a status lists, and the maximum length of each table's problem.
 const NAMED_TABLES: usize = 100;
 const MAX_PROBLEM_BYTES: usize = 600;
-/// Files are parsed in memory.
+/// The largest metadata file that is read. Files are parsed in memory.
 const MAX_FILE_BYTES: u64 = 512 << 20;
 
-/// The URI by which query engines know a place.
+/// The URI that query engines use for a location.
 fn engine_uri(Endpoint { uri, options, .. }: &Endpoint) -> Result<String, Error> {
     match (uri.scheme(), options.get("account_name")) {
         ("azblob", Some(account)) => {
-            // Azure's other clouds have domains of their own.
+            // Azure's national clouds have other domains, so take the domain from the endpoint if there is one.
             let domain =
                 options.get("endpoint").and_then(|endpoint| endpoint.split_once(".blob.")?.1.split(['/', ':']).next());
             Ok(format!(
@@ -57,32 +58,33 @@ fn engine_uri(Endpoint { uri, options, .. }: &Endpoint) -> Result<String, Error>
     }
 }
 
-/// A listed dataset, for the thread that works on one of its tables.
+/// Blocking access to a dataset's files, for the thread that processes one of its tables.
 struct Tree {
     listing: Listing,
     mounts: Vec<OpenMount>,
-    /// Absent in a trial.
+    /// Where rewritten metadata is written. `None` in a trial.
     target: Option<Arc<dyn StorageBackend>>,
     runtime: Handle,
     cancel: CancellationToken,
-    /// A failure that is not the table's, after which the pass is tried again.
+    /// A transient failure or a cancellation. It is not the table's fault, so the pass is tried again.
     interruption: RefCell<Option<TransferError>>,
 }
 
-/// What has come of one table.
+/// The result of processing one table directory.
 struct Processed {
     directory: RelativePath,
     tables: Vec<RelocatedTable>,
     uses_file_times: bool,
 }
 
-/// What a cutover has found or done.
+/// The results for all tables of a cutover, and the warnings for the user.
 struct Findings {
     tables: Vec<RelocatedTable>,
     warnings: Vec<String>,
 }
 
-/// Warns of the Delta tables whose commits get new times.
+/// A warning about the Delta tables that take the times of their commits from file times, which a copy to a bucket
+/// changes.
 fn times_warning(processed: &[Processed]) -> Option<String> {
     let mut tables = processed.iter().filter(|it| it.uses_file_times).map(|it| &it.directory).peekable();
     tables.peek().is_some().then(|| {
@@ -117,7 +119,7 @@ impl Tree {
         }
     }
 
-    /// `None` for a table that cannot be identified, about which [`Self::process`] says more.
+    /// Reads the identity of an Iceberg table. `None` if that fails; [`Self::process`] then reports why.
     fn identify(self, table: &TableLog) -> Result<Option<Identity>, TransferError> {
         let identity = identify(&self, &table.commits).unwrap_or_default();
         self.interruption.take().map_or(Ok(identity), Err)
@@ -196,7 +198,8 @@ impl Files for Tree {
     }
 }
 
-/// Leaves out the directories that an Iceberg table has left for another. Their newest metadata file is stale.
+/// Leaves out the directories from which an Iceberg table has moved to another directory. The newest metadata file
+/// there is out of date.
 async fn without_superseded(
     logs: Vec<TableLog>,
     tree: &(impl Fn() -> Tree + Sync),
@@ -208,7 +211,7 @@ async fn without_superseded(
             let identity = if has_several && log.is_iceberg { tree.identify(&log)? } else { None };
             Ok::<_, TransferError>((log, identity))
         });
-        async move { Ok::<_, WorkError>(thread.await.map_err(|error| WorkError::new("Internal", &error, false))??) }
+        async move { Ok::<_, WorkError>(thread.await.map_err(|error| WorkError::new(Reason::Internal, &error, false))??) }
     };
     let identified: Vec<_> = stream::iter(logs).map(identify).buffered(CONCURRENT_TABLES).try_collect().await?;
     let all: Vec<Identity> = identified.iter().filter_map(|(_, identity)| identity.clone()).collect();
@@ -219,11 +222,11 @@ async fn without_superseded(
 fn report_row(RelocatedTable { path, metadata, from, problem }: &RelocatedTable) -> ReportedFile {
     match metadata.as_ref().zip(from.as_ref()) {
         Some((metadata, from)) => {
-            ReportedFile::new(path, Reason::Changed, format!("register {metadata} in place of {from}"))
+            ReportedFile::new(path, FileReason::Changed, format!("register {metadata} in place of {from}"))
         }
         None => ReportedFile::new(
             path,
-            Reason::Unsupported,
+            FileReason::Unsupported,
             format!("the table was not relocated: {}", problem.as_deref().unwrap_or_default()),
         ),
     }
@@ -235,8 +238,9 @@ fn first(mut tables: Vec<RelocatedTable>) -> Vec<RelocatedTable> {
     tables
 }
 
-impl WorkContext {
-    /// Does what the work says about tables: after its `pass`, or in place of it.
+impl CopyTasks {
+    /// Runs `pass` and then checks the tables, if the work asks for that. Work that writes the relocated metadata does
+    /// so instead of running the pass.
     pub(super) async fn with_tables(
         &self,
         pass: impl Future<Output = Result<Report, WorkError>>,
@@ -269,7 +273,8 @@ impl WorkContext {
         Ok(report)
     }
 
-    /// Tables below the `foreign` paths are other people's.
+    /// Checks or relocates the dataset's tables. Tables below the `foreign` paths were not written by Fluvial, and are
+    /// skipped.
     async fn process_tables(
         &self,
         work: &MigrateWork,
@@ -277,19 +282,20 @@ impl WorkContext {
         secrets: &Secrets,
         cancel: &CancellationToken,
     ) -> Result<Findings, WorkError> {
-        let target = locate::location(&work.target, secrets)?.open_in_place()?;
-        // A plan has no mirror to read yet, and after the switch the mirror is the source.
+        let target = locate::location(&work.target, secrets, &self.core.env.transfer)?.open_in_place()?;
+        // Read the mirror only if the work updates it. A dry run has no mirror yet, and after the switch the mirror is
+        // the work's source.
         let mounts = if work.updates_mirror() {
             let backend: Arc<dyn Reader> = target.clone();
             vec![OpenMount { path: RelativePath::root(), backend }]
         } else {
             self.sources(work, secrets)?.1
         };
-        let scratch = self.blocks.scratch()?;
+        let scratch = self.core.blocks.scratch()?;
         let file = scratch.path().join("tables");
         let listing =
             cancel.run_until_cancelled(Listing::of_sources(&file, &mounts)).await.ok_or(WorkError::Cancelled)??;
-        let crashed = |error| WorkError::new("Internal", &error, false);
+        let crashed = |error| WorkError::new(Reason::Internal, &error, false);
         let (listed, foreign) = (listing.clone(), foreign.to_vec());
         let find = move || listed.metadata(old_place::MAX_FILES, |path| foreign.iter().any(|it| is_within(path, it)));
         let Metadata { mut logs, others, unlisted } =
@@ -314,7 +320,9 @@ impl WorkContext {
         };
         let processed: Vec<_> = stream::iter(logs).map(process).buffered(CONCURRENT_TABLES).try_collect().await?;
         let mut warnings = Vec::new();
-        if let Some(old) = old_place::spellings(work).filter(|_| !work.writes_tables()) {
+        if !work.writes_tables()
+            && let Some(old) = old_place::spellings(work)
+        {
             let search = cancel.run_until_cancelled(Box::pin(old_place::search(&old, &mounts, others, unlisted)));
             warnings = search.await.ok_or(WorkError::Cancelled)??;
         }
@@ -324,9 +332,9 @@ impl WorkContext {
         Ok(Findings { tables: processed.into_iter().flat_map(|it| it.tables).collect(), warnings })
     }
 
-    /// The report whose rows are at `earlier`, with a row for each table.
+    /// Adds a row for each table to the file report with the root `earlier`, and uploads the result to the hub.
     async fn extend_report(&self, earlier: Option<&str>, tables: &[RelocatedTable]) -> Result<Summary, WorkError> {
-        let (earlier, store) = (self.pulled(earlier).await?, self.blocks.clone());
+        let (earlier, store) = (self.core.pulled(earlier).await?, self.core.blocks.clone());
         let added: Vec<_> = tables.iter().map(report_row).collect();
         let written = fluvial_runtime::spawn_blocking(move || {
             let lines = earlier.into_iter().flat_map(|root| file_report::read(root, store.getter()));
@@ -337,8 +345,8 @@ impl WorkContext {
             file_report::write(rows.chain(added.into_iter().map(Ok)), |_, bytes| store.put(&bytes).map(drop))
         });
         let written = written.await.map_err(|_| WorkError::Cancelled)?;
-        let summary = written.map_err(|error| WorkError::new("Internal", &error, false))?.unwrap_or_default();
-        blocks::push_report(&self.link, &self.blocks, &summary).await?;
+        let summary = written.map_err(|error| WorkError::new(Reason::Internal, &error, false))?.unwrap_or_default();
+        blocks::push_report(&self.core.link, &self.core.blocks, &summary).await?;
         Ok(summary)
     }
 }

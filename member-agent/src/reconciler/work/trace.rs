@@ -1,9 +1,9 @@
-//! The spans of one attempt at an operation's work, and of the stages of a copy.
+//! Trace spans: one for each attempt at an operation's work, and one for each stage of a copy.
 
 use std::sync::{Mutex, PoisonError};
 
 use fluvial_diagnostics::traces::{Span, Trace};
-use fluvial_model::report::{MigratePhase, Report};
+use fluvial_model::protocol::report::{MigratePhase, Report};
 use jiff::Timestamp;
 use serde_json::json;
 
@@ -14,7 +14,7 @@ tokio::task_local! {
     static ATTEMPT: Mutex<Attempt>;
 }
 
-/// Its spans end when it is dropped, so those of cancelled work do too.
+/// The spans of a running attempt. They end when this is dropped, so the spans of cancelled work end too.
 struct Attempt {
     span: Span,
     stage: Option<Span>,
@@ -29,7 +29,8 @@ impl Drop for Attempt {
     }
 }
 
-/// Runs `work` as an attempt at the assignment `id`. `error` tells why it has failed, if it has.
+/// Runs `work` within a span, as an attempt at the assignment `id`. `error` extracts the error message from the result,
+/// if there is one.
 pub(super) async fn attempt<T>(id: &str, work: impl Future<Output = T>, error: fn(&T) -> Option<String>) -> T {
     let kind = id.split('/').next().filter(|kind| OF_OPERATIONS.contains(kind));
     let Some((kind, trace)) = kind.zip(id.rsplit('/').next().and_then(Trace::of)) else { return work.await };
@@ -42,7 +43,7 @@ pub(super) async fn attempt<T>(id: &str, work: impl Future<Output = T>, error: f
     ATTEMPT.scope(Mutex::new(Attempt { span, stage: None, error: None }), traced).await
 }
 
-/// Notes the progress of the running attempt, if it is traced.
+/// Records the stage and the progress from a report in the running attempt's spans, if the attempt is traced.
 pub(super) fn reported(report: &Report) {
     let copy = match report {
         Report::Migrate(copy) => copy,
@@ -60,7 +61,9 @@ pub(super) fn reported(report: &Report) {
         if let Some(ended) = attempt.stage.take_if(|stage| Some(stage.name.as_str()) != name) {
             ended.end(Timestamp::now(), None);
         }
-        if let Some(name) = name.filter(|_| attempt.stage.is_none()) {
+        if let Some(name) = name
+            && attempt.stage.is_none()
+        {
             attempt.stage = Some(Span { parent: Some(attempt.span.id), ..attempt.span.trace.span(name) });
         }
         attempt.span.attributes.truncate(1);

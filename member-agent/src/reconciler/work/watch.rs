@@ -1,4 +1,5 @@
-//! Watch work: reports the changes of folders, the notifications in queues, or the fingerprint of listings. It never ends.
+//! Watch work: reports changes in folders, notifications from queues, or the fingerprint of listings. It runs until it
+//! is cancelled.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -6,34 +7,37 @@ use std::time::Duration;
 
 use fluvial_model::backoff::Backoff;
 use fluvial_model::causes::chain;
-use fluvial_model::desired::{WatchTask, WatchWork};
-use fluvial_model::lending::Access;
+use fluvial_model::datasets::notification::QUEUE_WAIT_SECONDS;
 use fluvial_model::manifest::short_hash;
-use fluvial_model::notification::QUEUE_WAIT_SECONDS;
-use fluvial_model::report::{Problem, Report};
-use fluvial_model::watch::{Pace, WatchReport};
-use fluvial_transfer::fingerprint::fingerprint;
-use fluvial_transfer::sqs::Queue;
-use tokio::sync::watch;
+use fluvial_model::protocol::desired::{WatchTask, WatchWork};
+use fluvial_model::protocol::report::{Problem, Report};
+use fluvial_model::protocol::watch::{Pace, WatchReport};
+use fluvial_model::reason::Reason;
+use fluvial_model::tenancy::lending::Access;
+use fluvial_transfer::access::sqs::Queue;
+use fluvial_transfer::hashing::fingerprint::fingerprint;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::super::report::WorkError;
-use super::context::WorkContext;
-use crate::ledger::Secrets;
-use crate::locate;
-use crate::watch::folders::{self, Interruption, Place, Watch};
-use crate::watch::inbox::Inbox;
-use crate::watch::queues::Subscriber;
+use super::context::Core;
+use super::tasks::WatchTasks;
+use crate::machine::watch::folders::{self, Interruption, Place, Watch};
+use crate::machine::watch::inbox::Inbox;
+use crate::machine::watch::queues::Subscriber;
+use crate::state::ledger::Secrets;
+use crate::state::locate;
 
-/// How often it is checked that the folders are still where they are watched.
+/// How often a watch checks that the sources' paths still lead to the folders that it watches.
 const PLACE_INTERVAL: Duration = Duration::from_secs(5);
-/// When a watch that has failed is tried again. Each attempt walks the tree, and may use up the machine's watches for a moment.
+/// The delay before a failed watch is tried again. It is long because each attempt walks the whole tree, and may
+/// briefly use up the machine's inotify watches.
 const WATCH_RETRY: Duration = Duration::from_mins(10);
 const MIN_DELAY: Duration = Duration::from_secs(1);
 const MAX_QUEUE_DELAY: Duration = Duration::from_secs(QUEUE_WAIT_SECONDS);
 
-fn problem(reason: &str, message: String) -> Problem {
-    Problem { reason: reason.to_owned(), message, retrying: true }
+fn problem(reason: Reason, message: String) -> Problem {
+    Problem { reason, message, retrying: true }
 }
 
 pub(super) fn failed(problem: Problem) -> WatchReport {
@@ -48,17 +52,32 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) 
     fluvial_runtime::spawn_blocking(work).await.map_err(|_| WorkError::Cancelled)
 }
 
+impl WatchTasks {
+    /// Reports changes until the task is cancelled or fails.
+    pub(super) async fn watch(
+        &self,
+        id: &str,
+        generation: u64,
+        work: &WatchWork,
+        secrets: &Secrets,
+    ) -> Result<Report, WorkError> {
+        let watcher = Watcher { core: &self.core, poll_permits: &self.poll_permits, id, generation, work, secrets };
+        Box::pin(watcher.run()).await
+    }
+}
+
 /// One attempt at an assignment.
-pub(super) struct Watcher<'a> {
-    pub(super) context: &'a WorkContext,
-    pub(super) id: &'a str,
-    pub(super) generation: u64,
-    pub(super) work: &'a WatchWork,
-    pub(super) secrets: &'a Secrets,
+struct Watcher<'a> {
+    core: &'a Core,
+    poll_permits: &'a Semaphore,
+    id: &'a str,
+    generation: u64,
+    work: &'a WatchWork,
+    secrets: &'a Secrets,
 }
 
 impl Watcher<'_> {
-    pub(super) async fn run(self) -> Result<Report, WorkError> {
+    async fn run(self) -> Result<Report, WorkError> {
         let Err(error) = match self.work.task {
             WatchTask::Folders => self.watch_folders().await,
             WatchTask::Queues => self.read_queues().await,
@@ -67,15 +86,15 @@ impl Watcher<'_> {
         Err(error)
     }
 
-    /// The ledger drops a report that equals the last.
+    /// Reports to the hub. Repeating a report is cheap, because the ledger drops one that equals the last.
     async fn publish(&self, report: WatchReport) -> Result<(), WorkError> {
-        Ok(self.context.publish(self.id, self.generation, Report::Watch(report)).await?)
+        Ok(self.core.publish(self.id, self.generation, Report::Watch(report)).await?)
     }
 
     async fn watch_folders(&self) -> Result<Infallible, WorkError> {
-        if !self.context.env.caches {
+        if !self.core.env.caches {
             let why = "the folders are on the cluster's nodes, where they are not watched".to_owned();
-            self.publish(failed(problem("NotWatched", why))).await?;
+            self.publish(failed(problem(Reason::NotWatched, why))).await?;
             return std::future::pending().await;
         }
         let (inbox, mut remark) = (Arc::default(), None);
@@ -96,7 +115,7 @@ impl Watcher<'_> {
                 }
                 Interruption::Failed(why) => {
                     tracing::info!(id = self.id, "{why}");
-                    self.publish(failed(problem("NotWatched", why))).await?;
+                    self.publish(failed(problem(Reason::NotWatched, why))).await?;
                     timeout(WATCH_RETRY, self.until_moved(&places)).await.unwrap_or(Ok(()))?;
                 }
             }
@@ -107,11 +126,11 @@ impl Watcher<'_> {
     async fn places(&self) -> Result<Vec<Place>, WorkError> {
         let sources = self.work.sources.clone();
         let places = blocking(move || folders::places(&sources)).await?;
-        // A link may lead elsewhere than when the work began.
-        let allowed = self.context.env.folder.as_deref();
+        // Check the allowed directory again, because a symbolic link may have changed since the work began.
+        let allowed = self.core.env.folder.as_deref();
         if allowed.is_some_and(|allowed| places.iter().any(|place| !locate::is_below(&place.root, allowed))) {
             let why = "a folder has left the only host directory that this cluster allows".to_owned();
-            return Err(WorkError::Problem(problem("AccessDenied", why)));
+            return Err(WorkError::Problem(problem(Reason::AccessDenied, why)));
         }
         Ok(places)
     }
@@ -125,7 +144,7 @@ impl Watcher<'_> {
         }
     }
 
-    /// One session of a watch.
+    /// Starts watching the folders, and reports their events until the watch is interrupted.
     async fn report_events(
         &self,
         places: Vec<Place>,
@@ -154,7 +173,8 @@ impl Watcher<'_> {
         let (problems, mut latest) = watch::channel(vec![None; self.work.sources.len()]);
         let (inbox, mut readers) = (Arc::<Inbox>::default(), Vec::new());
         for (at, source) in self.work.sources.iter().enumerate() {
-            let queue = Queue::open(&locate::location_for(Access::Read, source, self.secrets)?)?;
+            let queue =
+                Queue::open(&locate::location_for(Access::Read, source, self.secrets, &self.core.env.transfer)?)?;
             let (subscriber, problems) = (Subscriber::new(queue, source.clone(), inbox.clone()), &problems);
             readers.push(read_queue(subscriber, move |problem| problems.send_modify(|all| all[at] = problem)));
         }
@@ -179,32 +199,36 @@ impl Watcher<'_> {
                 Ok(Ok(fingerprint)) => WatchReport { fingerprint: Some(fingerprint), ..WatchReport::default() },
                 Ok(Err(WorkError::Problem(problem))) => failed(problem),
                 Ok(Err(cancelled)) => return Err(cancelled),
-                Err(_) => failed(problem(Problem::UNREACHABLE, format!("the listings took over {limit} s"))),
+                Err(_) => failed(problem(Reason::Unreachable, format!("the listings took over {limit} s"))),
             };
             self.publish(report).await?;
             sleep(Duration::from_secs(pace.pause(quiet()))).await;
         }
     }
 
-    /// Lists all ends as a pass does.
+    /// Lists the sources and the mirrors as a pass would, and returns a hash of the listings.
     async fn fingerprint(&self) -> Result<String, WorkError> {
-        let _permit = self.context.polls.acquire().await.map_err(|_| WorkError::Cancelled)?;
+        let _permit = self.poll_permits.acquire().await.map_err(|_| WorkError::Cancelled)?;
         let mut hashes = Vec::new();
-        for source in self.context.open(&self.work.dataset, &locate::mounts(&self.work.sources, self.secrets)?)? {
+        for source in self
+            .core
+            .open(&self.work.dataset, &locate::mounts(&self.work.sources, self.secrets, &self.core.env.transfer)?)?
+        {
             hashes.push(fingerprint(&*source.backend, source.backend.source_detail()).await?);
         }
         for mirror in &self.work.mirrors {
-            let mirror = locate::location_for(Access::Read, mirror, self.secrets)?.open_in_place()?;
+            let mirror =
+                locate::location_for(Access::Read, mirror, self.secrets, &self.core.env.transfer)?.open_in_place()?;
             hashes.push(fingerprint(&*mirror, mirror.verify_detail()).await?);
         }
         Ok(short_hash(&format!("{hashes:?}"), 32))
     }
 }
 
-/// Pulls for ever, and tells the result of each attempt.
+/// Reads a queue forever. After each attempt, `tell` gets the problem, or `None` on success.
 async fn read_queue(subscriber: Arc<Subscriber>, tell: impl Fn(Option<Problem>)) {
     let patience = || Backoff::new(MIN_DELAY, MAX_QUEUE_DELAY);
-    // A first call does not wait, so that users see at once whether it works.
+    // The first call does not wait for messages, so that users see at once whether the queue can be read.
     let (mut backoff, mut wait_seconds) = (patience(), 0);
     loop {
         let began = Instant::now();
@@ -213,12 +237,12 @@ async fn read_queue(subscriber: Arc<Subscriber>, tell: impl Fn(Option<Problem>))
                 tell(None);
                 (backoff, wait_seconds) = (patience(), QUEUE_WAIT_SECONDS);
                 if !has_any {
-                    // In case the server does not wait.
+                    // Avoid a busy loop if the server answers at once instead of waiting for messages.
                     tokio::time::sleep_until(began + MIN_DELAY).await;
                 }
             }
             Err(error) => {
-                tell(Some(problem("QueueUnreadable", chain(&error))));
+                tell(Some(problem(Reason::QueueUnreadable, chain(&error))));
                 wait_seconds = 0;
                 sleep(backoff.next_delay()).await;
             }

@@ -26,7 +26,7 @@ pub(super) const NO_REPOSITORY: &str = "the repository was not found; a private 
     and a dataset is written hf://datasets/OWNER/NAME";
 pub(super) const TOKEN_SCOPE: &str = "check that the secret option `token` may read this repository";
 
-/// The remedy that another agent sent as `text`, or the most general one.
+/// Finds the remedy that another agent sent as `text`. An unknown text gives the most general remedy.
 #[must_use]
 pub fn from_text(text: &str) -> &'static str {
     [

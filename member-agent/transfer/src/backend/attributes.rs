@@ -10,11 +10,12 @@ use http::HeaderMap;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 
-/// The content types that stores report for an object without one. The first is written.
+/// The content types that stores report for an object that has none. Fluvial writes the first of them for such an
+/// object.
 const UNTYPED: [&str; 2] = ["application/octet-stream", "binary/octet-stream"];
 /// Metadata that describes the entry itself: its time, mode and kind.
 const OWN_KEYS: [&str; 6] = ["mtime", "fluvial-mode", "fluvial_mode", "fluvial-kind", "fluvial_kind", "hdi_isfolder"];
-/// The room that is left for those keys.
+/// How many bytes of a store's metadata limit are reserved for `OWN_KEYS`.
 const OWN_BYTES: usize = 64;
 /// The longest content header. S3 allows 8 KiB for all headers of a request.
 const MAX_HEADER_BYTES: usize = 2048;
@@ -23,7 +24,8 @@ const MAX_TAGS: usize = 10;
 const MAX_TAG_KEY: usize = 128;
 const MAX_TAG_VALUE: usize = 256;
 
-/// A `Content-Encoding` without `aws-chunked`, which describes one upload. Some stores keep it, and AWS refuses it in ours.
+/// Removes `aws-chunked` from a `Content-Encoding`. It describes only how the object was uploaded; some stores keep it,
+/// and AWS refuses it in Fluvial's uploads.
 fn without_framing(encoding: &str) -> Option<String> {
     let kept: Vec<_> = encoding.split(',').filter(|name| !name.trim().eq_ignore_ascii_case("aws-chunked")).collect();
     (!kept.is_empty()).then(|| kept.join(",").trim().to_owned())
@@ -47,12 +49,12 @@ pub struct Attributes {
     pub metadata: BTreeMap<String, String>,
     /// Object tags.
     pub tags: BTreeMap<String, String>,
-    /// What the source has or may have besides these, in words.
+    /// A message about attributes that the source has, or may have, but that could not be read.
     pub unread: Option<String>,
 }
 
 impl Attributes {
-    /// What a backend with directories reports as left out.
+    /// The message with which a backend that has directories reports that it drops these attributes.
     pub(super) fn dropped_by_folders(&self) -> Option<String> {
         (*self != Self::default()).then(|| "only object stores keep content headers, user metadata and tags".to_owned())
     }
@@ -163,10 +165,11 @@ pub(super) struct HeaderNames {
 /// The documented limits of a kind of store.
 pub(super) struct Limits {
     pub(super) headers: HeaderNames,
-    /// What a metadata name may hold besides letters and digits. The first character replaces all others.
+    /// The characters that a metadata name may have besides letters and digits. Any other character is replaced with
+    /// the first of these.
     pub(super) name_punctuation: &'static str,
     pub(super) names_begin_with_digits: bool,
-    /// For all names and values of user metadata together.
+    /// The size limit for all names and values of user metadata together.
     pub(super) metadata_bytes: usize,
     /// What a tag may hold besides letters and digits; `None` if the store has no tags.
     pub(super) tag_punctuation: Option<&'static str>,
@@ -218,7 +221,7 @@ impl Limits {
     }
 }
 
-/// What one store takes: its documented limits, and the tags that it has refused.
+/// The attributes that one store accepts: its documented limits, and the tags that it has refused.
 pub(super) struct AttributeSupport {
     pub(super) limits: &'static Limits,
     without_tags: AtomicBool,
@@ -246,12 +249,13 @@ impl AttributeSupport {
             || self.invalid_tags.lock().unwrap_or_else(PoisonError::into_inner).contains(&tags)
     }
 
-    /// What is written of `given`.
+    /// The part of `given` that is written to this store.
     pub(super) fn kept(&self, given: &Attributes) -> Attributes {
         self.fit(given).0
     }
 
-    /// How that differs from what the source has. Values are not quoted: they may be confidential.
+    /// A message on how the written attributes differ from the source's. It quotes no values, because they may be
+    /// confidential.
     pub(super) fn dropped(&self, given: &Attributes) -> Option<String> {
         Some(self.fit(given).1.join("; ")).filter(|notes| !notes.is_empty())
     }

@@ -1,4 +1,4 @@
-//! What only an object store can be asked: about archives and storage classes, and what it keeps besides objects.
+//! The calls that only object stores support: restoring from archives, storage classes, tags and bucket settings.
 
 use async_trait::async_trait;
 use fluvial_base::archive::{BucketSettings, RestoreTier};
@@ -9,18 +9,19 @@ use crate::TransferError;
 /// How far the restore of an object has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Restore {
-    /// This call has started it.
+    /// This call has started the restore.
     Requested,
     InProgress,
     /// The object is restored, or was not archived.
     Readable,
-    /// It was restored and has been archived again, and nothing was requested.
+    /// The object was restored earlier and has been archived again. No new restore was requested.
     ArchivedAgain,
 }
 
 #[async_trait]
 pub trait Bucket: Send + Sync {
-    /// Has an archived object made readable, for `days` where that is temporary. Call it again to learn the state.
+    /// Asks the store to make an archived object readable, for `days` if restores are temporary there. Call it again to
+    /// learn the state.
     async fn restore(&self, path: &RelativePath, tier: RestoreTier, days: u32) -> Result<Restore, TransferError>;
 
     /// [`Self::restore`] for an object that the same pass has asked for before.
@@ -35,6 +36,7 @@ pub trait Bucket: Send + Sync {
     /// The size of the objects listed so far whose storage class has a fee for reading.
     fn charged_bytes(&self) -> u64;
 
-    /// `None` unless the location is a whole bucket. A question that the store refuses leaves its answer unknown.
+    /// The bucket's settings; `None` unless the location is a whole bucket. A setting that the store refuses to show
+    /// stays unknown.
     async fn settings(&self) -> Result<Option<BucketSettings>, TransferError>;
 }

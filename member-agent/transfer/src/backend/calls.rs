@@ -5,7 +5,7 @@
 //! empty. Requests from a crashed process are not tracked.
 
 use std::collections::HashMap;
-use std::sync::{Arc, LazyLock, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use tokio::task::JoinError;
@@ -13,13 +13,15 @@ use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use crate::TransferError;
+use crate::access::context::TransferContext;
 
 /// How long to wait for in-flight calls before failing with a retryable error: enough for one part on a slow disk or
 /// link.
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// Per-target trackers by name, alive while the target is open or has calls in flight.
-static TARGETS: LazyLock<Mutex<HashMap<String, Weak<TaskTracker>>>> = LazyLock::new(Mutex::default);
+#[derive(Default)]
+struct Targets(Mutex<HashMap<String, Weak<TaskTracker>>>);
 
 /// The in-flight calls on one target.
 #[derive(Clone, Default)]
@@ -32,9 +34,10 @@ pub(crate) struct Call {
 }
 
 impl Calls {
-    /// Returns the tracker shared by all backends with this name.
-    pub(crate) fn of(target: &str) -> Self {
-        let mut targets = TARGETS.lock().unwrap_or_else(PoisonError::into_inner);
+    /// Returns the tracker shared by all backends with this name and this context.
+    pub(crate) fn of(target: &str, context: &TransferContext) -> Self {
+        let state = context.state::<Targets>();
+        let mut targets = state.0.lock().unwrap_or_else(PoisonError::into_inner);
         targets.retain(|_, calls| calls.strong_count() > 0);
         let calls = Self(targets.get(target).and_then(Weak::upgrade).unwrap_or_default());
         targets.insert(target.to_owned(), Arc::downgrade(&calls.0));
@@ -88,14 +91,16 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn abandoned_call_completes_before_the_next_user_proceeds() {
+        let context = TransferContext::default();
         let (end, ended) = oneshot::channel::<()>();
-        let mut call = Box::pin(async { Calls::of("a").finish(ended).await });
+        let mut call = Box::pin(async { Calls::of("a", &context).finish(ended).await });
         assert!(futures::poll!(&mut call).is_pending());
         drop(call);
-        Calls::of("b").ended("b").await.unwrap();
-        let busy = Calls::of("a").ended("a").await.unwrap_err();
+        Calls::of("b", &context).ended("b").await.unwrap();
+        let busy = Calls::of("a", &context).ended("a").await.unwrap_err();
         assert!(busy.is_transient() && busy.to_string().contains("still busy"), "{busy}");
-        let next = tokio::spawn(async { Calls::of("a").ended("a").await });
+        let calls = Calls::of("a", &context);
+        let next = tokio::spawn(async move { calls.ended("a").await });
         tokio::task::yield_now().await;
         assert!(!next.is_finished());
         end.send(()).unwrap();

@@ -6,22 +6,30 @@ use std::time::{Duration, Instant};
 
 use crate::TransferError;
 
-/// The server behind an address may be replaced.
+/// How long a result is trusted. It expires because the server behind an address may be replaced.
 const VALIDITY: Duration = Duration::from_hours(1);
 
-static PASSED: Mutex<BTreeMap<String, Instant>> = Mutex::new(BTreeMap::new());
+/// For the URL of each location that has rejected a wrong checksum, the time when it did.
+#[derive(Default)]
+pub(super) struct ChecksumProbes(Mutex<BTreeMap<String, Instant>>);
 
-/// Whether the store at the URL `location` rejects an upload whose checksum is wrong, which `probe` finds out.
-pub(super) async fn remembered(
-    location: String,
-    probe: impl Future<Output = Result<bool, TransferError>>,
-) -> Result<bool, TransferError> {
-    let passed = || PASSED.lock().unwrap_or_else(PoisonError::into_inner);
-    passed().retain(|_, time| time.elapsed() < VALIDITY);
-    if passed().contains_key(&location) {
-        return Ok(true);
+impl ChecksumProbes {
+    /// Whether the store at the URL `location` rejects an upload whose checksum is wrong. Runs `probe` to find out, unless
+    /// the store has rejected one recently.
+    pub(super) async fn rejects(
+        &self,
+        location: String,
+        probe: impl Future<Output = Result<bool, TransferError>>,
+    ) -> Result<bool, TransferError> {
+        let passed = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        passed().retain(|_, time| time.elapsed() < VALIDITY);
+        if passed().contains_key(&location) {
+            return Ok(true);
+        }
+        let rejects = probe.await?;
+        if rejects {
+            passed().insert(location, Instant::now());
+        }
+        Ok(rejects)
     }
-    let rejects = probe.await?;
-    passed().extend(rejects.then(|| (location, Instant::now())));
-    Ok(rejects)
 }

@@ -9,7 +9,7 @@ use reqwest::redirect::Policy;
 
 use super::http::{client_of, innermost};
 use crate::TransferError;
-use crate::location::Location;
+use crate::access::location::Location;
 
 /// Maximum length of a server message quoted in an error.
 const MAX_QUOTED_MESSAGE: usize = 200;
@@ -64,7 +64,7 @@ impl Dal {
         why.truncate(why.floor_char_boundary(MAX_QUOTED_MESSAGE));
         match error.kind() {
             ErrorKind::NotFound => TransferError::NotFound { op, backend, path },
-            // A name node of HDFS that is not the active one, or not yet.
+            // The HDFS name node is on standby, or is not active yet.
             _ if ["StandbyException", "RetriableException"].iter().any(|name| error.message().contains(name)) => {
                 TransferError::Unreachable { op, backend, why }
             }

@@ -10,6 +10,7 @@ use http::{HeaderMap, Method, StatusCode};
 use super::calls::Calls;
 use super::http::{Watchdog, changes, innermost, timed_out};
 use crate::TransferError;
+use crate::access::context::TransferContext;
 
 /// Maximum buffer preallocation, since the announced length is untrusted.
 const MAX_RESERVED: u64 = 64 << 20;
@@ -63,7 +64,7 @@ pub(super) fn is_too_long(error: &TransferError) -> bool {
 
 /// A transport-level failure.
 enum TransportError {
-    /// Without the URL, which may hold a token.
+    /// The error has no URL, because the URL may hold a token.
     Http(reqwest::Error),
     TooLong,
     Stalled,
@@ -75,7 +76,7 @@ impl From<reqwest::Error> for TransportError {
     }
 }
 
-/// The way to one backend's store.
+/// Sends the requests of one backend to its store.
 pub(super) struct Connection {
     http: reqwest::Client,
     backend: String,
@@ -83,12 +84,12 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn new(http: reqwest::Client, backend: String) -> Self {
-        Self { http, calls: Calls::of(&backend), backend }
+    pub(super) fn new(http: reqwest::Client, backend: String, context: &TransferContext) -> Self {
+        Self { http, calls: Calls::of(&backend, context), backend }
     }
 
-    /// Sends a signed request, which may go for `limit` without progress and succeed with `most` bytes. One that changes
-    /// the store runs to its end even if the caller is dropped.
+    /// Sends a signed request. It fails after `limit` without progress, or if a successful response has more than
+    /// `most` bytes. A request that changes the store runs to its end even if the caller is dropped.
     pub(super) async fn transmit(
         &self,
         op: &'static str,
@@ -97,7 +98,7 @@ impl Connection {
         limit: Duration,
         most: u64,
     ) -> Result<Reply, TransferError> {
-        crate::metadata_services::check(request.uri().host().unwrap_or_default())
+        crate::access::metadata_services::check(request.uri().host().unwrap_or_default())
             .map_err(|why| TransferError::BadLocation { uri: self.backend.clone(), why: why.to_owned() })?;
         let (lasts, watchdog) = (changes(request.method(), request.uri().query()), Watchdog::default());
         if [Method::PUT, Method::POST].contains(request.method()) {
@@ -121,7 +122,7 @@ impl Connection {
         })
     }
 
-    /// The error for a successful response that has `what`.
+    /// The error for a malformed response with a success status. `what` describes the defect.
     pub(super) fn malformed(&self, op: &'static str, path: &str, what: &str) -> TransferError {
         let (backend, path) = (self.backend.clone(), path.to_owned());
         TransferError::Server { op, backend, path, status: 200, code: format!("with {what}") }

@@ -1,8 +1,9 @@
 //! A model, dataset or Space of the Hugging Face Hub, or a directory or file in one. It is only read.
 //!
-//! Invariant: a version never mixes commits. A listing is of one commit, and its files are read from that commit even if
-//! the branch moves on. Other readers compare a file's size and time with the manifest, so the time is derived from the
-//! hash of the contents: new weights of the same size get another, and a file that a commit leaves alone keeps its own.
+//! Invariant: a version never mixes commits. A listing is of one commit, and its files are read from that commit even
+//! if the branch moves on. Other readers compare a file's size and time with the manifest, so the time is derived from
+//! the hash of the contents. New weights of the same size then get a different time, and a file that a commit does not
+//! change keeps its time.
 
 mod client;
 mod repository;
@@ -23,7 +24,7 @@ use super::readonly::Source;
 use super::selector::Selector;
 use super::types::{Detail, Found, Tag, if_present};
 use crate::TransferError;
-use crate::location::Location;
+use crate::access::location::Location;
 
 const MODE: u32 = 0o644;
 /// Times are whole seconds in the 17 years from 2000 on, which every file system and archive can hold.
@@ -34,7 +35,7 @@ const SECONDS: u32 = 1 << 29;
 pub(crate) struct HuggingFace {
     repository: Repository,
     revision: String,
-    /// Its path in the repository.
+    /// The path of the tree within the repository.
     top: RelativePath,
     selector: Selector,
     /// The commit of the last listing.
@@ -97,7 +98,7 @@ impl HuggingFace {
         if self.top.is_root() { path.to_string() } else { format!("{}/{path}", self.top) }
     }
 
-    /// The path in the tree of a file of the repository.
+    /// Converts a path in the repository to a path in the tree.
     fn below_top(&self, full: &str) -> Result<RelativePath, TransferError> {
         let bad = |why: String| TransferError::BadEntry {
             backend: self.name().to_owned(),
@@ -123,7 +124,7 @@ impl HuggingFace {
         };
         let mut may_be_closed = commit.is_gated();
         while let Some(files) = page {
-            // Anybody can list a gated repository, and read its card.
+            // Anybody can list a gated repository and read its card, so access is tested on its largest file.
             if may_be_closed && let Some((largest, _)) = files.iter().max_by_key(|(_, blob)| blob.size) {
                 repository.stat(&commit.sha, largest).await?;
                 may_be_closed = false;
@@ -207,7 +208,7 @@ impl Source for HuggingFace {
         {
             return Ok(data);
         }
-        // The tag is not from the last listing.
+        // The tag did not come from the last listing, so read at the current revision and compare.
         let (blob, data) = self.read_at(&self.revision, path, offset, length).await?;
         if blob == wanted { Ok(data) } else { Err(self.changed(path)) }
     }

@@ -11,10 +11,10 @@ use reqwest::redirect::Policy;
 use tokio::sync::Notify;
 
 use crate::TransferError;
-use crate::connect::Trust;
-pub(super) use crate::connect::innermost;
-use crate::location::Location;
-use crate::signals::{self, Signal};
+use crate::access::connect::Trust;
+pub(super) use crate::access::connect::innermost;
+use crate::access::location::Location;
+use crate::backend::signals::{self, Signal};
 
 /// Attempts per request. With the backoff below, a copy survives an outage of about 6 s.
 pub(super) const TRIES: u32 = 6;
@@ -34,7 +34,8 @@ pub(super) const COMPLETE_LIMIT: Duration = Duration::from_secs(300);
 /// Why a key with [`has_dot_segment`] is refused.
 pub(super) const DOT_SEGMENT: &str = "its key has `.` or `..` as a component, which no URL can name";
 
-/// Whether a key must not go into a URL: that is normalized before it is sent, and would then name another object.
+/// Whether a key has `.` or `..` as a component. Such a key must not go into a URL, because URLs are normalized before
+/// they are sent, and would then name another object.
 pub(super) fn has_dot_segment(key: &str) -> bool {
     key.split('/').any(|segment| matches!(segment, "." | ".."))
 }
@@ -47,7 +48,8 @@ pub(super) fn client_of(location: &Location, redirect: Policy) -> Result<reqwest
     Trust::of(location)?.client(|builder| builder.redirect(redirect)).map_err(|why| location.bad(why))
 }
 
-/// The time for a body whose progress cannot be observed, at 16 KiB/s: one of 16 streams on a link of 2 Mbit/s.
+/// The timeout for a body whose progress cannot be observed. It assumes 16 KiB/s, the share of one of 16 streams on a
+/// link of 2 Mbit/s.
 pub(super) fn body_limit(bytes: u64) -> Duration {
     REQUEST_LIMIT + Duration::from_secs(bytes >> 14)
 }

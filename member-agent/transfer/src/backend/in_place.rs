@@ -6,7 +6,7 @@ use super::StorageBackend;
 use super::local::in_place::InPlace;
 use super::sftp::Sftp;
 use crate::TransferError;
-use crate::location::Location;
+use crate::access::location::Location;
 
 impl Location {
     /// Opens the backend as a target that others read and write meanwhile. Every file appears whole, and at once.
@@ -15,7 +15,9 @@ impl Location {
     /// As [`Location::open`].
     pub fn open_in_place(&self) -> Result<Arc<dyn StorageBackend>, TransferError> {
         match self.split()? {
-            ("file", rest) => Ok(Arc::new(InPlace::new(self.directory(rest)?, self.selection.folder_access.clone()))),
+            ("file", rest) => {
+                Ok(Arc::new(InPlace::new(self.directory(rest)?, self.selection.folder_access.clone(), &self.context)))
+            }
             ("sftp", rest) => Ok(Arc::new(Sftp::in_place(self, rest)?)),
             _ => self.open_target(),
         }

@@ -1,11 +1,12 @@
 //! Lists a bucket prefix in parallel, knowing nothing about its keys.
 //!
-//! A page whose keys all begin with `ab` splits the rest of the listing: the other keys that begin with `ab`, those that begin
-//! with `a` and come after them, and those after all of these. Each is a prefix and a starting point, so the store sends no key
-//! twice, and each is split again while fewer than [`CONCURRENCY`] pages are asked for.
+//! If all keys of a page begin with `ab`, the rest of the listing is split into three ranges: the remaining keys that
+//! begin with `ab`, the later keys that begin with `a`, and all keys after those. Each range is a prefix and a starting
+//! key, so the store sends no key twice. Ranges are split again while fewer than [`CONCURRENCY`] pages are being
+//! requested.
 //!
-//! Invariant: a store that refuses such a request or answers it out of order is listed by its own tokens instead. Some keys then
-//! come twice, but none is lost.
+//! Invariant: if a store refuses such a request or answers it out of order, the listing falls back to the store's
+//! continuation tokens. Some keys then arrive twice, but none is lost.
 
 use std::collections::VecDeque;
 
@@ -16,13 +17,13 @@ use tokio::sync::mpsc;
 use super::types::Found;
 use crate::TransferError;
 
-/// Pages that are asked for at a time.
+/// How many pages are requested at once.
 pub(super) const CONCURRENCY: usize = 32;
 /// Pages that have arrived and wait for [`forward`].
 pub(super) const QUEUED_PAGES: usize = 2;
-/// Objects of a page that are asked about at a time, where an entry needs that.
+/// How many objects of a page are looked up at once, if their entries need a request each.
 const CONCURRENT_LOOKUPS: usize = 32;
-/// A listing of up to this many pages would gain nothing for the further requests.
+/// A listing of up to this many pages is not split, because the additional requests would gain nothing.
 const SERIAL_PAGES: usize = 4;
 
 /// An object of a listing.
@@ -34,7 +35,7 @@ pub(super) trait Keyed {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct KeyRange {
     pub(super) prefix: String,
-    /// Empty for all of them.
+    /// The key after which the range starts; empty to start at the first key.
     pub(super) after: String,
     /// The store's continuation token; empty for the first page.
     pub(super) token: String,
@@ -61,7 +62,7 @@ struct Plan {
     depths: Vec<usize>,
     full_pages: usize,
     splits: usize,
-    /// Where the store's own sequence of pages was left.
+    /// The position at which the sequential listing was split, from which it can be resumed.
     serial: Option<KeyRange>,
     is_unordered: bool,
 }
@@ -78,9 +79,10 @@ impl Plan {
         self.waiting.push_back(range);
     }
 
-    /// How many ranges may be split off one with a prefix of this length. Each may turn out empty and so waste a request.
+    /// How many new ranges may be split off a range whose prefix has this length. Each may turn out empty and so waste
+    /// a request.
     fn room(&self, depth: usize) -> usize {
-        // Short prefixes promise the most keys, so the last places are for them.
+        // Short prefixes are likely to have the most keys, so the last free slots are reserved for them.
         let shorter = self.depths.iter().filter(|other| **other < depth).count();
         let is_narrow = self.depths.len() >= CONCURRENCY / 2 && shorter > self.depths.len() / 4;
         if is_narrow || self.is_unordered || self.full_pages < SERIAL_PAGES {
@@ -123,7 +125,7 @@ pub(super) async fn list<T: Keyed, F: Future<Output = Result<Page<T>, TransferEr
 ) -> Result<(), TransferError> {
     let (mut plan, mut running) = (Plan::of(KeyRange::all(prefix)), FuturesUnordered::new());
     loop {
-        // A request keeps its place until its page can be handed on, and no request is left unpolled meanwhile.
+        // A request keeps its slot until its page can be forwarded, and all other requests are still polled meanwhile.
         running.extend(plan.waiting.drain(..).map(|range| {
             let asked = page(range.clone());
             async move { (range, asked.await, pages.reserve().await) }
@@ -131,7 +133,7 @@ pub(super) async fn list<T: Keyed, F: Future<Output = Result<Page<T>, TransferEr
         let Some((range, result, Ok(permit))) = running.next().await else { return Ok(()) };
         match result {
             Ok(Page { mut objects, next }) => {
-                // GCS includes the starting point.
+                // GCS includes the starting key in the listing, although it was already sent.
                 objects.retain(|object| object.key() != range.after);
                 plan.advance(range, &objects.iter().map(Keyed::key).collect::<Vec<_>>(), next);
                 permit.send(objects);
@@ -139,7 +141,9 @@ pub(super) async fn list<T: Keyed, F: Future<Output = Result<Page<T>, TransferEr
             Err(error) if error.is_transient() || plan.serial.is_none() => return Err(error),
             Err(_) => plan.is_unordered = true,
         }
-        if let Some(rest) = plan.serial.take_if(|_| plan.is_unordered) {
+        if plan.is_unordered
+            && let Some(rest) = plan.serial.take()
+        {
             tracing::info!(prefix, "the store does not list ranges of keys: listing page by page");
             (plan, running) = (Plan { is_unordered: true, ..Plan::of(rest) }, FuturesUnordered::new());
         }

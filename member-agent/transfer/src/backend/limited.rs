@@ -23,8 +23,8 @@ use super::relay::Relay;
 pub use super::types::Rate;
 use super::types::{Detail, Found, Tag};
 use crate::TransferError;
-use crate::location::Access;
-use crate::signals::{self, Signal};
+use crate::access::location::Access;
+use crate::backend::signals::{self, Signal};
 
 /// Burst allowance, so that millisecond-long reads of small files lose no throughput to timer granularity.
 const BURST: Duration = Duration::from_millis(50);
@@ -177,7 +177,7 @@ impl Reader for Limited {
 
     fn as_any(&self) -> Option<&dyn Any> {
         // Direct access to a local directory would bypass the limit.
-        self.backend.as_any().filter(|_| !self.capabilities().is_local)
+        if self.capabilities().is_local { None } else { self.backend.as_any() }
     }
 
     async fn open_local(&self, _: &RelativePath) -> Result<Option<(std::fs::File, File)>, TransferError> {

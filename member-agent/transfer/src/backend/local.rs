@@ -40,12 +40,16 @@ use super::skipped::SkipLog;
 use super::types::{Detail, Found, PartLimits, RESERVED_NAME, Tag, TargetState, Written};
 use super::{Reader, StorageBackend, read_if_listed};
 use crate::TransferError;
-use crate::location::{Access, Location};
-use crate::protected::{self, Protected};
+use crate::access::context::TransferContext;
+use crate::access::location::{Access, Location};
+use crate::access::protected::{self, Protected};
 
-/// The file that has the parts of an unfinished upload to `path`. They are durable once it is synced.
+/// The file that holds the parts of an unfinished upload to `path`. Syncing this file makes the parts durable.
 pub(crate) fn file_of_upload(path: &RelativePath, upload: &str) -> RelativePath {
-    let beside = path.parent().filter(|_| is_temporary(upload)).and_then(|directory| directory.join(upload).ok());
+    if !is_temporary(upload) {
+        return path.clone();
+    }
+    let beside = path.parent().and_then(|directory| directory.join(upload).ok());
     beside.unwrap_or_else(|| path.clone())
 }
 
@@ -92,14 +96,14 @@ impl LocalBackend {
         let Inner { root, view, .. } = &mut self.inner;
         let all = Protected::against(&view.folder_access);
         let inside = all.inside(root);
-        let behind_links = all.paths().iter().filter(|_| view.follows_links_within.is_some()).cloned();
+        let behind_links = if view.follows_links_within.is_some() { all.paths().to_vec() } else { Vec::new() };
         let listed: Protected = inside.paths().iter().map(|path| root.join(path)).chain(behind_links).collect();
         view.protected = listed.with_state((!view.folder_access.is_unrestricted()).then_some(root.as_path()));
         self
     }
 
-    /// Whether modes show the owning group's rights instead of an ACL's mask. Not for copies: their files may inherit
-    /// ACLs, and must show the modes that were set.
+    /// Sets whether modes show the owning group's real rights instead of an ACL's mask. Copies do not use this, because
+    /// their files may inherit ACLs and must still show the modes that were set.
     pub(crate) fn with_acls(mut self, reads: bool) -> Self {
         self.inner.view.reads_acls = reads;
         self
@@ -116,7 +120,7 @@ impl LocalBackend {
     ///
     /// # Errors
     /// When the directory has no name of its own, as `/`, or would hold a [`protected`] path.
-    pub fn target(visible: PathBuf) -> Result<Self, TransferError> {
+    pub fn target(visible: PathBuf, context: &TransferContext) -> Result<Self, TransferError> {
         let name = visible.display().to_string();
         let Some(last) = visible.file_name() else {
             let why = "a copy needs a directory of its own".to_owned();
@@ -130,7 +134,7 @@ impl LocalBackend {
         let mut partial = last.to_owned();
         partial.push(".partial");
         let root = visible.with_file_name(partial);
-        let calls = Calls::of(&name);
+        let calls = Calls::of(&name, context);
         Ok(Self { inner: Inner { name, visible: Some(visible), calls, ..Self::new(root).inner } })
     }
 
@@ -161,7 +165,7 @@ impl LocalBackend {
         blocking(move || walk::walk(&inner, &visible)).await
     }
 
-    /// Makes the next read of a file come from the disk. Whatever keeps it from being opened is left to that read.
+    /// Makes the next read of a file come from the disk. If the file cannot be opened, that read reports the error.
     pub(crate) async fn evict(&self, path: &RelativePath) -> Result<(), TransferError> {
         self.run("sync", path, |inner, full| {
             inner.resolved(full, write::open_inside).map_or(Ok(()), |file| write::evict(&file))
@@ -201,7 +205,7 @@ impl LocalBackend {
             let result = read(&file);
             // Check the version after reading, to catch concurrent writes.
             let still = tag.is_none_or(|tag| file.metadata().is_ok_and(|metadata| tag_of(&metadata) == tag));
-            still.then_some(result).transpose()
+            if still { result.map(Some) } else { Ok(None) }
         });
         read.await?.ok_or_else(|| TransferError::Changed { backend: self.inner.name.clone(), path: path.to_string() })
     }
@@ -356,7 +360,8 @@ impl StorageBackend for LocalBackend {
             if tag_of(&source.metadata()?) != tag {
                 return Ok(None);
             }
-            // No hard link: removing the old copy would change the ctime, and so the tag, under readers of the new one.
+            // A hard link is not used, because removing the old copy would change the file's ctime, and so its tag,
+            // while the new copy is being read.
             let out = write::create(&inner.root, full, file.size)?;
             write::copy_contents(&source, &out)?;
             Ok(Some(Written { tag: write::finish(&out, &file, inner.visible.is_some())?, checked: false }))
@@ -387,10 +392,11 @@ impl StorageBackend for LocalBackend {
         self.run("rename", to, move |inner, _| directory::rename(&inner.root, &from, &tag, &new, &file)).await
     }
 
-    async fn adopt(&self, path: &RelativePath, tag: &Tag, file: &File) -> Result<Tag, TransferError> {
+    async fn set_mode_and_time(&self, path: &RelativePath, tag: &Tag, file: &File) -> Result<Tag, TransferError> {
         let (below, tag, file) = (path.clone(), tag.clone(), *file);
-        let adopted = self.run("set mode", path, move |inner, _| directory::adopt(&inner.root, &below, &tag, &file));
-        adopted
+        let updated =
+            self.run("set mode", path, move |inner, _| directory::set_mode_and_time(&inner.root, &below, &tag, &file));
+        updated
             .await?
             .ok_or_else(|| TransferError::Changed { backend: self.inner.name.clone(), path: path.to_string() })
     }
@@ -517,7 +523,8 @@ impl StorageBackend for LocalBackend {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
                 Err(error) => Err(error),
             };
-            // The commit renames the partial tree: while that is there, the visible directory is somebody else's.
+            // The commit renames the partial tree. So as long as the partial tree exists, a directory under the final
+            // name is not this copy.
             if exists(root)? {
                 return Ok(TargetState::Partial);
             }

@@ -1,10 +1,11 @@
 //! A bucket prefix in S3, GCS, Azure Blob Storage or OSS. Each store's requests are a [`Service`], and one [`Client`] sends them.
 //!
-//! A file is an object, whose mode and time are user metadata (`mtime` as decimal seconds, as other tools write it). An empty
-//! directory is an empty object `dir/`, as is on S3 one whose mode is not 755. A link is a small marked object that holds its
-//! target. Objects appear only when complete. Those written by other tools get mode 644 and their upload time.
+//! A file is an object whose mode and time are user metadata (`mtime` in decimal seconds, as other tools write it). An
+//! empty directory is an empty object `dir/`, and so, on S3, is a directory whose mode is not 755. A link is a small,
+//! specially marked object that holds its target. Objects appear only when they are complete. Objects that other tools
+//! wrote get mode 644 and their upload time.
 //!
-//! Why this uses no library: `docs/decisions/0004-resumable-multipart.md`.
+//! Why this uses no library: `docs/decisions/0004-storage-backends.md`.
 
 mod archive;
 mod azblob;
@@ -54,7 +55,7 @@ use super::types::{
 };
 use super::{Reader, StorageBackend};
 use crate::TransferError;
-use crate::location::Access;
+use crate::access::location::Access;
 
 /// The longest link that is read.
 const LINK_LIMIT: u64 = 4096;
@@ -66,11 +67,11 @@ pub struct Objects {
     client: Arc<Client>,
     service: Box<dyn Service>,
     dialect: &'static Dialect,
-    /// Whether the store rejects a wrong checksum. Probed once, if a write has nothing else to show for it.
+    /// Whether the store rejects a wrong checksum. It is probed once, when a write cannot be verified in any other way.
     compares: OnceCell<bool>,
     /// Set once the store has rejected a server-side copy.
     without_copies: AtomicBool,
-    /// The copies in a row that the store has refused or not [`proven`].
+    /// How many server-side copies in a row the store has refused or not [`proven`].
     failed_copies: AtomicU32,
     /// For a source: set once the location turned out to name one object and not a prefix.
     single: Option<AtomicBool>,
@@ -150,7 +151,7 @@ impl Objects {
         Ok(Found { path: path.clone(), entry: Entry::Symlink { target }, tag })
     }
 
-    /// [`Self::found`], or with the option `metadata=listing` what a listing has of it.
+    /// Like [`Self::found`], but with the option `metadata=listing` it returns only the metadata that a listing has.
     async fn shown(
         &self,
         path: &RelativePath,
@@ -163,7 +164,8 @@ impl Objects {
         Ok(Found { path: path.clone(), entry: listed_file(object.size, object.modified_ns), tag: object.tag() })
     }
 
-    /// Whether requests here reach the other's bucket as well: one endpoint, the same identity.
+    /// Whether this backend's requests can also reach the other backend's bucket, because both have the same endpoint
+    /// and identity.
     fn reaches(&self, other: &Self) -> bool {
         let (own, theirs) = (&self.client.route.account, &other.client.route.account);
         std::ptr::eq(self.dialect, other.dialect)
@@ -253,7 +255,7 @@ impl Reader for Objects {
         }
         let data = self.service.read(&self.key_to_read(path).await?, version, offset, length).await?;
         match expected.filter(|expected| *expected > data.len() as u64) {
-            // The version has this range, so a store that refuses it has another.
+            // The wanted version has this range, so if the store returns nothing, the object has changed.
             Some(_) if data.is_empty() => Err(self.changed(path)),
             Some(expected) => self.whole(data, expected),
             None => Ok(data),
@@ -351,10 +353,12 @@ impl StorageBackend for Objects {
         below: &RelativePath,
         tag: &Tag,
     ) -> Result<Option<Written>, TransferError> {
-        let from = from.downcast_ref::<Self>().filter(|_| !self.without_copies.load(Ordering::Relaxed));
-        let Some(from) = from.filter(|from| self.reaches(from)) else { return Ok(None) };
+        if self.without_copies.load(Ordering::Relaxed) {
+            return Ok(None);
+        }
+        let Some(from) = from.downcast_ref::<Self>().filter(|from| self.reaches(from)) else { return Ok(None) };
         let source = from.service.stat_with_crc(&from.key_to_read(below).await?).await?;
-        // Only a transfer reports what is left out.
+        // Fall back to a transfer, because only a transfer reports the attributes that are left out.
         if source.attributes.unread.is_some() {
             return Ok(None);
         }
@@ -415,7 +419,7 @@ impl StorageBackend for Objects {
     }
 
     async fn abort(&self, path: &RelativePath, upload: &str) -> Result<(), TransferError> {
-        // No upload was begun under a name that is refused.
+        // No upload can have been begun under a name that the store refuses.
         let Ok(key) = self.new_key(path) else { return Ok(()) };
         self.service.abort(&key, upload).await
     }
@@ -450,7 +454,7 @@ impl StorageBackend for Objects {
             return Ok(());
         }
         match self.service.delete(&marker).await {
-            // The store takes no marker of that name, so there is none.
+            // The store does not allow a marker of that name, so none can exist.
             Err(TransferError::Server { status: 400, .. }) => Ok(()),
             done => done,
         }
@@ -489,7 +493,7 @@ impl StorageBackend for Objects {
         Ok(false)
     }
 
-    async fn adopt(&self, _: &RelativePath, tag: &Tag, _: &File) -> Result<Tag, TransferError> {
+    async fn set_mode_and_time(&self, _: &RelativePath, tag: &Tag, _: &File) -> Result<Tag, TransferError> {
         Ok(tag.clone())
     }
 

@@ -1,4 +1,4 @@
-//! Makes a [`Reader`] of a tree that can do little more than list, describe and read.
+//! Turns a simple source, which can only list, describe and read files, into a [`Reader`].
 
 use std::any::Any;
 
@@ -15,9 +15,10 @@ use super::bucket::Bucket;
 use super::relay::Relay;
 use super::types::{Detail, Found, Tag};
 use crate::TransferError;
-use crate::location::Access;
+use crate::access::location::Access;
 
-/// A tree that is only read. The defaults describe plain files, so a wrapper implements [`Reader`] instead.
+/// A tree that is only read. Its default methods describe plain files and would hide a wrapped backend's own, so a
+/// wrapper must implement [`Reader`] instead.
 #[async_trait]
 pub trait Source: Send + Sync + 'static {
     /// [`Reader::name`].

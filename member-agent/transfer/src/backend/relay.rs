@@ -1,4 +1,4 @@
-//! What a source can do beyond a plain backend if another agent reads it for this one.
+//! The additional calls of a source that another agent reads on behalf of this one.
 
 use std::ops::Range;
 
@@ -14,7 +14,8 @@ pub trait Relay: Send + Sync {
     /// Limits the bytes on the wire, for all sources of the operation together. Only the first call counts.
     fn limit(&self, rate: Rate);
 
-    /// Has the other agent cut a range into [`crate::chunks`]. Returns `None` if it is too old for that.
+    /// Asks the other agent to cut a range into [`crate::hashing::chunks`]. Returns `None` if that agent's release is
+    /// too old.
     async fn chunks(&self, request: &ChunkRequest) -> Result<Option<Chunks>, TransferError>;
 }
 
@@ -31,7 +32,8 @@ pub struct ChunkRequest {
 }
 
 impl ChunkRequest {
-    /// How many chunks are kept. Only unusual contents have more, and the rest of them is transferred.
+    /// The most chunks that are kept for this request. Only unusual contents have more, and the remainder is then
+    /// simply transferred.
     pub(crate) fn most_chunks(&self) -> usize {
         self.pieces_of(u64::from(self.average_size / 2))
     }
@@ -43,7 +45,7 @@ impl ChunkRequest {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Chunk {
-    /// The first eight bytes of its BLAKE3 digest.
+    /// The first eight bytes of the chunk's BLAKE3 digest.
     pub hash: u64,
     pub length: u32,
 }

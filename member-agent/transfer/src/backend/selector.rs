@@ -1,4 +1,4 @@
-//! Applies a source's [`Selection`](crate::location::Selection) to its listings.
+//! Applies a source's [`Selection`](crate::access::location::Selection) to its listings.
 //!
 //! A backend asks [`Selector::skips`] before it inspects, enters or reports a name, and passes what it finds through a
 //! [`Pass`].
@@ -12,9 +12,9 @@ use tokio::sync::mpsc;
 
 use super::types::Found;
 use crate::TransferError;
-use crate::location::Location;
+use crate::access::location::Location;
 
-/// Entries between a backend and its pass.
+/// How many entries may wait between a backend's listing and the filter.
 const QUEUE: usize = 256;
 
 struct Rules {
@@ -53,7 +53,7 @@ impl Selector {
         self.skips(key.trim_end_matches('/'), key.ends_with('/'))
     }
 
-    /// Whether a directory is listed depending on what is in it.
+    /// Whether there are `include` patterns, so that a directory is listed only if something in it is selected.
     pub(super) fn has_include(&self) -> bool {
         self.0.as_ref().is_some_and(|rules| rules.has_include)
     }
@@ -95,7 +95,7 @@ pub(super) struct Pass {
     rules: Option<Arc<Rules>>,
     /// Directories in which nothing is selected so far.
     held: HashMap<RelativePath, Found>,
-    /// Directories in which something is. A store may list them after their contents.
+    /// Directories in which something is selected. A store may list them after their contents.
     needed: HashSet<RelativePath>,
 }
 

@@ -47,7 +47,7 @@ use super::temporaries::Temporaries;
 use super::types::{Detail, Found, PartLimits, RESERVED_NAME, Tag, TargetState, Written};
 use super::{Reader, StorageBackend, read_if_listed};
 use crate::TransferError;
-use crate::location::{Access, Location};
+use crate::access::location::{Access, Location};
 
 static ROOT: RelativePath = RelativePath::root();
 /// A file up to this size is read by one call.
@@ -59,10 +59,11 @@ pub(crate) struct Sftp {
     view: View,
     /// For a new copy: its path after the commit.
     visible: Option<String>,
-    /// For a source: the name of its only entry, should the root be a file.
+    /// For a source whose root may be a file: the name that its only entry then has.
     own_name: Option<RelativePath>,
     temporaries: Temporaries,
-    /// Set by the first upload; `None` if the server writes at any offset.
+    /// The open uploads of a server that writes only sequentially, or `None` if the server writes at any offset. The
+    /// first upload determines which.
     sequential: OnceCell<Option<OpenUploads>>,
 }
 
@@ -108,7 +109,7 @@ impl Sftp {
     pub(crate) fn in_place(location: &Location, rest: &str) -> Result<Self, TransferError> {
         let mut backend = Self::open(location, rest)?;
         backend.view = View { skips_unsupported: true, ..View::default() };
-        backend.tree.calls = Calls::of(&backend.tree.name);
+        backend.tree.calls = Calls::of(&backend.tree.name, &location.context);
         Ok(backend)
     }
 
@@ -160,7 +161,7 @@ impl Sftp {
         Ok(Found { path: path.clone(), ..found.await? })
     }
 
-    /// Finds out beside `path` whether uploads must be [`sequential`].
+    /// Whether uploads must be [`sequential`]. The first call tests that with a temporary file next to `path`.
     async fn is_sequential(&self, path: &RelativePath) -> Result<bool, TransferError> {
         let name = temporary_name();
         let probe = || {
@@ -232,7 +233,7 @@ impl Reader for Sftp {
 
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {
         let (found, mut settling) = (self.look_up(path).await?, Settling::default());
-        // The tag is to hold the reads of several parts together.
+        // A large file is read in several parts, so its tag must be reliable before the first read.
         if self.view.settles && is_fresh(&found.entry) && found.entry.totals().bytes > SMALL_FILE {
             settling.saw(&found.entry);
         }
@@ -361,9 +362,9 @@ impl StorageBackend for Sftp {
         Ok(moved.await?.map(|tag| Written { tag, checked: false }))
     }
 
-    async fn adopt(&self, path: &RelativePath, tag: &Tag, file: &File) -> Result<Tag, TransferError> {
+    async fn set_mode_and_time(&self, path: &RelativePath, tag: &Tag, file: &File) -> Result<Tag, TransferError> {
         let (tag, file) = (tag.clone(), *file);
-        self.tree.run("set mode", path, move |at| async move { at.adopt(&tag, &file).await }).await
+        self.tree.run("set mode", path, move |at| async move { at.set_mode_and_time(&tag, &file).await }).await
     }
 
     async fn begin(&self, path: &RelativePath, _: &File, _: &Attributes) -> Result<String, TransferError> {
@@ -454,7 +455,7 @@ impl StorageBackend for Sftp {
             .map(Written::checked)
     }
 
-    /// Contents were made durable when they were written, which leaves the names.
+    /// Syncs only the directories, because the contents of files were made durable when they were written.
     async fn sync(&self, paths: &[RelativePath]) -> Result<(), TransferError> {
         let directories: HashSet<_> = paths.iter().filter_map(RelativePath::parent).collect();
         let calls = stream::iter(directories).map(|path| async move {
@@ -481,7 +482,8 @@ impl StorageBackend for Sftp {
         self.tree.calls.ended(&self.tree.name).await?;
         let visible = self.visible.clone();
         let state = self.tree.run("stat", &ROOT, |at| async move {
-            // The commit renames the partial tree: while that is there, the visible directory is somebody else's.
+            // The commit renames the partial tree. So as long as the partial tree exists, a directory under the final
+            // name is not this copy.
             Ok(match visible {
                 Some(_) if if_present(at.stat().await)?.is_some() => TargetState::Partial,
                 Some(visible) if at.session.is_occupied(&visible).await? => TargetState::Visible,
@@ -495,12 +497,12 @@ impl StorageBackend for Sftp {
     async fn commit(&self) -> Result<(), TransferError> {
         self.make_directory(&ROOT, true).await?;
         let Some(visible) = self.visible.clone() else { return Ok(()) };
-        // Nobody else writes to a new copy.
+        // All temporary files can be removed, because nobody else writes to a new copy.
         for path in self.temporaries.take_listed() {
             self.remove(&path).await?;
         }
         let commit = self.tree.run("commit", &ROOT, |at| async move {
-            // If the partial tree is gone, the answer to the rename was lost.
+            // If the partial tree is gone, an earlier rename may have succeeded and its answer been lost.
             if if_present(at.session.rename(&at.full, &visible).await)?.is_none() {
                 at.session.stat(&visible).await?;
             }

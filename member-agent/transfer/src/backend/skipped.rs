@@ -3,17 +3,17 @@
 use std::fmt::Display;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use fluvial_base::file_report::{Reason, ReportedFile};
+use fluvial_base::file_report::{FileReason, ReportedFile};
 
-/// Collects such entries until the receiver of the listing takes them, which it does as the listing runs. Clones share one
-/// collection.
+/// Collects skipped and unreadable entries. The receiver of a listing takes them while the listing runs. Clones share
+/// one collection.
 #[derive(Debug, Clone, Default)]
 pub struct SkipLog(Arc<Mutex<Vec<ReportedFile>>>);
 
 impl SkipLog {
     /// Records an entry that a dataset cannot hold.
     pub(crate) fn record(&self, name: impl Display, why: impl Display) {
-        self.extend([ReportedFile::new(name, Reason::Unsupported, why)]);
+        self.extend([ReportedFile::new(name, FileReason::Unsupported, why)]);
     }
 
     /// Records an object that the store must restore before it can be read.
@@ -21,7 +21,7 @@ impl SkipLog {
         let message = format!(
             "the object is archived in {class}; restore it in the store first, or copy with --restore-archived"
         );
-        self.extend([ReportedFile::new(path, Reason::Archived, message)]);
+        self.extend([ReportedFile::new(path, FileReason::Archived, message)]);
     }
 
     /// Records entries with any reason.

@@ -1,4 +1,4 @@
-//! Tells the temporary files that a crash has left in a directory tree from those of uploads under way.
+//! Distinguishes the temporary files that a crash has left in a directory tree from those of uploads in progress.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -13,7 +13,7 @@ pub(super) struct Temporaries(Mutex<Known>);
 
 #[derive(Default)]
 struct Known {
-    /// The temporary files that listings have seen, as they first saw them.
+    /// The temporary files that listings have seen, each with the tag that it had when it was first seen.
     listed: HashMap<RelativePath, Tag>,
     /// The uploads that were begun or continued here, and have not ended.
     uploads: HashSet<String>,
@@ -36,8 +36,9 @@ impl Temporaries {
         self.known().uploads.remove(upload);
     }
 
-    /// Takes the listed files in `directory`, or all, that belong to no upload here. One whose tag has changed since is still
-    /// written by somebody else.
+    /// Takes the listed temporary files in `directory`, or anywhere if it is `None`, that belong to no upload of this
+    /// backend. The caller must compare each tag, because a file that has changed since is still being written by
+    /// somebody else.
     pub(super) fn take_abandoned(&self, directory: Option<&RelativePath>) -> Vec<(RelativePath, Tag)> {
         let Known { listed, uploads } = &mut *self.known();
         let is_abandoned = |path: &RelativePath| {

@@ -12,7 +12,8 @@ use crate::TransferError;
 pub struct Tag(pub String);
 
 impl Tag {
-    /// An object's tag with the time of its upload. That changes with its metadata too, which an ETag does not.
+    /// Combines an object's tag with its upload time. Unlike an ETag, the result also changes when only the metadata is
+    /// rewritten.
     pub(crate) fn revision(&self, uploaded_ns: i64) -> Self {
         Self(format!("{}@{uploaded_ns}", self.0))
     }
@@ -87,7 +88,7 @@ pub struct PartLimits {
 /// The state of a copy target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TargetState {
-    /// Nothing.
+    /// The target does not exist or is empty.
     Absent,
     /// Uncommitted data, or any data on a backend without a commit step.
     Partial,
@@ -98,7 +99,8 @@ pub enum TargetState {
 /// The mode of an object without mode metadata.
 pub(super) const DEFAULT_MODE: u32 = 0o644;
 
-/// An object under the option `metadata=listing`. A listing may give the time more exactly than other responses do.
+/// The entry of an object under the option `metadata=listing`. Its time is rounded down to seconds, because a listing
+/// may be more exact than other responses.
 pub(super) const fn listed_file(size: u64, uploaded_ns: i64) -> Entry {
     Entry::File(File { size, mtime_ns: uploaded_ns - uploaded_ns % 1_000_000_000, mode: DEFAULT_MODE, digest: None })
 }
@@ -121,9 +123,9 @@ pub(super) fn is_hex(text: &str, digits: usize) -> bool {
     text.len() == digits && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// In the name of a probe, this precedes a random number.
+/// The prefix of a probe's name, which is followed by a random number.
 pub(crate) const PROBE: &str = ".fluvial-probe-";
-/// Why a name that listings would leave out is not written.
+/// The reason for refusing to write a name that listings would leave out.
 pub(super) const RESERVED_NAME: &str = "Fluvial uses this name for its temporary files";
 
 /// Whether a key is that of a probe object.

@@ -11,11 +11,12 @@ use crate::TransferError;
 
 const MIB: u64 = 1 << 20;
 
-/// An upload that no journal knows. Either [`Uploader::run`] it, or send its parts and then finish or abort it.
+/// An upload that is not recorded in a journal. Either call [`Uploader::run`], or send the parts and then finish or
+/// abort the upload.
 pub struct Uploader {
     backend: Arc<dyn StorageBackend>,
     pub path: RelativePath,
-    /// Its size may be corrected before the end.
+    /// The file's metadata. The caller may correct the size before the upload finishes.
     pub file: File,
     attributes: Attributes,
     part_size: u64,

@@ -23,7 +23,7 @@ use super::readonly::Source;
 use super::selector::Selector;
 use super::types::{Detail, Found, Tag, if_present};
 use crate::TransferError;
-use crate::location::Location;
+use crate::access::location::Location;
 
 /// Maximum redirects to follow; mirror sites use them.
 const MAX_REDIRECTS: usize = 5;
@@ -41,7 +41,7 @@ pub(crate) struct Web {
     url: Url,
     /// The last segment of a URL that does not end in `/`.
     single: Option<RelativePath>,
-    /// Whether the server redirects that URL to the one with a `/`: then it is a tree after all.
+    /// Whether the server redirects the URL to the same URL with a final `/`, which shows that it is a tree after all.
     is_directory: OnceCell<bool>,
     authorization: Option<header::HeaderValue>,
     name: String,
@@ -105,7 +105,7 @@ impl Web {
             }
             (None, None) => None,
         };
-        let http = client_of(location, crate::metadata_services::redirects(MAX_REDIRECTS))?;
+        let http = client_of(location, crate::access::metadata_services::redirects(MAX_REDIRECTS))?;
         Ok(Self {
             http,
             url,
@@ -137,7 +137,8 @@ impl Web {
         }
     }
 
-    /// `None` for an entry that has vanished. One that its index page still names stays an error.
+    /// Turns "not found" into `None` for an entry that has vanished. If the entry's index page still links to it, the
+    /// error stays.
     async fn unless_vanished<T>(
         &self,
         path: &RelativePath,
@@ -282,7 +283,7 @@ impl Web {
         })
         .await?;
         let (mut directories, mut files) = (Vec::new(), Vec::new());
-        for (name, is_directory) in entries(&url, &String::from_utf8_lossy(&page)) {
+        for IndexEntry { name, is_directory } in entries(&url, &String::from_utf8_lossy(&page)) {
             let full = if directory.is_root() { name } else { format!("{directory}/{name}") };
             let path = RelativePath::parse(&full).map_err(|error| self.bad_entry(&full, error.to_string()))?;
             if is_directory { &mut directories } else { &mut files }.push(path);
@@ -291,8 +292,15 @@ impl Web {
     }
 }
 
-/// The entries of an index page: names that lie directly below its URL, and whether they are directories.
-fn entries(page: &Url, html: &str) -> std::collections::BTreeSet<(String, bool)> {
+/// A file or directory that an index page links to.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct IndexEntry {
+    name: String,
+    is_directory: bool,
+}
+
+/// The links of an index page that lead directly below the page's own URL.
+fn entries(page: &Url, html: &str) -> std::collections::BTreeSet<IndexEntry> {
     let mut found = std::collections::BTreeSet::new();
     let lower = html.to_ascii_lowercase();
     let mut at = 0;
@@ -307,7 +315,7 @@ fn entries(page: &Url, html: &str) -> std::collections::BTreeSet<(String, bool)>
         let name = decoded(below.trim_end_matches('/'));
         let own = target.origin() == page.origin() && target.query().is_none() && target.fragment().is_none();
         if own && !name.is_empty() && !below.trim_end_matches('/').contains('/') {
-            found.insert((name, below.ends_with('/')));
+            found.insert(IndexEntry { name, is_directory: below.ends_with('/') });
         }
     }
     found
@@ -363,11 +371,11 @@ impl Source for Web {
                     }
                 }
                 open.extend(directories);
-                let looks = files
+                let heads = files
                     .into_iter()
                     .map(|path| async move { self.unless_vanished(&path, self.stat_entry(&path).await).await });
-                let mut looks = stream::iter(looks).buffer_unordered(CONCURRENT_HEADS);
-                while let Some(file) = looks.next().await {
+                let mut heads = stream::iter(heads).buffer_unordered(CONCURRENT_HEADS);
+                while let Some(file) = heads.next().await {
                     if let Some(file) = file?
                         && found.send(file).await.is_err()
                     {
@@ -450,7 +458,7 @@ mod tests {
         let html = r##"<a href="../">Parent</a> <A HREF="?C=M;O=A">Modified</A> <a href='a%20b.txt'>a b</a>
             <a href="/data/set/sub/">sub</a> <a href="https://other/data/set/x">x</a> <a href="sub/deep">no</a>
             <a href="a%20b.txt">again</a> <a href="#top">top</a> <a href="mailto:me@host">me</a> <a href="&#39;q&#39;">q</a>"##;
-        let found: Vec<_> = entries(&page, html).into_iter().collect();
+        let found: Vec<_> = entries(&page, html).into_iter().map(|entry| (entry.name, entry.is_directory)).collect();
         assert_eq!(found, [("'q'".to_owned(), false), ("a b.txt".to_owned(), false), ("sub".to_owned(), true)]);
     }
 

@@ -2,7 +2,7 @@
 //!
 //! Files have a size and mtime; all have mode 644, since OpenDAL reports none. The version token is the ETag or,
 //! without one, mtime and size, and is rechecked after every read. Writing is unsupported: the store keeps neither
-//! modes nor mtimes, so a copy could never match its source's manifest root (`docs/decisions/0010`).
+//! modes nor mtimes, so a copy could never match its source's manifest root (`docs/decisions/0004`).
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -20,7 +20,7 @@ use super::readonly::Source;
 use super::selector::Selector;
 use super::types::{Detail, Found, Tag};
 use crate::TransferError;
-use crate::location::Location;
+use crate::access::location::Location;
 
 /// Permission bits of every file.
 const MODE: u32 = 0o644;
@@ -30,10 +30,10 @@ const MAX_REDIRECTS: usize = 3;
 /// A directory of a store.
 pub(crate) struct WebHdfs {
     dal: Dal,
-    /// One for each name node, and which of them is asked.
+    /// One operator for each name node. `active` is the index of the one that is used.
     nodes: Vec<Operator>,
     active: AtomicUsize,
-    /// Empty, or with a `/` at its end.
+    /// The path prefix. It is empty or ends with `/`.
     prefix: String,
     selector: Selector,
 }
@@ -66,7 +66,7 @@ impl WebHdfs {
             }
             let operator = Operator::new(builder).map_err(|error| bad(error.message().to_owned()))?;
             // The name node redirects reads to a data node.
-            Dal::new(operator, crate::metadata_services::redirects(MAX_REDIRECTS), location)
+            Dal::new(operator, crate::access::metadata_services::redirects(MAX_REDIRECTS), location)
         };
         let endpoints = location.option("endpoint").map_or_else(|| format!("http://{authority}"), str::to_owned);
         let mut endpoints = endpoints.split(',');

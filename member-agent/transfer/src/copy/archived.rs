@@ -1,11 +1,11 @@
 //! Asks the sources to restore the archived objects that a pass could not copy.
 //!
-//! Nothing is stored: a store answers a repeated request with the state of the first. Objects that have been copied leave the
-//! report, so the batch moves on by itself.
+//! This module keeps no state, because a store answers a repeated restore request with the state of the first request.
+//! Objects leave the report once they are copied, so each pass continues with the next batch.
 
 use fluvial_base::archive::{RestoreTier, Restores};
 use fluvial_base::causes::chain;
-use fluvial_base::file_report::Reason;
+use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::RelativePath;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
@@ -13,9 +13,10 @@ use super::shared::Shared;
 use crate::TransferError;
 use crate::backend::advice::ARCHIVED_CODE;
 use crate::backend::bucket::Restore;
-use crate::listing::{Listed, PAGE};
+use crate::records::listing::{Listed, PAGE};
 
-/// How long a restored object stays readable. A batch must be copied in that time, or is paid for again.
+/// How many days a restored object stays readable. An object that is not copied in that time must be restored, and paid
+/// for, again.
 const DAYS: u32 = 7;
 const BATCH_FILES: u64 = 1_000_000;
 const BATCH_BYTES: u64 = 10 << 40;
@@ -25,7 +26,7 @@ pub(super) async fn restore(shared: &Shared) -> Result<Restores, TransferError> 
     let (mut restores, mut after) = (Restores::default(), String::new());
     let Some(tier) = shared.job.restore else { return Ok(restores) };
     loop {
-        let page = shared.listing.reported_after(Reason::Archived, &after, PAGE as u32)?;
+        let page = shared.listing.reported_after(FileReason::Archived, &after, PAGE as u32)?;
         let Some(last) = page.last() else { return Ok(restores) };
         after.clone_from(&last.path);
         let mut rows = Vec::new();
@@ -49,7 +50,8 @@ pub(super) async fn restore(shared: &Shared) -> Result<Restores, TransferError> 
     }
 }
 
-/// How many more objects of these sizes the batch takes. The last may exceed it, so none is too large.
+/// Returns how many more objects of these sizes fit into the batch. The last object may exceed the byte limit, so that
+/// no object is too large to be restored.
 fn fitting(batch: &Restores, sizes: impl Iterator<Item = u64>) -> usize {
     let (mut files, mut bytes) = (batch.pending, batch.pending_bytes);
     let fits = |size: &u64| {
@@ -60,7 +62,7 @@ fn fitting(batch: &Restores, sizes: impl Iterator<Item = u64>) -> usize {
     sizes.take_while(fits).count()
 }
 
-/// `None` if the object cannot be restored. The report then says why.
+/// Asks the source to restore one object. Returns `None` if that is impossible, and adds the reason to the report.
 async fn request(shared: &Shared, row: &Listed, tier: RestoreTier) -> Result<Option<Restore>, TransferError> {
     let (source, path) = shared.source(row);
     let is_repeated = shared.restored.has(&row.path);
@@ -77,16 +79,19 @@ async fn request(shared: &Shared, row: &Listed, tier: RestoreTier) -> Result<Opt
                 shared.restored.add(&row.path);
                 return Ok(Some(state));
             }
-            // The next listing no longer has it.
+            // The object was deleted, so the next listing will not include it.
             Err(TransferError::NotFound { .. }) => return Ok(Some(Restore::Readable)),
             Err(error) if error.is_transient() => return Err(error),
             Err(error) => chain(&error),
         },
     };
-    shared.report(&row.path, Reason::Archived, &format!("it is archived, and cannot be restored: {why}")).map(|()| None)
+    shared
+        .report(&row.path, FileReason::Archived, &format!("it is archived, and cannot be restored: {why}"))
+        .map(|()| None)
 }
 
-/// No restore helps a pass that has to read what it writes into an archive.
+/// Adds advice to the error of a pass that writes into an archive class and must read its own objects back. Restoring
+/// objects would not help there.
 pub(super) fn with_advice(shared: &Shared, mut error: TransferError) -> TransferError {
     if let TransferError::Refused { backend, code, advice, .. } = &mut error
         && code.as_str() == ARCHIVED_CODE

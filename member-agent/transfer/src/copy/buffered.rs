@@ -1,7 +1,7 @@
 //! Data that has been read from the source and is not yet in the journal.
 //!
-//! Reading it again would cost egress, so it outlasts an outage of the target, and a pass that fails or is paused first
-//! delivers it.
+//! Reading the data again would cost egress fees. It is therefore kept through an outage of the target, and a pass that
+//! fails or is paused writes it out first.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -36,7 +36,7 @@ fn outage(error: &TransferError) -> Option<TransferError> {
     }
 }
 
-/// The buffers of one run. Clones share them.
+/// Tracks the buffers that one run holds. Clones track the same buffers.
 #[derive(Clone, Default)]
 pub(super) struct Buffered {
     held: TaskTracker,
@@ -46,7 +46,7 @@ pub(super) struct Buffered {
 }
 
 impl Buffered {
-    /// Runs a read of the source. Once the run is ending, this waits to be dropped with it.
+    /// Runs a read of the source. Once the run is ending, the read is cancelled and this future never completes.
     pub(super) async fn read<T>(&self, read: impl Future<Output = T>) -> T {
         match self.ending.run_until_cancelled(read).await {
             Some(done) => done,
@@ -73,7 +73,8 @@ impl Buffered {
         }
     }
 
-    /// Precedes the return of an error that ends the run. The caller holds no buffer.
+    /// Call this before returning an error that ends the run. If the error is an outage, it first lets the other
+    /// buffers be written. The caller must hold no buffer.
     pub(super) async fn before_failing(&self, error: Option<&TransferError>) {
         let Some(error) = error.and_then(outage) else { return };
         self.drain(OUTAGE_LIMIT).await;
@@ -81,14 +82,15 @@ impl Buffered {
         self.failed.cancel();
     }
 
-    /// Waits for such an error. The run itself may never see it: it can be waiting for a stream that an ended read holds.
+    /// Waits for an error that was passed to `before_failing`. The run may never notice that error by itself, because
+    /// it can be waiting for a stream that a cancelled read still holds.
     pub(super) async fn failure(&self) -> Option<TransferError> {
         self.failed.cancelled().await;
         self.failure.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 }
 
-/// Repeats a write through an outage, which the progress shows meanwhile.
+/// Repeats a write until the target's outage ends. The progress reports the outage meanwhile.
 pub(super) async fn deliver<T, F>(meter: &Meter, write: impl Fn() -> F) -> Result<T, TransferError>
 where
     F: Future<Output = Result<T, TransferError>>,

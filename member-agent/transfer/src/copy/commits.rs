@@ -1,13 +1,13 @@
-//! Writes the commits of tables after their data, and only if all of that has arrived.
+//! Writes the commit files of tables after their data files, and only if all the data files have arrived.
 //!
-//! The readers of a marked directory take every file in it. Its marker is therefore withdrawn while files are exchanged, and
-//! written after the removals.
+//! Programs read every file in a directory that has a marker such as `_SUCCESS`. The marker is therefore removed while
+//! files are replaced, and written again after the removals.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_base::file_report::Reason;
+use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::RelativePath;
 use tokio::task::JoinSet;
 
@@ -17,23 +17,24 @@ use super::shared::{Shared, settle};
 use super::steps::Owner;
 use crate::TransferError;
 use crate::gate::Permit;
-use crate::listing::{Listed, PAGE, Rows};
-use crate::table_formats::{Commit, MARKED, Role, is_temporary, order};
+use crate::records::listing::{Listed, PAGE, Rows};
+use crate::records::table_formats::{Commit, MARKED, Role, is_temporary, order};
 
-/// How long the files of a table stay after a new commit, for reads that have begun at the one before.
+/// How long a table's old files stay after a new commit, so that readers of the previous commit can finish.
 const READER_GRACE: Duration = Duration::from_secs(2);
 const WITHHELD: &str = "this commit is withheld, because";
 
 /// The planned steps that concern commits.
 #[derive(Default)]
 pub(super) struct Commits {
-    /// The target's markers that go before any other step.
+    /// The markers at the target that are removed before any other step.
     withdrawn: Vec<Listed>,
-    /// The waves before the removals.
+    /// The groups of commits that are written, one group after the other, before the removals.
     pub(super) waves: Vec<Vec<RelativePath>>,
-    /// The waves after them: the markers of directories that lose files.
+    /// The groups that are written after the removals: the markers of directories that lose files.
     pub(super) late_markers: Vec<Vec<RelativePath>>,
-    /// A table that the source still has loses files. Its new commit may have come with the last pass, a moment ago.
+    /// Whether the pass removes files from a table that still exists at the source. The commit that made them obsolete
+    /// may have been written only a moment ago, by the previous pass.
     needs_grace: bool,
 }
 
@@ -43,7 +44,7 @@ impl Commits {
         if tables.is_empty() {
             return Ok(Self::default());
         }
-        // The tables in which data are written, and those in which they are replaced or removed.
+        // The tables that get new data files, and the tables whose data files are replaced or removed.
         let (mut growing, mut losing) = (HashSet::new(), HashSet::new());
         let holders = |row: &Listed| -> Vec<RelativePath> {
             let is_data = |table: &&RelativePath| !is_temporary(&row.path.as_str()[table.as_str().len()..]);
@@ -79,7 +80,7 @@ impl Commits {
         let (late, early): (Vec<_>, Vec<_>) =
             markers.into_iter().partition(|(_, commit)| losing.contains(&commit.table));
         versions.extend(early);
-        // A listing that cannot be read fails the pass elsewhere.
+        // An error is ignored here, because an unreadable listing fails the pass in a later step.
         let exists = |path: &RelativePath| shared.at_target.get(path).is_ok_and(|there| there.is_some());
         Ok(Self {
             withdrawn: replaced.into_iter().chain(removed).map(|(there, _)| there).collect(),
@@ -107,7 +108,7 @@ impl Commits {
     }
 }
 
-/// The file that Fluvial wrote at the path of a row, if the source's has changed since.
+/// Returns the target's file at the row's path, if Fluvial wrote that file and the source's file has changed since.
 fn outdated(shared: &Shared, row: &Listed) -> Result<Option<Listed>, TransferError> {
     let Some(there) = shared.at_target.get(&row.path)?.filter(|it| !it.entry.is_directory()) else { return Ok(None) };
     let is_unchanged =
@@ -115,7 +116,7 @@ fn outdated(shared: &Shared, row: &Listed) -> Result<Option<Listed>, TransferErr
     Ok((!is_unchanged && shared.steps.owner(&row.path)? == Owner::Fluvial).then_some(there))
 }
 
-/// Writes each wave once the one before is durable.
+/// Writes the groups of commits in order. Each group starts only when the previous group is durable.
 pub(super) async fn write(shared: &Arc<Shared>, waves: &[Vec<RelativePath>]) -> Result<(), TransferError> {
     for page in waves.iter().flat_map(|wave| wave.chunks(PAGE)) {
         let (page, mut set) = (page.to_vec(), JoinSet::new());
@@ -128,7 +129,8 @@ pub(super) async fn write(shared: &Arc<Shared>, waves: &[Vec<RelativePath>]) -> 
     Ok(())
 }
 
-/// The rows of the commits that may be written. The others are reported, which also holds back the removals.
+/// Returns the rows of the commits that may be written. The other commits are reported as withheld, which also holds
+/// back the pass's removals.
 fn admit(shared: &Shared, paths: &[RelativePath]) -> Result<Vec<Listed>, TransferError> {
     let (mut rows, mut lacking) = (Vec::new(), HashMap::new());
     for path in paths {
@@ -137,7 +139,7 @@ fn admit(shared: &Shared, paths: &[RelativePath]) -> Result<Vec<Listed>, Transfe
         };
         if !lacking.contains_key(&table) {
             let file = shared.listing.find_reported_below(&table, |file| {
-                (file.reason.is_failure() || file.reason == Reason::Vanished)
+                (file.reason.is_failure() || file.reason == FileReason::Vanished)
                     && !is_temporary(&file.path[table.as_str().len()..])
             })?;
             let why = file.map(|file| match file.message {
@@ -147,7 +149,7 @@ fn admit(shared: &Shared, paths: &[RelativePath]) -> Result<Vec<Listed>, Transfe
             lacking.insert(table.clone(), why);
         }
         if let Some(why) = &lacking[&table] {
-            shared.report(path, Reason::Refused, why)?;
+            shared.report(path, FileReason::Refused, why)?;
         } else if role == Role::Marker && shared.steps.keeps_below(&table)? {
             withhold_marker(shared, path)?;
         } else {
@@ -158,5 +160,5 @@ fn admit(shared: &Shared, paths: &[RelativePath]) -> Result<Vec<Listed>, Transfe
 }
 
 pub(super) fn withhold_marker(shared: &Shared, path: &RelativePath) -> Result<(), TransferError> {
-    shared.report(path, Reason::Refused, &format!("{WITHHELD} old files are still in its directory"))
+    shared.report(path, FileReason::Refused, &format!("{WITHHELD} old files are still in its directory"))
 }

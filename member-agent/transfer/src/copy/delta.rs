@@ -1,9 +1,10 @@
-//! Reads only the changed chunks of a relayed file, and takes the others from the version that the target has.
+//! Transfers only the changed chunks of a relayed file, and takes the other chunks from the old version at the target.
 //!
-//! Both agents cut their version into [`crate::chunks`] at the same time, and the source's also hashes each part.
+//! The source's agent and the target's agent cut their versions into [`crate::hashing::chunks`] at the same time. The
+//! source's agent also hashes each part.
 //!
-//! Invariant: a part with bytes of the old version is used only if it has the source's digest. Otherwise it is read whole, so
-//! nothing depends on the old version being intact, or staying there.
+//! Invariant: a part that contains bytes of the old version is used only if it matches the source's digest. Otherwise
+//! the whole part is read from the source, so a damaged or vanished old version does no harm.
 
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -22,22 +23,23 @@ use crate::TransferError;
 use crate::backend::StorageBackend;
 use crate::backend::local::blocking;
 use crate::backend::relay::{Chunk, ChunkRequest, Chunks};
-use crate::chunks::{STEP, average_size, read_chunks};
 use crate::flow::{Load, Slot, Step};
-use crate::listing::Listed;
+use crate::hashing::chunks::{STEP, average_size, read_chunks};
+use crate::records::listing::Listed;
 
-/// Files of a pass that have a [`Delta`] at a time.
+/// How many files of a pass may have a [`Delta`] at the same time.
 pub(super) const DELTAS: usize = 16;
 /// A smaller file is not worth the additional round trip.
 const SMALLEST_FILE: u64 = 4 << 20;
 /// A file is cut in up to this many segments at once. Each boundary costs a few chunks.
 const SEGMENTS: u64 = 4;
 const SMALLEST_SEGMENT: u64 = 64 << 20;
-/// Only the longest matches of a file are kept: 768 KiB of them.
+/// How many matches of a file are kept, the longest first. They take 768 KiB of memory.
 const MOST_MATCHES: usize = 1 << 15;
-/// Memory for a chunk during the comparison: its entry, and that in the index or among the matches.
+/// The memory that one chunk needs during the comparison: its own entry, and an entry in the index or among the
+/// matches.
 const BYTES_PER_CHUNK: u64 = 32;
-/// Pieces of a part that are read at a time.
+/// How many pieces of a part are read at the same time.
 const PIECES: usize = 32;
 
 /// A range of the new version that the old one has too.
@@ -49,7 +51,7 @@ struct Match {
 
 /// What a file has in common with its old version.
 pub(super) struct Delta {
-    /// Has the old version, at the same path.
+    /// The backend that has the old version, at the same path.
     old: Arc<dyn StorageBackend>,
     matches: Vec<Match>,
     part_size: u64,
@@ -125,7 +127,7 @@ impl Shared {
         offset: u64,
         length: u64,
     ) -> Result<(Bytes, Slot), FileError> {
-        // The pieces and the part are in memory together.
+        // Twice the length is reserved, because the pieces and the assembled part are in memory together.
         let slot = self.flow.admit(Load::Part, 2 * length).await?;
         let (data, reused) = slot.run(Step::Source, self.assemble(row, delta, offset..offset + length)).await?;
         let digest = self.flow.time(Step::Hash, hash(data.clone(), Digest::of)).await?;
@@ -173,7 +175,7 @@ fn placed(segments: Vec<ChunkRequest>, found: Vec<Chunks>) -> impl Iterator<Item
     })
 }
 
-/// The runs of chunks that both versions have, in the order of the new one.
+/// Finds the runs of chunks that both versions have, in the order of the new version.
 fn matches(new: impl Iterator<Item = (u64, Chunk)>, old: impl Iterator<Item = (u64, Chunk)>) -> Vec<Match> {
     let mut index: Vec<(u64, u64)> = old.map(|(offset, chunk)| (chunk.hash, offset)).collect();
     index.sort_unstable();
@@ -197,7 +199,7 @@ fn matches(new: impl Iterator<Item = (u64, Chunk)>, old: impl Iterator<Item = (u
     found
 }
 
-/// Divides a part into ranges, each with its offset in the old version if that has it.
+/// Divides a part into ranges. A range that the old version has too comes with its offset in the old version.
 fn pieces(matches: &[Match], part: Range<u64>) -> Vec<(Range<u64>, Option<u64>)> {
     let (mut pieces, mut at) = (Vec::new(), part.start);
     let first = matches.partition_point(|found| found.range.end <= part.start);

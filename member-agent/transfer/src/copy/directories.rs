@@ -12,12 +12,12 @@ use super::job::Mode;
 use super::shared::Shared;
 use crate::TransferError;
 use crate::backend::{Detail, Tag};
-use crate::journal::{Done, DoneFile};
-use crate::listing::{Listed, top_mode};
+use crate::records::journal::{Done, DoneFile};
+use crate::records::listing::{Listed, top_mode};
 
 /// Read, write and search for the owner.
 pub(super) const OWNER: u32 = 0o700;
-/// Directories of a store that are looked up or made together.
+/// How many directories of an object store are looked up or created at the same time.
 const CONCURRENT_REQUESTS: usize = 32;
 
 /// Whether the target's directories restrict access. A marker object does not.
@@ -25,14 +25,16 @@ fn has_real_directories(shared: &Shared) -> bool {
     shared.target.capabilities().has_directories()
 }
 
-/// The mode that a real directory is left with. The owner of a mirror can always list it, or no later pass could. On a
-/// server it can also write, since the mode cannot be lifted there for a single call.
+/// The mode that a real directory gets at the end. A mirror's owner always keeps the right to list it, because later
+/// passes need that. On a remote server the owner also keeps the right to write, because the mode cannot be relaxed
+/// there for a single call.
 pub(super) fn final_mode(shared: &Shared, mode: u32) -> u32 {
     let kept = if shared.target.capabilities().is_local { 0o500 } else { OWNER };
     if matches!(shared.job.mode, Mode::Mirror { .. }) { mode | kept } else { mode }
 }
 
-/// Gives the top directory, which no manifest describes, the mode of the source's. One that exists is never opened wider.
+/// Gives the target's top directory the mode of the source's top directory, which no manifest records. An existing
+/// directory never gets more permissions than it has.
 pub(super) async fn create_top(shared: &Shared) -> Result<(), TransferError> {
     let (target, top) = (&shared.target, RelativePath::root());
     let Some(mut mode) = *shared.top_modes.source.get_or_try_init(|| top_mode(&shared.sources)).await? else {
@@ -41,7 +43,7 @@ pub(super) async fn create_top(shared: &Shared) -> Result<(), TransferError> {
     if shared.job.mode.is_in_place()
         && let Some(existing) = *shared.top_modes.target.get_or_try_init(|| target.directory_mode(&top)).await?
     {
-        // Who may write there is up to its owner.
+        // The write bits and special bits of an existing directory are left as its owner set them.
         mode = existing & (mode | 0o7222);
         if mode == existing {
             return Ok(());
@@ -92,7 +94,7 @@ async fn create_one(shared: &Shared, Listed { path, entry, tag, .. }: Listed) ->
     Ok(Some(Done::File(DoneFile { path, entry, source_tag: tag, target_tag: Tag(String::new()) })))
 }
 
-/// Takes back the access that [`create`] added.
+/// Gives directories their final modes, which takes back the access that [`create`] added for the owner.
 pub(super) async fn restrict(shared: &Arc<Shared>) -> Result<(), TransferError> {
     let mut before = None;
     while has_real_directories(shared) {

@@ -11,8 +11,8 @@ use super::spool::clear_spool;
 use crate::backend::local::blocking;
 use crate::backend::{Detail, StorageBackend, TargetState};
 use crate::gate::Permit;
-use crate::journal::Stage;
-use crate::listing::{Listing, OpenMount, Rows};
+use crate::records::journal::Stage;
+use crate::records::listing::{Listing, OpenMount, Rows};
 use crate::{Journal, Location, TransferError};
 
 /// Files that are removed together, when they are removed one by one.
@@ -50,7 +50,8 @@ async fn run(job: &str, target: &Location, journal: &Journal, is_shared: bool) -
         target.open()?.remove(&RelativePath::root()).await?;
     }
     if state != TargetState::Visible {
-        // Once the partial tree is gone, a repeated call could take a failed rename for a successful one.
+        // Reset the stage first. Once the partial tree is gone, a repeated call could otherwise mistake a failed rename
+        // for a successful one.
         journal.set_stage(job, &Stage::Copying)?;
     }
     for upload in journal.uploads(job)? {
@@ -67,14 +68,14 @@ async fn run(job: &str, target: &Location, journal: &Journal, is_shared: bool) -
         }
         None => backend.remove_all().await?,
     }
-    // After the rename the copy is under its own name.
+    // If the commit's rename has happened, the copy is under its final name and is removed there.
     if state == TargetState::Visible && matches!(stage, Stage::Committing(_) | Stage::Done(_)) {
         target.open()?.remove_all().await?;
     }
     forget(job, journal).await
 }
 
-/// Aborts the unfinished uploads of a job whose files stay, unless a run of it is under way.
+/// Aborts a job's unfinished uploads and keeps its files. Does nothing while the job is running.
 ///
 /// # Errors
 /// As [`discard()`].
@@ -82,7 +83,7 @@ pub async fn abort_uploads(job: &str, target: &dyn StorageBackend, journal: &Jou
     let Ok(_idle) = journal.lock(job).try_lock_owned() else { return Ok(()) };
     remove_listings(journal, job);
     if !target.capabilities().has_directories() {
-        // Waits for requests that the last run left behind, one of which may begin an upload.
+        // Wait for the unfinished requests of the last run, because one of them may still begin an upload.
         target.target_state().await?;
     }
     for upload in journal.uploads(job)? {
@@ -106,7 +107,7 @@ pub async fn forget(job: &str, journal: &Journal) -> Result<(), TransferError> {
     .await
 }
 
-/// The job's files at the target; `None` if the target has no others.
+/// Returns the job's own files at the target, or `None` if the target has no files of anybody else.
 async fn own_files_among_others(
     job: &str,
     backend: &Arc<dyn StorageBackend>,

@@ -1,7 +1,9 @@
-//! Finds out what the two ends of a pass have, with requests in proportion to the change where that is known.
+//! Lists the source and the target of a pass. If it is known what has changed, the number of requests depends only on
+//! the size of the change.
 //!
-//! After notifications, a pass that has the listings of the last one lists only their prefixes at the source, and looks up only
-//! the changed paths at the target. Whenever that cannot give the result of a full listing, one is made.
+//! After change notifications, a pass that has the previous pass's listings lists only the notified prefixes at the
+//! source, and looks up only the changed paths at the target. It falls back to a full listing whenever the result could
+//! differ from one.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,10 +18,11 @@ use super::shared::Shared;
 use crate::TransferError;
 use crate::backend::local::blocking;
 use crate::backend::{Detail, Found, StorageBackend};
-use crate::listing::partial::disjoint;
-use crate::listing::{Listed, Listing, OpenMount, PAGE};
+use crate::records::listing::partial::disjoint;
+use crate::records::listing::{Listed, Listing, OpenMount, PAGE};
 
-/// One path in this many may be looked up in place of a listing, which costs about the same at a store.
+/// Single lookups replace a listing if there is at most one for this many entries. At an object store, both then cost
+/// about the same.
 const ENTRIES_PER_LOOKUP: u64 = 100;
 pub(super) const MAX_LOOKUPS: usize = 10_000;
 const CONCURRENT_LOOKUPS: usize = 64;
@@ -33,7 +36,8 @@ pub(super) async fn list_source(
     known: Option<Listing>,
 ) -> Result<Listing, TransferError> {
     let file = |which| listing_file(&ctx.journal, &job.id, which);
-    // A prefix goes away with its last object. That is an empty source to a user who expects removals.
+    // In an object store, a prefix disappears with its last object. If the rules show that the user expects removals, a
+    // missing prefix counts as an empty source.
     let may_be_empty = job.mode.rules().is_some_and(|rules| rules.allow_empty || rules.max_delete.is_some())
         && matches!(sources, [only] if only.backend.source_detail() == Detail::Tags);
     let listed = match known {
@@ -59,7 +63,8 @@ pub(super) async fn list_source(
     .await
 }
 
-/// Lists the target, treating a missing one as empty. `file` is not that of the `known` listing, if that was kept.
+/// Lists the target into `file`, treating a missing target as empty. If the `known` listing was kept from an earlier
+/// pass, `file` must be a different file.
 pub(super) async fn list_target(
     target: &Arc<dyn StorageBackend>,
     file: PathBuf,
@@ -92,7 +97,7 @@ pub(super) async fn list_changes(
     let fresh = match listing.list_prefixes(&file("again"), sources, &prefixes).await {
         Ok(Some(fresh)) => fresh,
         Err(error) if error.is_transient() => return Err(error),
-        // The full listing knows what such an error means for the pass.
+        // Fall back to a full listing, which handles such errors properly.
         Ok(None) | Err(_) => return Ok(None),
     };
     if !listing.has_same_folders(sources).await? || !last.target.has_same_folders(&mirror).await? {
@@ -109,22 +114,25 @@ pub(super) async fn list_changes(
     Ok(Some((listing, at_target)))
 }
 
-/// What the target has once the steps of the pass are done.
+/// Lists the target after the steps of the pass are done.
 pub(super) async fn after_steps(shared: &Arc<Shared>) -> Result<Listing, TransferError> {
     let file = listing_file(&shared.journal, &shared.job.id, "after");
     let paths = shared.blocking(|shared| {
         let paths = shared.steps.paths(MAX_LOOKUPS + 1)?;
-        let is_store = !shared.target.capabilities().has_directories();
-        for path in paths.iter().filter(|_| is_store) {
-            if involves_marker(shared, path)? {
-                return Ok(None);
+        if !shared.target.capabilities().has_directories() {
+            for path in &paths {
+                if involves_marker(shared, path)? {
+                    return Ok(None);
+                }
             }
         }
         Ok(Some(paths))
     });
-    match paths.await?.filter(|_| matches!(shared.job.mode, Mode::Mirror { .. }) && !shared.job.rereads()) {
-        Some(paths) => refreshed(&shared.target, shared.at_target.clone(), paths, file).await,
-        None => list_target(&shared.target, file, Some(shared.at_target.clone())).await,
+    match paths.await? {
+        Some(paths) if matches!(shared.job.mode, Mode::Mirror { .. }) && !shared.job.rereads() => {
+            refreshed(&shared.target, shared.at_target.clone(), paths, file).await
+        }
+        _ => list_target(&shared.target, file, Some(shared.at_target.clone())).await,
     }
 }
 
@@ -136,7 +144,8 @@ fn involves_marker(shared: &Shared, path: &RelativePath) -> Result<bool, Transfe
     Ok(has_marker || wanted.entry != Entry::DIRECTORY || !shared.listing.has_children(path)?)
 }
 
-/// A listing of the target in which `paths` are as they are now: `known` after looking them up, or after listing all.
+/// Returns a listing of the target that is up to date for `paths`. It looks the paths up in `known` if they are few,
+/// and otherwise lists the whole target again.
 pub(super) async fn refreshed(
     target: &Arc<dyn StorageBackend>,
     known: Listing,
@@ -172,7 +181,8 @@ pub(super) async fn refreshed(
     }
 }
 
-/// Enters the result of a lookup. Returns `false` if it contradicts what the listing has below the path.
+/// Enters the result of a lookup into the listing. Returns `false` if the result contradicts the listing's entries
+/// below the path.
 fn enter(listing: &Listing, path: &RelativePath, found: Option<Found>, is_store: bool) -> Result<bool, TransferError> {
     let was_directory = listing.get(path)?.is_some_and(|row| row.entry.is_directory());
     match found {
@@ -187,7 +197,8 @@ fn enter(listing: &Listing, path: &RelativePath, found: Option<Found>, is_store:
                 listing.prune_above(path.as_str())?;
             }
         }
-        // A hierarchical namespace, which makes and keeps directories by its own rules.
+        // The store has a hierarchical namespace, which creates and keeps directories by its own rules, so a full
+        // listing is needed.
         Some(found) if is_store && found.entry.is_directory() => return Ok(false),
         Some(Found { path, entry, tag }) => {
             listing.imply_above(&path)?;

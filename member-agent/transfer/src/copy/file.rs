@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use fluvial_base::file_report::Reason;
+use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
 use tokio::task::JoinSet;
 
@@ -28,21 +28,23 @@ use crate::TransferError;
 use crate::backend::{Attributes, Detail, Found, Tag, Written};
 use crate::flow::{Load, Slot, Step};
 use crate::kept::Method;
-use crate::listing::Listed;
+use crate::records::listing::Listed;
 
-/// Attempts at a file that keeps changing. One of a single part is cheap to read again.
+/// How often a file that keeps changing is attempted. A file of a single part gets more attempts, because it is cheap
+/// to read again.
 const ATTEMPTS_IN_PARTS: u32 = 3;
 const ATTEMPTS_WHOLE: u32 = 12;
 
-/// How the target came by a file.
+/// How a file got to the target.
 enum Outcome {
     Written,
-    /// Written, with this many bytes taken from its old version.
+    /// The file was written, with this many bytes taken from its old version.
     Patched(u64),
     Reused,
 }
 
-/// An intent makes a path Fluvial's, which that of somebody else's file must not be before it is replaced.
+/// Records in the journal that the pass intends to write these paths. An intent marks a path as Fluvial's, so paths
+/// that hold somebody else's file are skipped.
 pub(super) fn record_intents(shared: &Shared, paths: Vec<RelativePath>) -> Result<(), TransferError> {
     let mut own = Vec::with_capacity(paths.len());
     for path in paths {
@@ -99,7 +101,8 @@ async fn copy_entry(shared: Arc<Shared>, mut row: Listed) -> Result<(), Transfer
         tokio::time::sleep(Duration::from_millis(rand::random_range(0..10)) * attempt).await;
         outcome = Box::pin(shared.attempt_current(&mut row, &candidates)).await;
         if outcome.is_ok() && shared.detail(&row) == Detail::Full {
-            // A further write within the same tick of the file system's clock would leave the tag as it is.
+            // Forget the source's tag, because another write within the same tick of the file system's clock would not
+            // change it.
             shared.journal.forget_source_tag(&shared.job.id, &row.path)?;
         }
     }
@@ -119,13 +122,13 @@ async fn copy_entry(shared: Arc<Shared>, mut row: Listed) -> Result<(), Transfer
         }
         Err(FileError::Other(error)) => shared.report_refusal(&row.path, error).await?,
         Err(_) if shared.job.mode == Mode::Check => match &candidates.there {
-            Some(_) => shared.report(&row.path, Reason::Different, "its contents differ")?,
-            None => shared.report(&row.path, Reason::Missing, "it is missing")?,
+            Some(_) => shared.report(&row.path, FileReason::Different, "its contents differ")?,
+            None => shared.report(&row.path, FileReason::Missing, "it is missing")?,
         },
         Err(_) if shared.job.source_root.is_some() => {
             return Err(TransferError::SourceDiffers { paths: vec![row.path] });
         }
-        Err(_) => shared.report(&row.path, Reason::Changing, "it changed during every attempt to read it")?,
+        Err(_) => shared.report(&row.path, FileReason::Changing, "it changed during every attempt to read it")?,
     }
     shared.give_up_any(&row.path).await?;
     if shared.job.mode.is_in_place() && shared.steps.keep_old_name(&row.path)? {
@@ -143,10 +146,10 @@ impl Shared {
         } else {
             tally.added += 1;
         }
-        if self.job.mode == Mode::Check { self.report(&row.path, Reason::Repaired, "") } else { Ok(()) }
+        if self.job.mode == Mode::Check { self.report(&row.path, FileReason::Repaired, "") } else { Ok(()) }
     }
 
-    /// Copies the listed version.
+    /// Copies the version of the file that the listing shows.
     async fn attempt(self: &Arc<Self>, row: &Listed, candidates: &Candidates) -> Result<Outcome, FileError> {
         if self.job.server_side {
             match Box::pin(self.copy_in_store(row, candidates)).await? {
@@ -193,7 +196,7 @@ impl Shared {
         self.write_whole(row, entry, &attributes, (data, slot), candidates).await
     }
 
-    /// Copies the listed version, of which the target has some chunks already.
+    /// Copies the listed version of a file, reusing the chunks that the target already has.
     async fn patch(
         self: &Arc<Self>,
         row: &Listed,
@@ -216,11 +219,12 @@ impl Shared {
         Ok(Outcome::Patched(delta.reused()))
     }
 
-    /// Copies a commit that the source no longer has as it was listed. Its current version may name data that the pass lacks.
+    /// Copies a commit file that has changed at the source since the listing, from the contents that were saved in
+    /// memory then. The current contents may name data files that this pass does not copy.
     async fn attempt_pinned(self: &Arc<Self>, row: &Listed, candidates: &Candidates) -> Result<Outcome, FileError> {
         let Some(pinned) = self.tables.pinned.get(&row.path) else {
             let why = "this commit was replaced or removed after its table was listed";
-            return Err(FileError::Skipped(Reason::Changing, why.to_owned()));
+            return Err(FileError::Skipped(FileReason::Changing, why.to_owned()));
         };
         let read = (pinned.data.clone(), self.flow.admit(Load::File, row.size()).await?);
         self.write_whole(row, pinned.entry.clone(), &pinned.attributes, read, candidates).await
@@ -232,7 +236,7 @@ impl Shared {
         row: &mut Listed,
         candidates: &Candidates,
     ) -> Result<Outcome, FileError> {
-        let vanished = || FileError::Skipped(Reason::Vanished, "it left the source before it was read".to_owned());
+        let vanished = || FileError::Skipped(FileReason::Vanished, "it left the source before it was read".to_owned());
         let (backend, path) = self.source(row);
         let found = match backend.describe(&path).await {
             Ok(found) if !found.entry.is_directory() => found,
@@ -247,7 +251,8 @@ impl Shared {
         if row.size() > part_size || !matches!(row.entry, Entry::File(_)) {
             return self.attempt(row, &self.candidates(row)?).await;
         }
-        // One call for the metadata and the contents leaves a busy writer the least time, and the file may have grown.
+        // Read the metadata and the contents in one call, which gives a busy writer the least time to interfere. Leave
+        // room for a file that has grown.
         let room = (row.size() * 2).max(64 << 10).min(part_size);
         let slot = self.flow.admit(Load::File, room).await?;
         let (Found { entry, tag, .. }, data) =
@@ -261,8 +266,8 @@ impl Shared {
         self.write_whole(row, row.entry.clone(), &self.attributes(row).await?, (data, slot), candidates).await
     }
 
-    /// Copies a file that grows faster than it can be read, such as a log, up to the length that it has now. That is one of its
-    /// states only if it is appended to and nothing else, which repeated reads must show.
+    /// Copies a file that grows faster than it can be read, such as a log, up to its current length. The result is a
+    /// true earlier state of the file only if the file is append-only, which repeated reads must confirm.
     async fn attempt_appended(
         self: &Arc<Self>,
         row: &mut Listed,
@@ -348,7 +353,8 @@ impl Shared {
         Ok(Outcome::Written)
     }
 
-    /// Some stores accept tags and keep none, so those of one object are read back.
+    /// Whether the target keeps object tags. Some stores accept tags and discard them, so the tags of one object are
+    /// read back.
     async fn shows_tags(&self, path: &RelativePath) -> Result<bool, TransferError> {
         let ask = || async {
             let Some(bucket) = self.target.as_bucket() else { return Ok(true) };
@@ -369,6 +375,6 @@ impl Shared {
             dropped =
                 Some(dropped.map_or_else(|| TAGS_NOT_SHOWN.to_owned(), |others| format!("{others}; {TAGS_NOT_SHOWN}")));
         }
-        dropped.map_or(Ok(()), |what| self.report(&row.path, Reason::MetadataDropped, &what))
+        dropped.map_or(Ok(()), |what| self.report(&row.path, FileReason::MetadataDropped, &what))
     }
 }

@@ -1,9 +1,9 @@
-//! Files in a mirror that Fluvial did not write, and whose paths the source has too: each one that a pass replaces or takes
-//! over is counted and named.
+//! Handles files in a mirror that Fluvial did not write, at paths that the source has too. A pass counts and reports
+//! each such file that it replaces or takes over.
 
 use std::sync::Arc;
 
-use fluvial_base::file_report::{Reason, ReportedFile};
+use fluvial_base::file_report::{FileReason, ReportedFile};
 use fluvial_base::manifest::{Entry, RelativePath};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
@@ -12,8 +12,8 @@ use super::reuse::Candidates;
 use super::shared::Shared;
 use super::steps::Owner;
 use crate::TransferError;
-use crate::journal::DoneFile;
-use crate::listing::Listed;
+use crate::records::journal::DoneFile;
+use crate::records::listing::Listed;
 
 const REPLACES: &str = "replaces a file that Fluvial did not write";
 const REPLACED: &str = "replaced a file that Fluvial did not write";
@@ -24,7 +24,7 @@ const TAKEN_OVER: &str =
     "took over an equal file that Fluvial did not write; it is now changed and removed with the source's";
 const KEPT: &str = "Fluvial did not write it, and the source has a file of this name";
 
-/// The owner of `there`, as far as the journal shows it.
+/// Who wrote the target's file `there`, as far as the journal can tell.
 pub(super) fn owner(shared: &Shared, there: &Listed, done: Option<&DoneFile>) -> Result<Owner, TransferError> {
     if shared.job.mode.rules().is_none()
         || done.is_some_and(|done| done.target_tag == there.tag)
@@ -34,13 +34,13 @@ pub(super) fn owner(shared: &Shared, there: &Listed, done: Option<&DoneFile>) ->
     }
     Ok(match (done.map(|done| &done.entry), &there.entry) {
         (Some(Entry::File(written)), Entry::File(found)) if written.size == found.size => Owner::Unknown,
-        // A store lists a link as a file.
+        // An object store lists a symlink as a file, so the file may still be the recorded link.
         (Some(Entry::Symlink { .. }), _) => Owner::Unknown,
         _ => Owner::Other,
     })
 }
 
-/// Names a planned write over a file that is not known to be Fluvial's.
+/// Reports a planned write over a file that is not known to be Fluvial's.
 pub(super) fn report_planned(
     shared: &Shared,
     row: &Listed,
@@ -49,13 +49,14 @@ pub(super) fn report_planned(
     owner: Owner,
 ) -> Result<(), TransferError> {
     let (reason, message) = match owner {
-        Owner::Other if keeps_foreign(shared) => (Reason::Foreign, KEPT),
+        Owner::Other if keeps_foreign(shared) => (FileReason::Foreign, KEPT),
         _ if !shared.job.dry_run || keeps_foreign(shared) => return Ok(()),
-        Owner::Other if there.size() == row.size() => (Reason::Compared, MAY_REPLACE),
-        Owner::Other => (Reason::Changed, REPLACES),
-        // A record without a tag is from a manifest, and shows only that this agent has not seen the file.
+        Owner::Other if there.size() == row.size() => (FileReason::Compared, MAY_REPLACE),
+        Owner::Other => (FileReason::Changed, REPLACES),
+        // A record without a tag came from a manifest. It shows only that this agent has not seen the file, not that
+        // the file has changed.
         Owner::Unknown if done.is_some_and(|done| !done.target_tag.0.is_empty()) => {
-            (if there.size() == row.size() { Reason::Compared } else { Reason::Changed }, MAY_BE_CHANGED)
+            (if there.size() == row.size() { FileReason::Compared } else { FileReason::Changed }, MAY_BE_CHANGED)
         }
         _ => return Ok(()),
     };
@@ -66,7 +67,8 @@ fn keeps_foreign(shared: &Shared) -> bool {
     shared.job.mode.rules().is_some_and(|rules| rules.keep_foreign)
 }
 
-/// For a pass that must keep other people's files: reads those whose owner is unknown. Returns how many are not Fluvial's.
+/// Reads the target's files whose owner is unknown, if the pass must keep other people's files. Returns how many of
+/// them Fluvial did not write.
 pub(super) async fn find_changed(shared: &Arc<Shared>) -> Result<u64, TransferError> {
     let (mut after, mut count) = (None, 0);
     while keeps_foreign(shared) {
@@ -76,14 +78,14 @@ pub(super) async fn find_changed(shared: &Arc<Shared>) -> Result<u64, TransferEr
         let checks: Vec<_> = page.iter().map(|path| identify(shared, path)).collect();
         let owners: Vec<_> = stream::iter(checks).buffered(shared.job.streams).try_collect().await?;
         for (path, _) in page.iter().zip(owners).filter(|(_, owner)| *owner == Owner::Other) {
-            shared.report(path, Reason::Foreign, KEPT)?;
+            shared.report(path, FileReason::Foreign, KEPT)?;
             count += 1;
         }
     }
     Ok(count)
 }
 
-/// Settles an unknown owner by the file's contents.
+/// Determines the unknown owner of a target's file by reading the file's contents.
 async fn identify(shared: &Arc<Shared>, path: &RelativePath) -> Result<Owner, TransferError> {
     let owner = match shared.at_target.get(path)? {
         Some(there) if !is_as_written(shared, &there).await? => Owner::Other,
@@ -92,7 +94,8 @@ async fn identify(shared: &Arc<Shared>, path: &RelativePath) -> Result<Owner, Tr
     shared.steps.set_owner(path, owner).map(|()| owner)
 }
 
-/// The owner of the file that a row is about to replace. It stays unknown if the copy reads that file anyway.
+/// Returns the owner of the target's file that a row is about to replace. The owner stays unknown if the copy will read
+/// that file later anyway.
 pub(super) async fn before_write(
     shared: &Arc<Shared>,
     row: &Listed,
@@ -128,10 +131,11 @@ pub(super) fn found_equal(shared: &Shared, row: &Listed, owner: Owner) -> Result
         return Ok(());
     }
     shared.tally().taken_over += 1;
-    shared.listing.add_to_report(&ReportedFile::new(&row.path, Reason::Compared, TAKEN_OVER))
+    shared.listing.add_to_report(&ReportedFile::new(&row.path, FileReason::Compared, TAKEN_OVER))
 }
 
-/// Names the replaced files, also those of earlier runs that ended without a report.
+/// Adds the replaced files of other people to the report, including those from earlier runs that ended without a
+/// report.
 pub(super) fn report_replaced(shared: &Shared) -> Result<(), TransferError> {
     let mut after = None;
     loop {
@@ -140,7 +144,7 @@ pub(super) fn report_replaced(shared: &Shared) -> Result<(), TransferError> {
         after = Some(last.clone());
         shared.tally().replaced_foreign += page.len() as u64;
         for path in page {
-            shared.listing.add_to_report(&ReportedFile::new(path, Reason::Changed, REPLACED))?;
+            shared.listing.add_to_report(&ReportedFile::new(path, FileReason::Changed, REPLACED))?;
         }
     }
 }

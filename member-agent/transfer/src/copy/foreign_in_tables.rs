@@ -1,11 +1,12 @@
 //! Files that Fluvial did not write, inside a table or a marked directory that the source has.
 //!
-//! Programs read such a directory as a whole, so they see these files too. A foreign commit is worse: together with the source's
-//! commits it would make a history that neither side had. Invariant: a pass writes nothing into a table that keeps such a commit.
+//! Programs read such a directory as a whole, so they see these files too. A foreign commit is worse: together with the
+//! source's commits it would form a history that neither side had. Invariant: a pass writes nothing into a table that
+//! keeps a foreign commit.
 
 use std::collections::{BTreeMap, HashMap};
 
-use fluvial_base::file_report::Reason;
+use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::RelativePath;
 use fluvial_base::own_names::{self, CATALOG_DIRECTORY, RELOCATED_PREFIX};
 use fluvial_base::source_filter::Matcher;
@@ -15,15 +16,15 @@ use super::shared::Shared;
 use super::steps::Owner;
 use super::tables::{Tables, for_rows_below};
 use crate::TransferError;
-use crate::listing::Listed;
-use crate::table_formats::{ICEBERG, Role, is_temporary};
+use crate::records::listing::Listed;
+use crate::records::table_formats::{ICEBERG, Role, is_temporary};
 
 pub(super) const STAYS: &str = "Fluvial did not write it, and readers of its table or marked directory see it";
 pub(super) const REMOVED: &str = "Fluvial did not write it, and the source's table or marked directory lacks it";
 const COMMIT: &str = "Fluvial did not write this commit, so nothing is written to its table";
 const WITHHELD: &str = "withheld, because its table has a commit that Fluvial did not write";
 
-/// What becomes of an entry of the target that is neither the source's nor Fluvial's.
+/// What a pass does with an entry of the target that the source lacks and that Fluvial did not write.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fate {
     OutsideTables,
@@ -34,8 +35,9 @@ pub(super) enum Fate {
 pub(super) struct ForeignInTables<'a> {
     shared: &'a Shared,
     rules: MirrorRules,
-    tables: Tables,
-    /// The sources that have patterns. What those leave out may well be at the source.
+    tables: &'a Tables,
+    /// The sources that have include or exclude patterns. A file that the patterns leave out may exist at the source
+    /// although it is not listed.
     filters: Vec<(RelativePath, Matcher)>,
     is_relocated: HashMap<RelativePath, bool>,
     /// The first foreign commit of each table that has one.
@@ -45,7 +47,7 @@ pub(super) struct ForeignInTables<'a> {
 impl<'a> ForeignInTables<'a> {
     pub(super) fn new(shared: &'a Shared) -> Result<Self, TransferError> {
         let rules = shared.job.mode.rules();
-        let tables = if rules.is_some() { Tables::present_in(&shared.listing)? } else { Tables::default() };
+        let tables = &shared.source_tables;
         let mut filters = Vec::new();
         for (source, mount) in shared.job.sources.iter().zip(&shared.sources) {
             let (location, filter) = (&source.location, &source.location.selection.filter);
@@ -71,8 +73,8 @@ impl<'a> ForeignInTables<'a> {
             || self.filters.iter().any(skips)
     }
 
-    /// Whether Fluvial has relocated this Iceberg table in the copy. A catalog decides what its readers see, and the next relocation
-    /// starts from the source's commits again.
+    /// Whether Fluvial has relocated this Iceberg table in the copy. Extra commits do no harm there: a catalog decides
+    /// what readers see, and the next relocation starts from the source's commits again.
     fn is_relocated(&mut self, table: &RelativePath) -> Result<bool, TransferError> {
         if !self.tables.has_format(table, ICEBERG) {
             return Ok(false);
@@ -101,7 +103,7 @@ impl<'a> ForeignInTables<'a> {
             shared.steps.set_owner(path, Owner::Other)?;
             changes.removed_foreign += u64::from(is_file);
             if is_file && shared.job.dry_run {
-                shared.report(path, Reason::Removed, REMOVED)?;
+                shared.report(path, FileReason::Removed, REMOVED)?;
             }
             return Ok(Fate::Removed);
         }
@@ -126,7 +128,8 @@ impl<'a> ForeignInTables<'a> {
         Ok(())
     }
 
-    /// Takes the writes into tables with foreign commits out of the plan, and reports them. That holds back the removals too.
+    /// Removes from the plan all writes into tables that have foreign commits, and reports those tables. The report
+    /// also holds back the pass's removals.
     pub(super) fn stop_tables(self, changes: &mut Changes) -> Result<(), TransferError> {
         let shared = self.shared;
         for (table, commit) in self.commits {
@@ -134,10 +137,10 @@ impl<'a> ForeignInTables<'a> {
             for_rows_below(&shared.steps.writes, &[table], |row| {
                 has_writes |= !row.entry.is_directory();
                 shared.steps.writes.remove(&row.path)?;
-                shared.report(&row.path, Reason::Refused, WITHHELD)
+                shared.report(&row.path, FileReason::Refused, WITHHELD)
             })?;
             if has_writes || !self.rules.accepts_later_commits {
-                shared.report(&commit, Reason::Refused, COMMIT)?;
+                shared.report(&commit, FileReason::Refused, COMMIT)?;
                 changes.stopped_tables += 1;
             }
         }

@@ -13,11 +13,11 @@ use tokio_util::sync::CancellationToken;
 use super::nodes::Cluster;
 use super::progress::{Clock, Progress};
 use super::restored::Restored;
+use crate::access::location::{Location, SourceMount};
 use crate::backend::StorageBackend;
 use crate::flow::Limits;
 use crate::gate::Gate;
 use crate::kept::{Inventory, Keep};
-use crate::location::{Location, SourceMount};
 use crate::{BlockStore, Journal, TransferError};
 
 /// The default of [`CopyJob::streams`].
@@ -49,9 +49,10 @@ pub enum Mode {
     Continue,
     /// Updates a mirror in place. Without sources, removes Fluvial's files from it.
     Mirror {
-        /// The manifest of its last pass, which says whose the files are if the journal does not.
+        /// The manifest of the mirror's last pass. It shows which files Fluvial wrote if the journal has no record of
+        /// them.
         previous: Option<Root>,
-        /// What it may remove and replace.
+        /// What the pass may remove and replace.
         rules: MirrorRules,
     },
     /// Compares a copy with [`CopyJob::source_root`], and repairs it from the sources if there are any. With
@@ -77,7 +78,7 @@ impl Mode {
 pub struct CopyJob {
     /// The job's journal key. Reusing an id resumes the job.
     pub id: String,
-    /// Where the data are.
+    /// The locations to copy from, and where each appears in the dataset.
     pub sources: Vec<SourceMount>,
     /// The manifest that the sources must have, if a certain version is copied. Its blocks are in the block store.
     pub source_root: Option<Root>,
@@ -87,7 +88,8 @@ pub struct CopyJob {
     pub shares_target: bool,
     /// Maximum in-flight parts, subject to the memory limit.
     pub streams: usize,
-    /// Whether `streams` is only the starting point, from which the copy finds what the line and the stores take.
+    /// Whether `streams` is only the starting value, which the copy adapts to what the network and the stores can
+    /// handle.
     pub adapts: bool,
     /// The memory limit, raised to at least one part. Defaults to one part per stream.
     pub memory: Option<u64>,
@@ -97,28 +99,28 @@ pub struct CopyJob {
     pub verify: Verify,
     /// Every file of a mirror is read at both ends, whatever the journal and the stores' checksums say.
     pub rereads_source: bool,
-    /// A mirror's files are copied by the store wherever it can prove the result. Those get no digests.
+    /// Lets the store copy a mirror's files server-side wherever it can verify the result. Those files get no digests.
     pub server_side: bool,
     /// Names successive copies of one dataset in one store. Files that have not changed since the last complete copy of the
     /// series are copied from it inside the store, not read from the sources.
     pub series: Option<String>,
-    /// What it does to the target.
+    /// What the job does to the target.
     pub mode: Mode,
     /// Files that cannot be copied go into [`CopyReport::files`] instead of failing the job. A new copy then stays
     /// uncommitted.
     pub reports_failures: bool,
     /// Only plan: nothing is written.
     pub dry_run: bool,
-    /// Stop before the first byte if the plan reads more from the sources.
+    /// The job stops before the first byte if its plan would read more than this from the sources.
     pub max_bytes: Option<u64>,
     /// Ask the sources to restore the archived objects that the target lacks. A later run copies them.
     pub restore: Option<RestoreTier>,
     /// The versions that a mirror must not lose, or that a check reads too.
     pub keep: Option<Keep>,
-    /// Even a small mirror's listings are kept, for a next pass with `changed_prefixes`.
+    /// Keeps the listings even of a small mirror, so that the next pass can use `changed_prefixes`.
     pub keeps_listings: bool,
-    /// If there are any, the sources have changed since the mirror's last pass only at paths that begin with one of these.
-    /// None ends with a slash. `PATH/.` stands for that entry and what is below it.
+    /// If not empty, the sources have changed since the mirror's last pass only at paths that begin with one of these
+    /// prefixes. No prefix ends with a slash. `PATH/.` stands for that entry and everything below it.
     pub changed_prefixes: Vec<String>,
 }
 
@@ -209,13 +211,14 @@ pub struct CopyContext {
     pub cancel: CancellationToken,
     /// The time, for rates.
     pub clock: Clock,
-    /// The other nodes, if they can reach the sources and the target, which must be an object store.
+    /// The cluster's other nodes, which help with the copy. Set only if they can reach the sources and the target is an
+    /// object store.
     pub cluster: Option<Arc<dyn Cluster>>,
-    /// The gate of the target, if that has neighbours or a claim.
+    /// The gate of the target, if the target has nearby places or a claim.
     pub gate: Option<Gate>,
-    /// Fail before the first byte if the sources have more bytes.
+    /// The job fails before the first byte if the sources hold more bytes than this.
     pub max_size: Option<u64>,
-    /// Shared by the rounds of one pass.
+    /// The archived objects whose restore has been requested. All rounds of one pass share this record.
     pub restored: Restored,
 }
 
@@ -245,9 +248,10 @@ impl CopyContext {
 /// The result of a finished copy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyReport {
-    /// The manifest of the copy, with digests. A job that wrote nothing by design or by a limit gives that of no files.
+    /// The manifest of the copy, with digests. It is the empty manifest if the job wrote nothing by design or because
+    /// of a limit.
     pub root: Root,
-    /// Some of its files have no digest after all, because their store has copied them.
+    /// Whether some files in the manifest have no digest, because the store copied them server-side.
     #[serde(default)]
     pub lacks_digests: bool,
     /// The manifest's totals.
@@ -270,19 +274,19 @@ pub struct CopyReport {
     /// The root that a scan of the same files finds.
     #[serde(default)]
     pub listed_root: Option<Root>,
-    /// A file of a mirror got other contents of the same size and time.
+    /// Whether a file of a mirror got new contents while its size and time stayed the same.
     #[serde(default)]
     pub has_rewrites: bool,
-    /// What was done; if nothing was, what is to be done.
+    /// The changes that the job made or, if it made none, the changes that it planned.
     #[serde(default)]
     pub changes: Changes,
-    /// For a dry run: what the real one would move.
+    /// For a dry run: the traffic that a real run would cause.
     #[serde(default)]
     pub traffic: Option<Traffic>,
     /// The limit that stopped the job.
     #[serde(default)]
     pub stopped_by: Option<Limit>,
-    /// The files that it names; the rows are in the block store.
+    /// A summary of the reported files. Their rows are in the block store.
     #[serde(default)]
     pub files: Summary,
     /// The first few paths of other people's files and directories at the target.
@@ -297,13 +301,14 @@ pub struct CopyReport {
     /// Whether the source has files that may name others by absolute paths, such as the log of a table.
     #[serde(default)]
     pub has_metadata: bool,
-    /// Those of `foreign` that are inside a table or a marked directory.
+    /// The paths in `foreign` that are inside a table or a marked directory.
     #[serde(default)]
     pub foreign_in_tables: Vec<String>,
-    /// What has come of [`CopyJob::restore`].
+    /// The state of the restores that [`CopyJob::restore`] asked for.
     #[serde(default)]
     pub restores: Restores,
-    /// What is left of [`CopyJob::keep`], after a check or a pass that has changed anything.
+    /// Which versions of [`CopyJob::keep`] can still be read. Set after a check, and after a pass that has changed
+    /// anything.
     #[serde(default)]
     pub inventory: Option<Inventory>,
 }

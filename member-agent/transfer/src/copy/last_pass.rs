@@ -1,29 +1,30 @@
-//! Keeps a mirror's two listings from one pass to the next, which then works only on the paths that change in them.
+//! Keeps a mirror's listings of source and target from one pass to the next, so that the next pass works only on the
+//! paths that have changed.
 //!
-//! Invariant: at every path that neither listing has marked as changed, the listings, the journal and the manifests agree, so a
-//! pass has nothing to do or to report there. A pass that may write takes the listings away first: after a failure or a kill,
-//! the next one compares everything.
+//! Invariant: at every path that neither listing marks as changed, the listings, the journal and the manifests agree,
+//! so a pass has nothing to do or report there. A pass that may write first takes the kept listings away, so that after
+//! a failure or a kill the next pass compares everything.
 
 use std::path::PathBuf;
 
-use fluvial_base::file_report::Reason;
+use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::{RelativePath, Root};
 
 use super::job::{CopyContext, CopyJob, Mode};
 use super::listings::listing_file;
 use super::shared::Shared;
-use crate::listing::kept::Manifests;
-use crate::listing::{Listing, OpenMount, PAGE};
+use crate::records::listing::kept::Manifests;
+use crate::records::listing::{Listing, OpenMount, PAGE};
 use crate::{BlockStore, TransferError};
 
-/// A second name of listings without failed files.
+/// An additional name under which listings are kept if no file failed.
 const COMPLETE: &str = "complete";
 
 pub(super) struct LastPass {
     pub(super) source: Listing,
     pub(super) target: Listing,
     pub(super) manifests: Manifests,
-    /// Otherwise the source must be listed in full, for example to see again which files cannot be read.
+    /// If false, the source must be listed in full, for example to find out again which files cannot be read.
     pub(super) is_complete: bool,
 }
 
@@ -32,7 +33,7 @@ fn files(job: &CopyJob, blocks: &BlockStore) -> Result<[PathBuf; 2], TransferErr
     Ok([file("source")?, file("target")?])
 }
 
-/// The version, and whatever decides how the rows of its listing are understood.
+/// The name under which listings are kept: the version, and the settings that affect the meaning of their rows.
 fn name(root: Root, sources: &[OpenMount]) -> String {
     let view = |mount: &OpenMount| (mount.backend.source_detail(), mount.backend.capabilities().has_listed_metadata);
     format!("{root} {:?}", Vec::from_iter(sources.iter().map(view)))
@@ -42,7 +43,7 @@ fn lists_sources(job: &CopyJob, sources: &[OpenMount]) -> bool {
     job.mode.rules().is_some() && job.source_root.is_none() && !sources.is_empty()
 }
 
-/// The listings of the mirror's last pass, if this one can use them.
+/// Takes the listings that the mirror's last pass kept, if this pass can use them.
 pub(super) fn take(job: &CopyJob, ctx: &CopyContext, sources: &[OpenMount]) -> Result<Option<LastPass>, TransferError> {
     let Mode::Mirror { previous, .. } = job.mode else { return Ok(None) };
     let (journal, kept) = (&ctx.journal, files(job, &ctx.blocks)?);
@@ -50,7 +51,10 @@ pub(super) fn take(job: &CopyJob, ctx: &CopyContext, sources: &[OpenMount]) -> R
         && !job.rereads()
         && journal.has_progress(&job.id)?
         && !journal.has_written_since(&job.id, previous)?;
-    let last = previous.filter(|_| is_usable).and_then(|root| {
+    let last = previous.and_then(|root| {
+        if !is_usable {
+            return None;
+        }
         let (source, target, name) =
             (Listing::open_kept(&kept[0])?, Listing::open_kept(&kept[1])?, name(root, sources));
         Some(LastPass {
@@ -60,8 +64,10 @@ pub(super) fn take(job: &CopyJob, ctx: &CopyContext, sources: &[OpenMount]) -> R
             target: target.take(&listing_file(journal, &job.id, "target")).ok()?,
         })
     });
-    for file in kept.iter().filter(|_| !job.dry_run) {
-        let _ = std::fs::remove_file(file);
+    if !job.dry_run {
+        for file in &kept {
+            let _ = std::fs::remove_file(file);
+        }
     }
     Ok(last)
 }
@@ -71,7 +77,7 @@ pub(super) fn is_wanted(Shared { job, sources, listing, .. }: &Shared) -> Result
     Ok(lists_sources(job, sources) && (job.keeps_listings || listing.has_more_than(PAGE as u64)?))
 }
 
-/// Keeps the listings of a pass that has recorded `manifests`. The next one looks at the `unsettled` paths again.
+/// Keeps the listings of a pass that has recorded `manifests`. The next pass checks the `unsettled` paths again.
 pub(super) fn keep(
     shared: &Shared,
     at_target: &Listing,
@@ -94,18 +100,22 @@ pub(super) fn keep(
 
 /// Gives back the listings after a pass that has only planned, with the changes that it has found.
 pub(super) fn put_back(shared: &Shared, is_complete: bool) -> Result<(), TransferError> {
-    // What another operation has seen may be long past when a follower's next pass would act on it.
+    // Only a follower's own listings count as complete. Those of another operation may be long out of date when the
+    // follower's next pass uses them.
     let is_complete = is_complete && shared.job.keeps_listings;
     let are_tracked = shared.listing.tracks_changes() && shared.at_target.tracks_changes();
-    shared.last_pass.filter(|_| are_tracked).map_or(Ok(()), |last| store(shared, &shared.at_target, last, is_complete))
+    match shared.last_pass {
+        Some(last) if are_tracked => store(shared, &shared.at_target, last, is_complete),
+        _ => Ok(()),
+    }
 }
 
 fn store(shared: &Shared, at_target: &Listing, manifests: Manifests, is_complete: bool) -> Result<(), TransferError> {
     let [source, target] = files(&shared.job, &shared.blocks)?;
     let mut names = vec![name(manifests.root, &shared.sources)];
     names.extend(is_complete.then(|| COMPLETE.to_owned()));
-    // The rest of the report is about this pass.
-    shared.listing.retain_reported(Reason::Unsupported)?;
+    // Only unsupported files stay in the kept report, because its other rows apply to this pass alone.
+    shared.listing.retain_reported(FileReason::Unsupported)?;
     shared.listing.keep(&source, &names, manifests)?;
     at_target.keep(&target, &names, manifests)
 }

@@ -1,6 +1,7 @@
 //! The pass's side of transfers on other [`nodes`](super::nodes): offers them files and parts, and journals their answers.
 //!
-//! What a node declines or fails is done here, so that errors and changing files are handled in one place.
+//! A task that a node declines or fails is done on this machine, so that errors and changing files are handled in one
+//! place.
 //!
 //! Invariant: nodes write only files that the target lacks, and all writes of a pass to such a path have the same contents.
 //! A late write of a lost node therefore destroys nothing.
@@ -9,7 +10,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_base::file_report::Reason;
+use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::Entry;
 use fluvial_base::transfer::Payload;
 use tokio_util::task::task_tracker::TaskTrackerToken;
@@ -23,22 +24,22 @@ use super::shared::{FileError, Shared};
 use crate::TransferError;
 use crate::backend::{Detail, Tag};
 use crate::flow::{Load, Step};
-use crate::journal::{Done, DonePart};
-use crate::listing::Listed;
+use crate::records::journal::{Done, DonePart};
+use crate::records::listing::Listed;
 
-/// How often new nodes are looked for, and how long work is left for those that were there at the start.
+/// How often the pass looks for new nodes, and how long it reserves work for the nodes that it invited at the start.
 const INVITE_INTERVAL: Duration = Duration::from_secs(1);
-/// Bounds this machine's memory for files that are under way on others.
+/// The most files in progress. It bounds this machine's memory for files that other nodes are copying.
 const MAX_OPEN_FILES: usize = 8192;
-/// The back-off of a task that comes back undone. It lets the last requests of a lost node arrive before its files are written
-/// again: where each write gets a new tag, a later one fails the verification.
+/// The pause before a task that a node did not finish is tried again. It lets the last requests of a lost node arrive
+/// first. In a store where each write gets a new tag, a late write would otherwise fail the verification.
 const SETTLE: Duration = Duration::from_secs(2);
 
 /// Where a transfer takes place.
 pub(super) enum Offered<T> {
-    /// A node has done it.
+    /// A node has done the transfer.
     Done(T),
-    /// On this machine, while the lease is held.
+    /// This machine must do the transfer, and hold the lease meanwhile.
     Here(Option<Lease>),
 }
 
@@ -47,9 +48,10 @@ fn source_file(row: &Listed) -> SourceFile {
 }
 
 impl Shared {
-    /// Runs `write`, which transfers about `work`, with as many nodes as that is enough for.
+    /// Runs `write`, which transfers about `work`, with the help of as many nodes as that amount of work can keep busy.
     pub(super) async fn with_nodes<T>(&self, work: Payload, write: impl Future<Output = T>) -> T {
-        let Some(cluster) = self.cluster.clone().filter(|_| machines_for(work) > 1) else { return write.await };
+        let cluster = if machines_for(work) > 1 { self.cluster.clone() } else { None };
+        let Some(cluster) = cluster else { return write.await };
         let written = tokio::select! {
             // The pool must be there before the first transfer.
             biased;
@@ -70,12 +72,14 @@ impl Shared {
             reads_back: self.job.verify == Verify::ReadBack,
             mean_bytes: work.bytes / work.requests.max(1),
         };
-        let mut sessions = Sessions::new(pool.clone(), settings, self.target.name(), wanted - 1);
+        let mut sessions =
+            Sessions::new(pool.clone(), settings, self.target.name(), self.job.target.context.clone(), wanted - 1);
         pool.expect(wanted.min(sessions.invite() + 1));
         let invite = async move {
             let mut shares = 1;
             loop {
-                // A fixed number of streams is that of all machines together.
+                // If the number of streams is fixed, it applies to all machines together and does not grow with their
+                // number.
                 let more = if self.flow.adapts { pool.shares().saturating_sub(shares) } else { 0 };
                 self.streams.add_permits(more * self.flow.most_parts);
                 shares += more;
@@ -91,13 +95,17 @@ impl Shared {
         }
     }
 
-    /// How many files to work on, on all machines together.
+    /// How many files may be in progress on all machines together.
     pub(super) fn open_files(&self) -> usize {
-        let shares = self.pool.get().filter(|_| self.flow.adapts).map_or(1, |pool| pool.shares());
+        let shares = match self.pool.get() {
+            Some(pool) if self.flow.adapts => pool.shares(),
+            _ => 1,
+        };
         (self.flow.open_files() * shares).min(MAX_OPEN_FILES)
     }
 
-    /// Leases a task until a node has done it or it falls to this machine. A pause waits for the token.
+    /// Offers a task to the nodes until one of them has done it or it is assigned to this machine. Pausing the copy
+    /// waits until the returned token is dropped.
     async fn offer(
         &self,
         pool: &Arc<Pool>,
@@ -127,10 +135,14 @@ impl Shared {
 
     /// Commits are written after the nodes have left, so that no late write can put one out of order.
     fn pool_for(&self, row: &Listed) -> Option<&Arc<Pool>> {
-        self.pool.get().filter(|_| self.tables.commit(row).is_none())
+        let pool = self.pool.get()?;
+        if self.tables.commit(row).is_some() {
+            return None;
+        }
+        Some(pool)
     }
 
-    /// Has any machine copy a file of one part, unless it must be compared with what the target has.
+    /// Offers a single-part file to all machines, unless the file must first be compared with a file at the target.
     pub(super) async fn offer_file(&self, row: &Listed, candidates: &Candidates) -> Result<Offered<()>, TransferError> {
         let is_new = candidates.there.is_none()
             && candidates.old_name.is_none()
@@ -144,7 +156,7 @@ impl Shared {
             Offered::Done((Outcome::File(CopiedFile { file, target_tag, dropped }), _held)) => {
                 self.meter.copied(listed.size);
                 self.done(row, Entry::File(file.into()), Tag(target_tag)).await?;
-                dropped.map_or(Ok(()), |what| self.report(&row.path, Reason::MetadataDropped, &what))?;
+                dropped.map_or(Ok(()), |what| self.report(&row.path, FileReason::MetadataDropped, &what))?;
                 Ok(Offered::Done(()))
             }
             Offered::Done(_) => Ok(Offered::Here(None)),
@@ -152,7 +164,7 @@ impl Shared {
         }
     }
 
-    /// Has any machine copy a part.
+    /// Offers one part of a file to all machines.
     pub(super) async fn offer_part(
         &self,
         row: &Listed,
@@ -161,10 +173,13 @@ impl Shared {
         offset: u64,
         length: u64,
     ) -> Result<Offered<DonePart>, TransferError> {
-        let pool = self.pool_for(row).filter(|_| self.spool.leftover(row, offset, length).is_none());
-        // Such an upload belongs to one connection of this machine.
-        let pool = pool.filter(|_| !self.target.part_limits().in_order);
-        let (Some(pool), Ok(number)) = (pool, u32::try_from(number)) else { return Ok(Offered::Here(None)) };
+        let (Some(pool), Ok(number)) = (self.pool_for(row), u32::try_from(number)) else {
+            return Ok(Offered::Here(None));
+        };
+        // A spooled part is already on this machine, and an upload with ordered parts belongs to one of its connections.
+        if self.spool.leftover(row, offset, length).is_some() || self.target.part_limits().in_order {
+            return Ok(Offered::Here(None));
+        }
         let task = Task::Part(PartTask { source: source_file(row), upload: upload.to_owned(), number, offset, length });
         match Box::pin(self.offer(pool, Load::Part, length, task)).await {
             Offered::Done((Outcome::Part(value, receipt), _held)) => {
@@ -178,12 +193,13 @@ impl Shared {
         }
     }
 
-    /// Keeps the new state of a changed file from being copied while a node may still write the listed one over it.
+    /// Skips a changed file instead of copying its new version, if a lost node may still overwrite it with the listed
+    /// version.
     pub(super) fn unless_in_doubt(&self, row: &Listed, error: FileError) -> FileError {
         let is_in_doubt = || self.pool.get().is_some_and(|pool| pool.is_in_doubt(&row.path));
         if matches!(error, FileError::Changed) && self.job.source_root.is_none() && is_in_doubt() {
             let why = "it changed while a node that was lost may still have been writing it";
-            return FileError::Skipped(Reason::Changing, why.to_owned());
+            return FileError::Skipped(FileReason::Changing, why.to_owned());
         }
         error
     }

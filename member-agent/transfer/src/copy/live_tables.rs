@@ -1,14 +1,15 @@
-//! Makes the listing of a table that is being written hold commits together with all their data.
+//! Corrects the listing of a table that is being written, so that every listed commit comes with all its data files.
 //!
-//! A listing is no snapshot: it may have a commit without its data, or lack vacuumed data and the commit that replaced them. So
-//! a table that has changed is listed again once its pointers are read, and a third time if its commits differ. Commits come
-//! from the second listing. What they name was written before the last one began, and what the first lacks was given up before
-//! them. Data therefore come from all the listings.
+//! A listing is not a snapshot. It may have a commit without its data, or lack both vacuumed data and the commit that
+//! replaced them. A changed table is therefore listed again after its pointers are read, and a third time if its
+//! commits differ. Commits are taken from the second listing, and data files from all listings. This is enough, because
+//! the files that these commits name were written before the last listing began, and a file that the first listing
+//! lacks became obsolete before these commits.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use fluvial_base::file_report::{Reason, ReportedFile};
+use fluvial_base::file_report::{FileReason, ReportedFile};
 use fluvial_base::manifest::RelativePath;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
@@ -18,17 +19,18 @@ use super::listings::listing_file;
 use super::tables::{Pinned, Tables, for_rows_below};
 use crate::backend::local::blocking;
 use crate::backend::{Found, StorageBackend};
-use crate::listing::scope::Scope;
-use crate::listing::{Listed, Listing, OpenMount};
-use crate::table_formats::{Commit, DELTA, Role, is_temporary};
+use crate::records::listing::scope::Scope;
+use crate::records::listing::{Listed, Listing, OpenMount};
+use crate::records::table_formats::{Commit, DELTA, Role, is_temporary};
 use crate::{Journal, TransferError};
 
-/// The memory for pointers. Any further one is copied only if it stays as it was listed.
+/// The memory for saved pointer files. A pointer that does not fit is copied only if it does not change after the
+/// listing.
 const PINNED_BYTES: u64 = 32 << 20;
 const PIN_ATTEMPTS: usize = 5;
 
-/// Finds the tables of a mirror, and corrects `listing` for them. `is_kept` says that only changes were listed.
-/// Also returns the listing of the target.
+/// Finds the tables of a mirror and corrects `listing` for them. `is_kept` says that `listing` was kept from the last
+/// pass and only updated. Returns the tables and the listing of the target.
 pub(super) async fn settle(
     job: &CopyJob,
     ctx: &CopyContext,
@@ -70,7 +72,8 @@ pub(super) async fn settle(
     Ok((tables, ends::refreshed(target, at_target, added, listing_file(&ctx.journal, &job.id, "before")).await?))
 }
 
-/// Reads a pointer as it is now. If that fails, its copy finds out why.
+/// Reads the current contents of a pointer file into memory. A failure is ignored here, and shows when the file is
+/// copied.
 async fn pin(mount: &OpenMount, mut row: Listed, most_bytes: u64) -> Result<Option<Pinned>, TransferError> {
     let path = mount.below(&row.path);
     for attempt in 0..PIN_ATTEMPTS {
@@ -79,7 +82,7 @@ async fn pin(mount: &OpenMount, mut row: Listed, most_bytes: u64) -> Result<Opti
                 let Found { entry, tag, .. } = mount.backend.describe(&path).await?;
                 (row.entry, row.tag) = (entry, tag);
             }
-            // An empty one is being written in place.
+            // An empty pointer is just being written in place, and a large one does not fit into memory.
             if !(1..=most_bytes).contains(&row.size()) {
                 return Ok(None);
             }
@@ -99,7 +102,7 @@ async fn pin(mount: &OpenMount, mut row: Listed, most_bytes: u64) -> Result<Opti
 
 struct Live {
     tables: Tables,
-    /// The first listing, which becomes that of the pass.
+    /// The first listing of the source. It is corrected in place, and the pass then uses it.
     listing: Listing,
     at_target: Listing,
     /// The outermost tables that differ from the mirror, sorted.
@@ -155,7 +158,7 @@ impl Live {
         Ok(pointers)
     }
 
-    /// A listing that has at least the changed tables.
+    /// Lists the source again. The result includes at least the changed tables.
     async fn list_again(
         &mut self,
         job: &CopyJob,
@@ -182,7 +185,8 @@ impl Live {
         Ok(is_same)
     }
 
-    /// Returns the paths that were added or changed, up to one more than can be looked up.
+    /// Merges the later listings into the first. Returns the paths that were added or changed, but at most one more
+    /// than a pass may look up.
     fn merge(&self, second: &Listing, third: Option<&Listing>) -> Result<Vec<RelativePath>, TransferError> {
         let (listing, last, mut added) = (&self.listing, third.unwrap_or(second), Vec::new());
         let mut put = |row: Listed| match listing.get(&row.path)? {
@@ -208,7 +212,8 @@ impl Live {
             Ok(match commit.role {
                 Role::Pointer => listing.get(&row.path)?.is_some(),
                 Role::Marker => second.get(&row.path)?.is_some() && second.get(&row.path)? == last.get(&row.path)?,
-                // Delta commits in the order of its versions, and a listing can miss one and show the next.
+                // Delta Lake writes commits in the order of their versions, but a listing can miss one commit and show
+                // the next. An older commit is therefore kept.
                 Role::Log(_) if commit.format.name == DELTA && Some(&commit.role) < newest.get(&commit.table) => true,
                 _ => second.get(&row.path)?.is_some(),
             })
@@ -221,11 +226,11 @@ impl Live {
                 if is_settled(&row, &commit)? {
                     return if commit.role == Role::Pointer { Ok(()) } else { put(row) };
                 }
-                // Leaving it out must not take the mirror's last commit away.
+                // Leaving this commit out of the listing must not make the pass remove the mirror's only commit.
                 let is_only = matches!(commit.role, Role::Snapshot(_)) && !newest.contains_key(&commit.table);
                 if last.get(&row.path)?.is_some() && (is_only || self.at_target.get(&row.path)?.is_some()) {
                     let why = "it changed while its table was listed";
-                    listing.report(&ReportedFile::new(&row.path, Reason::Changing, why))?;
+                    listing.report(&ReportedFile::new(&row.path, FileReason::Changing, why))?;
                     return put(row);
                 }
                 deferred.push(row.path);
@@ -233,7 +238,7 @@ impl Live {
             })?;
         }
         for Pinned { row, .. } in self.tables.pinned.values() {
-            // Only a listing has the time that the next pass compares.
+            // Prefer the row of the last listing, because only a listing has the time that the next pass will compare.
             put(last.get(&row.path)?.filter(|listed| listed.tag == row.tag).unwrap_or_else(|| row.clone()))?;
         }
         for path in deferred {
@@ -243,8 +248,8 @@ impl Live {
         self.drop_gone(second, last).map(|()| added)
     }
 
-    /// Drops what the last listing lacks, unless a commit may name it. Such a file stays in the mirror for one more pass, or
-    /// is found to have vanished.
+    /// Drops the entries that the last listing lacks, unless a commit may name them. Such a file stays in the mirror
+    /// for one more pass, or is reported as vanished.
     fn drop_gone(&self, second: &Listing, last: &Listing) -> Result<(), TransferError> {
         let mut directories = Vec::new();
         for_rows_below(&self.listing, &self.changed, |row| {

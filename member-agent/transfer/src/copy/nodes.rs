@@ -4,7 +4,8 @@
 //! digests and receipts. [`session`] keeps a [`connection`] to each node of the [`cluster`], over which they exchange
 //! [`messages`]; a transfer waits in the [`pool`] until [`leases`] chooses a machine for it.
 //!
-//! Invariants: no failure of a node fails a pass; a node's lease ends before its work is given to another for its silence.
+//! Invariants: a node's failure never fails a pass, and the work of a silent node goes to another node only after the
+//! silent node's lease has ended.
 
 mod cluster;
 mod connection;

@@ -1,15 +1,17 @@
-//! Decides whether a pass may carry out the removals that writes wait for: a file where a directory is to be, or the reverse.
+//! Decides whether a pass may remove obstacles: files where the source has a directory, and directories where the
+//! source has a file.
 //!
-//! Invariant: they go only if no file has failed so far, and if every file that takes their place can be read.
+//! Invariant: obstacles are removed only if no file has failed so far, and if every file that takes their place can be
+//! read.
 
 use std::sync::Arc;
 
-use fluvial_base::file_report::Reason;
+use fluvial_base::file_report::FileReason;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::shared::{FileError, Shared};
 use crate::TransferError;
-use crate::listing::Listed;
+use crate::records::listing::Listed;
 
 const HELD_BACK: &str = "an old file or directory is in its place, and a pass with failed files removes nothing";
 
@@ -45,8 +47,8 @@ pub(super) async fn hold_back(shared: &Arc<Shared>) -> Result<(), TransferError>
     let mut after = None;
     while let Some(rows) = shared.next_writes(&mut after, Some(true)).await? {
         for row in rows {
-            if !shared.listing.reported(&row.path)?.is_some_and(Reason::is_failure) {
-                shared.report(&row.path, Reason::Refused, HELD_BACK)?;
+            if !shared.listing.reported(&row.path)?.is_some_and(FileReason::is_failure) {
+                shared.report(&row.path, FileReason::Refused, HELD_BACK)?;
             }
         }
     }

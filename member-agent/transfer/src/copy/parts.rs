@@ -13,11 +13,11 @@ use crate::TransferError;
 use crate::backend::local::LocalBackend;
 use crate::backend::uploads::{MAX_COPY_WITHOUT_PARTS, UNRECORDED_COPY, UNRECORDED_UPLOAD};
 use crate::backend::{Attributes, Tag, Written};
-use crate::digest::{merge, part_value};
 use crate::flow::{Load, Step};
-use crate::journal::{Done, DonePart, Upload};
+use crate::hashing::digest::{merge, part_value};
 use crate::kept::Method;
-use crate::listing::Listed;
+use crate::records::journal::{Done, DonePart, Upload};
+use crate::records::listing::Listed;
 
 impl Shared {
     /// Copies a multipart file.
@@ -47,7 +47,7 @@ impl Shared {
     ) -> Result<(), FileError> {
         let part_size = self.upload_part_size(row, file.size)?;
         let count = usize::try_from(file.size.div_ceil(part_size)).unwrap_or(usize::MAX);
-        let (upload, known, adopt) = self.open_upload(row, file, attributes, (count, part_size)).await?;
+        let (upload, known, already_complete) = self.open_upload(row, file, attributes, (count, part_size)).await?;
         let mut parts: Vec<Option<DonePart>> = vec![None; count];
         for part in known {
             let number = part.number as usize;
@@ -82,7 +82,7 @@ impl Shared {
         if row.entry.digest().is_some_and(|expected| expected != digest) {
             return Err(FileError::Changed);
         }
-        let Written { tag: target_tag, checked } = match adopt {
+        let Written { tag: target_tag, checked } = match already_complete {
             Some(tag) => Written { tag, checked: false },
             None => {
                 self.set_aside(&row.path, Some(digest), Method::Link).await?;
@@ -97,7 +97,8 @@ impl Shared {
         };
         let mut again: Vec<usize> = (0..count).collect();
         if self.trusts(checked) {
-            // Since an earlier run, anybody may have written to an unfinished file in a directory.
+            // Parts that an earlier run wrote into a directory are read back, because anybody may have changed the
+            // unfinished file since.
             again.retain(|number| !self.target_is_store() && missing.binary_search(number).is_err());
         } else {
             self.bypass_page_cache(&row.path).await?;
@@ -110,14 +111,15 @@ impl Shared {
             })
             .await?;
         if same.contains(&false) {
-            // Nothing of it can be trusted: the next run starts the file again.
+            // No part of this upload can be trusted, so the next run starts the file again.
             self.give_up(&row.path, &upload).await?;
             return Err(self.mismatch(&row.path).into());
         }
         Ok(self.done(row, Entry::File(File { digest: Some(digest), ..*file }), target_tag).await?)
     }
 
-    /// The part size of an unfinished upload, or else the one that suits the target now. A file has at least two parts.
+    /// Returns the part size of the file's unfinished upload, or else the size that suits the target now. It is chosen
+    /// to give at least two parts.
     fn upload_part_size(&self, row: &Listed, size: u64) -> Result<u64, TransferError> {
         let smallest = self.part_size(size);
         let begun =
@@ -142,13 +144,15 @@ impl Shared {
         !self.target.capabilities().has_directories()
     }
 
-    /// Records that a store is about to begin an upload. Whoever finds the placeholder aborts it.
+    /// Records a placeholder for an upload that the store is about to begin. A later run that finds the placeholder
+    /// aborts that upload.
     pub(super) fn announce(&self, path: &RelativePath, placeholder: &str) -> Result<(), TransferError> {
         let (path, upload) = (path.clone(), placeholder.to_owned());
         self.journal.begin(&self.job.id, &Upload { path, upload, part_size: 0, source_tag: Tag(String::new()) })
     }
 
-    /// Runs a copy inside the store, which may use an upload of its own. An unfinished upload is resumed instead.
+    /// Runs a server-side copy, which may begin an upload of its own. Returns `None` if the file has an unfinished
+    /// upload, which is resumed instead.
     pub(super) async fn inside_store(
         &self,
         path: &RelativePath,
@@ -180,15 +184,19 @@ impl Shared {
         if let Some(known) = known {
             let parts = self.journal.parts(&self.job.id, &row.path)?;
             if known.source_tag == row.tag && known.part_size == part_size {
-                // A store recognizes an upload that it has completed already, by its checksum.
+                // Completing the upload again is safe, because the backend recognizes an already completed upload by
+                // its checksum.
                 let only_completes = parts.len() == count && self.target_is_store();
                 if only_completes || self.target.can_continue(&row.path, &known.upload).await? {
                     return Ok((known.upload, parts, None));
                 }
-                // In a mirror, a file of this size may be the one that the upload was to replace.
-                let there = self.at_target.get(&row.path)?.filter(|_| !self.job.mode.is_in_place());
-                let complete = there.filter(|there| there.size() == file.size);
-                if let (Some(there), true) = (complete, parts.len() == count) {
+                // A file of the right size shows that the upload was completed, except in a mirror, where it may be the
+                // file that the upload was to replace.
+                if let Some(there) = self.at_target.get(&row.path)?
+                    && !self.job.mode.is_in_place()
+                    && there.size() == file.size
+                    && parts.len() == count
+                {
                     return Ok((known.upload, parts, Some(there.tag)));
                 }
             }

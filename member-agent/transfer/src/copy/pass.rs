@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use fluvial_base::archive::Restores;
-use fluvial_base::file_report::Reason;
+use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::{Aspect, Built, Change, RelativePath, Root, TreeBuilder, diff};
 use fluvial_base::transfer::{Changes, Limit};
 use tokio::sync::Semaphore;
@@ -22,6 +22,7 @@ use super::record::recorder;
 use super::shared::{Previous, Shared, settle};
 use super::spool::{Spool, clear_spool};
 use super::steps::Steps;
+use super::tables::Tables;
 use super::top_modes::TopModes;
 use super::{
     archived, directories, ends, foreign, foreign_in_tables, last_pass, live_tables, obstacles, plan, removal, vacuum,
@@ -32,12 +33,12 @@ use crate::backend::{Detail, StorageBackend};
 use crate::error::NAMED_PATHS;
 use crate::flow::{End, Flow, Step};
 use crate::gate::{Gate, Intent, Permit};
-use crate::journal::{Journal, Stage};
 use crate::kept::{Inventory, Keeper};
-use crate::listing::kept::Manifests;
-use crate::listing::version::lacks_digests;
-use crate::listing::{Listing, OpenMount, built};
-use crate::table_formats::ICEBERG;
+use crate::records::journal::{Journal, Stage};
+use crate::records::listing::kept::Manifests;
+use crate::records::listing::version::lacks_digests;
+use crate::records::listing::{Listing, OpenMount, built};
+use crate::records::table_formats::ICEBERG;
 use crate::{Access, Location, TransferError};
 
 pub(super) async fn run(
@@ -85,6 +86,13 @@ pub(super) async fn run(
         return Err(TransferError::TooLarge { bytes: totals.bytes });
     }
     flow.prepare(totals.bytes / totals.files.max(1));
+    // The entries of the source's listing do not change from here on.
+    let source_tables = if job.mode.rules().is_some() {
+        let listing = listing.clone();
+        blocking(move || Tables::present_in(&listing)).await?
+    } else {
+        Tables::default()
+    };
 
     let synced = (!job.is_read_only()).then(|| target.clone());
     let (recorder, record) = recorder(job.id.clone(), ctx.journal.clone(), synced, flow.clone());
@@ -114,8 +122,9 @@ pub(super) async fn run(
         listing,
         at_target,
         tables,
+        source_tables,
     });
-    // The recorder ends only with an error, which is the one that matters.
+    // The recorder's loop ends only with an error. That error is the cause of any other, so it takes priority.
     let report = tokio::select! {
         biased;
         Err(error) = record => Err(error),
@@ -129,7 +138,8 @@ pub(super) async fn run(
     report.map_err(|error| archived::with_advice(&shared, error))
 }
 
-/// The last complete copy of the job's series. For a check it counts only if it is the target.
+/// The last complete copy of the job's series. A job that works in place uses it only if that copy is the job's own
+/// target.
 fn previous(job: &CopyJob, journal: &Journal) -> Result<Option<Previous>, TransferError> {
     let last = job.series.as_ref().map(|series| journal.last_of(series)).transpose()?.flatten();
     let last = last.filter(|(_, uri)| !job.mode.is_in_place() || *uri == job.target.redacted());
@@ -141,7 +151,9 @@ async fn plan_and_apply(shared: &Arc<Shared>, gate: &Gate) -> Result<CopyReport,
     let (mut planned, traffic) = shared.blocking(plan::plan).await?;
     planned.replaced_foreign += Box::pin(foreign::find_changed(shared)).await?;
     Box::pin(vacuum::excuse(shared, &mut planned)).await?;
-    if let Some(bucket) = shared.target.as_bucket().filter(|_| planned.added + planned.changed > 0) {
+    if planned.added + planned.changed > 0
+        && let Some(bucket) = shared.target.as_bucket()
+    {
         bucket.check_storage_class(job.verify == Verify::ReadBack).await?;
     }
     let breaks_rules = |changes: &Changes| job.mode.rules().is_some_and(|rules| rules.refusal(changes).is_some());
@@ -177,12 +189,13 @@ async fn plan_and_apply(shared: &Arc<Shared>, gate: &Gate) -> Result<CopyReport,
     let restores = Box::pin(archived::restore(shared)).await?;
     let has_removals = !shared.steps.removals(false, None)?.is_empty();
     let mut files = shared.blocking(|shared| shared.listing.store_report(&shared.blocks)).await?;
-    check_vanished(shared, files.count(Reason::Vanished)).await?;
+    check_vanished(shared, files.count(FileReason::Vanished)).await?;
     if breaks_rules(&planned) {
         stopped_by = Some(Limit::DeletionsAfterCopying);
         commits.late_markers.iter().flatten().try_for_each(|path| commits::withhold_marker(shared, path))?;
     } else {
-        // What has left the source may live on only in a file that has failed.
+        // Remove nothing if a file has failed. The failed file may be a renamed one, whose only copy is under the old
+        // name.
         if files.failed > 0 && job.mode.rules().is_some() {
             let held = shared.steps.hold_back(false)?;
             shared.tally().held_back += held;
@@ -241,10 +254,10 @@ fn warn_unless_kept(kept: Result<(), TransferError>) {
     }
 }
 
-/// What a pass that has been planned does to its target.
+/// Tells the gate what a planned pass is going to do to its target.
 fn intent(shared: &Shared, stopped_by: Option<Limit>) -> Result<Intent, TransferError> {
     let Shared { job, steps, .. } = shared;
-    // A first pass makes the place the dataset's, even if the source is empty.
+    // A first pass is never idle, because it claims the target for the dataset even if the source is empty.
     let is_idle = !matches!(job.mode, Mode::Mirror { previous: None, .. })
         && steps.writes.page(None)?.is_empty()
         && steps.removals(true, None)?.is_empty()
@@ -258,7 +271,7 @@ fn intent(shared: &Shared, stopped_by: Option<Limit>) -> Result<Intent, Transfer
     })
 }
 
-/// What is left of the kept versions, given the manifest of the target.
+/// Finds out which kept versions are still complete, given `base`, the manifest of the target.
 async fn inventory(shared: &Shared, base: Option<Root>) -> Result<Option<Inventory>, TransferError> {
     let Some((keeper, base)) = shared.keeper.as_ref().zip(base) else { return Ok(None) };
     Box::pin(keeper.inventory(&*shared.target, base, shared.job.mode == Mode::Check)).await.map(Some)
@@ -293,7 +306,7 @@ async fn write(shared: &Arc<Shared>, permit: &Permit) -> Result<bool, TransferEr
         directories::create_top(shared).await?;
     }
     if !job.sources.is_empty() && shared.listing.page(None)?.is_empty() {
-        // So that a tree without entries exists too.
+        // Create the top directory even if the tree has no entries.
         shared.target.make_directory(&RelativePath::root(), true).await?;
     }
 
@@ -312,7 +325,8 @@ async fn write(shared: &Arc<Shared>, permit: &Permit) -> Result<bool, TransferEr
     Ok(!shared.steps.writes.page(None)?.is_empty())
 }
 
-/// Writes all planned rows but commits, or with `obstructed` those that wait for a removal, or the others.
+/// Writes the planned rows except table commits. `obstructed` selects only the rows that wait for a removal (true),
+/// only the others (false), or all (`None`).
 async fn write_rows(shared: &Arc<Shared>, obstructed: Option<bool>) -> Result<(), TransferError> {
     let (mut set, mut after) = (JoinSet::new(), None);
     while let Some(mut page) = shared.next_writes(&mut after, obstructed).await? {
@@ -333,7 +347,8 @@ async fn write_rows(shared: &Arc<Shared>, obstructed: Option<bool>) -> Result<()
     Ok(())
 }
 
-/// Files come and go in a source that is in use, but one that is unmounted or deleted must not become a smaller version.
+/// Fails if so many files have vanished that the source was probably unmounted or deleted. A few vanished files are
+/// normal in a source that is in use.
 async fn check_vanished(shared: &Shared, vanished: u64) -> Result<(), TransferError> {
     if vanished == 0 {
         return Ok(());
@@ -346,7 +361,7 @@ async fn check_vanished(shared: &Shared, vanished: u64) -> Result<(), TransferEr
     if vanished <= shared.listing.sums()?.files / 2 {
         return Ok(());
     }
-    let files = shared.listing.reported_as(Reason::Vanished, NAMED_PATHS as u32)?;
+    let files = shared.listing.reported_as(FileReason::Vanished, NAMED_PATHS as u32)?;
     Err(TransferError::SourceChanged { paths: files.iter().flat_map(|file| RelativePath::parse(&file.path)).collect() })
 }
 
@@ -361,9 +376,9 @@ fn report(
         None => TreeBuilder::new(|_, bytes: Vec<u8>| shared.blocks.put(&bytes).map(drop)).finish().map_err(built)?,
     };
     let meter = &shared.meter;
-    let foreign = shared.listing.reported_as(Reason::Foreign, NAMED_PATHS as u32)?;
+    let foreign = shared.listing.reported_as(FileReason::Foreign, NAMED_PATHS as u32)?;
     let in_tables = foreign.iter().filter(|file| file.message == foreign_in_tables::STAYS);
-    let different = shared.listing.reported_as(Reason::Different, NAMED_PATHS as u32)?;
+    let different = shared.listing.reported_as(FileReason::Different, NAMED_PATHS as u32)?;
     let tables = shared.listing.tables()?;
     let iceberg = tables.iter().filter(|(_, format)| format == ICEBERG).take(NAMED_PATHS);
     Ok(CopyReport {
@@ -428,7 +443,8 @@ async fn commit(shared: &Arc<Shared>, report: &CopyReport) -> Result<(), Transfe
         return Ok(());
     }
     if let Some(expected) = job.source_root.filter(|root| *root != report.root && Some(*root) != report.listed_root)
-// A scan may know some digests. Each was compared when its file was read.
+// A manifest from a scan may have digests for only some files. Each of those digests was already compared when its file
+// was read.
 && !lacks_digests(expected, &shared.blocks).await?
     {
         return Err(TransferError::RootMismatch { backend: target.name().to_owned(), expected, found: report.root });

@@ -1,7 +1,7 @@
-//! Plans a pass from the two listings and the journal, without a request: what to write, rename and remove, and which files
-//! cannot be copied.
+//! Plans a pass from the two listings and the journal, without any request: which files to write, rename and remove,
+//! and which cannot be copied.
 
-use fluvial_base::file_report::{Reason, ReportedFile};
+use fluvial_base::file_report::{FileReason, ReportedFile};
 use fluvial_base::manifest::{Entry, RelativePath, Root, Totals, walk};
 use fluvial_base::transfer::{Changes, Traffic};
 
@@ -14,9 +14,9 @@ use super::steps::{Owner, Resemblance};
 use super::traffic::Estimate;
 use crate::TransferError;
 use crate::backend::{Detail, Tag};
-use crate::journal::{Done, DoneFile};
-use crate::listing::scope::Scope;
-use crate::listing::{Listed, PAGE, Rows, tag_in};
+use crate::records::journal::{Done, DoneFile};
+use crate::records::listing::scope::Scope;
+use crate::records::listing::{Listed, PAGE, Rows, tag_in};
 
 const FOREIGN: &str = "Fluvial did not put it at the target, so it stays";
 const OBSTRUCTED: &str = "the target has somebody else's file or directory in its place";
@@ -38,14 +38,24 @@ pub(super) fn plan(shared: &Shared) -> Result<(Changes, Traffic), TransferError>
     planner.writes(&scope)?;
     let Planner { mut changes, in_previous, estimate, in_tables, .. } = planner;
     in_tables.stop_tables(&mut changes)?;
-    if let Some(previous) = shared.previous.as_ref().filter(|_| !shared.job.mode.is_in_place()) {
+    if let Some(previous) = &shared.previous
+        && !shared.job.mode.is_in_place()
+    {
         changes.previous_files = shared.journal.count_files(&previous.job)?;
         changes.removed = changes.previous_files.saturating_sub(in_previous);
     }
     Ok((changes, estimate.finish()))
 }
 
-/// Records the files of a pass that this journal has not seen. They get no tags, so each is read before it is trusted.
+/// A file of the target that the source may have renamed.
+struct OldName {
+    path: RelativePath,
+    /// Whether the two files have more in common than their size.
+    is_likely: bool,
+}
+
+/// Enters the files of an earlier pass's manifest into a journal that has not seen that pass. The rows get no tags, so
+/// each file is read before it is trusted.
 fn record_manifest(shared: &Shared, root: Root) -> Result<(), TransferError> {
     let (journal, job) = (&shared.journal, &shared.job.id);
     if journal.job(job)?.is_some_and(|(_, recorded, _)| recorded == Some(root)) && journal.has_progress(job)? {
@@ -77,7 +87,7 @@ fn record_manifest(shared: &Shared, root: Root) -> Result<(), TransferError> {
     journal.start(job, &shared.job.target.redacted(), Some(root))
 }
 
-/// Forgets `top` once the walk has left it.
+/// Clears `top` if `path` is no longer inside that directory.
 fn leave(top: &mut Option<RelativePath>, path: &RelativePath) {
     top.take_if(|top| path.strip_prefix(top).is_none());
 }
@@ -85,7 +95,7 @@ fn leave(top: &mut Option<RelativePath>, path: &RelativePath) {
 struct Planner<'a> {
     shared: &'a Shared,
     changes: Changes,
-    /// The source's files whose paths the previous copy has.
+    /// How many of the source's files have a path that the previous copy has too.
     in_previous: u64,
     estimate: Estimate<'a>,
     in_tables: ForeignInTables<'a>,
@@ -106,11 +116,12 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// Goes through what the target has and the source does not.
+    /// Plans what happens to the entries that the target has and the source lacks.
     fn removals(&mut self, scope: &Scope) -> Result<(), TransferError> {
         let shared @ Shared { job, journal, .. } = self.shared;
         let (mut at_target, mut wanted) = (scope.rows(&shared.at_target), scope.rows(&shared.listing));
-        // The topmost path that is a file at one end and a directory at the other, that is foreign, and that is unknown.
+        // The topmost enclosing paths, if any, that are a file at one end and a directory at the other, that belong to
+        // somebody else, and that the source could not list.
         let (mut conflict, mut foreign, mut unknown) = (None, None, None);
         let has_report = shared.listing.has_report()?;
         while let Some(there) = at_target.next()? {
@@ -126,7 +137,7 @@ impl Planner<'_> {
                 Some(_) => conflict = Some(path.clone()),
                 None => {}
             }
-            // What the source could not show may still be there.
+            // An entry that the source could not list may still exist there, so it is not removed.
             if unknown.is_some() {
                 continue;
             }
@@ -142,30 +153,30 @@ impl Planner<'_> {
                 )?;
                 if !is_directory {
                     self.changes.previous_files += 1;
-                    self.count(&there, Reason::Removed, "")?;
+                    self.count(&there, FileReason::Removed, "")?;
                 }
             } else if let Some(top) = &conflict {
-                shared.report(top, Reason::Refused, OBSTRUCTED)?;
+                shared.report(top, FileReason::Refused, OBSTRUCTED)?;
             } else if job.mode.is_in_place() {
                 let fate = self.in_tables.add(&there, &mut self.changes)?;
                 if fate != Fate::Removed && foreign.is_none() {
                     let why = if fate == Fate::Stays { foreign_in_tables::STAYS } else { FOREIGN };
-                    shared.report(path, Reason::Foreign, why)?;
+                    shared.report(path, FileReason::Foreign, why)?;
                     foreign = Some(there.path);
                 }
             }
         }
-        for skipped in shared.at_target.reported_as(Reason::Unsupported, PAGE as u32)? {
+        for skipped in shared.at_target.reported_as(FileReason::Unsupported, PAGE as u32)? {
             let row =
                 RelativePath::parse(&skipped.path).ok().map(|path| shared.listing.get(&path)).transpose()?.flatten();
             if row.is_none() && job.mode.is_in_place() {
-                shared.listing.report(&ReportedFile::new(skipped.path, Reason::Foreign, FOREIGN))?;
+                shared.listing.report(&ReportedFile::new(skipped.path, FileReason::Foreign, FOREIGN))?;
             }
         }
         Ok(())
     }
 
-    /// Goes through the source.
+    /// Plans what happens to each entry of the source.
     fn writes(&mut self, scope: &Scope) -> Result<(), TransferError> {
         let shared = self.shared;
         let (mut rows, mut at_target) = (scope.rows(&shared.listing), scope.rows(&shared.at_target));
@@ -181,8 +192,8 @@ impl Planner<'_> {
                 && target_has_report
                 && listed.is_none()
                 && shared.at_target.reported(&row.path)?.is_some();
-            if obstructed.is_some() || is_hidden || reported == Some(Reason::Refused) {
-                shared.report(&row.path, Reason::Refused, OBSTRUCTED)?;
+            if obstructed.is_some() || is_hidden || reported == Some(FileReason::Refused) {
+                shared.report(&row.path, FileReason::Refused, OBSTRUCTED)?;
                 obstructed.get_or_insert(row.path);
                 continue;
             }
@@ -190,14 +201,17 @@ impl Planner<'_> {
             let done = if there.is_some() { recorded.seek(&row.path)? } else { None };
             let refusal = if there.is_none() { shared.target.refuses_name(&row.path) } else { None };
             let is_step = match refusal {
-                // A store needs no object for a directory with contents, whose names are checked in turn.
+                // An object store needs no object for a directory that has contents, so its name is not refused here.
+                // The names of its contents are checked later.
                 Some(why) if !is_directory || !shared.listing.has_children(&row.path)? => {
-                    shared.report(&row.path, Reason::Refused, &why).map(|()| false)?
+                    shared.report(&row.path, FileReason::Refused, &why).map(|()| false)?
                 }
                 _ if is_directory => self.directory(&row, there, done)?,
-                _ => self.file(&row, there, done, reported.is_some_and(Reason::is_failure))?,
+                _ => self.file(&row, there, done, reported.is_some_and(FileReason::is_failure))?,
             };
-            page.extend(is_step.then_some(row));
+            if is_step {
+                page.push(row);
+            }
             if page.len() == PAGE {
                 shared.steps.writes.put(&std::mem::take(&mut page))?;
             }
@@ -211,7 +225,7 @@ impl Planner<'_> {
         let is_empty = || shared.listing.has_children(&row.path).map(|has| !has);
         match (shared.job.mode, there, done) {
             (Mode::Check, None, _) if shared.job.is_read_only() && is_empty()? => {
-                shared.report(&row.path, Reason::Missing, "the directory is missing").map(|()| false)
+                shared.report(&row.path, FileReason::Missing, "the directory is missing").map(|()| false)
             }
             (Mode::Check, there, _) => Ok(there.is_none() && !shared.job.is_read_only()),
             (Mode::Mirror { .. }, Some(there), Some(done @ DoneFile { entry: Entry::Directory { mode }, .. })) => {
@@ -244,10 +258,11 @@ impl Planner<'_> {
         let is_copied = done.as_ref().is_some_and(|done| is_unchanged(done) && is_intact(done));
         let is_in_previous = !shared.job.mode.is_in_place() && previous.as_ref().is_some_and(is_unchanged);
         if is_bad && !(is_copied || is_in_previous) {
-            if shared.listing.reported(&row.path)? == Some(Reason::Archived) {
+            if shared.listing.reported(&row.path)? == Some(FileReason::Archived) {
                 self.archived(row, there.is_some())?;
             }
-            // It may be a file under a new name, and the old one its only readable copy.
+            // The failed file may have been renamed at the source. Its old name at the target would then be the only
+            // readable copy, so that stays.
             if there.is_none() && self.pair(row)?.is_some() && shared.steps.keep_old_name(&row.path)? {
                 shared.tally().held_back += 1;
             }
@@ -282,20 +297,26 @@ impl Planner<'_> {
                     }
                     self.estimate.compare(row);
                 }
-                self.count(row, Reason::Compared, "the target has a file of this name and size")?;
+                self.count(row, FileReason::Compared, "the target has a file of this name and size")?;
             }
-            _ if there.is_some() || previous.is_some() => self.count(row, Reason::Changed, "")?,
+            _ if there.is_some() || previous.is_some() => self.count(row, FileReason::Changed, "")?,
             _ => match self.pair(row)? {
-                Some((old, true)) => self.count(row, Reason::Renamed, &format!("from {old}"))?,
-                Some((old, false)) => {
+                Some(OldName { path: old, is_likely: true }) => {
+                    self.count(row, FileReason::Renamed, &format!("from {old}"))?
+                }
+                Some(OldName { path: old, is_likely: false }) => {
                     if shared.proving_store(row).is_none() {
                         self.estimate.read(row);
                         self.changes.compared_bytes += row.size();
                     }
                     self.estimate.reuse(row);
-                    self.count(row, Reason::Compared, &format!("it may be {old} renamed, which is removed otherwise"))?;
+                    self.count(
+                        row,
+                        FileReason::Compared,
+                        &format!("it may be {old} renamed, which is removed otherwise"),
+                    )?;
                 }
-                None => self.count(row, Reason::Added, "")?,
+                None => self.count(row, FileReason::Added, "")?,
             },
         }
         there.map_or(Ok(()), |there| self.overwrite(row, &there, done.as_ref())).map(|()| true)
@@ -307,10 +328,14 @@ impl Planner<'_> {
         if self.shared.job.restore.is_none() {
             return Ok(());
         }
-        self.count(row, if replaces { Reason::Changed } else { Reason::Added }, "it is archived, and is restored first")
+        self.count(
+            row,
+            if replaces { FileReason::Changed } else { FileReason::Added },
+            "it is archived, and is restored first",
+        )
     }
 
-    /// Notes whose file a step replaces or takes over.
+    /// Records who owns the target's file that a step replaces or takes over.
     fn overwrite(&mut self, row: &Listed, there: &Listed, done: Option<&DoneFile>) -> Result<(), TransferError> {
         let owner = foreign::owner(self.shared, there, done)?;
         match owner {
@@ -326,8 +351,8 @@ impl Planner<'_> {
         foreign::report_planned(self.shared, row, there, done, owner)
     }
 
-    /// Looks for the old name of a new file among the removals. Also returns whether more than its size speaks for it.
-    fn pair(&mut self, row: &Listed) -> Result<Option<(RelativePath, bool)>, TransferError> {
+    /// Looks among the planned removals for a file that the source may have renamed to `row`.
+    fn pair(&mut self, row: &Listed) -> Result<Option<OldName>, TransferError> {
         let shared = self.shared;
         let (Entry::File(file), 1.., Mode::Mirror { rules, .. }) = (&row.entry, self.changes.removed, shared.job.mode)
         else {
@@ -340,8 +365,8 @@ impl Planner<'_> {
                 has_checksum.then_some(Resemblance::SourceTag(&row.tag.0)),
                 match detail {
                     Detail::Full => Some(Resemblance::SizeAndTime(file.size, file.mtime_ns)),
-                    // An object in parts gets another checksum when it is copied. The size alone is too little to
-                    // keep a file whose space is needed.
+                    // A multipart object gets a different checksum when it is copied, so only its size can match. If
+                    // removals come first to free space, an equal size is too weak a reason to keep a file.
                     Detail::Tags => (!rules.delete_before && (!has_checksum || file.size > shared.job.part_size))
                         .then_some(Resemblance::Size(file.size)),
                 },
@@ -353,27 +378,27 @@ impl Planner<'_> {
             {
                 self.changes.removed -= 1;
                 shared.listing.clear_report(&old)?;
-                return Ok(Some((old, !matches!(like, Resemblance::Size(_)))));
+                return Ok(Some(OldName { path: old, is_likely: !matches!(like, Resemblance::Size(_)) }));
             }
         }
         Ok(None)
     }
 
     /// Counts a step, and names it in the report of a dry run.
-    fn count(&mut self, row: &Listed, reason: Reason, message: &str) -> Result<(), TransferError> {
+    fn count(&mut self, row: &Listed, reason: FileReason, message: &str) -> Result<(), TransferError> {
         let changes = &mut self.changes;
         *match reason {
-            Reason::Added => &mut changes.added,
-            Reason::Changed => &mut changes.changed,
-            Reason::Renamed => &mut changes.renamed,
-            Reason::Removed => &mut changes.removed,
+            FileReason::Added => &mut changes.added,
+            FileReason::Changed => &mut changes.changed,
+            FileReason::Renamed => &mut changes.renamed,
+            FileReason::Removed => &mut changes.removed,
             _ => &mut changes.compared,
         } += 1;
-        if matches!(reason, Reason::Added | Reason::Changed) {
+        if matches!(reason, FileReason::Added | FileReason::Changed) {
             changes.bytes += row.entry.totals().bytes;
             changes.server_side += self.shared.proving_store(row).map_or(0, |_| row.size());
             self.estimate.transfer(row);
-        } else if reason == Reason::Renamed {
+        } else if reason == FileReason::Renamed {
             self.estimate.reuse(row);
         }
         if self.shared.job.dry_run { self.shared.report(&row.path, reason, message) } else { Ok(()) }

@@ -49,9 +49,9 @@ pub struct Progress {
     pub eta_seconds: Option<f64>,
     /// What limits the rate, while files are copied.
     pub bottleneck: Option<Bottleneck>,
-    /// How many machines copy files, if this one is not alone.
+    /// How many machines are copying files; `None` if this machine works alone.
     pub nodes: Option<u32>,
-    /// The files that the plan has to leave out, in a line; empty if there are none.
+    /// A one-line summary of the files that the plan has to leave out; empty if there are none.
     pub skipped: String,
     /// The error of the target, while the copy waits for it to come back.
     pub outage: Option<String>,
@@ -92,8 +92,9 @@ impl Meter {
     }
 
     pub(super) fn limited_by(&self, bottleneck: Option<Bottleneck>) {
-        self.sender
-            .send_modify(|progress| progress.bottleneck = bottleneck.filter(|_| progress.phase == Phase::Copying));
+        self.sender.send_modify(|progress| {
+            progress.bottleneck = if progress.phase == Phase::Copying { bottleneck } else { None }
+        });
     }
 
     pub(super) fn nodes(&self, nodes: Option<u32>) {
@@ -145,7 +146,7 @@ impl Meter {
         self.sender.send_modify(|progress| progress.bytes_total = progress.bytes_total.saturating_sub(bytes));
     }
 
-    /// `bytes` bytes that were done are to be copied again.
+    /// Subtracts `bytes` from the progress, because they have to be copied again.
     pub(super) fn subtract_done(&self, bytes: u64) {
         self.sender.send_modify(|progress| progress.bytes_done = progress.bytes_done.saturating_sub(bytes));
     }

@@ -1,6 +1,7 @@
 //! Group commit: the streams' writes are made durable in batches, first at the target and then in the journal.
 //!
-//! A stream waits until its part, file or batch of local files is recorded, so that a kill loses one per stream at most.
+//! A stream waits until its part, file or batch of local files is recorded, so a kill loses at most one of these per
+//! stream.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,24 +15,25 @@ use crate::TransferError;
 use crate::backend::StorageBackend;
 use crate::backend::local::{blocking, file_of_upload};
 use crate::flow::Flow;
-use crate::journal::{Done, Journal};
+use crate::records::journal::{Done, Journal};
 
 /// Queue capacity. Each stream and in-flight small file waits on at most one record (256 streams × 8).
 const QUEUE: usize = 2048;
-/// How long the record of a file waits for others. A commit costs as much processor time as several small files.
+/// How long a file's record waits for other records to share its commit. A commit costs as much processor time as
+/// copying several small files.
 const LINGER: Duration = Duration::from_millis(20);
 
 type Waiting = (Vec<Done>, oneshot::Sender<()>);
 
-/// Hands records to the loop.
+/// Sends records to the loop that commits them to the journal.
 #[derive(Clone)]
 pub(super) struct Recorder {
     sender: mpsc::Sender<Waiting>,
 }
 
 impl Recorder {
-    /// Returns once `done` is durable. When the loop has failed, its error ends the copy, and this call never answers
-    /// with success.
+    /// Returns once `done` is durable. If the commit loop has failed, this call never succeeds, and the loop's error
+    /// ends the copy.
     pub(super) async fn record(&self, done: Done) -> Result<(), TransferError> {
         self.record_all(vec![done]).await
     }
@@ -46,8 +48,8 @@ impl Recorder {
     }
 }
 
-/// The recorder, and the loop that must run alongside its users; it ends when all recorders are gone.
-/// A job that writes nothing has no `target` to sync.
+/// Returns a recorder and its commit loop, which must be polled alongside the recorder's users. The loop ends when all
+/// recorders are dropped. `target` is `None` for a job that writes nothing.
 pub(super) fn recorder(
     job: String,
     journal: Journal,
@@ -59,9 +61,10 @@ pub(super) fn recorder(
         let mut batch = Vec::new();
         while receiver.recv_many(&mut batch, QUEUE).await > 0 {
             let deadline = Instant::now() + LINGER;
-            // A part holds its stream while it waits.
+            // Parts are committed at once, because a part blocks its stream while it waits.
             let is_part = |(done, _): &Waiting| matches!(done[..], [Done::Part(_)]);
-            // Batches of local files come in crowds, but end too soon for many to be in flight.
+            // Batches of local files finish so quickly that few are ever in flight, although many more follow. Wait for
+            // a minimum number of them.
             let fewest = if batch.iter().any(|(done, _)| done.len() > 1) { flow.open_files() / 2 } else { 0 };
             while batch.len() < flow.files_per_commit().max(fewest) && !batch.iter().any(is_part) {
                 let Ok(1..) = timeout_at(deadline, receiver.recv_many(&mut batch, QUEUE)).await else { break };

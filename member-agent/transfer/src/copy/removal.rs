@@ -3,20 +3,20 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use fluvial_base::file_report::Reason;
+use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::{Entry, RelativePath};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::foreign_in_tables::REMOVED;
 use super::shared::Shared;
-use super::steps::Owner;
+use super::steps::{Owner, PlannedRemoval};
 use super::tables::for_rows_below;
 use crate::TransferError;
 use crate::gate::Permit;
 use crate::kept::Method;
-use crate::listing::{Listed, PAGE};
-use crate::table_formats::order::{self, Waves};
-use crate::table_formats::{HUDI, Role, hudi_request};
+use crate::records::listing::{Listed, PAGE};
+use crate::records::table_formats::order::{self, Waves};
+use crate::records::table_formats::{HUDI, Role, hudi_request};
 
 /// Carries out the planned removals: the `early` ones, which writes wait for, or the others.
 pub(super) async fn remove(shared: &Arc<Shared>, permit: &Permit, early: bool) -> Result<(), TransferError> {
@@ -26,10 +26,10 @@ pub(super) async fn remove(shared: &Arc<Shared>, permit: &Permit, early: bool) -
     let mut before = None;
     loop {
         let page = shared.steps.removals(early, before.as_ref())?;
-        let Some((last, _)) = page.last() else { return Ok(()) };
-        before = Some(last.clone());
+        let Some(last) = page.last() else { return Ok(()) };
+        before = Some(last.path.clone());
         let (mut files, mut directories) = (Vec::new(), Vec::new());
-        for (path, is_renamed) in page {
+        for PlannedRemoval { path, is_renamed } in page {
             let Some(there) = shared.at_target.get(&path)? else { continue };
             if there.entry.is_directory() {
                 directories.push(there)
@@ -46,7 +46,8 @@ pub(super) async fn remove(shared: &Arc<Shared>, permit: &Permit, early: bool) -
 }
 
 async fn forget(shared: &Arc<Shared>, gone: Vec<RelativePath>) -> Result<(), TransferError> {
-    // A file that a power failure brings back must still be known as ours.
+    // Sync before forgetting the files. Otherwise a power failure could bring back a file that the journal no longer
+    // knows as Fluvial's.
     shared.target.sync(&[]).await?;
     shared.blocking(move |shared| shared.journal.forget_files(&shared.job.id, &gone)).await
 }
@@ -58,16 +59,16 @@ pub(super) fn for_files(
     mut each: impl FnMut(Listed) -> Result<(), TransferError>,
 ) -> Result<(), TransferError> {
     let mut page = shared.steps.removals(early, None)?;
-    while let Some((last, _)) = page.last() {
-        for (path, _) in &page {
+    while let Some(last) = page.last() {
+        for PlannedRemoval { path, .. } in &page {
             shared.at_target.get(path)?.filter(|there| !there.entry.is_directory()).map_or(Ok(()), &mut each)?;
         }
-        page = shared.steps.removals(early, Some(last))?;
+        page = shared.steps.removals(early, Some(&last.path))?;
     }
     Ok(())
 }
 
-/// Moves the removal of files before the writes, but for those that a table's commit may name.
+/// Moves the removal of files before the writes, except for files that a table's commit may name.
 pub(super) fn advance(shared: &Shared) -> Result<(), TransferError> {
     shared.steps.remove_files_early()?;
     if shared.tables.is_empty() {
@@ -83,11 +84,11 @@ pub(super) fn advance(shared: &Shared) -> Result<(), TransferError> {
 pub(super) enum Which {
     Early,
     Late,
-    /// The late ones that Fluvial did not write.
+    /// The late removals of files that Fluvial did not write.
     Foreign,
 }
 
-/// The waves in which the commits among some removals go.
+/// Orders the commit files among some removals into groups that are removed one after the other.
 fn commit_waves(shared: &Shared, which: Which) -> Result<Waves, TransferError> {
     let (mut commits, mut begun) = (Vec::new(), Vec::new());
     for_files(shared, which == Which::Early, |there| {
@@ -114,14 +115,15 @@ fn commit_waves(shared: &Shared, which: Which) -> Result<Waves, TransferError> {
         }
     }
     let newest = |table: &RelativePath| newest.get(table).copied().flatten();
-    // An instant that has only these files left counts as unfinished, and readers skip its data. So they go first.
+    // Readers of Hudi treat an instant that has only its `.requested` and `.inflight` files as unfinished, and skip its
+    // data. These files are therefore removed before the completed commit.
     let archived = commits.iter().filter(|(_, it)| it.format.name == HUDI && it.role.version() < newest(&it.table));
     let archived: HashSet<_> = archived.map(|(path, _)| hudi_request(path)).collect();
     begun.retain(|path| archived.contains(&hudi_request(path)));
     Ok([vec![begun], order::to_remove(commits, |commit| newest(&commit.table))].concat())
 }
 
-/// Removes the commits among the removals. A table that keeps one of them keeps all its other files.
+/// Removes the commit files among the planned removals. If a table keeps one of them, it keeps all its other files too.
 pub(super) async fn remove_commits(shared: &Arc<Shared>, permit: &Permit, which: Which) -> Result<(), TransferError> {
     let (mut kept, early) = (HashSet::new(), which == Which::Early);
     for wave in shared.blocking(move |shared| commit_waves(shared, which)).await? {
@@ -134,7 +136,7 @@ pub(super) async fn remove_commits(shared: &Arc<Shared>, permit: &Permit, which:
             }
             withdraw(shared, permit, &files).await?;
             for there in files {
-                if shared.listing.reported(&there.path)? == Some(Reason::Refused) {
+                if shared.listing.reported(&there.path)? == Some(FileReason::Refused) {
                     kept.extend(shared.tables.around(&there.path).next().cloned());
                 }
             }
@@ -155,7 +157,7 @@ pub(super) async fn remove_commits(shared: &Arc<Shared>, permit: &Permit, which:
     shared.blocking(hold_back).await
 }
 
-/// Removes files ahead of their turn, also from the target's listing, so that later steps do not expect them.
+/// Removes files earlier than planned. They also leave the target's listing, so that later steps do not expect them.
 pub(super) async fn withdraw(shared: &Arc<Shared>, _: &Permit, files: &[Listed]) -> Result<(), TransferError> {
     let mut removals = Vec::new();
     for there in files {
@@ -167,7 +169,7 @@ pub(super) async fn withdraw(shared: &Arc<Shared>, _: &Permit, files: &[Listed])
     forget(shared, gone).await
 }
 
-/// Returns the path if it is no longer Fluvial's.
+/// Removes one entry. Returns its path if the journal should forget the entry.
 async fn remove_one(
     shared: &Arc<Shared>,
     there: Listed,
@@ -175,7 +177,7 @@ async fn remove_one(
 ) -> Result<Option<RelativePath>, TransferError> {
     let path = there.path.clone();
     if there.entry.is_directory() {
-        // A file that stays for now keeps its directory ours.
+        // A directory stays Fluvial's as long as a file in it is held back.
         if shared.steps.keeps_below(&path)? {
             return Ok(None);
         }
@@ -185,7 +187,7 @@ async fn remove_one(
     } else if !is_as_written(shared, &there).await? {
         shared.report(
             &path,
-            Reason::Foreign,
+            FileReason::Foreign,
             "it left the source, but somebody has changed it at the target, so it stays",
         )?;
         return Ok(Some(path));
@@ -203,7 +205,7 @@ async fn remove_one(
     }
     if shared.steps.owner(&path)? == Owner::Other {
         shared.tally().removed_foreign += 1;
-        shared.report(&path, Reason::Removed, REMOVED)?;
+        shared.report(&path, FileReason::Removed, REMOVED)?;
     } else {
         shared.tally().removed += 1;
     }

@@ -1,4 +1,4 @@
-//! Remembers across the rounds of a pass which objects it has had restored.
+//! Remembers across the rounds of a pass which archived objects it has asked to restore.
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher as _, RandomState};

@@ -1,11 +1,11 @@
-//! Decides how a job that makes a new copy goes on, from its journal and the state of its target. Pure.
+//! Decides how a job that makes a new copy continues, from its journal and the state of its target. Pure.
 
 use fluvial_base::manifest::Root;
 
 use super::job::{CopyJob, CopyReport};
 use crate::TransferError;
 use crate::backend::TargetState;
-use crate::journal::Stage;
+use crate::records::journal::Stage;
 
 /// What a run does before its pass, or in place of it.
 #[derive(Debug)]
@@ -16,7 +16,7 @@ pub(super) enum Resume {
     Committed(Box<CopyReport>, String),
     /// The job is new.
     Start,
-    /// What the job wrote is gone.
+    /// The files that the job wrote are gone, so it starts again.
     Restart,
     /// The job was complete, but its target is now on another server.
     Reopen,

@@ -1,12 +1,14 @@
-//! Gives the target a file without a transfer: it is there already, under an old name, or in another copy in the store.
+//! Avoids transferring a file whose contents the target already has: at the same path, under an old name, or in another
+//! copy in the same store.
 //!
-//! Invariant: contents are reused only on the strength of a digest, or of a tag that was recorded with one.
+//! Invariant: contents are reused only if a digest proves them equal, or a tag that was recorded together with a
+//! digest.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use fluvial_base::causes::chain;
-use fluvial_base::file_report::Reason;
+use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
 use tokio::sync::OnceCell;
 
@@ -15,19 +17,19 @@ use super::shared::{FileError, Shared, hash};
 use crate::TransferError;
 use crate::backend::{Attributes, Detail, Tag, Written, if_present};
 use crate::flow::Step;
-use crate::journal::DoneFile;
 use crate::kept::Method;
-use crate::listing::{Listed, tag_in};
+use crate::records::journal::DoneFile;
+use crate::records::listing::{Listed, tag_in};
 
-/// Where the contents of a file may be already.
+/// The places that may already have the contents of a file.
 pub(super) struct Candidates {
-    /// The file or link at its path in the target.
+    /// The file or link that the target has at the same path.
     pub(super) there: Option<Listed>,
-    /// The digest of that file, once it is known; `None` if it has another size or cannot be read.
+    /// The digest of `there`, once it is known; `None` if that file has another size or cannot be read.
     pub(super) there_digest: OnceCell<Option<Digest>>,
     /// What the job has recorded for the path.
     pub(super) recorded: Option<DoneFile>,
-    /// The record of the file that the plan takes for its old name.
+    /// The journal's record of the file that the plan assumes was renamed to this path.
     pub(super) old_name: Option<DoneFile>,
     /// What the previous copy of the series has at the path.
     pub(super) in_previous: Option<DoneFile>,
@@ -44,7 +46,8 @@ impl Candidates {
     }
 }
 
-/// The result of a copy inside the store. After any error but an outage the file is transferred like any other.
+/// Turns the failure of a server-side copy into `None`, so that the file is transferred normally. Outages and
+/// throttling remain errors.
 fn optional(written: Result<Option<Written>, TransferError>) -> Result<Option<Written>, TransferError> {
     match written {
         Err(error) if error.is_throttled() || matches!(error, TransferError::Unreachable { .. }) => Err(error),
@@ -89,7 +92,8 @@ impl Shared {
         backend.attributes(&path).await.map_err(|error| self.source_error(error))
     }
 
-    /// Whether a file of one part at the target has the digest of `file`. The caller holds the memory for it.
+    /// Reads a single-part file back from the target, and returns whether it has the digest of `file`. The caller must
+    /// have reserved the memory.
     pub(super) async fn reads_back(&self, path: &RelativePath, tag: &Tag, file: &File) -> Result<bool, TransferError> {
         self.bypass_page_cache(path).await?;
         // One extra byte shows trailing data.
@@ -113,11 +117,11 @@ impl Shared {
         row: &Listed,
         candidates: &Candidates,
     ) -> Result<bool, FileError> {
-        let Entry::File(listed) = &row.entry else { return self.adopt_link(row, candidates).await };
+        let Entry::File(listed) = &row.entry else { return self.keep_link(row, candidates).await };
         if self.job.mode == Mode::Check && listed.digest.is_none() {
             return match &candidates.there {
                 Some(there) if Box::pin(self.has_undigested(row, listed, candidates)).await? => {
-                    self.adopt(row, listed, &there.tag).await
+                    self.keep_file(row, listed, &there.tag).await
                 }
                 _ => Ok(false),
             };
@@ -133,7 +137,7 @@ impl Shared {
             && at_target.is_some()
             && file.digest == at_target
         {
-            return self.adopt(row, &file, &there.tag).await;
+            return self.keep_file(row, &file, &there.tag).await;
         }
         if at_target.is_none() && candidates.old_name.is_none() {
             return Ok(self.copy_from_previous(row, candidates.in_previous.as_ref().filter(is_unchanged)).await?);
@@ -158,7 +162,8 @@ impl Shared {
         {
             return Ok(done.entry.digest());
         }
-        // What a killed run left in a new copy may lack its metadata, and is quicker to write again.
+        // A file that a killed run left in a new copy may lack its metadata, and writing it again is quicker than
+        // checking it.
         if self.job.mode == Mode::Create {
             return Ok(None);
         }
@@ -173,7 +178,7 @@ impl Shared {
         }
     }
 
-    /// The digest of the source's file; `None` if it is better found by copying the file.
+    /// The digest of the source's file, or `None` if it is cheaper to learn the digest by copying the file.
     async fn source_digest(
         self: &Arc<Self>,
         row: &Listed,
@@ -184,7 +189,8 @@ impl Shared {
             return Ok(row.entry.digest());
         }
         let (backend, path) = self.source(row);
-        // The store's checksums say nothing of what is on its disks by now.
+        // A job that reads everything again does not trust the store's checksums, which do not show damage on the
+        // store's disks.
         let lacks_digest = candidates.recorded.as_ref().is_some_and(|done| done.entry.digest().is_none());
         if self.job.rereads_source || (self.job.rereads() && lacks_digest) {
             let digest = match backend.remote_digest(&path, &row.tag, row.size()).await {
@@ -193,7 +199,7 @@ impl Shared {
             };
             return digest.map_err(|error| self.source_error(error));
         }
-        let old_name = candidates.old_name.as_ref().filter(|_| backend.tag_identifies_contents(&row.tag));
+        let old_name = if backend.tag_identifies_contents(&row.tag) { candidates.old_name.as_ref() } else { None };
         if let Some(done) =
             candidates.recorded.iter().chain(old_name).find(|done| tag_in(&done.source_tag) == row.tag.0)
         {
@@ -202,13 +208,14 @@ impl Shared {
         if candidates.there.as_ref().is_some_and(|there| self.has_same_checksum(row, there)) {
             return Ok(at_target);
         }
-        // An object of one part is compared once it is read, and one that was uploaded again has most likely changed.
+        // A single-part object is compared after it has been read anyway, and an object that was uploaded again has
+        // most likely changed.
         let is_small = row.size() <= self.part_size(row.size());
         if backend.source_detail() == Detail::Tags && (is_small || candidates.intact().is_some()) {
             return Ok(None);
         }
         let digest = match backend.remote_digest(&path, &row.tag, row.size()).await {
-            // From a server, comparing a file that has most likely changed would download it twice.
+            // Hashing a file on a server that has most likely changed would mean downloading it twice.
             Ok(None) if !backend.capabilities().is_local && candidates.intact().is_some() => Ok(None),
             Ok(None) if !is_small => self.digest_at(backend, &path, &row.tag, row.size()).await,
             digest => digest,
@@ -216,8 +223,8 @@ impl Shared {
         digest.map_err(|error| self.source_error(error))
     }
 
-    /// Takes over the file at the path, or renames one that is to be removed. `holds_memory` says that the caller has the
-    /// memory for the whole file; waiting for more could deadlock.
+    /// Takes over the target's file at the same path, or renames a file that is to be removed. `holds_memory` says that
+    /// the caller has already reserved memory for the whole file, so waiting for more could deadlock.
     pub(super) async fn reuse(
         self: &Arc<Self>,
         row: &Listed,
@@ -226,10 +233,10 @@ impl Shared {
         candidates: &Candidates,
         holds_memory: bool,
     ) -> Result<bool, FileError> {
-        let equal = candidates.there.as_ref().filter(|_| candidates.there_digest.get() == Some(&file.digest));
+        let equal = if candidates.there_digest.get() == Some(&file.digest) { candidates.there.as_ref() } else { None };
         let from = match (equal, file.digest) {
             (Some(there), _) if !self.needs_new_metadata(row, file, attributes, candidates).await? => {
-                return self.adopt(row, file, &there.tag).await;
+                return self.keep_file(row, file, &there.tag).await;
             }
             (Some(there), _) => Some(there.clone()),
             (None, Some(digest)) if candidates.old_name.is_some() => {
@@ -241,7 +248,8 @@ impl Shared {
         if equal.is_none() {
             self.set_aside(&from.path, None, Method::Copy).await?;
         }
-        // A table needs the old name until its commits have changed, and only a store's rename leaves that.
+        // A table needs the old name until its commits have changed. Only an object store's rename, which copies the
+        // object, leaves the old name in place.
         let is_in_table = equal.is_none() && self.tables.around(&from.path).next().is_some();
         let renamed = if is_in_table && self.target.capabilities().has_directories() {
             self.target.copy_server_side(&row.path, file, &*self.target, &from.path, &from.tag)
@@ -269,7 +277,8 @@ impl Shared {
         Ok(is_verified)
     }
 
-    /// Whether an object with the right contents must be written again. One that another tool put there never is.
+    /// Whether an object with the right contents must be written again for its metadata. An object that another tool
+    /// wrote is never rewritten for that.
     async fn needs_new_metadata(
         &self,
         row: &Listed,
@@ -294,16 +303,16 @@ impl Shared {
         let differs = *attributes != Attributes::default() && self.target.attributes(&row.path).await? != *attributes;
         if differs && candidates.intact().is_none() {
             let why = "an equal object was taken over with the content type, metadata and tags that it had";
-            return self.report(&row.path, Reason::MetadataDropped, why).map(|()| false);
+            return self.report(&row.path, FileReason::MetadataDropped, why).map(|()| false);
         }
         Ok(differs)
     }
 
-    async fn adopt(&self, row: &Listed, file: &File, tag: &Tag) -> Result<bool, FileError> {
+    async fn keep_file(&self, row: &Listed, file: &File, tag: &Tag) -> Result<bool, FileError> {
         let tag = match self.job.mode {
             Mode::Check => tag.clone(),
-            _ => match self.target.adopt(&row.path, tag, file).await {
-                // Another user's file cannot be given a mode, but it can be replaced.
+            _ => match self.target.set_mode_and_time(&row.path, tag, file).await {
+                // The mode of another user's file cannot be changed, so the file is replaced instead.
                 Err(TransferError::Denied { .. } | TransferError::Changed { .. }) => return Ok(false),
                 tag => tag?,
             },
@@ -314,7 +323,7 @@ impl Shared {
         Ok(true)
     }
 
-    async fn adopt_link(&self, row: &Listed, candidates: &Candidates) -> Result<bool, FileError> {
+    async fn keep_link(&self, row: &Listed, candidates: &Candidates) -> Result<bool, FileError> {
         if candidates.there.is_none() || self.job.mode == Mode::Create {
             return Ok(false);
         }
@@ -327,10 +336,14 @@ impl Shared {
         Ok(true)
     }
 
-    /// Takes an unchanged file from the previous copy. If that one is gone or damaged, the file is copied as any other.
+    /// Copies an unchanged file from the previous copy of the series. Returns false if the file is gone or damaged
+    /// there, so that it is transferred normally.
     async fn copy_from_previous(self: &Arc<Self>, row: &Listed, old: Option<&DoneFile>) -> Result<bool, TransferError> {
-        let previous = self.previous.as_ref().filter(|_| !self.job.mode.is_in_place());
-        let Some((previous, DoneFile { entry: Entry::File(file), target_tag, .. })) = previous.zip(old) else {
+        if self.job.mode.is_in_place() {
+            return Ok(false);
+        }
+        let Some((previous, DoneFile { entry: Entry::File(file), target_tag, .. })) = self.previous.as_ref().zip(old)
+        else {
             return Ok(false);
         };
         let copied = self.target.copy_server_side(&row.path, file, &*previous.backend, &row.path, target_tag);
@@ -345,8 +358,8 @@ impl Shared {
         Ok(true)
     }
 
-    /// Tries a server-side copy from the source, which needs store support and a digest in the manifest. It never replaces
-    /// a file in use, since it is checked only afterwards.
+    /// Tries a server-side copy from the source, which needs support from the store and a digest in the manifest. It is
+    /// not used for a target that is in use, because the result is verified only after it is written.
     pub(super) async fn try_server_side_copy(self: &Arc<Self>, row: &Listed, file: &File) -> Result<bool, FileError> {
         let (backend, path) = self.source(row);
         if file.digest.is_none() || backend.source_detail() == Detail::Full || self.job.mode.is_in_place() {

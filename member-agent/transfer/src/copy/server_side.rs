@@ -1,8 +1,8 @@
-//! With [`CopyJob::server_side`](super::CopyJob::server_side), has the store copy the files of a mirror that it can prove. Nobody
-//! reads those, so they get no digest.
+//! Implements [`CopyJob::server_side`](super::CopyJob::server_side): the store itself copies those files of a mirror
+//! whose copies it can verify. The agent never reads these files, so they get no digest.
 //!
-//! Invariant: a file without a digest never replaces one with other contents and the same size and time. Nothing would tell the
-//! two versions apart, so such a file is transferred.
+//! Invariant: a file without a digest never replaces a file with other contents but the same size and time. Nothing
+//! would tell the two versions apart, so such a file is transferred through the agent.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,21 +16,22 @@ use crate::TransferError;
 use crate::backend::objects::Objects;
 use crate::backend::uploads::UNRECORDED_COPY;
 use crate::backend::{Detail, Reader, Tag, is_md5_tag};
-use crate::digest::has_contents;
 use crate::flow::{Load, Step};
-use crate::journal::DoneFile;
+use crate::hashing::digest::has_contents;
 use crate::kept::{KeptVersion, Method};
-use crate::listing::{Listed, tag_in};
+use crate::records::journal::DoneFile;
+use crate::records::listing::{Listed, tag_in};
 
-/// What a copy by the store has meant for the mirror.
+/// Whether a server-side copy brought new contents into the mirror.
 pub(super) enum Copied {
     New,
-    /// It had these contents already, at this path or at an old one.
+    /// The mirror already had these contents, at this path or at an old one.
     Known,
 }
 
 impl Shared {
-    /// The target, if its store is expected to copy and prove this file. This makes no request, so plans rely on it.
+    /// Returns the target if its store is expected to copy and verify this file server-side. It makes no request, so
+    /// plans can call it.
     pub(super) fn proving_store(&self, row: &Listed) -> Option<&Objects> {
         if !self.job.server_side || self.job.mode.rules().is_none() || self.job.rereads() {
             return None;
@@ -49,7 +50,7 @@ impl Shared {
         }
     }
 
-    /// Returns `None` if the file is to be transferred.
+    /// Copies a file server-side. Returns `None` if the file must be transferred through the agent instead.
     pub(super) async fn copy_in_store(
         &self,
         row: &Listed,
@@ -79,7 +80,8 @@ impl Shared {
         }
         let copied = self.flow.request(Step::Target, target.copy_proven((from, &source), &row.path, &file)).await?;
         let Some(target_tag) = copied else {
-            // The file may have been replaced, so it is written whatever it was thought to be.
+            // The failed copy may have replaced the target's file, so the file must be written whatever the target held
+            // before.
             let _ = candidates.there_digest.set(None);
             return Ok(self.journal.forget_upload(&self.job.id, &row.path).map(|()| None)?);
         };
@@ -90,7 +92,8 @@ impl Shared {
         Ok(Some(self.count_copied(row, (&file, &tag), candidates)?))
     }
 
-    /// What is recorded of a row whose object is `found`; `None` if only its digest can show which contents it has.
+    /// The metadata to record for a row whose source object is `found`. `None` if the file must be read, because only a
+    /// digest could tell its versions apart.
     fn file_to_copy(&self, row: &Listed, found: File, candidates: &Candidates) -> Option<File> {
         if self.detail(row) == Detail::Full && row.entry.without_digest() != Entry::File(found) {
             return None;
@@ -100,7 +103,7 @@ impl Shared {
             row.entry.digest().or_else(|| records.find(|done| self.has_same_contents(row, None, done))?.entry.digest());
         let looks_the_same = |done: &DoneFile| matches!(done.entry, Entry::File(old) if (old.size, old.mtime_ns) == (found.size, found.mtime_ns));
         let is_rewritten = candidates.recorded.as_ref().is_some_and(|done| {
-            // A record without a tag is from a manifest. The target's own checksum speaks for it.
+            // A record without a tag came from a manifest, so the target's own checksum is compared instead.
             let is_equal = self.has_same_contents(row, digest, done)
                 || candidates.there.as_ref().is_some_and(|there| self.has_same_checksum(row, there));
             looks_the_same(done) && !is_equal
@@ -108,14 +111,14 @@ impl Shared {
         (digest.is_some() || !is_rewritten).then_some(File { digest, ..found })
     }
 
-    /// Whether a record, of this path or another, is of the contents that a row has.
+    /// Whether a journal record, of this path or of another, describes the same contents as a row.
     fn has_same_contents(&self, row: &Listed, digest: Option<Digest>, done: &DoneFile) -> bool {
         let names_contents = done.path == row.path || self.source(row).0.tag_identifies_contents(&row.tag);
         (digest.is_some() && digest == done.entry.digest())
             || (names_contents && !row.tag.0.is_empty() && tag_in(&done.source_tag) == row.tag.0)
     }
 
-    /// `tag` is that of the object which was copied.
+    /// Counts a finished server-side copy. `tag` is the tag of the source object.
     fn count_copied(
         &self,
         row: &Listed,
@@ -145,7 +148,7 @@ impl Shared {
         Ok(Copied::New)
     }
 
-    /// For a check: whether the target has a file of which the version has no digest.
+    /// For a check: whether the target has the given file, for which the version's manifest has no digest.
     pub(super) async fn has_undigested(
         &self,
         row: &Listed,

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use blake3::hazmat::ChainingValue;
 use bytes::Bytes;
 use fluvial_base::causes::chain;
-use fluvial_base::file_report::{Reason, ReportedFile};
+use fluvial_base::file_report::{FileReason, ReportedFile};
 use fluvial_base::manifest::{Digest, Entry, RelativePath};
 use fluvial_base::transfer::Changes;
 use tokio::sync::Semaphore;
@@ -23,12 +23,12 @@ use super::tables::Tables;
 use super::top_modes::TopModes;
 use crate::backend::local::{LocalBackend, blocking};
 use crate::backend::{Detail, Reader, StorageBackend, Tag};
-use crate::digest::{merge, part_value};
 use crate::flow::{Flow, Load, Step, Turn};
-use crate::journal::{Done, DoneFile, Journal};
+use crate::hashing::digest::{merge, part_value};
 use crate::kept::{Keeper, Method};
-use crate::listing::kept::Manifests;
-use crate::listing::{Listed, Listing, OpenMount};
+use crate::records::journal::{Done, DoneFile, Journal};
+use crate::records::listing::kept::Manifests;
+use crate::records::listing::{Listed, Listing, OpenMount};
 use crate::{Access, BlockStore, TransferError};
 
 /// Shorter data is hashed inline, which is cheaper than using a blocking thread.
@@ -45,7 +45,7 @@ pub(super) enum FileError {
     /// The source no longer has the listed version.
     Changed,
     /// The file cannot be copied, but others can.
-    Skipped(Reason, String),
+    Skipped(FileReason, String),
     /// An error of the target or the journal, or one of the source that concerns more than this file.
     Other(TransferError),
 }
@@ -72,22 +72,24 @@ pub(super) struct Shared {
     /// One permit for each file that is compared with its old version, or assembled from it.
     pub(super) deltas: Arc<Semaphore>,
     pub(super) previous: Option<Previous>,
-    /// The entries to copy. Its report is that of the pass.
+    /// The source's entries that are to be copied. This listing also holds the pass's report.
     pub(super) listing: Listing,
     /// What the target had when the pass began.
     pub(super) at_target: Listing,
-    /// The manifests of the pass whose listings these two continue.
+    /// The manifests of the previous pass, if this pass continues with that pass's listings.
     pub(super) last_pass: Option<Manifests>,
     pub(super) steps: Steps,
-    /// Whether the target has shown the tags of the first object that was written with some.
+    /// Whether the target has kept the tags of the first object that was written with tags.
     pub(super) shows_tags: tokio::sync::OnceCell<bool>,
     pub(super) restored: Restored,
     pub(super) tables: Tables,
+    /// The tables that have entries in `listing`. It is empty unless the job updates a mirror.
+    pub(super) source_tables: Tables,
     pub(super) keeper: Option<Keeper>,
     pub(super) cluster: Option<Arc<dyn Cluster>>,
-    /// Set once the plan has turned out to be enough for several machines.
+    /// Set once the plan has turned out to have enough work for several machines.
     pub(super) pool: OnceLock<Arc<Pool>>,
-    /// What has been done.
+    /// Counts the changes that the pass has made so far.
     pub(super) tally: Mutex<Changes>,
 }
 
@@ -101,8 +103,8 @@ impl Shared {
         blocking(move || call(&shared)).await
     }
 
-    /// The page of planned writes after `after`, which is moved on. `obstructed` selects those that wait for a removal, or the
-    /// others.
+    /// Returns the page of planned writes after `after`, and advances `after`. `obstructed` selects only the writes
+    /// that wait for a removal, or only the others.
     pub(super) async fn next_writes(
         self: &Arc<Self>,
         after: &mut Option<RelativePath>,
@@ -129,7 +131,7 @@ impl Shared {
         self.tally.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn report(&self, path: &RelativePath, reason: Reason, message: &str) -> Result<(), TransferError> {
+    pub(super) fn report(&self, path: &RelativePath, reason: FileReason, message: &str) -> Result<(), TransferError> {
         self.listing.report(&ReportedFile::new(path, reason, message))
     }
 
@@ -144,7 +146,7 @@ impl Shared {
         if self.job.source_root.is_some() { Detail::Full } else { self.sources[row.mount].backend.source_detail() }
     }
 
-    /// Whether a scan takes a row as it is listed, although the copy has the object's own metadata.
+    /// Whether a scan uses this row's metadata as it is listed, although the copy gets the object's own metadata.
     pub(super) fn has_listed_metadata(&self, row: &Listed) -> bool {
         self.detail(row) == Detail::Tags && self.sources[row.mount].backend.capabilities().has_listed_metadata
     }
@@ -176,13 +178,13 @@ impl Shared {
         }
     }
 
-    /// Reports an error of the target that concerns only this path, and returns any other.
+    /// Adds an error of the target to the report if it concerns only this path. Any other error is returned.
     pub(super) async fn report_refusal(&self, path: &RelativePath, error: TransferError) -> Result<(), TransferError> {
         let is_denied = matches!(error, TransferError::Denied { .. }) && !self.job.is_read_only();
         if self.job.reports_failures
             && (error.refuses_file() || (is_denied && self.target.probe(Access::Write).await.is_ok()))
         {
-            return self.report(path, Reason::Refused, &chain(&error));
+            return self.report(path, FileReason::Refused, &chain(&error));
         }
         Err(error)
     }
@@ -203,7 +205,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Precedes every call that takes a file from its path at the target. `replacement` is the digest of what comes there.
+    /// Saves a file for the kept versions that need it. Call this before the file is replaced, renamed or removed at
+    /// the target. `replacement` is the digest of the file that takes its place.
     pub(super) async fn set_aside(
         &self,
         path: &RelativePath,
@@ -214,7 +217,8 @@ impl Shared {
         if !self.at_target.get(path)?.is_some_and(|there| matches!(there.entry, Entry::File(_))) {
             return Ok(());
         }
-        let recorded = self.journal.done_file(&self.job.id, path)?.filter(|_| !self.job.rereads());
+        let recorded = self.journal.done_file(&self.job.id, path)?;
+        let recorded = if self.job.rereads() { None } else { recorded };
         Box::pin(keeper.set_aside(&*self.target, path, recorded, replacement, method)).await
     }
 
@@ -227,7 +231,8 @@ impl Shared {
         checked && self.job.verify == Verify::Checksum
     }
 
-    /// Precedes the read-back of a file. One that the job asks for reads the disk.
+    /// Call this before reading a file back. If the job asks for read-backs, it evicts a local file from the page
+    /// cache, so that the disk is really read.
     pub(super) async fn bypass_page_cache(&self, path: &RelativePath) -> Result<(), TransferError> {
         match self.target.as_any().and_then(|target| target.downcast_ref::<LocalBackend>()) {
             Some(directory) if self.job.verify == Verify::ReadBack => directory.evict(path).await,
@@ -281,7 +286,8 @@ impl Shared {
         Ok(values.map(|values| merge(size, part_size, &values)))
     }
 
-    /// Runs a step for some parts, as many at once as there are streams. The `turn` ends when the last has begun.
+    /// Runs `step` for the given parts, as many at once as there are streams. `turn` is released when the last part has
+    /// begun.
     pub(super) async fn for_parts<T: Send + 'static, E: From<TransferError> + Send + 'static, F>(
         self: &Arc<Self>,
         numbers: Vec<usize>,
@@ -314,7 +320,7 @@ impl Shared {
     }
 }
 
-/// The version to read. An empty tag takes any, for a caller that checks the digest.
+/// The version to ask for in a read. An empty tag accepts any version, and the caller must then check the digest.
 pub(super) fn version(tag: &Tag) -> Option<&Tag> {
     (!tag.0.is_empty()).then_some(tag)
 }

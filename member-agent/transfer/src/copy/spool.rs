@@ -1,7 +1,8 @@
-//! Keeps on disk what has been read from a server and waits for the target, so that a restarted agent need not download it again.
+//! Saves data on disk that has been read from a server and is waiting for the target, so that a restarted agent need
+//! not download it again.
 //!
-//! A file is named after the version and range that it holds, and ends with their digest. It is not synced: one that a power
-//! failure has damaged is not used. A full disk only costs the download.
+//! A spool file is named after the version and range that it holds, and ends with a digest of its data. It is not
+//! synced, so the digest detects damage from a power failure. If the disk is full, the data is simply downloaded again.
 
 use std::fs::{self, DirBuilder};
 use std::io::{self, Write as _};
@@ -16,9 +17,10 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::Journal;
 use crate::backend::local::blocking;
-use crate::listing::Listed;
+use crate::records::listing::Listed;
 
-/// A target that takes any data within this time is slow at most, and causes no disk traffic.
+/// Data is spooled only after the target has accepted nothing for this long, so a target that is merely slow causes no
+/// disk traffic.
 const STALL: Duration = Duration::from_secs(3);
 
 /// The spool of one job. It holds about as much as the job's memory.
@@ -37,7 +39,7 @@ impl Spool {
         Self { has_leftovers: is_used && directory.exists(), directory, is_used, last_delivery: Instant::now().into() }
     }
 
-    /// `None` for a row without a version.
+    /// The spool file of a range; `None` if the spool is not used or the row has no version tag.
     fn file(&self, row: &Listed, offset: u64, length: u64) -> Option<PathBuf> {
         let name = || blake3::hash(format!("{}\0{}\0{offset}\0{length}", row.path, row.tag.0).as_bytes()).to_hex();
         (self.is_used && !row.tag.0.is_empty()).then(|| self.directory.join(name().as_str()))
@@ -48,7 +50,7 @@ impl Spool {
         self.has_leftovers.then(|| self.file(row, offset, length))?.filter(|file| file.exists())
     }
 
-    /// The contents of that file, if it is whole.
+    /// The data that an earlier run spooled for a range, if it is intact.
     pub(super) async fn read(&self, row: &Listed, offset: u64, length: u64) -> Option<Bytes> {
         let file = self.leftover(row, offset, length)?;
         let read = move || {
@@ -112,7 +114,7 @@ fn directory(journal: &Journal, job: &str) -> PathBuf {
 
 fn write(file: &Path, data: &[u8]) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(file.parent().unwrap_or(file))?;
-    // What an earlier run has left stays whole until it is delivered.
+    // Do not overwrite a complete file that an earlier run left, because it must stay intact until it is delivered.
     if fs::metadata(file).is_ok_and(|old| old.len() == (data.len() + blake3::OUT_LEN) as u64) {
         return Ok(());
     }
@@ -123,7 +125,7 @@ fn write(file: &Path, data: &[u8]) -> io::Result<()> {
 
 /// Drops what a job has spooled.
 pub fn clear_spool(journal: &Journal, job: &str) {
-    // Most jobs have none.
+    // The error is ignored, because most jobs have no spool directory.
     let _ = fs::remove_dir_all(directory(journal, job));
 }
 

@@ -6,8 +6,8 @@ use fluvial_base::manifest::{Digest, Entry, RelativePath};
 use rusqlite::{OptionalExtension as _, ToSql, params};
 
 use crate::TransferError;
-use crate::journal::DoneFile;
-use crate::listing::{Listed, Listing, PAGE, path_at, tag_in};
+use crate::records::journal::DoneFile;
+use crate::records::listing::{Listed, Listing, PAGE, path_at, tag_in};
 
 const SCHEMA: &str = "
     CREATE TABLE removals (
@@ -22,7 +22,7 @@ const SCHEMA: &str = "
     CREATE INDEX by_tag ON removals (planned_for, source_tag);
     CREATE INDEX by_digest ON removals (digest, renamed);";
 
-/// How a file to be removed must resemble a new one to be taken for its old name.
+/// What a file that is to be removed must share with a new file to be treated as that file's old name.
 #[derive(Clone, Copy)]
 pub(super) enum Resemblance<'a> {
     Digest(Digest),
@@ -34,14 +34,14 @@ pub(super) enum Resemblance<'a> {
 /// Who wrote the file that the target has at the path of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Owner {
-    /// Also if there is no file.
+    /// Fluvial wrote the file, or there is no file.
     Fluvial,
     Other,
-    /// Fluvial wrote a file of this size, and only the contents can show whether this is still that one.
+    /// Fluvial wrote a file of this size, and only the contents can show whether somebody has changed it since.
     Unknown,
 }
 
-/// Calls block the thread, shortly.
+/// The planned steps of a pass. Calls block the thread briefly.
 #[derive(Clone)]
 pub(super) struct Steps {
     /// The source's entries that the target may lack.
@@ -65,16 +65,16 @@ impl Steps {
         })
     }
 
-    /// Plans to remove an entry of the target. One that is `in_the_way` of a write goes first; any other with an `intact`
-    /// record may be renamed instead.
+    /// Plans to remove an entry of the target. An entry that is `in_the_way` of a write is removed before the writes.
+    /// Any other entry with an `intact` record may be renamed instead.
     pub(super) fn remove(
         &self,
         there: &Listed,
         intact: Option<&DoneFile>,
         in_the_way: bool,
     ) -> Result<(), TransferError> {
-        let file = intact.filter(|_| !in_the_way).and_then(|done| match done.entry {
-            Entry::File(file) => Some((file, tag_in(&done.source_tag))),
+        let file = intact.and_then(|done| match done.entry {
+            Entry::File(file) if !in_the_way => Some((file, tag_in(&done.source_tag))),
             _ => None,
         });
         let values = params![
@@ -120,20 +120,21 @@ impl Steps {
         self.execute(sql, params![path.sort_key()]).map(drop)
     }
 
-    /// Whether the removal of a path is planned, and is not the end of a rename.
+    /// Whether a path is to be removed without its contents having been renamed.
     pub(super) fn loses(&self, path: &RelativePath) -> Result<bool, TransferError> {
         Ok(self.path("SELECT path FROM removals WHERE key = ?1 AND NOT renamed", params![path.sort_key()])?.is_some())
     }
 
-    /// Whether a planned removal is one that the limit on deletions counts: of Fluvial's own file, which does not seem renamed.
+    /// Whether a planned removal counts against the limit on deletions. It does if Fluvial wrote the file and the file
+    /// does not seem renamed.
     pub(super) fn is_counted_loss(&self, path: &RelativePath) -> Result<bool, TransferError> {
         let sql =
             "SELECT path FROM removals WHERE key = ?1 AND planned_for IS NULL AND key NOT IN (SELECT key FROM owners)";
         Ok(self.path(sql, params![path.sort_key()])?.is_some())
     }
 
-    /// Leaves the `early` removals, or the others, to a later pass. Returns how many files stay. The old name of a file that has
-    /// its new one still goes, or the next pass would count it as a loss.
+    /// Leaves the early or the late removals to a later pass, and returns how many files stay. The old name of a file
+    /// that already has its new name is still removed, or the next pass would count it as a loss.
     pub(super) fn hold_back(&self, early: bool) -> Result<u64, TransferError> {
         let held = "FROM removals WHERE is_early = ?1 AND key NOT IN (SELECT key FROM moved)";
         self.execute(&format!("REPLACE INTO kept SELECT key, path {held}"), params![early])?;
@@ -194,12 +195,13 @@ impl Steps {
         }
     }
 
-    /// The file that a new one was paired with.
+    /// The planned removal that the new file `to` was paired with as its old name.
     pub(super) fn old_name(&self, to: &RelativePath) -> Result<Option<RelativePath>, TransferError> {
         self.path("SELECT path FROM removals WHERE planned_for = ?1", params![to.as_str()])
     }
 
-    /// Takes a file with these contents, to be renamed. It is still removed in the end, if it is there.
+    /// Picks a planned removal with these contents, to be renamed. If its path still exists afterwards, it is removed
+    /// as planned.
     pub(super) fn take_for_rename(&self, digest: Digest) -> Result<Option<RelativePath>, TransferError> {
         let sql = "UPDATE removals SET renamed = 1
                    WHERE key = (SELECT key FROM removals WHERE digest = ?1 AND renamed = 0 LIMIT 1) RETURNING path";
@@ -244,17 +246,27 @@ impl Steps {
             .with("read plan", |connection| connection.query_row(sql, [], |row| row.get(0).map(i64::cast_unsigned)))
     }
 
-    /// Up to a page of the `early` removals, or the others, before `before`: children before their parents, each with whether it was renamed.
+    /// Returns a page of the early or of the late removals, in descending order from `before`, so children precede their parents.
     pub(super) fn removals(
         &self,
         early: bool,
         before: Option<&RelativePath>,
-    ) -> Result<Vec<(RelativePath, bool)>, TransferError> {
+    ) -> Result<Vec<PlannedRemoval>, TransferError> {
         self.writes.with("read plan", |connection| {
             let sql = "SELECT path, renamed FROM removals WHERE key < ?1 AND is_early = ?2 ORDER BY key DESC LIMIT ?3";
             let key = before.map_or_else(|| vec![0xff], RelativePath::sort_key);
             let mut statement = connection.prepare_cached(sql)?;
-            statement.query_map(params![key, early, PAGE as i64], |row| Ok((path_at(row, 0)?, row.get(1)?)))?.collect()
+            let rows = statement.query_map(params![key, early, PAGE as i64], |row| {
+                Ok(PlannedRemoval { path: path_at(row, 0)?, is_renamed: row.get(1)? })
+            })?;
+            rows.collect()
         })
     }
+}
+
+/// An entry of the target that the pass plans to remove.
+pub(super) struct PlannedRemoval {
+    pub(super) path: RelativePath,
+    /// Whether the pass has renamed the entry instead.
+    pub(super) is_renamed: bool,
 }

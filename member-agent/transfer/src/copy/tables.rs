@@ -1,4 +1,5 @@
-//! The tables that listings have: those of a scan, or of both ends of a mirror.
+//! The tables, such as Delta Lake or Iceberg tables, that are found in the listing of a scan or in both listings of a
+//! mirror.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -7,10 +8,10 @@ use fluvial_base::manifest::{Entry, RelativePath};
 
 use crate::TransferError;
 use crate::backend::Attributes;
-use crate::listing::{Listed, Listing, Rows};
-use crate::table_formats::{Commit, MARKED};
+use crate::records::listing::{Listed, Listing, Rows};
+use crate::records::table_formats::{Commit, MARKED};
 
-/// A pointer as it was before its table's data were listed.
+/// The contents of a pointer file from before its table's data files were listed.
 pub(super) struct Pinned {
     pub(super) row: Listed,
     pub(super) entry: Entry,
@@ -26,7 +27,7 @@ pub(crate) struct Tables {
 }
 
 impl Tables {
-    /// The tables of which one listing still has anything.
+    /// The tables that still have any entry in this listing.
     pub(crate) fn present_in(listing: &Listing) -> Result<Self, TransferError> {
         let mut tables = Self::default();
         for (table, format) in listing.tables()? {
@@ -49,7 +50,7 @@ impl Tables {
         self.around(path).filter(|table| self.is_versioned(table)).last()
     }
 
-    /// The tables with versions that no other such table holds, sorted.
+    /// The versioned tables that are not inside another versioned table, sorted.
     pub(crate) fn outermost_versioned(&self) -> Vec<RelativePath> {
         let is_outermost = |table: &&RelativePath| self.is_versioned(table) && self.versioned_around(table).is_none();
         self.formats.keys().filter(is_outermost).cloned().collect()
@@ -84,7 +85,8 @@ impl Tables {
             .filter_map(|above| self.formats.get_key_value(&above).map(|(table, _)| table))
     }
 
-    /// The innermost table around a path whose commits name their data, so that further files do it no harm.
+    /// The innermost versioned table that contains a path. Such a table's commits name its data files, so additional
+    /// files do it no harm.
     pub(super) fn versioned_around(&self, path: &RelativePath) -> Option<&RelativePath> {
         self.around(path).find(|table| self.is_versioned(table))
     }

@@ -8,7 +8,7 @@ use tokio::sync::OnceCell;
 use super::job::{CopyJob, Mode};
 use crate::backend::StorageBackend;
 use crate::flow::{Flow, Step};
-use crate::listing::{OpenMount, top_mode};
+use crate::records::listing::{OpenMount, top_mode};
 
 /// The modes of the top directories, once they are known.
 pub(super) struct TopModes {
@@ -17,7 +17,8 @@ pub(super) struct TopModes {
 }
 
 impl TopModes {
-    /// Saves a first pass two round trips if it runs beside the listings. After an error, the mode stays unknown.
+    /// Fetches the modes while the listings run, which saves a first pass two round trips. After an error, a mode stays
+    /// unknown.
     pub(super) async fn ask_early(
         job: &CopyJob,
         sources: &[OpenMount],

@@ -3,7 +3,7 @@
 use fluvial_base::transfer::{Payload, Traffic};
 
 use super::shared::Shared;
-use crate::listing::Listed;
+use crate::records::listing::Listed;
 
 pub(super) struct Estimate<'a> {
     shared: &'a Shared,
@@ -15,7 +15,8 @@ impl<'a> Estimate<'a> {
         Self { shared, traffic: Traffic { read: vec![Payload::default(); shared.sources.len()], ..Traffic::default() } }
     }
 
-    /// Listings count the bytes with a retrieval fee only in all, so as many of them as are read are taken to have one.
+    /// Returns the estimate. Listings know only the total size of the objects with a retrieval fee, so the estimate
+    /// assumes that those objects are the ones that are read.
     pub(super) fn finish(mut self) -> Traffic {
         let (sources, copied) = (self.shared.sources.iter().zip(&self.traffic.read), self.traffic.copied.bytes);
         let charged = sources.map(|(source, read)| {
@@ -59,7 +60,7 @@ impl<'a> Estimate<'a> {
         self.traffic.reused += Payload { bytes: row.size(), requests: 1 };
     }
 
-    /// The previous copy has the file, which helps only a target that can copy.
+    /// The previous copy has the file. That saves the transfer only if the target can copy from there.
     pub(super) fn take_from_previous(&mut self, row: &Listed) {
         let Shared { target, previous, .. } = self.shared;
         if target.capabilities().is_local || previous.as_ref().is_some_and(|it| target.copies_from(&*it.backend)) {

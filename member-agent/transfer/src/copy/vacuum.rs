@@ -1,14 +1,14 @@
 //! Keeps the compaction and vacuum of tables from stopping a pass that would remove too many files.
 //!
-//! A removal from a table is *routine* if the table's commits show that the file is no longer needed. It then does not count against
-//! the default limit. Any other is *doubtful*: a follower leaves it to a later pass, and copies the new commits meanwhile.
-//! Nothing is read unless the limit would be exceeded.
+//! A removal from a table is *routine* if the table's commits show that the file is no longer needed. It then does not
+//! count against the default limit. Any other removal is *doubtful*: a follower leaves it to a later pass, and copies
+//! the new commits meanwhile. Commits are read only if the limit would be exceeded.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use fluvial_base::file_report::Reason;
+use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::RelativePath;
 use fluvial_base::transfer::{Changes, Refusal};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -17,12 +17,12 @@ use serde::Deserialize;
 
 use super::removal;
 use super::shared::Shared;
-use super::tables::{Tables, for_rows_below};
+use super::tables::for_rows_below;
 use crate::TransferError;
-use crate::listing::Listed;
-use crate::table_formats::{Commit, DELTA, LANCE, Role};
+use crate::records::listing::Listed;
+use crate::records::table_formats::{Commit, DELTA, LANCE, Role};
 
-/// What is read of one table's commits, from the newest.
+/// The limits on how many of a table's commits are read, starting from the newest.
 const MAX_COMMITS: usize = 2000;
 const MAX_BYTES: u64 = 64 << 20;
 const CONCURRENT_READS: usize = 16;
@@ -34,7 +34,7 @@ struct Losing {
     commits: Vec<(Listed, Commit)>,
 }
 
-/// Corrects a plan that would remove too many files, as far as they are in tables.
+/// If a plan would remove too many files, stops counting the removals that are routine maintenance of tables.
 pub(super) async fn excuse(shared: &Arc<Shared>, planned: &mut Changes) -> Result<(), TransferError> {
     let Some(rules) = shared.job.mode.rules() else { return Ok(()) };
     let removes_too_many = |plan: &Changes| {
@@ -63,15 +63,16 @@ pub(super) async fn excuse(shared: &Arc<Shared>, planned: &mut Changes) -> Resul
 }
 
 fn defer(shared: &Shared, path: &RelativePath) -> Result<(), TransferError> {
-    if shared.listing.reported(path)? == Some(Reason::Removed) {
+    if shared.listing.reported(path)? == Some(FileReason::Removed) {
         shared.listing.clear_report(path)?;
     }
     shared.steps.keep(path)
 }
 
-/// Leaves out the tables that lose their newest commit, since no vacuum removes that.
+/// Finds the tables that lose files. Tables that lose their newest commit are left out, because no vacuum removes that
+/// commit.
 fn losing_tables(shared: &Shared) -> Result<Vec<Losing>, TransferError> {
-    let (tables, mut removals) = (Tables::present_in(&shared.listing)?, BTreeMap::<_, Vec<_>>::new());
+    let (tables, mut removals) = (&shared.source_tables, BTreeMap::<_, Vec<_>>::new());
     if tables.is_empty() {
         return Ok(Vec::new());
     }
@@ -151,7 +152,7 @@ async fn evidence(shared: &Shared, table: &Losing) -> Result<Evidence, TransferE
     Ok(Evidence { snapshot: snapshot.and_then(|(_, commit)| commit.role.version()), data })
 }
 
-/// `None` for a commit that cannot be read. It is no evidence.
+/// Reads a commit file. Returns `None` if it cannot be read, in which case it excuses no removal.
 async fn read(shared: &Shared, row: &Listed) -> Result<Option<Bytes>, TransferError> {
     if row.mount == Listed::NOWHERE {
         return Ok(None);
@@ -174,7 +175,8 @@ struct NamedFile {
     path: String,
 }
 
-/// The names of the files that Delta's commits, given from the oldest, remove and do not add again.
+/// The names of the files that the given Delta commits remove and do not add again. The commits must be in order,
+/// oldest first.
 fn removed_by<'a>(commits: impl Iterator<Item = &'a Bytes>) -> HashSet<String> {
     let decoded = |file: &NamedFile| percent_decode_str(name(&file.path)).decode_utf8_lossy().into_owned();
     let mut removed = HashSet::new();
@@ -189,7 +191,8 @@ fn removed_by<'a>(commits: impl Iterator<Item = &'a Bytes>) -> HashSet<String> {
     removed
 }
 
-/// The names of those `files` that a Lance manifest may need. It has the names of data files as text, and others only as numbers.
+/// The names of those `files` that a Lance manifest may still need. A manifest has the names of data files as text, but
+/// refers to other files only by numbers.
 fn named_in(manifest: &[u8], files: &[Listed]) -> HashSet<String> {
     const SUFFIX: &str = ".lance";
     let names: HashSet<&str> = files.iter().map(|file| name(file.path.as_str())).collect();

@@ -3,7 +3,7 @@
 
 use std::cell::RefCell;
 
-use fluvial_base::file_report::Reason;
+use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::{Built, Edit, Entry, RelativePath, Root, TreeBuilder};
 
 use super::directories::{OWNER, final_mode};
@@ -11,19 +11,21 @@ use super::last_pass;
 use super::shared::Shared;
 use crate::TransferError;
 use crate::error::NAMED_PATHS;
-use crate::listing::scope::{MAX_CHANGES, Scope};
-use crate::listing::{Listed, Listing, built};
+use crate::records::listing::scope::{MAX_CHANGES, Scope};
+use crate::records::listing::{Listed, Listing, built};
 
 pub(super) struct Verified {
-    /// That of an incomplete pass also has the files that are yet to be removed.
+    /// The manifest of the target. After an incomplete pass it also has the files that are yet to be removed.
     pub(super) manifest: Built,
     /// The root that a scan of the same files finds.
     pub(super) listed_root: Root,
-    /// Where the target is not simply a copy of the source's listing, up to one path more than a scope can have.
+    /// The paths at which the target differs from the source's listing. Collection stops at one path more than a scope
+    /// can hold.
     pub(super) unsettled: Vec<RelativePath>,
 }
 
-/// A file that is not as it was written fails a new copy, and is reported for a mirror.
+/// Builds the manifest of the target. A file that differs from what was written fails a new copy, and is reported for a
+/// mirror.
 pub(super) fn manifest(shared: &Shared, at_target: &Listing, is_complete: bool) -> Result<Verified, TransferError> {
     let (blocks, scope) = (&shared.blocks, Scope::of(&shared.listing, at_target)?);
     if let (Some(last), Scope::Only(paths)) = (shared.last_pass, &scope) {
@@ -54,7 +56,8 @@ pub(super) fn manifest(shared: &Shared, at_target: &Listing, is_complete: bool) 
     })
 }
 
-/// Whether a real directory has its mode. One that gets it only at the commit is entered in the listing with it.
+/// Whether a real directory has the wanted mode. If the directory gets its final mode only at the commit, that mode is
+/// entered in the listing now.
 fn has_mode(shared: &Shared, at_target: &Listing, there: &Listed, wanted: &Entry) -> Result<bool, TransferError> {
     let (&Entry::Directory { mode }, true) = (wanted, shared.target.capabilities().has_directories()) else {
         return Ok(true);
@@ -69,7 +72,8 @@ fn has_mode(shared: &Shared, at_target: &Listing, there: &Listed, wanted: &Entry
     Ok(there.entry == entry)
 }
 
-/// Calls `verified` with each entry of the manifest, and with what a scan would make of it. Returns the unsettled paths.
+/// Calls `verified` with each entry of the manifest, and with the entry that a scan would find for it. Returns the
+/// unsettled paths.
 fn compare(
     shared: &Shared,
     at_target: &Listing,
@@ -79,35 +83,37 @@ fn compare(
 ) -> Result<Vec<RelativePath>, TransferError> {
     let Shared { job, journal, listing, .. } = shared;
     let unsettled = RefCell::new(Vec::new());
-    let look_again = |path: &RelativePath| {
+    let check_again = |path: &RelativePath| {
         let mut unsettled = unsettled.borrow_mut();
         if unsettled.len() <= MAX_CHANGES {
             unsettled.push(path.clone());
         }
     };
     let (mut missing, mut extra, mut different) = (Vec::new(), Vec::new(), Vec::new());
-    let note = |paths: &mut Vec<RelativePath>, path: RelativePath, reason: Reason| {
-        if listing.reported(&path)?.is_some_and(|known| known.is_failure() || known == Reason::Vanished) {
+    let note = |paths: &mut Vec<RelativePath>, path: RelativePath, reason: FileReason| {
+        if listing.reported(&path)?.is_some_and(|known| known.is_failure() || known == FileReason::Vanished) {
             return Ok(());
         }
         if !job.mode.is_in_place() {
-            paths.extend((paths.len() < NAMED_PATHS).then_some(path));
-        } else if reason == Reason::Missing && path.as_str().contains(|c: char| c == '\\' || c.is_control()) {
+            if paths.len() < NAMED_PATHS {
+                paths.push(path);
+            }
+        } else if reason == FileReason::Missing && path.as_str().contains(|c: char| c == '\\' || c.is_control()) {
             shared.report(
                 &path,
                 reason,
                 "the store has not kept this name: it does not list the file after writing it",
             )?;
-        } else if reason != Reason::Foreign {
+        } else if reason != FileReason::Foreign {
             shared.report(&path, reason, "somebody else changed it at the target during the pass")?;
         }
         Ok::<_, TransferError>(())
     };
 
     let mut not_found = |row: Listed| {
-        look_again(&row.path);
-        // A store has no directory whose files were all left out.
-        if listing.has_children(&row.path)? { Ok(()) } else { note(&mut missing, row.path, Reason::Missing) }
+        check_again(&row.path);
+        // In an object store, a directory does not exist if all of its files were left out.
+        if listing.has_children(&row.path)? { Ok(()) } else { note(&mut missing, row.path, FileReason::Missing) }
     };
     let (mut found, mut wanted, mut recorded) =
         (scope.rows(at_target), scope.rows(listing), journal.done_files(&job.id, scope));
@@ -119,7 +125,7 @@ fn compare(
         match (&row, &done) {
             (Some(row), Some(done))
                 if shared.is_unchanged(row, done) && has_mode(shared, at_target, &there, &done.entry)? => {}
-            _ => look_again(&there.path),
+            _ => check_again(&there.path),
         }
         match done {
             Some(done) if row.is_some() || !is_complete => {
@@ -127,8 +133,8 @@ fn compare(
                 let as_listed = as_listed.unwrap_or_else(|| done.entry.without_digest());
                 verified(&there.path, done.entry, as_listed)?;
             }
-            _ if row.is_some() => note(&mut different, there.path, Reason::Different)?,
-            _ => note(&mut extra, there.path, Reason::Foreign)?,
+            _ if row.is_some() => note(&mut different, there.path, FileReason::Different)?,
+            _ => note(&mut extra, there.path, FileReason::Foreign)?,
         }
     }
     while let Some(row) = wanted.next()? {

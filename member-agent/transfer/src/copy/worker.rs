@@ -2,8 +2,8 @@
 //!
 //! It keeps nothing on disk, and has a flow control and a memory limit of its own.
 //!
-//! Invariant: it begins no write once its lease has ended. The lease runs from when the node *sent* the last ping that came
-//! back, so a node that was frozen cannot take old messages for a renewal.
+//! Invariant: a node begins no write after its lease has ended. The lease runs from when the node *sent* the last ping
+//! that was echoed, so a node that was frozen cannot mistake old messages for a renewal.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,9 +26,9 @@ use super::nodes::{
 };
 use super::shared::{hash, version};
 use crate::backend::{Attributes, Detail, StorageBackend, Tag, Written};
-use crate::digest::part_value;
 use crate::flow::{End, Flow, Limits, Load, Step};
-use crate::listing::OpenMount;
+use crate::hashing::digest::part_value;
+use crate::records::listing::OpenMount;
 use crate::{Access, TransferError};
 
 const PING_INTERVAL: Duration = Duration::from_secs(1);
@@ -37,15 +37,16 @@ const PING_INTERVAL: Duration = Duration::from_secs(1);
 pub struct NodeJob {
     /// The copy's sources, in the order that the pass has them.
     pub sources: Vec<OpenMount>,
-    /// An object store.
+    /// The copy's target, which is an object store.
     pub target: Arc<dyn StorageBackend>,
-    /// As the pass has sent them.
+    /// The settings that the pass has sent.
     pub settings: Settings,
     /// The node's memory for this copy, in bytes.
     pub memory: u64,
 }
 
-/// Carries out `orders` until they end, say stop, or fail to renew the lease. Returns once no write is under way.
+/// Carries out `orders` until the stream ends, an order says stop, or the lease expires. Returns once no write is under
+/// way.
 pub fn work(job: NodeJob, orders: BoxStream<'static, Order>, replies: mpsc::Sender<Reply>) -> BoxFuture<'static, ()> {
     async move {
         let (Settings { streams, most_streams, part_size, mean_bytes, .. }, memory) = (job.settings, job.memory);
@@ -89,7 +90,7 @@ pub fn work(job: NodeJob, orders: BoxStream<'static, Order>, replies: mpsc::Send
     .boxed()
 }
 
-/// Checks that this machine may list both ends. Whether it may write shows with its first tasks.
+/// Checks that this machine can list the sources and the target. Only the first tasks show whether it may write too.
 async fn reach(job: &NodeJob, flow: &Arc<Flow>) -> Result<(), TransferError> {
     let sources = futures::future::try_join_all(job.sources.iter().map(|mount| mount.backend.probe(Access::Read)));
     tokio::try_join!(flow.observe(Step::Source, sources), flow.observe(Step::Target, job.target.target_state()))
@@ -100,7 +101,7 @@ struct Worker {
     job: NodeJob,
     flow: Arc<Flow>,
     began: Instant,
-    /// When the lease was last renewed, as [`Worker::now`] has it.
+    /// When the lease was last renewed, on the clock of [`Worker::now`].
     renewed: AtomicU64,
     /// Ends all reads.
     stopping: CancellationToken,
@@ -128,7 +129,7 @@ impl Worker {
         self.began + Duration::from_millis(self.renewed.load(Ordering::Relaxed)) + LEASE
     }
 
-    /// Returns why it has ended.
+    /// Processes orders, and returns the reason why it stopped.
     async fn serve(
         self: &Arc<Self>,
         mut orders: BoxStream<'static, Order>,

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use fluvial_base::transfer::Bottleneck;
 
-/// The share of the agent's processors from which they are the limit.
+/// If the agent uses more than this share of its processors, they are the bottleneck.
 const BUSY: f64 = 0.8;
-/// A store that has answered this quickly is not behind a long line.
+/// If a store has answered this quickly, it is not far away.
 const NEAR: Duration = Duration::from_millis(15);
-/// From this size on, a transfer's time goes into its bytes and not into its request.
+/// From this size on, a transfer's time is spent on its bytes rather than on the overhead of its request.
 const LARGE: u64 = 1 << 20;
 
 /// What a transfer is waiting for.
@@ -45,7 +45,7 @@ impl Accounts {
         &mut self.steps[step as usize]
     }
 
-    /// That to the source and that to the target together, as far as they are known.
+    /// The sum of the round trips to the source and to the target, as far as they are known.
     pub(super) fn round_trip(&self) -> Duration {
         self.steps.iter().filter_map(|step| step.quickest_answer).sum()
     }
@@ -58,7 +58,7 @@ impl Accounts {
         (self.limited, self.transfers, self.bytes) = (self.limited / 2, self.transfers / 2.0, self.bytes / 2.0);
     }
 
-    /// `load` is the share of its processors that the agent uses.
+    /// Returns the bottleneck. `load` is the share of its processors that the agent uses.
     pub(super) fn bottleneck(&self, load: f64) -> Option<Bottleneck> {
         let [source, target, hash, record] = self.steps;
         let ends = [(source, Bottleneck::Source), (target, Bottleneck::Target)];

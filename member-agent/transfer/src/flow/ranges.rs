@@ -1,16 +1,17 @@
-//! In how many ranges a part is read. Pure.
+//! Decides into how many parallel range requests the read of a part is split. Pure.
 //!
-//! Where each connection is slow, the parts that fit in memory are too few to fill the line. Smaller ranges give the same memory
-//! more connections, also in the middle of a file. Requests cost money, so they stay only if they make reads faster.
+//! If each connection is slow, the parts that fit in memory are too few to use all the bandwidth. Splitting parts into
+//! ranges gives the same memory more connections, even in the middle of a file. Requests cost money, so more ranges are
+//! tried, and kept only if they make reads faster.
 
 use std::time::Duration;
 
 const MOST: u64 = 8;
-/// Quicker reads would gain less than further requests take.
+/// Reads that are faster than this are not split, because the additional requests would cost more time than they save.
 const SLOW: Duration = Duration::from_millis(600);
-/// A trial takes three rounds, which a shorter copy would not win back.
+/// No trial starts before this time, because a trial takes three rounds, which a shorter copy would not win back.
 const FIRST_TRIAL: Duration = Duration::from_secs(10);
-/// Twice the ranges must bring the time down to this share.
+/// Doubling the number of ranges is kept only if it reduces the time of a read to this share.
 const PAYS: f64 = 0.75;
 /// Rounds between a trial that failed and the next.
 const REST: u32 = 32;
@@ -18,14 +19,14 @@ const REST: u32 = 32;
 #[derive(Debug)]
 pub(super) struct Ranges {
     count: u64,
-    /// The reads of a round.
+    /// How many reads make up a round.
     samples: u32,
     times: Vec<Duration>,
     /// During a trial, the mean time with half as many ranges.
     to_beat: Option<Duration>,
-    /// Rounds that are not judged.
+    /// How many more rounds pass before the next one is evaluated.
     resting: u32,
-    /// The sum of all rounds.
+    /// The total duration of all rounds so far.
     age: Duration,
 }
 
@@ -39,14 +40,16 @@ impl Ranges {
         self.count
     }
 
-    /// A store or a Link sets the pace, so more requests cannot help.
+    /// Returns to one range per part. Called when a store or a Link limits the rate, so that more requests cannot help.
     pub(super) fn back_off(&mut self) {
         *self = Self { resting: REST, ..Self::new(self.samples) };
     }
 
-    /// A whole part was read in `count` ranges.
+    /// Records that a whole part was read in `count` ranges and took `time`.
     pub(super) fn read(&mut self, count: u64, time: Duration) {
-        self.times.extend((count == self.count).then_some(time));
+        if count == self.count {
+            self.times.push(time);
+        }
         if self.times.len() < self.samples as usize {
             return;
         }
@@ -57,7 +60,8 @@ impl Ranges {
         } else if self.to_beat.take().is_some_and(|before| mean > before.mul_f64(PAYS)) {
             (self.count, self.resting) = (self.count / 2, REST);
         } else if mean > SLOW && self.age >= FIRST_TRIAL && self.count < MOST {
-            // The first round of a trial takes bandwidth from the reads before it, and would look too good.
+            // The first round of a trial is not evaluated. It takes bandwidth from the reads that began before it, and
+            // would look too good.
             (self.count, self.to_beat, self.resting) = (self.count * 2, Some(mean), 1);
         }
     }

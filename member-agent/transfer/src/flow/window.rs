@@ -1,37 +1,39 @@
 //! Adaptive concurrency limit, computed from the start and end times of transfers. Pure.
 //!
-//! While a path has room, more transfers take no longer each. Once it is full, they only queue, and by Little's law it holds
-//! `in flight × unloaded time ÷ time now` of them. The window aims at twice that, as BBR's does. It is set once a *round*, from
-//! the transfers that began under its current value.
+//! While the network has spare capacity, more transfers do not make each one slower. Once it is saturated they only
+//! queue, and by Little's law it carries `in flight × unloaded time ÷ time now` of them. The window aims at twice that
+//! number, as BBR's does. It is adjusted once per *round*, using the transfers that began under its current value.
 //!
-//! Invariant: only throttling takes it below its initial value, so misleading times cannot make a copy slower than a fixed one.
+//! Invariant: only throttling takes the window below its initial value, so misleading times cannot make a copy slower
+//! than one with a fixed window.
 
 use std::time::Duration;
 
-/// The window as a multiple of what the path holds.
+/// The window's size as a multiple of the transfers that the network can carry.
 const HEADROOM: f64 = 2.0;
-/// Growth in a round until the first sign of a queue.
+/// The factor by which the window grows in each round, until transfers start to queue.
 const RAMP: f64 = 4.0;
-/// Both of these after a head start. Each further transfer then costs a connection, and a copy of small files is over before
-/// a window that has grown too far would shrink again.
+/// Replaces both `HEADROOM` and `RAMP` after a head start. Each further transfer then costs a new connection, and a
+/// copy of small files would end before an oversized window could shrink again.
 const CAREFUL_GAIN: f64 = 1.5;
 /// Transfers that take this many times their unloaded time have queued.
 const QUEUED: f64 = 1.25;
-/// No round trip takes this long, so there was a queue from the start.
+/// No round trip takes this long, so a slower transfer must have been queued from the start.
 const SLOW: Duration = Duration::from_secs(2);
 /// Stores refuse a few requests at any load. Up to this share is ignored.
 const TOLERATED: f64 = 0.05;
-/// Growth in the first round after a store has throttled. It is twice that in the second, and so on.
+/// The window's growth in the first round after a store has throttled. It is twice as much in the second round, and so
+/// on.
 const RECOVERY: f64 = 1.0 / 128.0;
 const SMALLEST: f64 = 2.0;
-/// The fewest transfers to judge by.
+/// The fewest transfers from which a round is evaluated.
 const SAMPLES: usize = 8;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Ticket {
     /// The round in which the transfer began.
     round: u64,
-    /// More were in flight than ever before, so it found no open connection.
+    /// Whether more transfers were in flight than ever before, so that this one had to open a connection.
     connects: bool,
 }
 
@@ -51,7 +53,7 @@ pub(super) struct Window {
     initial: f64,
     /// `None` for a fixed window.
     largest: Option<f64>,
-    /// What a store that has throttled is expected to take.
+    /// The concurrency that a store which has throttled is expected to accept.
     ceiling: f64,
     recovery: f64,
     is_ramping: bool,
@@ -61,9 +63,9 @@ pub(super) struct Window {
     unloaded: Duration,
     spacing: Option<Duration>,
     in_flight: usize,
-    /// The most that were ever in flight.
+    /// The most transfers that were ever in flight, and so the number of connections that were opened.
     connections: usize,
-    /// The time to open a connection, which says nothing about a queue.
+    /// The time to open a connection. It is subtracted from transfer times, because it does not indicate a queue.
     handshake: Duration,
     round: Round,
 }
@@ -88,7 +90,7 @@ impl Window {
         }
     }
 
-    /// Skips the first round, whose time is known.
+    /// Starts with the window that the first round would lead to, because the round trip is already known.
     pub(super) fn head_start(&mut self, round_trip: Duration) {
         if let Some(largest) = self.largest {
             self.limit = largest.min(self.initial * RAMP);
@@ -143,7 +145,9 @@ impl Window {
     /// A transfer has ended. It has a `time` unless it failed or was throttled.
     pub(super) fn end(&mut self, ticket: Ticket, time: Option<Duration>) {
         self.in_flight -= 1;
-        if let Some(time) = time.filter(|_| ticket.round == self.round.number) {
+        if let Some(time) = time
+            && ticket.round == self.round.number
+        {
             self.round.succeeded += 1;
             // An earlier copy or scan may have left the connection open.
             let has_connected = ticket.connects && time >= 2 * self.handshake;
@@ -155,7 +159,10 @@ impl Window {
     fn adjust(&mut self) {
         let Round { number, most_in_flight, succeeded, refused, is_throttled, time } = self.round;
         let samples = succeeded + refused;
-        let Some(largest) = self.largest.filter(|_| samples >= SAMPLES.max(most_in_flight / 2)) else { return };
+        let Some(largest) = self.largest else { return };
+        if samples < SAMPLES.max(most_in_flight / 2) {
+            return;
+        }
         self.round = Round { number: number + 1, ..Round::default() };
         let (used, refused) = (most_in_flight as f64, refused as f64 / samples as f64);
         if refused > TOLERATED {
@@ -168,12 +175,13 @@ impl Window {
         self.ceiling *= 1.0 + self.recovery;
 
         let mean = time.div_f64(succeeded as f64).max(Duration::from_micros(1));
-        // Larger files or a longer route look like a queue that does not drain. They bring the window down to here.
+        // Larger files or a longer route look like a queue that never drains, and shrink the window to its initial
+        // value. The unloaded time is therefore measured anew there.
         self.unloaded = if self.limit <= self.initial { mean } else { self.unloaded.min(mean) };
         let slowdown = mean.div_duration_f64(self.unloaded);
         self.is_ramping &= slowdown < QUEUED && mean < SLOW;
         let aim = used * if self.is_ramping { self.ramp } else { self.headroom / slowdown };
-        // A window that was not used up is no reason for a smaller one.
+        // Do not shrink the window merely because it was not used up.
         let aim = if slowdown < self.headroom { aim.max(self.limit) } else { aim };
         self.limit = aim.clamp(self.initial, largest).min(self.ceiling);
         self.spacing = Some(mean.div_f64(used.max(self.initial) * RAMP));

@@ -1,7 +1,8 @@
-//! Reads and writes claims. That of the copy `STORAGE/PATH` is `STORAGE/.fluvial-versions/claims/PATH/claim.json`.
+//! Reads and writes claims, which record who owns a copy. The claim of the copy `STORAGE/PATH` is the file
+//! `STORAGE/.fluvial-versions/claims/PATH/claim.json`.
 //!
-//! The agent's journal has each claim too. It is the only witness for a copy that takes up its whole Storage, and where the
-//! Storage's keys may not touch Fluvial's directory.
+//! Each claim is also recorded in the agent's journal. That is the only record if the copy takes up its whole Storage,
+//! or if the Storage's credentials cannot access Fluvial's directory.
 
 use std::sync::Arc;
 
@@ -11,25 +12,25 @@ use fluvial_base::manifest::{Entry, File, RelativePath};
 use fluvial_base::place::is_within;
 
 use super::types::Intent;
+use crate::access::location::Location;
+use crate::access::protected::real_path;
 use crate::backend::objects::Objects;
 use crate::backend::objects::live::Precondition;
 use crate::backend::{Attributes, StorageBackend, Tag};
-use crate::description::{self, Fetch, Update};
-use crate::journal::Journal;
-use crate::listing::for_each_file;
-use crate::location::Location;
-use crate::protected::real_path;
+use crate::records::description::{self, Fetch, Update};
+use crate::records::journal::Journal;
+use crate::records::listing::for_each_file;
 use crate::{BlockStore, TransferError};
 
 pub(crate) const CLAIMS: &str = "claims";
 pub(crate) const FILE: &str = "claim.json";
-/// Enough for some thousand tags.
+/// The largest claim that is read. It is enough for a few thousand tags.
 const MAX_BYTES: u64 = 1 << 20;
 /// How many claims above and below its path a new copy reads.
 const MAX_NESTED: usize = 32;
 /// How often a claim is read again because somebody has written it meanwhile.
 const ATTEMPTS: usize = 3;
-/// What is wrong with a folder that had copies and has no file.
+/// The error text for a folder that once held copies and now has no files.
 pub(crate) const UNMOUNTED: &str =
     "it is empty or gone; mount its volume, or if that is lost, sync a dataset to it with --take-over";
 
@@ -37,18 +38,18 @@ pub(crate) const UNMOUNTED: &str =
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Comparison {
     Agrees,
-    /// Neither a claim nor a file is there.
+    /// The Storage has neither a claim nor any file of the copy.
     Missing,
     /// The claim is the copy's own, but lacks a pass that the hub knows of.
     Behind,
     Conflicts {
         message: String,
-        /// The copy is still what the hub thinks it is.
+        /// Whether the copy still has the files that the hub expects.
         has_known_files: bool,
     },
 }
 
-/// The claim of one copy.
+/// Where the claim of one copy is recorded, and the token to compare it with.
 #[derive(Clone)]
 pub(super) struct Records {
     pub(super) storage: Location,
@@ -56,23 +57,24 @@ pub(super) struct Records {
     pub(super) journal: Journal,
 }
 
-/// What the Storage has at the copy's path.
+/// The result of reading the copy's claim from the Storage.
 enum Stored {
     Absent,
-    /// `None` if it is no claim.
+    /// A file exists. The claim is `None` if the file cannot be parsed.
     Present(Option<Box<Claim>>, Tag),
-    /// The Storage cannot have one, or its keys may not read it.
+    /// The Storage cannot hold a claim for this copy, or its credentials may not read the claim.
     Unavailable,
 }
 
 /// The claims that concern a copy.
 struct Seen {
     stored: Stored,
-    /// The stored claim first, then the journal's and those of other paths.
+    /// The claim from the Storage first, followed by the claims from the journal and those of nested paths.
     claims: Vec<Claim>,
 }
 
-/// Failures that come from the Storage's rules or state, and that leave the journal as the only witness.
+/// Whether an error means that the Storage's rules or state prevent storing a claim. The journal then has the only
+/// record of it.
 fn is_unavailable(error: &TransferError) -> bool {
     use TransferError::{Denied, NoSpace, ReadOnly, Refused, Server};
     let is_refusal = matches!(error, Denied { .. } | Refused { .. } | ReadOnly { .. } | NoSpace { .. } | Server { .. });
@@ -83,12 +85,12 @@ fn is_absent(error: &TransferError) -> bool {
     matches!(error, TransferError::NotFound { .. } | TransferError::NoSuchBucket { .. })
 }
 
-/// Whether one of two paths in a Storage lies inside the other. The empty one is the Storage.
+/// Whether one of two paths in a Storage lies inside the other. The empty path is the whole Storage.
 fn are_nested(one: &str, other: &str) -> bool {
     one.is_empty() || other.is_empty() || is_within(one, other) || is_within(other, one)
 }
 
-/// Names a place in the journal.
+/// The key under which the journal records the claim of a location.
 fn journal_key(location: &Location) -> String {
     match location.place() {
         Some(place) if location.uri.starts_with("file://") => {
@@ -115,13 +117,16 @@ pub(crate) async fn read(storage: &Location, path: &str) -> Result<Option<Claim>
 }
 
 impl Records {
-    /// The URI of Fluvial's directory in the Storage, unless the copy takes up all of that.
+    /// The URI of Fluvial's directory in the Storage; `None` if the copy takes up the whole Storage.
     pub(super) fn directory(&self) -> Option<String> {
         (!self.token.claim.path.is_empty()).then(|| format!("{}/{DIRECTORY}", self.storage.uri.trim_end_matches('/')))
     }
 
     fn file_of(path: &str) -> Option<RelativePath> {
-        RelativePath::parse(&format!("{DIRECTORY}/{CLAIMS}/{path}/{FILE}")).ok().filter(|_| !path.is_empty())
+        if path.is_empty() {
+            return None;
+        }
+        RelativePath::parse(&format!("{DIRECTORY}/{CLAIMS}/{path}/{FILE}")).ok()
     }
 
     fn backend(&self) -> Result<Arc<dyn StorageBackend>, TransferError> {
@@ -136,7 +141,8 @@ impl Records {
         claims.iter().find_map(|found| Some((self.token.conflict(found)?, found)))
     }
 
-    /// Refuses if this agent remembers more of the copy than the hub does.
+    /// Fails if the journal has a claim of this copy that conflicts with the hub's token. It makes no request to the
+    /// Storage.
     pub(super) fn check_journal(&self, target: &Location) -> Result<(), TransferError> {
         let known = self.journal.claims_around(&journal_key(target))?;
         let own: Vec<Claim> = known.into_iter().map(|(_, claim)| claim).filter(|it| self.token.is_own(it)).collect();
@@ -164,7 +170,9 @@ impl Records {
             if matches!(found.entry, Entry::File(_)) && found.path.name() == Some(FILE) {
                 let below = found.path.parent().map(|parent| parent.to_string()).unwrap_or_default();
                 let path = format!("{top}/{below}").trim_matches('/').to_owned();
-                paths.extend((path != *own && are_nested(&path, own)).then_some(path));
+                if path != *own && are_nested(&path, own) {
+                    paths.push(path);
+                }
             }
             paths.len() < MAX_NESTED
         });
@@ -178,8 +186,9 @@ impl Records {
         let stored = self.read(&self.token.claim.path).await?;
         let mut claims: Vec<Claim> =
             if let Stored::Present(Some(claim), _) = &stored { vec![Claim::clone(claim)] } else { vec![] };
-        // Of other people's claims, the journal counts only where the Storage cannot say that they were given up.
-        let directory = self.directory().filter(|_| !matches!(stored, Stored::Unavailable));
+        // The journal's record of another owner's claim counts only if this Storage cannot show whether that claim was
+        // released.
+        let directory = if matches!(stored, Stored::Unavailable) { None } else { self.directory() };
         let (mut remembered, mut others) = (Vec::new(), Vec::new());
         for (kept_in, claim) in self.journal.claims_around(&journal_key(target))? {
             if self.token.is_own(&claim) {
@@ -199,7 +208,7 @@ impl Records {
                     claims.push(Claim { path, ..*claim });
                 }
             }
-            // A place that was emptied by hand is free.
+            // The claims of other owners do not count if somebody has emptied the target by hand.
             if self.first_conflict(&others).is_some() && has_files(target).await? {
                 claims.extend(others);
             }
@@ -207,7 +216,7 @@ impl Records {
         Ok(Seen { stored, claims })
     }
 
-    /// Refuses a copy that is not this work's, and records the token's claim if the work writes.
+    /// Fails if the copy belongs to other work. Otherwise records the token's claim, if the work is going to write.
     pub(super) async fn acquire(&self, target: &Location, intent: Intent) -> Result<(), TransferError> {
         if intent == Intent::Create {
             return self.write(target, &Seen { stored: Stored::Unavailable, claims: Vec::new() }, true).await;
@@ -232,7 +241,8 @@ impl Records {
         }
     }
 
-    /// Whether a folder that had this copy's claim has no file at all now. Writing would fill the disk below a mount point.
+    /// Whether a folder that had this copy's claim now has no files at all. Its volume is probably not mounted, and
+    /// writing would fill the disk below the mount point.
     async fn is_unmounted(&self, seen: &Seen) -> Result<bool, TransferError> {
         let had_claim = seen.claims.iter().any(|claim| self.token.is_own(claim));
         let is_gone = had_claim && matches!(seen.stored, Stored::Absent) && self.storage.uri.starts_with("file://");
@@ -259,7 +269,8 @@ impl Records {
         })
     }
 
-    /// Fails with [`TransferError::Changed`] if the store can tell that the stored claim is no longer the one that was seen.
+    /// Writes the token's claim. Fails with [`TransferError::Changed`] if the store detects that the stored claim has
+    /// changed since it was read.
     async fn write(&self, target: &Location, seen: &Seen, changes_files: bool) -> Result<(), TransferError> {
         let own = seen.claims.iter().filter(|found| self.token.is_own(found));
         let claim = &self.token.claim;
@@ -270,17 +281,17 @@ impl Records {
         let data = Bytes::from(json);
         let is_stored = self.put(&claim.path, &seen.stored, data.clone()).await?;
         if self.token.take_over {
-            // Their owners read only their own paths.
+            // The owners of nested claims read only the claim at their own path, so each of those paths is written too.
             let nested = seen.claims.iter().filter(|found| found.path != claim.path && !self.token.is_own(found));
             for found in nested.filter(|found| are_nested(&found.path, &claim.path)) {
                 self.put(&found.path, &Stored::Unavailable, data.clone()).await?;
             }
         }
-        let kept_in = self.directory().filter(|_| is_stored).unwrap_or_default();
+        let kept_in = if is_stored { self.directory().unwrap_or_default() } else { String::new() };
         self.journal.record_claim(&journal_key(target), &kept_in, &claim)
     }
 
-    /// Returns whether the Storage has taken it.
+    /// Writes the claim file for `path`. Returns whether the Storage accepted the file.
     async fn put(&self, path: &str, seen: &Stored, data: Bytes) -> Result<bool, TransferError> {
         let Some(name) = Self::file_of(path) else { return Ok(false) };
         let backend = self.backend()?;
@@ -299,7 +310,7 @@ impl Records {
             backend.sync(std::slice::from_ref(&name)).await
         };
         let written = match put().await {
-            // The release of another claim has just removed a directory on the way.
+            // Releasing another claim may have just removed a parent directory, so try once more.
             Err(TransferError::NotFound { .. }) => put().await,
             written => written,
         };
@@ -316,7 +327,8 @@ impl Records {
         }
     }
 
-    /// An entry after the first is in a series that nobody else writes, so it needs no look at the claim.
+    /// Writes an entry of the copy's description. Only the first entry of a series checks the claim, because nobody
+    /// else writes to that series afterwards.
     pub(super) async fn describe(
         &self,
         target: &Location,

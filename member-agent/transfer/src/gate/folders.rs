@@ -1,4 +1,5 @@
-//! What a folder is: its path in its file system, after links and bind mounts.
+//! Detects overlaps between folders. A folder is identified by its path within its file system, after links and bind
+//! mounts are resolved.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -7,11 +8,12 @@ use std::time::Duration;
 
 use fluvial_base::place::{Place, SourceFolder, StoreKind};
 
-use super::types::{Neighbour, Reach};
-use crate::mount_table::{MountLine, mounted_below};
-use crate::protected::real_path;
+use super::types::{NearbyPlace, Reach};
+use crate::access::context::TransferContext;
+use crate::access::mount_table::{MountLine, mounted_below};
+use crate::access::protected::real_path;
 
-/// File systems whose source names the same files on every machine.
+/// Network file systems. Their mount source identifies the same files on every machine.
 const NETWORK: [&str; 12] = [
     "beegfs",
     "ceph",
@@ -26,16 +28,20 @@ const NETWORK: [&str; 12] = [
     "smb3",
     "wekafs",
 ];
-/// How long a neighbour's file system may take to resolve a path.
+/// How long a nearby place's file system may take to resolve a path.
 const RESOLVE_LIMIT: Duration = Duration::from_secs(5);
-/// The kernel's limit.
+/// The most links that are followed in one path, as in the kernel.
 const MAX_LINKS: usize = 40;
 
-/// The mount points whose file systems have not answered yet. Another call would only leave another thread behind.
-static STALLED: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
+/// The mount points whose file systems have not answered an earlier call yet. They are not asked again, because each call
+/// would block another thread.
+#[derive(Default)]
+struct StalledMounts(Mutex<BTreeSet<PathBuf>>);
 
-fn stalled() -> MutexGuard<'static, BTreeSet<PathBuf>> {
-    STALLED.lock().unwrap_or_else(PoisonError::into_inner)
+impl StalledMounts {
+    fn lock(&self) -> MutexGuard<'_, BTreeSet<PathBuf>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// The mounts of this process. Without `/proc`, paths are compared after links alone.
@@ -50,7 +56,7 @@ impl Mounts {
         Self { lines: mounted_below(Path::new("/")).unwrap_or_default(), boot }
     }
 
-    /// The mount that shows a path.
+    /// The innermost mount that contains a path.
     fn holding(&self, real: &Path) -> Option<&MountLine> {
         let above = self.lines.iter().filter(|line| real.starts_with(&line.directory));
         above.max_by_key(|line| line.directory.as_os_str().len())
@@ -73,7 +79,7 @@ impl Mounts {
         Place { kind: StoreKind::Folder, server, bucket: String::new(), path }
     }
 
-    /// The places that a walk of a folder comes to: its own, and what is mounted inside it.
+    /// The places that a walk of a folder reaches: the folder itself, and every file system that is mounted inside it.
     fn places(&self, real: &Path) -> Vec<Place> {
         let inside = self.lines.iter().map(|line| &*line.directory).filter(|at| at.starts_with(real));
         std::iter::once(real).chain(inside).map(|path| self.place(path)).collect()
@@ -84,7 +90,7 @@ fn is_network(line: &MountLine) -> bool {
     NETWORK.contains(&line.fs_type.as_str())
 }
 
-/// A path without links, also those that lead to nothing yet.
+/// Resolves all links in a path, including links whose targets do not exist yet.
 fn resolve(path: &Path) -> PathBuf {
     let mut real = real_path(path);
     for _ in 0..MAX_LINKS {
@@ -99,9 +105,10 @@ fn resolve(path: &Path) -> PathBuf {
 }
 
 /// [`resolve`], or the path as it is spelt if its file system does not answer.
-async fn resolve_in_time(mounts: &Mounts, path: PathBuf) -> PathBuf {
+async fn resolve_in_time(mounts: &Mounts, path: PathBuf, context: &TransferContext) -> PathBuf {
+    let stalled = context.state::<StalledMounts>();
     let mount_point = mounts.holding(&path).map(|line| line.directory.clone()).unwrap_or_default();
-    if stalled().contains(&mount_point) {
+    if stalled.lock().contains(&mount_point) {
         return path;
     }
     let spelt = path.clone();
@@ -110,43 +117,48 @@ async fn resolve_in_time(mounts: &Mounts, path: PathBuf) -> PathBuf {
         return resolved.unwrap_or(path);
     }
     tracing::warn!(path = %path.display(), "the file system does not answer, so links in this path are not followed");
-    // A link may have led to the one that hangs, and the root file system is not given up for that.
-    if mount_point.parent().is_some() && stalled().insert(mount_point.clone()) {
+    // The root file system is never marked as stalled, because the call more likely hangs in another file system that a
+    // link leads to.
+    if mount_point.parent().is_some() && stalled.lock().insert(mount_point.clone()) {
         fluvial_runtime::spawn(async move {
             let _ = call.await;
-            stalled().remove(&mount_point);
+            stalled.lock().remove(&mount_point);
         });
     }
     path
 }
 
-/// The first neighbour that has files in common with the folder `target`.
-pub(super) async fn overlapping<'a>(target: &Place, neighbours: &'a [Neighbour]) -> Option<&'a Neighbour> {
-    if neighbours.is_empty() {
+/// The first nearby place that has files in common with the folder `target`.
+pub(super) async fn overlapping<'a>(
+    target: &Place,
+    nearby_places: &'a [NearbyPlace],
+    context: &TransferContext,
+) -> Option<&'a NearbyPlace> {
+    if nearby_places.is_empty() {
         return None;
     }
     let path = Path::new("/").join(&target.path);
-    // Resolving comes first, since it triggers automatic mounts.
+    // The path is resolved before the mounts are read, because resolving it may trigger an automatic mount.
     let own = fluvial_runtime::spawn_blocking(move || (resolve(&path), Mounts::read()));
     let (real, mounts) = own.await.ok()?;
     let own = mounts.places(&real);
-    for neighbour in neighbours {
-        let theirs = match &neighbour.reach {
+    for nearby in nearby_places {
+        let theirs = match &nearby.reach {
             Reach::Open(location) => match location.place().filter(|place| place.kind == StoreKind::Folder) {
-                Some(place) => mounts.places(&resolve_in_time(&mounts, Path::new("/").join(place.path)).await),
+                Some(place) => mounts.places(&resolve_in_time(&mounts, Path::new("/").join(place.path), context).await),
                 None => continue,
             },
             Reach::Named(place) => vec![place.clone()],
         };
         if own.iter().any(|own| theirs.iter().any(|theirs| own.contains(theirs) || theirs.contains(own))) {
-            return Some(neighbour);
+            return Some(nearby);
         }
     }
     None
 }
 
-/// Where a folder is now, and its path without links. The record lacks what only the caller knows: URI, cluster and machine.
-/// It blocks.
+/// Returns the file system that a folder is on now, and the folder's path without links. The caller must fill in the
+/// URI, the cluster and the machine. This function blocks.
 #[must_use]
 pub fn identify(path: &Path) -> (SourceFolder, PathBuf) {
     let real = resolve(path);

@@ -1,38 +1,49 @@
-//! Whether two addresses lead to one store. The store is asked: a probe is written through one, and looked for through the other.
+//! Asks the servers whether a target and a nearby place are in the same store. [`super::overlap`] chooses the questions and
+//! draws the conclusion.
 //!
-//! The probe goes among Fluvial's own files in the Storage. Only if the neighbour's keys cannot look there does it go where both
-//! places would meet, under a name that listings leave out.
+//! A probe is an empty file that is written through the target's address and looked for through the nearby place's. It goes
+//! into Fluvial's own directory of the Storage. If the nearby place's credentials cannot read there, it goes into the
+//! directory that both places would share, under a name that listings leave out.
 
 use std::net::SocketAddr;
-use std::sync::LazyLock;
 use std::time::Duration;
 
 use bytes::Bytes;
 use fluvial_base::manifest::{File, RelativePath};
-use fluvial_base::place::{Overlap, Place, StoreKind};
+use fluvial_base::place::{Place, StoreKind};
 use quick_cache::sync::Cache;
 use tokio::time::{Instant, timeout};
 
+use super::overlap::{Answers, Pair, Probe, Step, next_step};
 use super::types::{Intent, Reach};
 use crate::TransferError;
+use crate::access::location::{Access, Location};
 use crate::backend::sftp::Sftp;
 use crate::backend::{Attributes, PROBE};
-use crate::location::{Access, Location};
 use crate::open::probe;
 
-/// How long a neighbour's server may take. One that is gone must not hold up the copy that replaces it.
-const LOOK_LIMIT: Duration = Duration::from_secs(10);
-/// How long passes rely on an answer that two servers differ. A name may be given to another server.
+/// How long a nearby place's server may take to answer. A server that is gone must not delay the copy that replaces it.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long passes rely on the result that two places are separate. It expires because a name may move to another server.
 const MEMORY: Duration = Duration::from_hours(1);
-
-/// When a target and a neighbour were found to be on different servers.
-static DIFFERENT: LazyLock<Cache<(Place, Place), Instant>> = LazyLock::new(|| Cache::new(4096));
-/// How long passes do not wait again for a server that has not answered.
+/// How long passes skip the probe of a server that has not answered.
 const SILENCE: Duration = Duration::from_mins(1);
-/// When a neighbour's server last gave no answer to a probe.
-static SILENT: LazyLock<Cache<String, Instant>> = LazyLock::new(|| Cache::new(256));
 
-/// Compares one target with its neighbours.
+/// The results of earlier checks, which save later passes their requests.
+struct EarlierResults {
+    /// When a target and a nearby place were found to be separate.
+    separate: Cache<(Place, Place), Instant>,
+    /// When a server last gave no answer to a probe.
+    silent: Cache<String, Instant>,
+}
+
+impl Default for EarlierResults {
+    fn default() -> Self {
+        Self { separate: Cache::new(4096), silent: Cache::new(256) }
+    }
+}
+
+/// Compares one target with its nearby places.
 pub(super) struct Prober<'a> {
     pub(super) location: &'a Location,
     pub(super) place: &'a Place,
@@ -48,41 +59,47 @@ impl Prober<'_> {
             Reach::Named(place) => (Some(place.clone()), None),
         };
         let Some(other) = other else { return Ok(false) };
-        match self.place.overlap(&other) {
-            Overlap::Possible => {}
-            known => return Ok(known == Overlap::Yes),
-        }
-        let pair = (self.place.clone(), other.clone());
-        if self.intent != Intent::Remove && DIFFERENT.get(&pair).is_some_and(|since| since.elapsed() < MEMORY) {
-            return Ok(false);
-        }
-        let is_nested = self.place.is_nested_with(&other);
-        let is_silent =
-            self.intent != Intent::Remove && SILENT.get(&other.server).is_some_and(|since| since.elapsed() < SILENCE);
-        let answer = match keys.filter(|_| is_nested && self.intent != Intent::Plan && !is_silent) {
-            Some(keys) => self.probe(&other, keys).await?,
-            None => None,
+        let earlier = self.location.context.state::<EarlierResults>();
+        let places = (self.place.clone(), other.clone());
+        let pair = Pair {
+            intent: self.intent,
+            kind: other.kind,
+            by_name: self.place.overlap(&other),
+            is_nested: self.place.is_nested_with(&other),
+            has_keys: keys.is_some(),
+            was_separate: earlier.separate.get(&places).is_some_and(|since| since.elapsed() < MEMORY),
+            was_silent: earlier.silent.get(&other.server).is_some_and(|since| since.elapsed() < SILENCE),
         };
-        let overlaps = match answer {
-            Some(true) => true,
-            Some(false) if other.kind == StoreKind::Bucket => false,
-            _ if !have_one_address(self.place, &other).await => false,
-            _ => (is_nested && answer.is_none()) || self.is_linked(&other).await?,
-        };
-        if !overlaps && self.intent != Intent::Plan && !is_silent {
-            DIFFERENT.insert(pair, Instant::now());
+        let mut answers = Answers::default();
+        loop {
+            match next_step(&pair, &answers) {
+                Step::SendProbe => answers.probe = Some(self.probe(&other, keys, &earlier).await?),
+                Step::CompareAddresses => answers.has_same_address = Some(have_one_address(self.place, &other).await),
+                Step::ResolveLinks => answers.is_nested_after_links = Some(self.is_nested_after_links(&other).await?),
+                Step::Overlapping => return Ok(true),
+                Step::Separate => return Ok(false),
+                Step::RememberSeparate => {
+                    earlier.separate.insert(places, Instant::now());
+                    return Ok(false);
+                }
+            }
         }
-        Ok(overlaps)
     }
 
-    /// Whether the neighbour's address shows what is written through the target's; `None` if its keys cannot tell.
-    async fn probe(&self, other: &Place, keys: &Location) -> Result<Option<bool>, TransferError> {
+    /// Writes a probe through the target's address, and looks for it with `keys`, the location of the nearby place.
+    async fn probe(
+        &self,
+        other: &Place,
+        keys: Option<&Location>,
+        earlier: &EarlierResults,
+    ) -> Result<Probe, TransferError> {
+        let Some(keys) = keys else { return Ok(Probe::Inconclusive) };
         let own_files = self.own_files.and_then(|uri| Place::new(uri, "")).map(|place| place.path);
         let common = if self.place.contains_path(other) { &other.path } else { &self.place.path };
         for directory in own_files.iter().chain([common]) {
             let name = format!("{PROBE}{:016x}", rand::random::<u64>());
             let Ok(name) = RelativePath::parse(&name) else { continue };
-            let Ok(theirs) = at(keys, directory).open() else { return Ok(None) };
+            let Ok(theirs) = at(keys, directory).open() else { return Ok(Probe::Inconclusive) };
             let ours = at(self.location, directory).open_in_place()?;
             match ours
                 .put(
@@ -97,27 +114,26 @@ impl Prober<'_> {
                 Err(_) => continue,
                 Ok(_) => {}
             }
-            let seen = timeout(LOOK_LIMIT, theirs.stat(&name)).await;
+            let seen = timeout(PROBE_TIMEOUT, theirs.stat(&name)).await;
             ours.remove(&name).await?;
             match seen {
-                Ok(Ok(_)) => return Ok(Some(true)),
-                Ok(Err(TransferError::NotFound { .. } | TransferError::NoSuchBucket { .. })) => return Ok(Some(false)),
+                Ok(Ok(_)) => return Ok(Probe::Seen),
+                Ok(Err(TransferError::NotFound { .. } | TransferError::NoSuchBucket { .. })) => {
+                    return Ok(Probe::NotSeen);
+                }
                 Ok(Err(TransferError::Denied { .. })) if can_list(keys).await => {}
-                Ok(Err(error)) if !error.is_transient() => return Ok(None),
+                Ok(Err(error)) if !error.is_transient() => return Ok(Probe::Inconclusive),
                 _ => {
-                    SILENT.insert(other.server.clone(), Instant::now());
-                    return Ok(None);
+                    earlier.silent.insert(other.server.clone(), Instant::now());
+                    return Ok(Probe::Inconclusive);
                 }
             }
         }
-        Ok(None)
+        Ok(Probe::Inconclusive)
     }
 
     /// Whether two directories of one SSH server overlap once the server has resolved their paths.
-    async fn is_linked(&self, other: &Place) -> Result<bool, TransferError> {
-        if other.kind != StoreKind::Sftp {
-            return Ok(false);
-        }
+    async fn is_nested_after_links(&self, other: &Place) -> Result<bool, TransferError> {
         Ok(self.resolved(&self.place.path).await?.is_nested_with(&self.resolved(&other.path).await?))
     }
 
@@ -128,9 +144,9 @@ impl Prober<'_> {
     }
 }
 
-/// Whether keys work at their own location, so that a denial elsewhere is about the path.
+/// Whether a location can be read with its own credentials. If so, a denial at another path is caused by that path.
 async fn can_list(keys: &Location) -> bool {
-    matches!(timeout(LOOK_LIMIT, probe(keys, Access::Read)).await, Ok(Ok(())))
+    matches!(timeout(PROBE_TIMEOUT, probe(keys, Access::Read)).await, Ok(Ok(())))
 }
 
 /// Another path on the server and in the bucket of a location.
@@ -140,8 +156,8 @@ fn at(location: &Location, path: &str) -> Location {
     Location { uri: format!("{scheme}://{authority}{path}"), selection: Box::default(), ..location.clone() }
 }
 
-/// Whether two servers are one by their addresses. Clouds serve many accounts from one, so for buckets only a server with a port
-/// of its own counts.
+/// Whether two places have the same server name, or names that resolve to a common address. Clouds serve many accounts from
+/// one address, so the server of a bucket is resolved only if its name includes a port.
 async fn have_one_address(one: &Place, other: &Place) -> bool {
     async fn addresses(place: &Place) -> Vec<SocketAddr> {
         let host = place.server.split('/').next().unwrap_or_default();
@@ -151,7 +167,7 @@ async fn have_one_address(one: &Place, other: &Place) -> bool {
             StoreKind::Sftp => format!("{host}:22"),
             _ => return Vec::new(),
         };
-        let found = timeout(LOOK_LIMIT, tokio::net::lookup_host(host)).await;
+        let found = timeout(PROBE_TIMEOUT, tokio::net::lookup_host(host)).await;
         found.ok().and_then(Result::ok).map(Iterator::collect).unwrap_or_default()
     }
     if !one.server.is_empty() && one.server == other.server {

@@ -1,4 +1,5 @@
-//! The area of a copy: files that are named by their keys, and appear whole.
+//! The area in which a copy keeps the files of earlier versions. Files there are named by their keys, and are never
+//! visible half written.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -10,19 +11,19 @@ use tokio::sync::{OnceCell, Semaphore, SemaphorePermit};
 use crate::backend::objects::Objects;
 use crate::backend::uploader::Uploader;
 use crate::backend::{Detail, Found, Reader, StorageBackend, Written};
-use crate::digest::has_contents;
-use crate::listing::{Listed, Listing, OpenMount};
+use crate::hashing::digest::has_contents;
+use crate::records::listing::{Listed, Listing, OpenMount};
 use crate::{Location, TransferError, read_digest};
 
-/// Files that pass through the agent together. Each holds one part, on top of the memory of a pass.
+/// How many files pass through the agent at once. Each holds one part in memory, in addition to the memory of the pass.
 const BUFFERS: usize = 4;
 
 /// How a file of a directory gets into the area.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Method {
-    /// By a hard link if possible, because its other name is about to go.
+    /// Use a hard link if possible, because the original name is about to be removed.
     Link,
-    /// As a file of its own, because the original lives on.
+    /// Make a separate file, because the original stays and may change.
     Copy,
 }
 
@@ -111,7 +112,8 @@ impl Area {
         Ok(is_wanted.then_some(found))
     }
 
-    /// Only the agent may enter a directory area, since its files have left the directories that protected them.
+    /// Creates the area. If it is a directory, only the agent may enter it, because its files are no longer protected
+    /// by their original directories.
     async fn create(&self) -> Result<(), TransferError> {
         let top = RelativePath::root();
         if self.backend.capabilities().has_directories() && self.backend.directory_mode(&top).await? != Some(0o700) {
@@ -122,8 +124,8 @@ impl Area {
         Ok(())
     }
 
-    /// Stores a file that is known to be the wanted one, verified and durably. It replaces one of that name, which a power
-    /// failure may have left unfinished.
+    /// Stores a file that is known to be the wanted one, verifies it and makes it durable. An existing file of that
+    /// name is replaced, because a power failure may have left it unfinished.
     pub(super) async fn store(
         &self,
         from: &dyn Reader,
@@ -152,7 +154,7 @@ impl Area {
         self.backend.sync(&[name]).await
     }
 
-    /// Returns whether the store has made the copy, and proven it.
+    /// Tries a server-side copy. Returns whether the store has made and verified the copy.
     async fn copy_proven(&self, from: &dyn Reader, found: &Found, wanted: Wanted) -> Result<bool, TransferError> {
         let buckets = Objects::behind(&*self.backend).zip(Objects::behind(from));
         let Some((to, from)) = buckets.filter(|(to, from)| to.proves_copies_from(from)) else { return Ok(false) };

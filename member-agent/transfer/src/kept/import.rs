@@ -11,7 +11,7 @@ use super::area::{Method, Wanted};
 use super::keeper::{Inventory, Keep, Keeper};
 use crate::backend::Reader;
 use crate::gate::Permit;
-use crate::listing::{Listed, built};
+use crate::records::listing::{Listed, built};
 use crate::{BlockStore, TransferError};
 
 /// Writes into the permitted area the files in which the version `root` differs from `base`, the manifest of the area's copy. They are
@@ -44,7 +44,8 @@ pub fn import<'a>(
     .boxed()
 }
 
-/// Returns whether the area has the file afterwards. It is read for its digest first, so that no name in the area has other bytes.
+/// Imports one file, and returns whether the area has it afterwards. The file's digest is checked first, so that the
+/// area never stores other contents under that name.
 async fn import_file(
     keeper: &Keeper,
     source: &dyn Reader,
@@ -64,7 +65,8 @@ async fn import_file(
     keeper.index.set_stored(wanted.key).map(|()| true)
 }
 
-/// Whether a read has failed because the source no longer has the file's bytes. A relay passes that on as a change or a refusal.
+/// Whether a read failed because the source no longer has the file's contents. A relay reports that as a change or as
+/// status 400.
 const fn is_lost(error: &TransferError) -> bool {
     use TransferError::{Changed, DigestMismatch, NotFound, NotKept, Server};
     matches!(

@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 use super::area::Wanted;
 use crate::backend::Tag;
-use crate::listing::{Listed, Listing, PAGE};
+use crate::records::listing::{Listed, Listing, PAGE};
 use crate::{BlockStore, TransferError};
 
 const SCHEMA: &str = "
@@ -20,7 +20,7 @@ const SCHEMA: &str = "
 #[derive(Default)]
 pub(super) struct Needed {
     pub(super) digests: Vec<Digest>,
-    /// Those of files without a digest.
+    /// The keys of the files that have no digest.
     pub(super) others: Vec<Digest>,
 }
 
@@ -34,7 +34,7 @@ fn has_other_key(base: &Entry, wanted: &Entry) -> bool {
     base.digest() != wanted.digest() || has_other_contents(base, wanted)
 }
 
-/// A wanted file without a digest goes by its size and time.
+/// Whether two entries differ in their contents. A wanted file without a digest is compared by size and time.
 fn has_other_contents(base: &Entry, wanted: &Entry) -> bool {
     match (base, wanted) {
         (Entry::File(base), Entry::File(wanted)) if wanted.digest.is_none() => {
@@ -63,7 +63,8 @@ impl Index {
         self.directory.path().join(name)
     }
 
-    /// Records the files of these versions. Only the first is read whole.
+    /// Records the files of these versions. Only the first version is read whole; of the others, only the differences
+    /// are read.
     pub(super) fn add_versions(&self, roots: &[Root]) -> Result<(), TransferError> {
         let insert = |page: &[Listed]| {
             self.tables.with("index kept versions", |connection| {
@@ -148,7 +149,7 @@ impl Index {
         Ok(needed)
     }
 
-    /// Whether any version has these contents anywhere. The first call sorts all digests.
+    /// Whether any kept version has these contents at any path. The first call builds an index of all digests.
     pub(super) fn is_needed(&self, digest: Digest) -> Result<bool, TransferError> {
         self.execute("CREATE INDEX IF NOT EXISTS by_digest ON needed (digest)", &[])?;
         self.exists("SELECT 1 FROM needed WHERE digest = ?1", digest)

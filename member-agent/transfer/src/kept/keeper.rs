@@ -1,4 +1,4 @@
-//! Sets aside the files of kept versions before a copy loses them, and finds out which versions are whole.
+//! Saves the files of kept versions before a copy loses them, and finds out which versions are still complete.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,11 +13,11 @@ use super::area::{Area, Method, Wanted, file_at};
 use super::index::Index;
 use crate::backend::StorageBackend;
 use crate::backend::local::blocking;
-use crate::journal::DoneFile;
-use crate::listing::{Listed, Listing};
+use crate::records::journal::DoneFile;
+use crate::records::listing::{Listed, Listing};
 use crate::{BlockStore, Location, TransferError};
 
-/// Files of an area that are worked on together.
+/// How many files of an area are processed at once.
 pub(super) const CONCURRENT_FILES: usize = 16;
 /// After this many lookups in manifests, a run indexes all their files instead.
 const MAX_LOOKUPS: usize = 1000;
@@ -31,12 +31,12 @@ pub struct Keep {
     pub roots: Vec<Root>,
 }
 
-/// What a copy and its area were found to have.
+/// The result of checking which kept versions a copy and its area still have.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inventory {
     /// The size of the area.
     pub bytes: u64,
-    /// Each version that was looked at, with the first file that it lacks.
+    /// Each version that was checked, with the first file that is missing from it, if any.
     pub versions: Vec<(Root, Option<String>)>,
 }
 
@@ -47,12 +47,12 @@ pub(crate) struct Keeper {
     roots: Vec<Root>,
     indexed: OnceCell<()>,
     lookups: AtomicUsize,
-    /// By the first byte of a digest, so that equal files are stored once.
+    /// One lock for each first byte of a digest. They keep two equal files from being stored at the same time.
     locks: Vec<Mutex<()>>,
 }
 
 impl Keeper {
-    /// Makes no request.
+    /// Opens the area without making a request.
     pub(crate) fn open(keep: &Keep, blocks: &BlockStore) -> Result<Self, TransferError> {
         Ok(Self {
             area: Area::open(&keep.area)?,
@@ -64,7 +64,7 @@ impl Keeper {
         })
     }
 
-    /// Reads the manifests on first use: a pass that replaces few files never does.
+    /// Indexes the manifests on first use. A pass that replaces only a few files never needs the index.
     pub(super) async fn index_versions(&self) -> Result<(), TransferError> {
         let add = || {
             let (index, roots) = (self.index.clone(), self.roots.clone());
@@ -81,8 +81,8 @@ impl Keeper {
         self.area.list(&self.index.scratch_file("area")).await
     }
 
-    /// Stores the copy's file if a kept version has it at this path, unless its `replacement` has the same contents. It is
-    /// read for its digest unless it is still as `recorded`.
+    /// Saves the copy's file in the area if a kept version has it at this path, unless its `replacement` has the same
+    /// contents. The file is read for its digest unless it is still as `recorded`.
     pub(crate) async fn set_aside(
         &self,
         copy: &dyn StorageBackend,
@@ -108,7 +108,8 @@ impl Keeper {
         let undigested = Wanted::at(path, File { digest: None, ..file });
         if needed.others.contains(&undigested.key) {
             let _lock = self.lock(undigested.key).await;
-            // The copy may have other contents of that size and time by now, which must not replace the earlier ones.
+            // The copy may by now have other contents with the same size and time. They must not replace the contents
+            // that the area already has.
             let stored = file_at(&*self.area.backend, &undigested.name()).await?;
             if stored.is_none_or(|stored| stored.entry.totals().bytes != file.size) {
                 self.area.store(copy, &found, undigested, Method::Copy).await?;
@@ -129,7 +130,8 @@ impl Keeper {
         Ok(())
     }
 
-    /// Whether the area has a file, by reading it once. The caller holds the lock of its key.
+    /// Whether the area has an intact copy of a file. Each file is read at most once per run. The caller must hold the
+    /// lock of its key.
     pub(super) async fn has_verified(&self, wanted: Wanted) -> Result<bool, TransferError> {
         if !self.index.is_stored(wanted.key)? {
             if self.area.verified(&*self.area.backend, &wanted.name(), &wanted.file).await?.is_none() {
@@ -140,7 +142,7 @@ impl Keeper {
         Ok(true)
     }
 
-    /// The first file in which `root` differs from `base` that `has` denies.
+    /// Goes through the files in which `root` differs from `base`, and returns the first for which `has` is false.
     pub(super) async fn first_missing<'a>(
         &self,
         root: Root,
@@ -165,8 +167,8 @@ impl Keeper {
         Ok(None)
     }
 
-    /// Looks for the files in which each version differs from `base`, the manifest of the copy. The area's are read if
-    /// `reads` is set, and otherwise only listed.
+    /// Checks for each version that the files in which it differs from `base`, the copy's manifest, still exist. The
+    /// area's files are read if `reads` is set, and otherwise only listed.
     pub(crate) async fn inventory(
         &self,
         copy: &dyn StorageBackend,

@@ -9,11 +9,11 @@ use super::keeper::{CONCURRENT_FILES, Inventory, Keep, Keeper};
 use super::reader::KeptVersion;
 use crate::backend::local::blocking;
 use crate::gate::Permit;
-use crate::listing::Listed;
+use crate::records::listing::Listed;
 use crate::{BlockStore, TransferError};
 
-/// Leaves in the permitted area only files of `roots`, and adds those in which `imports` differ from `base`, the manifest of the
-/// area's copy. The inventory describes the imports.
+/// Removes from the permitted area all files that no version in `roots` has. Then adds the files in which `imports`
+/// differ from `base`, the manifest of the area's copy. The returned inventory describes the imports.
 ///
 /// # Errors
 /// Backend errors, or a missing block. The same call resumes.
@@ -43,7 +43,8 @@ pub fn maintain<'a>(
     .boxed()
 }
 
-/// Contents that a kept version has stay even if the copy should have them too, since nobody has checked that.
+/// Removes the area's files that no kept version has. A needed file stays even if the copy should have it too, because
+/// nobody has verified the copy's file.
 async fn collect_garbage(keeper: &Keeper) -> Result<(), TransferError> {
     let (stored, area) = (keeper.list().await?, &keeper.area.backend);
     let mut page = stored.page(None)?;
@@ -66,7 +67,8 @@ async fn collect_garbage(keeper: &Keeper) -> Result<(), TransferError> {
     area.remove_leftovers().await
 }
 
-/// Returns whether the area has the file afterwards. It is read at its origin, which may be removed on this word.
+/// Imports one file, and returns whether the area has it afterwards. The file is verified at its origin, because the
+/// hub may remove the origin once the import has succeeded.
 async fn import(
     keeper: &Keeper,
     from: &KeptVersion,

@@ -1,8 +1,9 @@
 //! A kept version as a read-only backend: its manifest gives the listing and the metadata, and the area or the copy the bytes.
 //!
-//! A pass may run meanwhile. It sets a file aside before replacing it, so a reader notes the tag at the copy first, then looks
-//! in the area, and reads the copy only under that tag. Against other writers, a file that is read in one piece is checked by
-//! its digest, and so is any file of the copy that has another time than in the version. A file without a digest must have its time.
+//! A pass may run meanwhile. It saves a file in the area before replacing it, so a reader first notes the file's tag at
+//! the copy, then looks in the area, and reads from the copy only with that tag. To detect other writers, the digest is
+//! checked for a file that is read in one piece, and for any file of the copy whose time differs from the version's. A
+//! file without a digest must have the version's time.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -18,11 +19,13 @@ use super::area::{Wanted, file_at, is_gone, name_of};
 use crate::backend::local::blocking;
 use crate::backend::readonly::Source;
 use crate::backend::{Attributes, Detail, Found, Reader, Tag};
-use crate::{BlockStore, TransferError, digest};
+use crate::hashing::digest;
+use crate::{BlockStore, TransferError};
 
 /// Files whose entries and places are remembered.
 const KNOWN_FILES: usize = 1024;
-/// A pass changes the tag of a file twice: when it links it, and when it replaces it.
+/// How often a file is looked up again after its tag changed. A pass changes the tag twice: when it links the file, and
+/// when it replaces it.
 const ATTEMPTS: usize = 4;
 const HASH_STEP: u64 = 2 << 20;
 
@@ -49,11 +52,12 @@ pub struct KeptVersion {
     fetcher: Box<dyn BlockFetcher>,
     entries: Cache<RelativePath, Entry>,
     places: Cache<RelativePath, Place>,
-    /// They outlive a read that times out, so that the next one goes on with a large file.
+    /// Hashes in progress. They outlive a read that times out, so that the next read continues hashing a large file
+    /// instead of starting over.
     hashers: Cache<(RelativePath, Tag), Arc<Mutex<blake3::Hasher>>>,
 }
 
-/// The tag is the file's key, which stays the same when it moves into the area.
+/// Describes an entry for a listing. A file's tag is its key, which stays the same when the file moves into the area.
 fn listed(path: RelativePath, entry: &Entry) -> Found {
     let tag = Tag(if let Entry::File(file) = entry { Wanted::at(&path, *file).key.to_string() } else { String::new() });
     Found { path, entry: entry.without_digest(), tag }
@@ -202,7 +206,7 @@ impl KeptVersion {
         Err(self.changed(path))
     }
 
-    /// Most files are still in the copy, and then cost one request.
+    /// Reads a whole file, trying the copy first. Most files are still there, and then cost one request.
     async fn read_whole(&self, path: &RelativePath, size: u64, digest: Digest) -> Result<Bytes, TransferError> {
         let failure = match self.copy.read(path, None, 0, size).await {
             Ok(data) => match if_equal(data, digest).await? {
@@ -232,7 +236,7 @@ impl Source for KeptVersion {
         Some(self)
     }
 
-    /// Either the copy or the area may rightly be absent.
+    /// It is enough that either the copy or the area exists.
     async fn probe(&self) -> Result<(), TransferError> {
         match self.copy.probe(crate::Access::Read).await {
             Err(TransferError::NotFound { .. }) => self.area.probe(crate::Access::Read).await,
@@ -270,7 +274,7 @@ impl Source for KeptVersion {
         Capabilities { layout: self.copy.capabilities().layout, ..Capabilities::TREE }
     }
 
-    /// Manifests have none, so these are the attributes of the object that has the contents.
+    /// Manifests record no attributes, so this returns those of the object that holds the contents.
     async fn attributes(&self, path: &RelativePath) -> Result<Attributes, TransferError> {
         let Entry::File(file) = self.entry(path).await? else { return Ok(Attributes::default()) };
         let in_copy = self.copy.attributes(path).await;

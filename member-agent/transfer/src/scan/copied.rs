@@ -1,11 +1,11 @@
 //! Takes the metadata of objects from the records of syncs that have read them, which spares a scan a request for each.
 //!
-//! A record counts only if it is of the listed revision, so the manifest is the same either way.
+//! A record is used only if it has the listed revision, so the manifest is the same as with requests.
 
 use fluvial_base::manifest::Entry;
 
 use crate::backend::Detail;
-use crate::listing::Listed;
+use crate::records::listing::Listed;
 use crate::{Journal, TransferError};
 
 /// The jobs of a journal that have copied the scanned sources.
@@ -22,7 +22,8 @@ impl std::fmt::Debug for Copied {
 }
 
 impl Copied {
-    /// Gives a listed object its whole entry, and its revision for a tag, if a job has recorded it as a file.
+    /// If a job has recorded a listed object as a file, fills in the row's metadata and replaces its tag with its
+    /// revision.
     pub(super) fn describe(&self, row: &mut Listed) -> Result<(), TransferError> {
         let revision = row.revision(Detail::Tags);
         for job in &self.jobs {
@@ -44,7 +45,7 @@ mod tests {
 
     use super::*;
     use crate::backend::Tag;
-    use crate::journal::{Done, DoneFile};
+    use crate::records::journal::{Done, DoneFile};
 
     #[test]
     fn only_a_record_of_the_listed_revision_counts() {

@@ -1,7 +1,8 @@
-//! Makes a scan's version hold each commit of a table together with all that it names.
+//! Ensures that a scanned version has, for each commit of a table, all the files that the commit names.
 //!
-//! A listing is no snapshot. So a table whose commits have changed since the last scan is listed again, once its pointers have been
-//! described. That listing has the commits which the pointers name. If it has new commits, a third has their data.
+//! A listing is not a snapshot. A table whose commits have changed since the last scan is therefore listed again, after
+//! the metadata of its pointers has been read. The second listing has the commits that the pointers name. If it has new
+//! commits, a third listing finds their data files.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -12,8 +13,8 @@ use super::Scanner;
 use crate::TransferError;
 use crate::backend::local::blocking;
 use crate::copy::tables::{Tables, for_rows_below};
-use crate::listing::{Listed, Listing, PAGE};
-use crate::table_formats::{DELTA, Role};
+use crate::records::listing::{Listed, Listing, PAGE};
+use crate::records::table_formats::{DELTA, Role};
 
 /// The outermost tables with a commit that `previous` lacks, sorted.
 fn changed(
@@ -24,7 +25,7 @@ fn changed(
     let mut changed = BTreeSet::new();
     for_rows_below(described, &tables.outermost_versioned(), |row| {
         if tables.commit(&row).is_some_and(|commit| commit.role != Role::Marker)
-            // A previous listing that cannot be read only costs requests.
+            // An unreadable previous listing is ignored, which only costs more requests.
             && previous.and_then(|it| it.get(&row.path).ok()?).is_none_or(|known| known.tag != row.tag)
         {
             changed.extend(tables.outermost_versioned_around(&row.path).cloned());
@@ -35,7 +36,7 @@ fn changed(
 }
 
 impl Scanner<'_> {
-    /// Adds to `described` what the commits of its `tables` may name.
+    /// Adds to `described` the files that the commits of its `tables` may name.
     pub(super) async fn complete_tables(
         &self,
         scratch: &Path,
@@ -89,7 +90,7 @@ impl Scanner<'_> {
     }
 }
 
-/// What later listings have in the changed tables, and the first does not.
+/// The entries of changed tables that later listings have and the first listing lacks.
 struct Missing {
     tables: Tables,
     changed: Vec<RelativePath>,
@@ -98,7 +99,8 @@ struct Missing {
 }
 
 impl Missing {
-    /// Takes the data of a listing, and if it `takes_commits` those too. Returns whether it has taken a commit.
+    /// Adds the missing data files of a later listing, and also its commits if `takes_commits` is set. Returns whether
+    /// a commit was added.
     fn add(&self, fresh: &Listing, takes_commits: bool) -> Result<bool, TransferError> {
         let (mut has_commits, mut page) = (false, Vec::new());
         for_rows_below(fresh, &self.changed, |row| {

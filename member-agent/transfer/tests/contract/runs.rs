@@ -97,7 +97,7 @@ mod s3_servers {
 }
 
 async fn on_oss(row: &Backend) {
-    // Each has another version of the signature.
+    // Without a region OSS uses Signature V1, and with one V4.
     for region in [None, Some("cn-hangzhou")] {
         let oss = Oss::start(region);
         meets_contract(row, |name| oss.location_at(oss.port, name), LEAST_ODD).await;
@@ -119,7 +119,7 @@ async fn on_azurite(row: &Backend) {
 }
 
 async fn on_openssh(row: &Backend) {
-    // The second has none of the extensions.
+    // The second server has these SFTP extensions disabled.
     for flags in ["", "-P posix-rename,fsync,hardlink,limits,fstatvfs"] {
         let server = Sshd::start(&bed("sshd"), flags);
         meets_contract(row, |name| server.location(name), ODD).await;

@@ -84,7 +84,7 @@ async fn intelligent_tiering_is_asked_only_about_objects_that_it_can_have_archiv
 #[tokio::test]
 async fn files_get_the_storage_class_and_records_stay_readable() {
     for (scheme, class) in [("s3", "GLACIER"), ("oss", "Archive"), ("gs", "COLDLINE")] {
-        // The version or the id tells whether the request had the class.
+        // The fake server reports in the version or upload id whether the request named the storage class.
         let mut location = bucket(scheme, move |request| {
             let has = request.headers.iter().any(|(name, value)| name.ends_with("-storage-class") && value == class)
                 || String::from_utf8_lossy(&request.body).contains(&format!("\"storageClass\":\"{class}\""));

@@ -1,6 +1,6 @@
 //! What a store would drop or bill without a word is reported, or refused before it happens.
 
-use fluvial_base::file_report::Reason;
+use fluvial_base::file_report::FileReason;
 use fluvial_base::storage_check::Outcome;
 use fluvial_transfer::backend::Attributes;
 use fluvial_transfer::{CopyJob, Location, copy};
@@ -25,7 +25,7 @@ fn editing(minio: &Minio, added: &'static str, removed: &'static [&'static str])
 async fn dropped(source: &Location, target: &Location) -> u64 {
     let report = copy(mirror(source, target, None), Bench::new().context()).await.unwrap();
     assert!(report.is_complete(), "{report:?}");
-    report.files.count(Reason::MetadataDropped)
+    report.files.count(FileReason::MetadataDropped)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -61,7 +61,7 @@ async fn a_store_that_accepts_tags_and_keeps_none_is_found_out() {
     });
     let target = minio.location_at(without_tags.port, "drops");
     assert_eq!(dropped(&source, &target).await, 2);
-    let checked = fluvial_transfer::check::check(&target).await.unwrap();
+    let checked = fluvial_transfer::inspect::check::check(&target).await.unwrap();
     let outcomes: Vec<_> =
         checked.calls.iter().filter(|call| call.name.ends_with("-tags")).map(|call| call.outcome).collect();
     assert_eq!(outcomes, [Outcome::Unsupported; 2]);
@@ -80,7 +80,7 @@ async fn an_archive_that_would_have_to_be_read_back_gets_no_file() {
         assert!(refused.contains("confirms no checksums"), "{refused}");
     }
     assert!(without_checksums.asked.lock().unwrap().iter().all(|line| !line.contains("cold/a")));
-    let checked = fluvial_transfer::check::check(&target).await.unwrap();
+    let checked = fluvial_transfer::inspect::check::check(&target).await.unwrap();
     assert!(checked.calls.iter().any(|call| call.required && call.message.contains("GLACIER")), "{checked:?}");
 }
 

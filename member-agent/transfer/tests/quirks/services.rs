@@ -117,7 +117,7 @@ async fn a_denied_key_is_missing_for_a_mount_only_if_the_listing_lacks_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn oss_is_reached_through_a_custom_domain() {
-    // Each has another version of the signature.
+    // Without a region OSS uses Signature V1, and with one V4.
     for region in [None, Some("cn-hangzhou")] {
         let oss = oss::Oss::start(region);
         let proxy = Proxy::start(oss.port, |asked| match &asked.target {

@@ -84,9 +84,9 @@ impl Azurite {
         location
     }
 
-    /// Without a key.
+    /// A location in this store without the account key.
     pub fn unsigned(&self, port: u16, prefix: &str) -> Location {
-        let mut location = Location::new(format!("azblob://{CONTAINER}/{prefix}"));
+        let mut location = super::agent_location(format!("azblob://{CONTAINER}/{prefix}"));
         location.options.insert("endpoint".into(), format!("http://127.0.0.1:{port}/{ACCOUNT}"));
         location.options.insert("account_name".into(), ACCOUNT.into());
         location

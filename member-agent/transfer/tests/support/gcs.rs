@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use fluvial_transfer::Location;
+use fluvial_transfer::{Location, TransferContext};
 use serde_json::{Value, json};
 
 use super::recorded::{
@@ -28,6 +28,7 @@ const IN_PARTS: MultipartDialect = MultipartDialect {
 pub struct Gcs {
     pub port: u16,
     pub contents: Arc<Mutex<Contents>>,
+    context: TransferContext,
 }
 
 impl Gcs {
@@ -39,7 +40,7 @@ impl Gcs {
     pub fn accepting(valid: impl Fn(&str) -> bool + Send + Sync + 'static) -> Self {
         let contents = Arc::<Mutex<Contents>>::default();
         let port = serve((contents.clone(), valid), |(contents, valid), request| answer(contents, valid, request));
-        Self { port, contents }
+        Self { port, contents, context: TransferContext::default() }
     }
 
     pub fn location_at(&self, port: u16, prefix: &str) -> Location {
@@ -50,6 +51,7 @@ impl Gcs {
 
     pub fn unsigned(&self, port: u16, prefix: &str) -> Location {
         let mut location = Location::new(format!("gs://{BUCKET}/{prefix}"));
+        location.context = self.context.clone();
         location.options.insert("endpoint".into(), format!("http://127.0.0.1:{port}"));
         location
     }

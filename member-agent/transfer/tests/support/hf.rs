@@ -89,7 +89,7 @@ impl Hub {
         sha
     }
 
-    /// `rest` follows `hf://`.
+    /// The location `hf://{rest}` on this server, with its token.
     pub fn location(&self, rest: &str) -> Location {
         let mut location = Location::new(format!("hf://{rest}"));
         location.options.insert("endpoint".into(), self.url.clone());

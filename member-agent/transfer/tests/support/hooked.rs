@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 
 type Result<T> = std::result::Result<T, TransferError>;
 
-/// Numbers are offsets.
+/// A backend call, as the hook sees it. The numbers are byte offsets.
 #[derive(Debug, Clone, Copy)]
 pub enum Call<'a> {
     List,
@@ -175,8 +175,8 @@ impl StorageBackend for Hooked {
     ) -> Result<Option<Written>> {
         Ok(None)
     }
-    async fn adopt(&self, path: &RelativePath, tag: &Tag, file: &File) -> Result<Tag> {
-        self.writer.adopt(path, tag, file).await
+    async fn set_mode_and_time(&self, path: &RelativePath, tag: &Tag, file: &File) -> Result<Tag> {
+        self.writer.set_mode_and_time(path, tag, file).await
     }
     async fn begin(&self, path: &RelativePath, file: &File, attributes: &Attributes) -> Result<String> {
         self.writer.begin(path, file, attributes).await

@@ -29,8 +29,8 @@ use fluvial_base::manifest::RelativePath;
 use fluvial_base::transfer::MirrorRules;
 use fluvial_transfer::copy::Mode;
 use fluvial_transfer::{
-    BlockStore, CopyContext, CopyJob, CopyReport, Journal, Location, Progress, Scan, SourceMount, TransferError, copy,
-    discard, remove_tree,
+    BlockStore, CopyContext, CopyJob, CopyReport, Journal, Location, Progress, Scan, SourceMount, TransferContext,
+    TransferError, copy, discard, remove_tree,
 };
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -160,7 +160,7 @@ impl Minio {
 
     /// The same store, reached through a proxy on `port`.
     pub fn location_at(&self, port: u16, prefix: &str) -> Location {
-        let mut location = Location::new(format!("s3://{BUCKET}/{prefix}"));
+        let mut location = agent_location(format!("s3://{BUCKET}/{prefix}"));
         location.options.insert("endpoint".into(), format!("http://127.0.0.1:{port}"));
         location.options.insert("region".into(), "us-east-1".into());
         location.secrets.insert("access_key_id".into(), "tester".into());
@@ -176,8 +176,14 @@ impl Drop for Minio {
     }
 }
 
+/// A location in the context that the tests share, as the locations of one agent do.
+pub fn agent_location(uri: impl Into<String>) -> Location {
+    static CONTEXT: OnceLock<TransferContext> = OnceLock::new();
+    Location { context: CONTEXT.get_or_init(TransferContext::default).clone(), ..Location::new(uri) }
+}
+
 pub fn local(path: &Path) -> Location {
-    Location::new(format!("file://{}", path.display()))
+    agent_location(format!("file://{}", path.display()))
 }
 
 pub async fn scan(
@@ -381,7 +387,7 @@ pub fn mirror(source: &Location, target: &Location, previous: Option<&CopyReport
     CopyJob { mode, reports_failures: true, ..job(&format!("mirror {}", target.uri), source.clone(), target.clone()) }
 }
 
-/// The permit to remove a location that has no neighbours and no claim.
+/// The permit to remove a location that has no nearby places and no claim.
 pub async fn permit(location: &Location) -> fluvial_transfer::Permit {
     fluvial_transfer::Gate::new(location.clone()).open(fluvial_transfer::Intent::Remove).await.unwrap()
 }

@@ -54,7 +54,7 @@ impl Oss {
     }
 
     pub fn unsigned(&self, port: u16, prefix: &str) -> Location {
-        let mut location = Location::new(format!("oss://{BUCKET}/{prefix}"));
+        let mut location = super::agent_location(format!("oss://{BUCKET}/{prefix}"));
         location.options.insert("endpoint".into(), format!("http://127.0.0.1:{port}"));
         location.options.insert("addressing_style".into(), "path".into());
         if let Some(region) = self.region {

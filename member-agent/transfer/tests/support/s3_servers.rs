@@ -8,7 +8,7 @@ use fluvial_transfer::Location;
 
 use super::{BUCKET, bed, reserve_port};
 
-/// In the forms that Garage demands.
+/// The access key id and secret, in the formats that Garage requires.
 const KEY_ID: &str = "GKaaaaaaaaaaaaaaaaaaaaaaaa";
 const SECRET: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa";
 
@@ -17,7 +17,7 @@ pub struct S3Server {
     child: Child,
     port: u16,
     data: tempfile::TempDir,
-    /// What it makes outside `data`.
+    /// The socket files that the server creates outside `data`.
     sockets: Vec<String>,
 }
 
@@ -96,7 +96,7 @@ impl S3Server {
     }
 
     pub fn location(&self, prefix: &str) -> Location {
-        let mut location = Location::new(format!("s3://{BUCKET}/{prefix}"));
+        let mut location = super::agent_location(format!("s3://{BUCKET}/{prefix}"));
         location.options.insert("endpoint".into(), format!("http://127.0.0.1:{}", self.port));
         location.secrets.insert("access_key_id".into(), KEY_ID.into());
         location.secrets.insert("secret_access_key".into(), SECRET.into());

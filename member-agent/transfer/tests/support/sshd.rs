@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
-use fluvial_transfer::Location;
+use fluvial_transfer::{Location, TransferContext};
 use nix::unistd::{getgid, getuid};
 
 pub const PASSWORD: &str = "tester-secret";
@@ -38,6 +38,7 @@ pub struct Sshd {
     pub port: u16,
     pub line: Arc<Line>,
     folder: tempfile::TempDir,
+    context: TransferContext,
 }
 
 fn output(command: &mut Command) -> String {
@@ -55,7 +56,12 @@ impl Sshd {
     pub fn start(program: &Path, sftp_flags: &str) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
-        let server = Self { port, line: Arc::default(), folder: tempfile::tempdir().unwrap() };
+        let server = Self {
+            port,
+            line: Arc::default(),
+            folder: tempfile::tempdir().unwrap(),
+            context: TransferContext::default(),
+        };
         let (folder, line, (uid, gid)) = (server.folder.path().to_owned(), server.line.clone(), account());
         // The test bed may be closed to that user.
         output(
@@ -131,6 +137,7 @@ impl Sshd {
 
     pub fn location(&self, below: &str) -> Location {
         let mut location = Location::new(self.uri(below));
+        location.context = self.context.clone();
         location.options.insert("host_key".into(), self.text("host-ed25519.pub"));
         location.secrets.insert("private_key".into(), self.text("id").into());
         location

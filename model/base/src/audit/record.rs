@@ -54,12 +54,12 @@ pub const GENESIS: Hash = [0; 32];
 /// An entry with its position and hash in the chain.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
-    /// From 1.
+    /// The record's number in the log, counted from 1.
     pub sequence: u64,
     /// The store revision after the audited change, or at the time of the append.
     pub revision: u64,
     pub entry: Entry,
-    /// The hash of the record before.
+    /// The hash of the previous record.
     pub previous: Hash,
     pub hash: Hash,
 }
@@ -99,7 +99,7 @@ impl Entry {
         self.message.push_str(message);
     }
 
-    /// Strips the details from an entry that is aggregated with different ones.
+    /// A copy of the entry without its details, for counting it together with different requests.
     pub(super) fn aggregated(&self) -> Self {
         let message = "further calls that are not listed individually".to_owned();
         Self { time: self.time, verb: "several".to_owned(), count: self.count, message, ..Self::default() }
@@ -115,7 +115,7 @@ fn cut(text: &mut String) {
 }
 
 impl Record {
-    /// The record that follows the one with `previous`.
+    /// Creates the record that follows the record whose head is `previous`.
     #[must_use]
     pub fn after(previous: &Head, revision: u64, entry: Entry) -> Self {
         let mut record = Self {
@@ -144,13 +144,13 @@ impl Record {
         }
     }
 
-    /// Number and hash.
+    /// The record's sequence number and hash.
     #[must_use]
     pub fn head(&self) -> Head {
         Head { sequence: self.sequence, hash: self.hash }
     }
 
-    /// The hash that the record should have.
+    /// Computes the hash from the record's contents. It equals `hash` unless the record was changed.
     #[must_use]
     pub fn computed(&self) -> Hash {
         *blake3::hash(&self.canonical()).as_bytes()
@@ -206,7 +206,7 @@ pub struct Head {
 }
 
 impl Head {
-    /// Before the first record.
+    /// The head of an empty log.
     pub const START: Self = Self { sequence: 0, hash: GENESIS };
 }
 

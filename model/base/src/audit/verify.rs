@@ -30,7 +30,7 @@ fn missing(last: u64, found: u64) -> String {
 pub struct Verifier {
     /// Previously saved heads that the log must contain.
     noted: Vec<Head>,
-    /// The last pruned record, until a checkpoint confirms it.
+    /// If the log does not start at record 1: the last pruned record. Cleared once a checkpoint confirms the pruning.
     before: Option<Head>,
     first: Option<u64>,
     last: Option<Head>,

@@ -1,22 +1,24 @@
-//! What a backend can do, as data. Callers ask this, never which backend they have.
+//! Describes what a backend can do. Callers test these capabilities instead of the backend's type.
 
 /// How a backend stores a tree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Layout {
-    /// In directories, which exist without contents and restrict access. A listing has all metadata.
+    /// The tree is stored in real directories, which can be empty and can restrict access. A listing includes all
+    /// metadata.
     Directories,
-    /// As objects with attributes. A listing has sizes and version tags; the other metadata comes with the contents.
+    /// The tree is stored as objects with attributes. A listing has only sizes and version tags; the other metadata is
+    /// read with the contents.
     Objects,
 }
 
 /// Which version tags prove that two files of one backend have equal bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ContentTags {
-    /// None: a tag only tells the versions of one path apart.
+    /// No tag proves equal contents: a tag only tells the versions of one path apart.
     None,
-    /// Those with an ETag that is shaped like an MD5.
+    /// Only tags whose ETag looks like an MD5 prove equal contents.
     Md5,
-    /// All: a tag names an inode, or is a hash.
+    /// Every tag proves equal contents, because it names an inode or is a hash.
     All,
 }
 
@@ -29,12 +31,13 @@ pub struct Capabilities {
     pub is_local: bool,
     /// Modification times are unsigned 32-bit seconds instead of nanoseconds.
     pub has_whole_seconds: bool,
-    /// The option `metadata=listing`: every object is a file with the default mode and its upload time, except to a copy.
+    /// Set by the option `metadata=listing`: listings treat every object as a file with the default mode and its upload
+    /// time. Only a copy still reads the object's own metadata.
     pub has_listed_metadata: bool,
 }
 
 impl Capabilities {
-    /// A tree on a server, of which nothing more is known.
+    /// The capabilities to assume for an unknown server with directories.
     pub const TREE: Self = Self {
         layout: Layout::Directories,
         content_tags: ContentTags::None,
@@ -42,7 +45,7 @@ impl Capabilities {
         has_whole_seconds: false,
         has_listed_metadata: false,
     };
-    /// An object store, of which nothing more is known.
+    /// The capabilities to assume for an unknown object store.
     pub const OBJECTS: Self = Self { layout: Layout::Objects, ..Self::TREE };
 
     /// Whether the layout is [`Layout::Directories`].

@@ -12,7 +12,7 @@ pub struct RepositoryPath {
     pub id: String,
     /// A branch, tag or commit as it was written, which may be percent-encoded.
     pub revision: String,
-    /// Without slashes at either end; empty for the whole repository.
+    /// The path inside the repository, without slashes at either end. It is empty for the whole repository.
     pub path: String,
 }
 

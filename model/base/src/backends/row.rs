@@ -1,6 +1,7 @@
 //! The columns of the table of backends.
 
 use super::capabilities::Capabilities;
+use super::providers::Provider;
 
 /// One kind of storage.
 #[derive(Debug, Clone, Copy)]
@@ -8,24 +9,28 @@ pub struct Backend {
     pub scheme: &'static str,
     /// Other spellings of the scheme.
     pub aliases: &'static [&'static str],
-    /// The shape of its URIs, for help texts and errors.
+    /// The shape of the backend's URIs, for help texts and errors.
     pub form: &'static str,
     pub authority: Authority,
     pub writes: Writes,
     pub capabilities: Capabilities,
-    /// In groups, which rows share.
+    /// The options that the backend reads. They come in groups so that several rows can share them.
     pub(super) option_groups: &'static [&'static [BackendOption]],
     pub other_options: OtherOptions,
-    /// The feature of an agent that knows the scheme; `None` if all do.
+    /// The feature that an agent reports if it supports the scheme; `None` if all agents support it.
     pub feature: Option<&'static str>,
-    /// `None` unless it is an object store.
+    /// `None` unless the backend is an object store.
     pub store: Option<Store>,
 }
 
-/// What only an object store has. How its requests differ is in the table of dialects of the transfer crate.
+/// The properties that only object stores have. The transfer crate's table of dialects describes how their requests
+/// differ.
 #[derive(Debug, Clone, Copy)]
 pub struct Store {
-    /// The schemes by which query engines know it. The first stands for all.
+    pub api: Api,
+    /// The cloud that a location without the option `endpoint` is in.
+    pub provider: Provider,
+    /// The schemes that query engines use for this store. They are all treated as spellings of the first.
     pub engine_schemes: &'static [&'static str],
     pub default_server: DefaultServer,
     pub permissions: Permissions,
@@ -35,8 +40,20 @@ pub struct Store {
     pub has_recent_classes: bool,
     /// Whether a restore moves an object out of the archive, in place of making a temporary copy.
     pub restores_in_place: bool,
-    /// Whether it has checksums of whole objects, which can prove a copy that it makes by itself.
+    /// Whether the store has checksums of whole objects, which can verify a server-side copy.
     pub proves_copies: bool,
+}
+
+/// The API that an object store speaks. It chooses the client in the transfer crate.
+#[derive(Debug, Clone, Copy)]
+pub enum Api {
+    S3 {
+        /// Set for a vendor whose endpoints are `SCHEME.REGION` followed by this domain. Otherwise the endpoints are AWS's.
+        vendor_domain: Option<&'static str>,
+    },
+    Oss,
+    Gcs,
+    AzureBlob,
 }
 
 /// The server of a location without the option `endpoint`.
@@ -45,22 +62,22 @@ pub enum DefaultServer {
     Host(&'static str),
     /// The option `account_name`, followed by this domain.
     OfAccount(&'static str),
-    /// One of several, which the scheme stands for.
+    /// The server depends on the region, so the scheme stands in for its name.
     Regional,
 }
 
-/// Whose names a store's permissions have.
+/// The naming scheme of a store's permissions.
 #[derive(Debug, Clone, Copy)]
 pub enum Permissions {
     S3,
-    /// Names of its own, which are not known here, for those of S3.
+    /// The store has the equivalents of S3's permissions, under names that Fluvial does not know.
     LikeS3,
     Google,
     Azure,
     Alibaba,
 }
 
-/// What follows `://`.
+/// What follows `://` in a backend's URIs.
 #[derive(Debug, Clone, Copy)]
 pub enum Authority {
     /// Nothing but an absolute path.
@@ -91,14 +108,14 @@ pub struct BucketRule {
     pub allows_double_hyphen: bool,
 }
 
-/// What can be written.
+/// What Fluvial can write to a backend.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Writes {
-    /// It is only a source.
+    /// The backend can only be a source.
     Nothing,
-    /// Whole files, so it can be a Storage.
+    /// Whole files can be written, so the backend can be a Storage.
     Files,
-    /// Also byte ranges, which writable mounts need.
+    /// Byte ranges can be written too, as writable mounts require.
     Ranges,
 }
 
@@ -107,7 +124,7 @@ pub enum Writes {
 pub struct BackendOption {
     pub name: &'static str,
     pub secrecy: Secrecy,
-    /// It decides which server gets the requests, or which one is trusted.
+    /// Whether the option decides which server gets the requests, or which server is trusted.
     pub chooses_server: bool,
 }
 
@@ -115,9 +132,10 @@ pub struct BackendOption {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Secrecy {
     None,
-    /// In a location of its backend. In a mount for an external engine, the name only gets a warning.
+    /// The option must come from a Secret in a location of its own backend. In a mount for an external engine, a plain
+    /// option of this name only causes a warning.
     InBackend,
-    /// In a location of any scheme.
+    /// The option must come from a Secret in a location of any scheme.
     Everywhere,
 }
 
@@ -126,29 +144,29 @@ pub enum Secrecy {
 pub enum OtherOptions {
     Ignored,
     Refused,
-    /// These and dotted names are ignored.
+    /// Unknown options are refused, except these names and names that contain a dot, which are ignored.
     RefusedExcept(&'static [&'static str]),
 }
 
 impl Backend {
-    /// The options that it reads.
+    /// The options that the backend reads.
     pub fn options(&self) -> impl Iterator<Item = &'static BackendOption> + use<> {
         self.option_groups.iter().copied().flatten()
     }
 
-    /// The option of this name, if it reads one.
+    /// The option of this name, if the backend reads it.
     #[must_use]
     pub fn option(&self, name: &str) -> Option<&'static BackendOption> {
         self.options().find(|option| option.name == name)
     }
 
-    /// Whether it can be a Storage.
+    /// Whether the backend can be a Storage.
     #[must_use]
     pub fn is_writable(&self) -> bool {
         self.writes != Writes::Nothing
     }
 
-    /// Whether it takes `credentials=agent`.
+    /// Whether the backend accepts the option `credentials=agent`.
     #[must_use]
     pub fn takes_agent_credentials(&self) -> bool {
         self.option("credentials").is_some()
@@ -166,7 +184,7 @@ impl Backend {
     pub fn is_name_before_at(&self, text: &str) -> bool {
         match self.authority {
             Authority::BucketAtHost(_) | Authority::UserAtHost => !text.contains(':'),
-            // That is how access tokens begin.
+            // Hugging Face access tokens begin with `hf_`.
             Authority::Repository => !text.contains(':') && !text.starts_with("hf_"),
             _ => false,
         }
@@ -191,7 +209,7 @@ impl Backend {
 }
 
 impl BackendOption {
-    /// Whether its value must come from a Secret.
+    /// Whether the option's value must come from a Secret.
     #[must_use]
     pub fn is_secret(&self) -> bool {
         self.secrecy != Secrecy::None
@@ -210,7 +228,7 @@ impl BucketRule {
             && (self.allows_double_hyphen || !name.contains("--"))
     }
 
-    /// The rule in words.
+    /// Describes the rule for an error message.
     #[must_use]
     pub fn describe(&self) -> String {
         let mut text = "3 to 63 lower-case letters, digits".to_owned();

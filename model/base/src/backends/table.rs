@@ -1,8 +1,10 @@
 //! The rows of the table of backends. `docs/reference/backends.md` says what each option means.
 
 use super::capabilities::{Capabilities, ContentTags};
+use super::providers;
 use super::row::{
-    Authority, Backend, BackendOption, BucketRule, DefaultServer, OtherOptions, Permissions, Secrecy, Store, Writes,
+    Api, Authority, Backend, BackendOption, BucketRule, DefaultServer, OtherOptions, Permissions, Secrecy, Store,
+    Writes,
 };
 
 /// Every backend, in the order in which messages list them.
@@ -27,7 +29,8 @@ const fn secret(name: &'static str) -> BackendOption {
     BackendOption { secrecy: Secrecy::InBackend, ..plain(name) }
 }
 
-/// Not for a new name: stored mounts of external engines may have it as a plain option.
+/// Use this only for an option name that is already secret everywhere. Stored mounts of external engines may have any
+/// other name as a plain option, and would become invalid.
 const fn secret_everywhere(name: &'static str) -> BackendOption {
     BackendOption { secrecy: Secrecy::Everywhere, ..plain(name) }
 }
@@ -119,6 +122,8 @@ pub const S3: Backend = Backend {
     other_options: FOR_OTHERS,
     feature: None,
     store: Some(Store {
+        api: Api::S3 { vendor_domain: None },
+        provider: providers::AWS,
         engine_schemes: &["s3", "s3a", "s3n"],
         default_server: DefaultServer::Host(AWS_SERVER),
         permissions: Permissions::S3,
@@ -138,6 +143,8 @@ pub const COS: Backend = Backend {
     option_groups: &[S3_PROTOCOL, TLS],
     feature: Some("scheme-cos"),
     store: Some(Store {
+        api: Api::S3 { vendor_domain: Some(".myqcloud.com") },
+        provider: providers::TENCENT,
         engine_schemes: &["cos", "cosn"],
         default_server: DefaultServer::Regional,
         permissions: Permissions::LikeS3,
@@ -155,6 +162,8 @@ pub const OBS: Backend = Backend {
     form: "obs://BUCKET/PREFIX",
     feature: Some("scheme-obs"),
     store: Some(Store {
+        api: Api::S3 { vendor_domain: Some(".myhuaweicloud.com") },
+        provider: providers::HUAWEI,
         engine_schemes: &["obs"],
         default_server: DefaultServer::Regional,
         permissions: Permissions::LikeS3,
@@ -191,6 +200,8 @@ pub const OSS: Backend = Backend {
     other_options: OtherOptions::Refused,
     feature: None,
     store: Some(Store {
+        api: Api::Oss,
+        provider: providers::ALIBABA,
         engine_schemes: &["oss"],
         default_server: DefaultServer::Regional,
         permissions: Permissions::Alibaba,
@@ -226,6 +237,8 @@ pub const GS: Backend = Backend {
     other_options: OtherOptions::Refused,
     feature: None,
     store: Some(Store {
+        api: Api::Gcs,
+        provider: providers::GOOGLE,
         engine_schemes: &["gs", "gcs"],
         default_server: DefaultServer::Host(GOOGLE_SERVER),
         permissions: Permissions::Google,
@@ -265,6 +278,8 @@ pub const AZBLOB: Backend = Backend {
     other_options: OtherOptions::Refused,
     feature: None,
     store: Some(Store {
+        api: Api::AzureBlob,
+        provider: providers::AZURE,
         engine_schemes: &["abfss", "abfs", "wasbs", "wasb"],
         default_server: DefaultServer::OfAccount(AZURE_DOMAIN),
         permissions: Permissions::Azure,

@@ -85,7 +85,7 @@ pub enum Item {
 /// A block below an index.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IndexEntry {
-    /// The first name in it.
+    /// The first name in the block.
     pub first: String,
     /// The block.
     pub block: BlockRef,
@@ -106,13 +106,13 @@ pub enum DecodeError {
     /// The block is too large.
     #[error("decode block: {bytes} bytes; at most {MAX_BLOCK_BYTES} are allowed")]
     TooLarge {
-        /// Its size.
+        /// The block's size.
         bytes: usize,
     },
     /// The bytes end in the middle of a value.
     #[error("decode block: it ends at byte {at}, in the middle of {what}")]
     Truncated {
-        /// Position.
+        /// The byte offset in the block.
         at: usize,
         /// What was being read.
         what: &'static str,
@@ -130,7 +130,7 @@ pub enum DecodeError {
         what: &'static str,
         /// The value.
         found: u64,
-        /// Position after it.
+        /// The byte offset after the value.
         at: usize,
     },
     /// A number that is too large or not in its shortest form.
@@ -138,7 +138,7 @@ pub enum DecodeError {
     Number {
         /// What was being read.
         what: &'static str,
-        /// Position.
+        /// The byte offset in the block.
         at: usize,
     },
     /// A text that is not UTF-8, is empty or holds NUL.
@@ -146,7 +146,7 @@ pub enum DecodeError {
     Text {
         /// What was being read.
         what: &'static str,
-        /// Position.
+        /// The byte offset in the block.
         at: usize,
     },
     /// A name that cannot be a path component.
@@ -164,7 +164,7 @@ pub enum DecodeError {
     /// Bytes after the end.
     #[error("decode block: {bytes} unexpected bytes after the end")]
     Trailing {
-        /// How many.
+        /// The number of extra bytes.
         bytes: usize,
     },
 }
@@ -437,7 +437,7 @@ impl<'a> Reader<'a> {
             }
             DIRECTORY => Ok(Item::Directory { block: self.block_ref()?, mode: DIRECTORY_MODE }),
             DIRECTORY_WITH_MODE => match self.mode()? {
-                // The default has the short form only: one value, one encoding.
+                // A directory with the default mode must use the short form, so that each value has only one encoding.
                 DIRECTORY_MODE => Err(self.unknown("explicit directory mode", DIRECTORY_MODE.into())),
                 mode => Ok(Item::Directory { block: self.block_ref()?, mode }),
             },

@@ -12,7 +12,7 @@ use super::entry::{DIRECTORY_MODE, Entry, File, Totals};
 use super::hash::{BlockHash, Root};
 use super::path::RelativePath;
 
-/// A block ends after one name in 2^9 on average: pages of about 40 KiB.
+/// On average, one name in 2^9 ends a block, which gives pages of about 40 KiB.
 const BOUNDARY_BITS: u32 = 9;
 
 /// Why an entry was not accepted.
@@ -89,7 +89,7 @@ struct Level {
     count: usize,
     first: String,
     totals: Totals,
-    /// The only child so far, which replaces this level if no more follow.
+    /// The block's only child so far. If no more children follow, the child is used directly, without this index level.
     only: Option<BlockRef>,
 }
 
@@ -102,7 +102,8 @@ impl Open {
 /// Whether the block of `level` ends with the child named `name`.
 pub(super) fn is_boundary(name: &str, level: usize) -> bool {
     let hash = blake3::hash(name.as_bytes());
-    // A different window of the hash on every level, or the boundaries of one level would all be those of the next.
+    // Each level uses different bytes of the hash. Otherwise every boundary of one level would also be a boundary of
+    // the next.
     let window = (level * 2) % 28;
     let bits = u32::from_le_bytes([
         hash.as_bytes()[window],
@@ -142,7 +143,7 @@ where
     /// Adds the next entry.
     ///
     /// # Errors
-    /// When it is out of order, below a file, or not encodable; or when the sink fails.
+    /// If the entry is out of order, below a file, or not encodable; or if the sink fails.
     pub fn push(&mut self, path: &RelativePath, entry: Entry) -> Result<(), BuildError<E>> {
         check_entry(path, &entry)?;
         let name = path.name().ok_or(BuildError::Root)?;
@@ -152,7 +153,7 @@ where
             .zip(path.components().take(parents))
             .take_while(|(open, component)| open.name == *component)
             .count();
-        // A directory that is already open, because an entry in it came first or it was added before.
+        // The directory is already open, because an entry inside it came first, or because it was added before.
         if let Entry::Directory { mode } = entry
             && shared == parents
             && self.open.get(shared + 1).is_some_and(|o| o.name == name)
@@ -259,7 +260,8 @@ where
         put_child(&mut level.body, &child);
         level.count += 1;
         level.totals = level.totals.plus(child.block.totals);
-        // At least two children, or a chain of single ones could grow without end.
+        // An index needs at least two children. Otherwise a chain of indexes with one child each could grow without
+        // end.
         if level.count >= 2 && (level.body.len() >= CLOSE_BLOCK_BYTES || is_boundary(&child.first, index + 1)) {
             self.close_index(depth, index)?;
         }

@@ -16,7 +16,7 @@ use super::read::{Cursor, Pending, ReadError};
 pub struct Difference {
     /// The path.
     pub path: RelativePath,
-    /// In which way.
+    /// How the path differs.
     pub change: Change,
 }
 
@@ -39,15 +39,15 @@ impl Difference {
 /// How a path differs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
-    /// Only the second tree has it.
+    /// Only the second tree has the path.
     Added(Entry),
-    /// Only the first tree has it.
+    /// Only the first tree has the path.
     Removed(Entry),
     /// Both trees have the path, with different entries. A directory does not count as changed when its contents do.
     Changed {
-        /// In the first tree.
+        /// The entry in the first tree.
         before: Entry,
-        /// In the second tree.
+        /// The entry in the second tree.
         after: Entry,
         /// The properties that differ; never empty.
         what: Vec<Aspect>,
@@ -85,7 +85,11 @@ pub fn aspects(before: &Entry, after: &Entry) -> Vec<Aspect> {
         .filter_map(|(differs, aspect)| differs.then_some(aspect))
         .collect(),
         (Entry::Directory { mode: before }, Entry::Directory { mode: after }) => {
-            (before != after).then_some(Aspect::Mode).into_iter().collect()
+            if before == after {
+                Vec::new()
+            } else {
+                vec![Aspect::Mode]
+            }
         }
         (Entry::Symlink { target: before }, Entry::Symlink { target: after }) => {
             if before == after {
@@ -98,7 +102,7 @@ pub fn aspects(before: &Entry, after: &Entry) -> Vec<Aspect> {
     }
 }
 
-/// Calls `visit` with everything that differs from `before` to `after`, in path order, until it breaks.
+/// Calls `visit` with each difference between `before` and `after`, in path order, until `visit` returns `Break`.
 ///
 /// # Errors
 /// When a block that is needed is missing or not valid.
@@ -119,12 +123,13 @@ where
 /// The differences of [`diff`], one at a time.
 #[derive(Debug)]
 pub struct Differences {
-    /// Each open directory in both trees, of which one may not have it. Bounded by the depth of paths.
+    /// The directories being compared, each with a cursor into both trees. A cursor is empty if its tree lacks the
+    /// directory. The stack is bounded by the depth of paths.
     open: Vec<(RelativePath, Cursor, Cursor)>,
 }
 
 impl Differences {
-    /// Reads nothing yet.
+    /// Creates the iterator without reading any block yet.
     #[must_use]
     pub fn new(before: Root, after: Root) -> Self {
         let top = |root: Root| Cursor::new(root.block(), Totals::default());
@@ -190,8 +195,8 @@ impl Differences {
                 if hash_a == hash_b {
                     return Step::Skip;
                 }
-                // The one that starts earlier is opened; of two that start together, the larger one, because the
-                // other may be a part of it.
+                // Open the block that starts earlier. If both start at the same name, open the larger block, because
+                // the smaller one may be a part of it.
                 let by_name = first_a.cmp(first_b);
                 let entries = |totals: &Totals| totals.files.saturating_add(totals.dirs);
                 let order = by_name.then(entries(totals_b).cmp(&entries(totals_a)));
@@ -218,7 +223,8 @@ impl Differences {
         }
     }
 
-    /// Compares what two directories have under one name, and opens it if there are differences below.
+    /// Compares the entries that the two trees have at `path`. If their subtrees differ, schedules the subtrees for
+    /// comparison.
     fn entries(&mut self, path: &RelativePath, before: Option<PageEntry>, after: Option<PageEntry>) -> Option<Change> {
         let entry = |side: &Option<PageEntry>| side.as_ref().map(|entry| entry.item.entry());
         let change = match (entry(&before), entry(&after)) {

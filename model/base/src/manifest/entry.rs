@@ -51,7 +51,7 @@ pub struct Totals {
 }
 
 impl Totals {
-    /// The sum, saturating: hostile blocks cannot make it wrap.
+    /// Adds two totals. The addition saturates, so that malicious blocks cannot cause an overflow.
     #[must_use]
     pub fn plus(self, other: Totals) -> Totals {
         Totals {
@@ -66,7 +66,7 @@ impl Entry {
     /// A directory with the default mode.
     pub const DIRECTORY: Self = Self::Directory { mode: DIRECTORY_MODE };
 
-    /// Whether it is a directory, of any mode.
+    /// Whether the entry is a directory, of any mode.
     #[must_use]
     pub const fn is_directory(&self) -> bool {
         matches!(self, Self::Directory { .. })
@@ -78,7 +78,7 @@ impl Entry {
         if let Self::File(file) = self { file.digest } else { None }
     }
 
-    /// The entry as a listing shows it.
+    /// The entry without its digest, which is how a listing reports it.
     #[must_use]
     pub fn without_digest(&self) -> Self {
         match self {

@@ -13,7 +13,8 @@ use super::read::{ReadError, lookup, walk};
 /// Linux's limit on the links in one path.
 const MAX_LINKS: usize = 40;
 
-/// The file or directory that a path leads to. `None` if it is missing, outside the tree or behind a loop.
+/// Resolves the links in a path, and returns the path of the file or directory that it leads to. `None` if the target
+/// is missing or outside the tree, or the links form a loop.
 ///
 /// # Errors
 /// When a block is missing or not valid.

@@ -1,7 +1,8 @@
-//! Makes a version from an earlier one and the entries that differ, reading and writing only the blocks on the way to them.
+//! Builds a new tree from an earlier tree and a list of changed entries. Only the blocks on the way to those entries
+//! are read and written.
 //!
-//! Where a block ends depends only on what it holds. So an old block without an edit is taken as it is whenever the builder
-//! stands at a boundary, and the result is the tree that [`TreeBuilder`] makes of all entries.
+//! A block's boundaries depend only on its contents. So whenever the builder is at a boundary, it can reuse an old
+//! block that has no edits. The result is the same tree that [`TreeBuilder`] would build from all entries.
 
 use bytes::Bytes;
 
@@ -12,8 +13,8 @@ use super::hash::{BlockHash, Root};
 use super::path::RelativePath;
 use super::read::{Cursor, Pending, ReadError};
 
-/// What is at a path now. It says nothing about the paths below: a removed directory that still has entries stays, with the
-/// default mode.
+/// A path with its new entry, or `None` if the entry was removed. An edit does not affect the paths below it: a removed
+/// directory that still has entries stays, with the default mode.
 pub type Edit = (RelativePath, Option<Entry>);
 
 /// Why a tree could not be patched.
@@ -22,12 +23,13 @@ pub enum PatchError<E: std::error::Error + 'static> {
     /// The earlier version cannot be read.
     #[error(transparent)]
     Read(#[from] ReadError),
-    /// The edits do not give a tree, or a block cannot be stored.
+    /// The edits do not form a valid tree, or a block cannot be stored.
     #[error(transparent)]
     Build(#[from] BuildError<E>),
 }
 
-/// Applies edits, which are in path order, to the tree `base`. `sink` receives the blocks that are built, children first.
+/// Applies edits, which are in path order, to the tree `base`. `sink` receives the blocks that are built, children
+/// first.
 ///
 /// # Errors
 /// See [`PatchError`].
@@ -92,7 +94,8 @@ fn name_at((path, _): &Edit, depth: usize) -> &str {
     path.components().nth(depth).unwrap_or_default()
 }
 
-/// Copies the entries before `name`, or all that are left, and takes out the one that has this name.
+/// Copies the old entries that sort before `name`, or all remaining entries if `name` is `None`. Returns the old entry
+/// called `name`, without copying it.
 fn copy_until<E: std::error::Error + 'static>(
     name: Option<&str>,
     old: &mut Cursor,
@@ -105,7 +108,8 @@ fn copy_until<E: std::error::Error + 'static>(
             Some(next) if name.is_some() && next.first() > name => return Ok(None),
             Some(Pending::Entry(entry)) if name == Some(&entry.name) => return Ok(old.next(get)?.map(|it| it.item)),
             Some(Pending::Entry(entry)) => new.add(0, &entry.name, &entry.item)?,
-            // The last block of a level has ended with the directory, not at a boundary, so it is always opened.
+            // Reuse a whole block if it ends before `name`. The last block of a level is always opened instead, because
+            // it ends where the directory ends and not at a boundary.
             Some(Pending::Block { first: Some(first), level: Some(level), hash, totals })
                 if new.is_at_boundary(*level)
                     && old.first_after_next().is_some_and(|end| name.is_none_or(|name| end <= name)) =>

@@ -35,17 +35,17 @@ pub enum PathError {
     /// The path is too long.
     #[error("path {start:?}… is {bytes} bytes long; at most {MAX_PATH_BYTES} are allowed")]
     TooLong {
-        /// Its first characters.
+        /// The path's first characters.
         start: String,
-        /// Its length in bytes.
+        /// The path's length in bytes.
         bytes: usize,
     },
     /// The path has too many components.
     #[error("path {start:?}… has {depth} components; at most {MAX_DEPTH} are allowed")]
     TooDeep {
-        /// Its first characters.
+        /// The path's first characters.
         start: String,
-        /// Its number of components.
+        /// The path's number of components.
         depth: usize,
     },
     /// A component is empty (`a//b` or a trailing `/`).
@@ -71,9 +71,9 @@ pub enum PathError {
     /// A component is too long.
     #[error("path component {start:?}… is {bytes} bytes long; at most {MAX_COMPONENT_BYTES} are allowed")]
     ComponentTooLong {
-        /// Its first characters.
+        /// The component's first characters.
         start: String,
-        /// Its length in bytes.
+        /// The component's length in bytes.
         bytes: usize,
     },
     /// A component holds `/`.
@@ -175,7 +175,7 @@ impl RelativePath {
         self.components().next_back()
     }
 
-    /// The directory that it is in; `None` for the root.
+    /// The directory that contains this path; `None` for the root.
     #[must_use]
     pub fn parent(&self) -> Option<RelativePath> {
         if self.is_root() {
@@ -205,7 +205,7 @@ impl RelativePath {
         }
     }
 
-    /// What is left of this path below `directory`; `None` when it is not below it.
+    /// This path relative to `directory`; `None` if the path is not at or below `directory`.
     #[must_use]
     pub fn strip_prefix(&self, directory: &RelativePath) -> Option<RelativePath> {
         if directory.is_root() {
@@ -218,8 +218,8 @@ impl RelativePath {
         rest.strip_prefix('/').map(|rest| Self(rest.to_owned()))
     }
 
-    /// Bytes whose plain order is the order of paths: a key for stores that sort bytes. Names hold no NUL, so that the
-    /// separator sorts before everything else.
+    /// A key whose byte order is the order of paths, for stores that sort bytes. Each `/` becomes a NUL byte, which no
+    /// name contains, so the separator sorts before every other character.
     #[must_use]
     pub fn sort_key(&self) -> Vec<u8> {
         self.0.bytes().map(|byte| if byte == b'/' { 0 } else { byte }).collect()

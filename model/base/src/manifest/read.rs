@@ -24,7 +24,7 @@ pub enum ReadError {
     Decode {
         /// The block.
         block: BlockHash,
-        /// Why.
+        /// The decoding error.
         #[source]
         source: DecodeError,
     },
@@ -33,7 +33,7 @@ pub enum ReadError {
     Misplaced {
         /// The block.
         block: BlockHash,
-        /// In which way.
+        /// How the block does not fit.
         why: &'static str,
     },
     /// A path that is too long or too deep.
@@ -50,7 +50,7 @@ pub enum ReadError {
 /// One entry of a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listed {
-    /// Its name in the directory.
+    /// The entry's name in its directory.
     pub name: String,
     /// The entry's type and metadata; a directory includes its totals.
     pub item: Item,
@@ -65,19 +65,19 @@ pub(super) fn load<G: Fn(&BlockHash) -> Option<Bytes>>(get: &G, block: &BlockHas
 #[derive(Debug, Clone)]
 pub(super) enum Pending {
     Block {
-        /// The first name in it; `None` for the topmost block, which may be empty.
+        /// The first name in the block; `None` for the topmost block, which may be empty.
         first: Option<String>,
-        /// The level that it must have; `None` for the topmost block.
+        /// The level that the block must have; `None` for the topmost block.
         level: Option<u8>,
         hash: BlockHash,
-        /// Sums, to see which of two blocks is the larger one.
+        /// The totals of the block's subtree. A diff uses them to find the larger of two blocks.
         totals: Totals,
     },
     Entry(PageEntry),
 }
 
 impl Pending {
-    /// Its name, or the first one in it.
+    /// The name of the entry, or the first name in the block.
     pub(super) fn first(&self) -> Option<&str> {
         match self {
             Self::Block { first, .. } => first.as_deref(),
@@ -86,10 +86,10 @@ impl Pending {
     }
 }
 
-/// A directory, read from front to back, opening only the blocks it must.
+/// Reads a directory in name order, and opens blocks only when they are needed.
 #[derive(Debug, Clone)]
 pub(super) struct Cursor {
-    /// In reverse: the next one is the last.
+    /// The unread parts in reverse order, so the next part is the last element.
     pending: Vec<Pending>,
 }
 
@@ -98,12 +98,12 @@ impl Cursor {
         Self { pending: vec![Pending::Block { first: None, level: None, hash, totals }] }
     }
 
-    /// A directory with nothing in it.
+    /// A cursor over an empty directory.
     pub(super) fn empty() -> Self {
         Self { pending: Vec::new() }
     }
 
-    /// What comes next, opened or not.
+    /// The next entry or unopened block, without consuming it.
     pub(super) fn peek(&self) -> Option<&Pending> {
         self.pending.last()
     }
@@ -118,7 +118,7 @@ impl Cursor {
         self.pending.pop();
     }
 
-    /// Opens the block that comes next; does nothing when it is an entry.
+    /// Replaces the next block by its contents. Does nothing if an entry comes next.
     pub(super) fn open<G: Fn(&BlockHash) -> Option<Bytes>>(&mut self, get: &G) -> Result<(), ReadError> {
         let Some(Pending::Block { .. }) = self.pending.last() else { return Ok(()) };
         let Some(Pending::Block { first, level, hash, .. }) = self.pending.pop() else { return Ok(()) };
@@ -178,7 +178,7 @@ impl Cursor {
     /// Moves to the first entry whose name is at least `name`, opening only the blocks on the way.
     pub(super) fn seek<G: Fn(&BlockHash) -> Option<Bytes>>(&mut self, name: &str, get: &G) -> Result<(), ReadError> {
         loop {
-            // A block can be left out when the one after it starts at or before the name.
+            // A block can be skipped if the following block starts at or before `name`.
             let after_first = self.first_after_next().map(str::as_bytes);
             match self.pending.last() {
                 Some(Pending::Entry(entry)) if entry.name.as_bytes() < name.as_bytes() => self.skip(),
@@ -191,7 +191,7 @@ impl Cursor {
     }
 }
 
-/// The sums of a tree.
+/// The totals of a tree: its files, directories and bytes.
 ///
 /// # Errors
 /// When the topmost block is missing or not valid.
@@ -224,7 +224,7 @@ pub fn lookup<G: Fn(&BlockHash) -> Option<Bytes>>(
     Ok(Some(item))
 }
 
-/// Up to `limit` entries of the directory `dir`, those after the name `after`.
+/// Lists up to `limit` entries of the directory `dir`, starting after the name `after`.
 ///
 /// # Errors
 /// When `dir` is not a directory, or a block is missing or not valid.

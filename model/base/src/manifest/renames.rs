@@ -10,10 +10,11 @@ use super::entry::{Entry, File};
 use super::hash::{BlockHash, Digest, Root};
 use super::path::RelativePath;
 
-/// Added and removed files that are held in memory. Further ones are not paired.
+/// The maximum number of added and removed files that are held in memory. Further files are not checked for renames.
 const MAX_CANDIDATES: usize = 200_000;
 
-/// Pairs of a removed and an added file with the same digest. Empty files are all alike, and so are never paired.
+/// Pairs of a removed and an added file with the same digest. Empty files are never paired, because they all have the
+/// same digest.
 #[derive(Debug, Default)]
 pub struct Renames {
     by_new_path: HashMap<RelativePath, RelativePath>,
@@ -24,7 +25,7 @@ impl Renames {
     /// Pairs equal files in path order.
     pub fn between(from: Root, to: Root, get: &impl Fn(&BlockHash) -> Option<Bytes>) -> Self {
         let (mut candidates, mut count) = (HashMap::<Digest, [Vec<RelativePath>; 2]>::new(), 0);
-        // The caller's own diff meets the same error, and reports it.
+        // Ignore a read error here: the caller runs the same diff, and reports the error then.
         let _ = diff(from, to, get, &mut |Difference { path, change }| {
             let is_added = matches!(change, Change::Added(_));
             if let Change::Removed(Entry::File(file)) | Change::Added(Entry::File(file)) = change
@@ -40,13 +41,13 @@ impl Renames {
         Self { old_paths: by_new_path.values().cloned().collect(), by_new_path }
     }
 
-    /// Where an added file was before.
+    /// The previous path of an added file, if the file was only renamed.
     #[must_use]
     pub fn old_path(&self, added: &RelativePath) -> Option<&RelativePath> {
         self.by_new_path.get(added)
     }
 
-    /// Whether a removed file is now elsewhere.
+    /// Whether a removed file was only renamed.
     #[must_use]
     pub fn is_old_path(&self, removed: &RelativePath) -> bool {
         self.old_paths.contains(removed)

@@ -1,4 +1,5 @@
-//! A part of a tree, chosen by a list of paths. Users list single files by the thousand, so a lookup does not scan it.
+//! Selects part of a tree by a list of paths. Users may list thousands of files, so a lookup uses a sorted set instead
+//! of scanning the list.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +18,7 @@ impl Selection {
         Self(paths.iter().map(ToString::to_string).collect())
     }
 
-    /// Whether a path is selected, or is below one that is.
+    /// Whether a path is selected itself, or is below a selected directory.
     #[must_use]
     pub fn contains(&self, path: &RelativePath) -> bool {
         let path = path.as_str();
@@ -28,7 +29,8 @@ impl Selection {
     /// Whether a directory or something below it is selected.
     #[must_use]
     pub fn intersects(&self, directory: &RelativePath) -> bool {
-        // `0` follows `/`, so the range has exactly the paths that begin with the directory and a slash.
+        // In ASCII, `0` directly follows `/`. So this range contains exactly the paths that begin with the directory
+        // and a slash.
         let mut below = self.0.range(format!("{directory}/")..format!("{directory}0"));
         directory.is_root() || self.contains(directory) || below.next().is_some()
     }

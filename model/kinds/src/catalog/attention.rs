@@ -1,15 +1,16 @@
-//! ⑧ The SQL by which `fluvial status`, `fluvial doctor` and the metrics agree on what needs attention.
+//! ⑧ SQL fragments that define what needs attention. `fluvial status`, `fluvial doctor` and the metrics share them, so
+//! that they agree.
 //!
-//! The conditions are about the row `o` of the table `operations`. The queries have one row, with the column `time`.
+//! The conditions refer to a row of the table `operations` as `o`. Each query returns one row with the column `time`.
 
-/// It runs, or is due to, and something holds it up.
+/// The operation is running or due to run, and a problem blocks it.
 pub const STUCK: &str = "(o.problem is not null and not o.recurring)";
 
-/// It is a schedule whose last run has failed, or whose next run is held up.
+/// The operation is a schedule whose last run has failed, or whose current run is blocked.
 pub const FAILING_SCHEDULE: &str = "(o.problem is not null and o.recurring)";
 
-/// It has failed, and the same work has not succeeded since. An operation without a target covers all targets. A failing
-/// schedule is left out, because its runs have rows of their own.
+/// The operation has failed, and no operation has done the same work successfully since. A later operation without a
+/// target covers all targets. Failing schedules are left out, because their runs have rows of their own.
 pub const UNRESOLVED_FAILURE: &str = "(o.phase = 'Failed' and o.problem is null \
     and not exists (select 1 from operations later \
     where later.namespace = o.namespace and later.dataset = o.dataset and o.dataset != '' \
@@ -17,7 +18,8 @@ pub const UNRESOLVED_FAILURE: &str = "(o.phase = 'Failed' and o.problem is null 
     and (later.target is null or instr(',' || later.target || ',', ',' || o.target || ',')) \
     and later.succeeded_at > o.finished_at))";
 
-/// When the last backup succeeded. Its operation may have been deleted, so snapshots count too, except those of failed backups.
+/// When the last backup succeeded. The backup's operation may have been deleted, so snapshots count too, except those
+/// of failed backups.
 pub const LAST_BACKUP: &str = "select max(made_at) as time from (\
     select succeeded_at as made_at from operations where kind = 'DataBackup' \
     union all select verified_at from copies c where kind = 'snapshot' and not exists (select 1 from operations o \

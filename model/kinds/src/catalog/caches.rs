@@ -18,15 +18,17 @@ table! {
         datasets: Integer "How many datasets it selects." = status.datasets;
         clusters: Text "The chosen clusters, as JSON." = json(&status.clusters);
         count: Integer "How many clusters it asks for." = placement.spec.clusters.count;
-        spread_by: Text "The label that they are spread over." = &placement.spec.clusters.spread_by;
+        spread_by: Text "The label that the chosen clusters are spread over." = &placement.spec.clusters.spread_by;
         pinned: Integer "1 if its files are never evicted." = placement.spec.pinned;
         reasons: Text "Why each cluster was chosen or not, as JSON." = json(&status.reasons);
-        reference: Text "The number, tag or root of the version that it asks for." = non_empty(&placement.spec.version);
+        reference: Text "The number, tag or root of the version that the Placement asks for."
+            = non_empty(&placement.spec.version);
         creator: Text "The user who created it." = placement.metadata.creator();
-        expire_after_idle: Text "How long it may be unused, such as 30d." = placement.spec.expire_after_idle.as_ref();
-        idle_since: Time "Since when it is unused, if it can expire for that." = status.idle_since;
-        expires_at: Time "When it expires, unless use postpones that." = status.expires_at;
-        expired_at: Time "When it expired." = status.expired_at;
+        expire_after_idle: Text "How long the Placement may be unused before it expires, such as 30d."
+            = placement.spec.expire_after_idle.as_ref();
+        idle_since: Time "Since when the Placement has been unused, if it has `expire_after_idle`." = status.idle_since;
+        expires_at: Time "When the Placement expires, unless further use postpones that." = status.expires_at;
+        expired_at: Time "When the Placement expired." = status.expired_at;
     }
 }
 
@@ -43,8 +45,9 @@ table! {
         phase: Text "The mount's phase." = status.phase.as_str();
         mode: Text "`passthrough`, `daemon` or `read-write`." = &status.mode;
         root: Text "The root of the version that it shows." = status.root.as_ref();
-        message: Text "Why it is in this phase." = &status.message;
-        version: Integer "The version that it is pinned to; null if it follows the dataset." = status.version;
+        message: Text "Why the mount is in this phase." = &status.message;
+        version: Integer "The version that the mount is pinned to; null if the mount follows the dataset."
+            = status.version;
         creator: Text "The user who created it." = mount.metadata.creator();
     }
 }
@@ -59,9 +62,9 @@ table! {
         cluster: Text "The cluster that caches it." = &location.spec.cluster;
         engine: Text "The cache engine." = &status.engine;
         phase: Text "The cache's phase." = &status.phase;
-        cached_bytes: Integer "How much is cached." = status.cached_bytes;
-        total_bytes: Integer "How much there is to cache." = status.total_bytes;
-        cached_fraction: Real "Their ratio, from 0 to 1." = status.cached_fraction;
+        cached_bytes: Integer "The bytes that are cached." = status.cached_bytes;
+        total_bytes: Integer "The bytes that there are to cache." = status.total_bytes;
+        cached_fraction: Real "`cached_bytes` divided by `total_bytes`, from 0 to 1." = status.cached_fraction;
         root: Text "The root of the cached version." = status.root.as_ref();
         reported_at: Time "When the agent reported this." = status.reported_time;
     }
@@ -79,7 +82,7 @@ table! {
         medium: Text "The medium of the cache tier." = &medium.medium;
         zone: Text "The node's zone." = &node.zone;
         region: Text "The node's region." = &node.region;
-        cached_bytes: Integer "How much is cached there." = medium.cached_bytes;
+        cached_bytes: Integer "The bytes that the node has cached on this medium." = medium.cached_bytes;
         capacity_bytes: Integer "The tier's capacity." = medium.capacity_bytes;
     }
 }

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use super::declare::{non_empty, table};
 use crate::kinds::dataset::OutsidePlace;
 use crate::kinds::{
-    Absence, BackupRepository, CopyRule, CopyRuleStatus, Dataset, DatasetStatus, FLUVIAL_GROUP, Home, HomeState,
+    BackupRepository, CopyRule, CopyRuleStatus, Dataset, DatasetStatus, FLUVIAL_GROUP, Home, HomeState, Outage,
     SnapshotInfo,
 };
 use crate::meta::{Condition, ObjectMeta};
@@ -32,7 +32,7 @@ struct StoredCopy<'a> {
     stored_bytes: Option<u64>,
     time: Option<Timestamp>,
     seen: Option<Timestamp>,
-    absence: Option<&'a Absence>,
+    outage: Option<&'a Outage>,
     rule: &'a str,
 }
 
@@ -46,32 +46,34 @@ table! {
         namespace: Text "The dataset's namespace." = copy.namespace;
         dataset: Text "The dataset's name." = copy.dataset;
         kind: Text "`source`, `home`, `mirror`, `kept` or `snapshot`." = copy.kind;
-        version: Integer "The version that it holds; null if that is not in the history." = copy.version,
+        version: Integer "The version that the copy holds; null if that version is not in the history." = copy.version,
             or "SELECT v.version FROM versions v WHERE v.namespace = t.namespace AND v.dataset = t.dataset \
                 AND (v.root = t.root OR instr(v.aliases, t.root))";
-        current: Integer "1 if that is the current version." = copy.is_current,
+        current: Integer "1 if the copy holds the current version." = copy.is_current,
             or "SELECT count(*) FROM versions v WHERE v.namespace = t.namespace AND v.dataset = t.dataset \
                 AND v.current AND (v.root = t.root OR instr(v.aliases, t.root))";
         state: Text "`Ready`, `Incomplete`, `Damaged`, `Removing`, `Unreachable`, `Missing` or, after a failed scan, \
             `Unreadable`. Only `Ready` counts." = copy.state;
-        storage: Text "The Storage that it is in." = non_empty(copy.storage);
+        storage: Text "The Storage that the copy is in." = non_empty(copy.storage);
         repository: Text "A snapshot's BackupRepository." = non_empty(copy.repository);
         snapshot: Text "A snapshot's id." = non_empty(copy.snapshot);
-        cluster: Text "The cluster that reaches it; null for a snapshot." = non_empty(copy.cluster);
-        uri: Text "Its location, or that of the first source; null for a snapshot." = non_empty(copy.uri).map(redacted);
+        cluster: Text "The cluster whose agent reaches the copy; null for a snapshot." = non_empty(copy.cluster);
+        uri: Text "The location of the copy, or of the first source; null for a snapshot."
+            = non_empty(copy.uri).map(redacted);
         root: Text "The root of its manifest." = non_empty(copy.root);
         files: Integer "The number of files in the version." = copy.files;
-        bytes: Integer "Their size." = copy.bytes;
-        stored_bytes: Integer "The space that it takes. That of kept versions counts towards their home or mirror; \
-            a snapshot has what it added." = copy.stored_bytes;
+        bytes: Integer "The total size of the version's files." = copy.bytes;
+        stored_bytes: Integer "The space that the copy takes. Kept versions count towards the copy that keeps them. \
+            For a snapshot, this is the data that it added to the repository." = copy.stored_bytes;
         cost_per_month: Real "`stored_bytes` at the Storage's price; null without a price or the right to see it."
             = None::<f64>,
             or "SELECT t.stored_bytes / 1e9 * s.price_per_gb_month FROM storages s WHERE s.name = t.storage";
-        verified_at: Time "When it was last scanned or verified, or when the snapshot was made." = copy.time;
-        seen_at: Time "When it was last known to be there." = copy.seen.max(copy.time);
-        absent_since: Time "Since when it is `Unreachable` or `Missing`." = copy.absence.map(|absence| absence.since);
-        problem: Text "Why it is." = copy.absence.map(|absence| &absence.message);
-        rule: Text "The CopyRule that made it." = non_empty(copy.rule);
+        verified_at: Time "When the copy was last scanned or verified, or when the snapshot was made." = copy.time;
+        seen_at: Time "When the copy was last known to exist." = copy.seen.max(copy.time);
+        absent_since: Time "Since when the copy has been `Unreachable` or `Missing`."
+            = copy.outage.map(|outage| outage.since);
+        problem: Text "Why the copy is `Unreachable` or `Missing`." = copy.outage.map(|outage| &outage.message);
+        rule: Text "The CopyRule that made the copy." = non_empty(copy.rule);
     }
 }
 
@@ -82,16 +84,18 @@ table! {
     fn home_row(meta: &ObjectMeta, home: &Home) {
         namespace: Text "The dataset's namespace." = &meta.namespace;
         dataset: Text "The dataset's name." = &meta.name;
-        storage: Text "The Storage that it is in." = &home.storage;
-        cluster: Text "The cluster that reaches it." = &home.cluster;
+        storage: Text "The Storage that the copy is in." = &home.storage;
+        cluster: Text "The cluster whose agent reaches the copy." = &home.cluster;
         uri: Text "Its location." = redacted(&home.uri);
-        root: Text "The root that was verified there." = &home.root;
+        root: Text "The root of the manifest that was verified in the copy." = &home.root;
         bytes: Integer "Its size." = home.bytes;
-        state: Text "As in `copies`." = home.state_name();
+        state: Text "The copy's state, as in the table `copies`." = home.state_name();
         verified_at: Time "When it was last verified." = home.verified_time;
-        kind: Text "`mirror` if it is updated in place, otherwise `copy`." = if home.mirror { "mirror" } else { "copy" };
-        seen_at: Time "When it was last known to be there." = home.seen_time.max(Some(home.verified_time));
-        kept_bytes: Integer "The space that its restore points and tagged versions take, beyond `bytes`." = home.kept_bytes;
+        kind: Text "`mirror` if it is updated in place, otherwise `copy`."
+            = if home.mirror { "mirror" } else { "copy" };
+        seen_at: Time "When the copy was last known to exist." = home.seen_time.max(Some(home.verified_time));
+        kept_bytes: Integer "The space for restore points and tagged versions, in addition to `bytes`."
+            = home.kept_bytes;
     }
 }
 
@@ -102,14 +106,14 @@ table! {
     fn rule_row(rule: &CopyRule, status: &CopyRuleStatus, ready: Option<&Condition>) {
         namespace: Text "The CopyRule's namespace." = &rule.metadata.namespace;
         name: Text "Its name." = &rule.metadata.name;
-        copies: Integer "How many copies it asks for, beside the source." = rule.spec.copies;
-        spread_by: Text "What they are spread over." = non_empty(&rule.spec.spread_by);
+        copies: Integer "How many copies the rule asks for, in addition to the source." = rule.spec.copies;
+        spread_by: Text "What the copies are spread over, such as `cloud`." = non_empty(&rule.spec.spread_by);
         datasets: Integer "How many datasets it selects." = status.datasets;
-        protected: Integer "How many of them have all their copies." = status.protected;
-        reason: Text "`Protected`, `Copying`, or why it cannot be met." = ready.map(|it| &it.reason);
-        message: Text "The details for the first datasets." = ready.map(|it| &it.message);
+        protected: Integer "How many of the selected datasets have all their copies." = status.protected;
+        reason: Text "`Protected`, `Copying`, or why the rule cannot be met." = ready.map(|it| &it.reason);
+        message: Text "Details of the reason, for the first few datasets." = ready.map(|it| &it.message);
         creator: Text "The user who created it." = rule.metadata.creator();
-        keep_seconds: Integer "For how long it keeps restore points." = rule.spec.keep_seconds();
+        keep_seconds: Integer "How long the rule keeps restore points." = rule.spec.keep_seconds();
     }
 }
 
@@ -122,8 +126,8 @@ table! {
         namespace: Text "The dataset's namespace." = namespace;
         dataset: Text "The dataset's name." = dataset;
         kind: Text "`source`, `home`, `mirror`, `snapshot` or `cache`." = &place.kind;
-        cluster: Text "The cluster that has or reaches it; null for a snapshot." = non_empty(&place.cluster);
-        storage: Text "The Storage that it is in." = non_empty(&place.storage);
+        cluster: Text "The cluster that has or reaches the data; null for a snapshot." = non_empty(&place.cluster);
+        storage: Text "The Storage that the copy is in." = non_empty(&place.storage);
         repository: Text "A snapshot's BackupRepository." = snapshot.map(|(repository, _)| repository);
         snapshot: Text "A snapshot's id." = snapshot.map(|(_, id)| id);
         uri: Text "The location of a source or a copy." = non_empty(&place.uri).map(redacted);
@@ -137,7 +141,7 @@ pub(super) fn of_rule(rule: &CopyRule) -> Vec<Row> {
     vec![rule_row(rule, &status, status.conditions.iter().find(|condition| condition.kind == READY))]
 }
 
-/// What the history says about any copy with this root.
+/// The columns that follow from the dataset's history, for any copy with this root.
 fn holding<'a>(meta: &'a ObjectMeta, status: &DatasetStatus, root: &'a str) -> StoredCopy<'a> {
     let version = status.version_of(root);
     StoredCopy {
@@ -154,15 +158,16 @@ fn holding<'a>(meta: &'a ObjectMeta, status: &DatasetStatus, root: &'a str) -> S
 
 fn source_state(status: &DatasetStatus) -> &str {
     let scanned = if status.is_scanned() { HomeState::Ready.as_str() } else { "Unreadable" };
-    status.source_absence.as_ref().map_or(scanned, |absence| &absence.reason)
+    status.source_outage.as_ref().map_or(scanned, |outage| outage.reason.as_str())
 }
 
 fn of_sources(dataset: &Dataset, status: &DatasetStatus) -> Option<Row> {
     let (first, root) = (dataset.sources().first()?, status.scanned_root.as_ref()?);
-    // After a sync, that is the root of its listing, which no version has as its own.
+    // After a sync, `scanned_root` is the root of the sync's listing, which is not the root of any version. Use the
+    // root of the version with that listing instead.
     let listed = status.version_at_sources().filter(|version| !version.has_root(root));
     let copy = holding(&dataset.metadata, status, listed.map_or(root, |version| &version.root));
-    // A source that is a copy must not count twice.
+    // If the source is itself one of the copies, it gets no separate row, so that it is not counted twice.
     let is_same = |home: &Home| {
         home.state == HomeState::Ready
             && status.version_of(&home.root).map(|it| it.number) == copy.version
@@ -174,7 +179,7 @@ fn of_sources(dataset: &Dataset, status: &DatasetStatus) -> Option<Row> {
     Some(copy_row(&StoredCopy {
         kind: "source",
         state: source_state(status),
-        absence: status.source_absence.as_deref(),
+        outage: status.source_outage.as_deref(),
         cluster: status.source_cluster.as_deref().unwrap_or_default(),
         uri: &first.mount_point,
         stored_bytes: copy.bytes,
@@ -203,7 +208,7 @@ pub(super) fn of_dataset(dataset: &Dataset, status: &DatasetStatus) -> Vec<Row> 
             kind,
             state: if is_unreadable { source_state(status) } else { home.state_name() },
             seen: home.seen_time.max(Some(home.verified_time)),
-            absence: home.absence.as_deref(),
+            outage: home.outage.as_deref(),
             rule: &home.rule,
             storage: &home.storage,
             cluster: &home.cluster,
@@ -217,7 +222,7 @@ pub(super) fn of_dataset(dataset: &Dataset, status: &DatasetStatus) -> Vec<Row> 
         rows.push(copy_row(&StoredCopy { files, bytes, time, ..own }));
         for root in home.kept.iter().filter(|root| **root != home.root) {
             let state = match home.state {
-                _ if home.absence.is_some() || home.state == HomeState::Removing => home.state_name(),
+                _ if home.outage.is_some() || home.state == HomeState::Removing => home.state_name(),
                 _ if home.holds_whole(root) => HomeState::Ready.as_str(),
                 _ => HomeState::Damaged.as_str(),
             };
@@ -227,7 +232,8 @@ pub(super) fn of_dataset(dataset: &Dataset, status: &DatasetStatus) -> Vec<Row> 
     rows
 }
 
-/// Whoever sees a dataset sees these rows, so they tell nothing about the repository but its name.
+/// The rows of a repository's snapshots. Anyone who may see a dataset sees its rows, so they reveal nothing about the
+/// repository except its name.
 pub(super) fn of_repository(repository: &BackupRepository) -> Vec<Row> {
     let row = |snapshot: &SnapshotInfo| {
         let (namespace, dataset) = snapshot.dataset.split_once('/')?;

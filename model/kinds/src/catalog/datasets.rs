@@ -28,22 +28,24 @@ table! {
         description: Text "The annotation `fluvial.io/description`." = meta.annotations.get(DESCRIPTION);
         annotations: Text "Its annotations, as a JSON object, without copies of its manifest." = annotations(meta);
         creator: Text "The user who created it." = meta.creator();
-        places: Integer "From how many places its current version can be read: its source and `copies`." = redundancy.places;
-        copies: Integer "How many of them are copies in Storages." = redundancy.copies;
+        places: Integer "How many places can supply the current version: the source and `copies`." = redundancy.places;
+        copies: Integer "How many of those places are copies in Storages." = redundancy.copies;
         wanted_copies: Integer "How many copies a CopyRule asks for; null without one." = redundancy.wanted;
-        at_risk: Integer "1 if a CopyRule is not met, or a loss has left one place or none for it or a tagged version."
+        at_risk: Integer "1 if a CopyRule is not met, or a loss has left the current version or a tagged version \
+            in at most one place."
             = redundancy.risk.is_some();
-        risk: Text "Why it is at risk." = redundancy.risk.as_ref();
+        risk: Text "Why the dataset is at risk." = redundancy.risk.as_ref();
         tags_at_risk: Text "Its tags with too few copies, as a JSON array." = json(&redundancy.tags_at_risk);
         checked_at: Time "When a copy was last read in full and found intact."
             = status.homes.iter().filter_map(|home| home.keeping.verified_time).max();
         backed_up_at: Time "When its latest snapshot in `copies` was made." = None::<jiff::Timestamp>,
             or "SELECT max(c.verified_at) FROM copies c WHERE c.namespace = t.namespace AND c.dataset = t.name \
                 AND c.kind = 'snapshot'";
-        drain_problem: Text "Why its copy has not left a Storage that is being drained."
+        drain_problem: Text "Why a copy has not yet been moved out of a Storage that is being drained."
             = status.protection.as_ref().and_then(|it| it.drain_problem.as_ref());
-        drain_stalled: Integer "1 if that needs a user." = status.protection.as_ref().is_some_and(|it| it.drain_stalled);
-        queue_problem: Text "Why its queue of notifications cannot be read."
+        drain_stalled: Integer "1 if the drain cannot continue until a user acts."
+            = status.protection.as_ref().is_some_and(|it| it.drain_stalled);
+        queue_problem: Text "Why the queue of a source's change notifications cannot be read."
             = status.conditions.iter().find(|it| it.kind == crate::kinds::dataset::QUEUE_READABLE && it.status == crate::meta::ConditionStatus::False).map(|it| &it.message);
     }
 }
@@ -62,7 +64,7 @@ table! {
         cluster: Text "The cluster that scans it." = status.source_cluster.as_ref();
         read_only: Integer "1 if it is marked read-only." = source.read_only;
         cloud: Text "The cloud of its server, if that is known." = site.and_then(|site| non_empty(&site.cloud));
-        region: Text "Its region." = site.and_then(|site| non_empty(&site.region));
+        region: Text "The region of its server, if that is known." = site.and_then(|site| non_empty(&site.region));
     }
 }
 
@@ -77,17 +79,24 @@ table! {
         engine: Text "Such as `alluxio`." = &engine.name;
         version: Text "The engine's release." = &engine.version;
         state: Text "`Ready` or `NotReady`." = if engine.ready { "Ready" } else { "NotReady" };
-        message: Text "Why it is not ready." = &engine.message;
+        message: Text "Why the engine is not ready." = &engine.message;
     }
 }
 
 fn engine(dataset: &Dataset, status: &DatasetStatus) -> String {
-    let adopted = dataset.spec.runtimes.iter().find(|runtime| runtime.adopted == Some(true));
-    let adopted = adopted.and_then(|runtime| Some(runtime.kind.as_ref()?.trim_end_matches("Runtime").to_lowercase()));
-    status.engines.first().map(|engine| engine.name.clone()).or(adopted).unwrap_or_else(|| "nodecache".to_owned())
+    let served_by_fluid = dataset.spec.runtimes.iter().find(|runtime| runtime.served_by_fluid == Some(true));
+    let served_by_fluid =
+        served_by_fluid.and_then(|runtime| Some(runtime.kind.as_ref()?.trim_end_matches("Runtime").to_lowercase()));
+    status
+        .engines
+        .first()
+        .map(|engine| engine.name.clone())
+        .or(served_by_fluid)
+        .unwrap_or_else(|| "nodecache".to_owned())
 }
 
-/// A dataset's rows in all tables, except those of the history that it shares with `other`, another state of itself.
+/// A dataset's rows in all tables. `other` is another state of the same dataset, and the rows of versions that are
+/// identical in both are left out.
 pub(super) fn of_dataset(dataset: &Dataset, other: Option<&Dataset>) -> Vec<Row> {
     let none = DatasetStatus::default();
     let (meta, status) = (&dataset.metadata, dataset.status.as_ref().unwrap_or(&none));

@@ -35,7 +35,7 @@ macro_rules! table {
     };
 }
 
-/// The same for a table about datasets that is not stored.
+/// Like `table!`, for a table about datasets whose rows are computed on demand instead of being stored.
 macro_rules! computed_table {
     (
         $table:ident = $name:literal, $about:literal,
@@ -85,7 +85,7 @@ pub(super) enum Integer {}
 pub(super) enum Real {}
 pub(super) enum Time {}
 
-/// What a column of type `T` can hold.
+/// A Rust value that can be stored in a column of the SQL type `T`.
 pub(super) trait Value<T> {
     fn cell(self) -> Cell;
 }
@@ -124,7 +124,8 @@ pub(super) fn non_empty(text: &str) -> Option<&str> {
     Some(text).filter(|text| !text.is_empty())
 }
 
-/// The annotations as JSON. Deployment tools keep copies of the manifest in them, which may hold credentials.
+/// The annotations as JSON, without those in which deployment tools keep a copy of the manifest, because such a copy
+/// may hold credentials.
 pub(super) fn annotations(meta: &ObjectMeta) -> Option<String> {
     let shown = meta.annotations.iter().filter(|(key, value)| {
         let is_manifest = *key == LAST_APPLIED || key.ends_with("applied") || value.contains("\"spec\"");

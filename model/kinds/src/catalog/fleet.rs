@@ -22,7 +22,7 @@ table! {
         last_seen: Time "The last recorded contact with its agent." = status.last_seen;
         labels: Text "Its labels, as a JSON object." = json(&meta.labels);
         capacity_bytes: Integer "The capacity of its caches." = status.capacity_bytes;
-        used_bytes: Integer "How much of that is used." = status.used_bytes;
+        used_bytes: Integer "The bytes that its caches hold." = status.used_bytes;
         agent_version: Text "The release that its agent runs." = &status.agent_version;
     }
 }
@@ -36,7 +36,7 @@ table! {
         cluster: Text "The cluster that reaches it." = &storage.spec.cluster;
         uri: Text "Its location." = redacted(&storage.spec.uri);
         homes: Integer "The number of copies in it." = status.homes;
-        used_bytes: Integer "Their size." = status.used_bytes;
+        used_bytes: Integer "The total size of those copies." = status.used_bytes;
         price_per_gb_month: Real "The price of keeping 10^9 bytes for a month." = storage.spec.price_per_gb_month;
         labels: Text "Its labels, as a JSON object." = json(&storage.metadata.labels);
         created_at: Time "When it was created." = storage.metadata.creation_timestamp;
@@ -48,8 +48,9 @@ table! {
         price_per_thousand_writes: Real "The price of 1,000 writes." = storage.spec.price_per_thousand_writes;
         state: Text "`Unreachable` while no agent can read it, otherwise `Ready`."
             = if status.outage.is_some() { "Unreachable" } else { "Ready" };
-        problem: Text "Why it is unreachable." = status.outage.as_ref().map(|outage| &outage.message);
-        unreachable_since: Time "Since when it is." = status.outage.as_ref().map(|outage| outage.since);
+        problem: Text "Why the Storage is unreachable." = status.outage.as_ref().map(|outage| &outage.message);
+        unreachable_since: Time "Since when the Storage has been unreachable."
+            = status.outage.as_ref().map(|outage| outage.since);
         draining: Integer "1 if it is being drained." = storage.spec.draining;
     }
 }
@@ -61,7 +62,7 @@ table! {
     fn link_row(link: &Link) {
         name: Text "The Link's name." = &link.metadata.name;
         from_place: Text "Where the bytes come from." = &link.spec.from;
-        to_place: Text "Where they go." = &link.spec.to;
+        to_place: Text "Where the bytes go." = &link.spec.to;
         bandwidth_bytes_per_second: Integer "The limit for all transfers." = link.spec.bandwidth_bytes_per_second;
         egress_price_per_gb: Real "The price of sending 10^9 bytes." = link.spec.egress_price_per_gb;
     }

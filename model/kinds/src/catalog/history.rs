@@ -20,16 +20,16 @@ table! {
         replaced_at: Time "When it last stopped being current." = version.replaced_time;
         current: Integer "1 for the current version." = is_current;
         tags: Text "Its tags, as a JSON array." = json(&version.tags);
-        cause: Text "What first saw it, such as `scan`, `job` or `restore`." = version.cause.as_str();
+        cause: Text "What first revealed the version, such as `scan`, `job` or `restore`." = version.cause.as_str();
         files: Integer "The number of its files and symbolic links." = version.files;
         directories: Integer "The number of its directories." = version.directories;
         bytes: Integer "The size of its files." = version.bytes;
         root: Text "The root of its manifest." = &version.root;
-        aliases: Text "Its other roots, as a JSON array." = json(&version.aliases);
+        aliases: Text "The roots of the version's other manifests, as a JSON array." = json(&version.aliases);
         digested: Integer "1 if every file's digest is known." = version.digested;
         in_use: Integer "1 if a mount, Placement or job has pinned it." = version.in_use;
         restore_point: Integer "1 if the copies of a CopyRule keep it." = version.restore_point.is_some();
-        kept_until: Time "When the time of that restore point is over; null until the copies have moved on."
+        kept_until: Time "When the restore point expires; null until the copies have a newer version."
             = version.restore_point.and_then(|point| point.expiry());
     }
 }
@@ -55,21 +55,21 @@ table! {
     fn lineage_row(job: &Job<'_>, input: Option<&VersionId>, output: Option<(&str, &Version)>) {
         namespace: Text "The namespace of the job and its datasets." = job.namespace;
         job: Text "The DataProcess's name." = job.name;
-        job_uid: Text "Its uid, which tells jobs of one name apart." = job.uid;
+        job_uid: Text "The job's uid, which distinguishes jobs of the same name." = job.uid;
         creator: Text "The user who created it." = job.creator;
         finished_at: Time "When it ended." = job.finished;
-        input_dataset: Text "A dataset that it read; null if it read none." = input.map(|it| &it.dataset);
-        input_version: Integer "The version that it read." = input.map(|it| it.version);
-        input_root: Text "That version's root at the time." = input.map(|it| &it.root);
-        output_dataset: Text "A dataset that it wrote; null if it wrote none." = output.map(|(name, _)| name);
-        output_version: Integer "The version that it made." = output.map(|(_, it)| it.number);
-        output_root: Text "That version's root." = output.map(|(_, it)| &it.root);
+        input_dataset: Text "A dataset that the job read; null if it read none." = input.map(|it| &it.dataset);
+        input_version: Integer "The version that the job read." = input.map(|it| it.version);
+        input_root: Text "The input version's root when the job read it." = input.map(|it| &it.root);
+        output_dataset: Text "A dataset that the job wrote; null if it wrote none." = output.map(|(name, _)| name);
+        output_version: Integer "The version that the job made." = output.map(|(_, it)| it.number);
+        output_root: Text "The output version's root." = output.map(|(_, it)| &it.root);
     }
 }
 
-/// The rows of the versions that `other` does not have in the same state.
+/// The rows of a dataset's versions and their lineage. Versions that are identical in `other` are left out.
 pub(super) fn of_dataset(meta: &ObjectMeta, status: &DatasetStatus, other: &DatasetStatus) -> Vec<Row> {
-    // Users with the right to write a status can store any list.
+    // Do not rely on the order of the versions: a user who may write the status can store any list.
     let are_sorted = [status, other].iter().all(|it| it.versions.is_sorted_by(|a, b| a.number < b.number));
     let others = if are_sorted { other.versions.as_slice() } else { &[] };
     let mut rows = Vec::new();
@@ -96,7 +96,7 @@ pub(super) fn of_dataset(meta: &ObjectMeta, status: &DatasetStatus, other: &Data
     rows
 }
 
-/// The lineage of a job without outputs. That of other jobs is kept with the versions that they made.
+/// The lineage rows of a job that has no outputs. The lineage of other jobs is stored with the versions that they made.
 pub(super) fn of_process(meta: &ObjectMeta, status: &DataProcessStatus) -> Vec<Row> {
     let job = Job {
         namespace: &meta.namespace,

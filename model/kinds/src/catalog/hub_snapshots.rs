@@ -10,10 +10,10 @@ use crate::kinds::FLUVIAL_GROUP;
 /// The store key of the [`SavedSnapshot`], as JSON.
 pub const KEY: &str = "/system/last-snapshot";
 
-/// A snapshot that a client has received whole, checked and synced to its disk.
+/// A hub snapshot that a client has received completely, checked and synced to its disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedSnapshot {
-    /// When the hub began it.
+    /// When the hub began the snapshot.
     pub created: Timestamp,
     pub revision: u64,
 }

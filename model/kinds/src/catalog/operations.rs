@@ -14,7 +14,7 @@ use crate::meta::ObjectMeta;
 use crate::resource::Resource;
 use crate::uri::redacted;
 
-/// What the kinds of operation keep in different fields.
+/// The column values that each kind of operation stores in different fields.
 #[derive(Default)]
 struct Details<'a> {
     dataset: &'a str,
@@ -28,7 +28,7 @@ struct Details<'a> {
     mode: Option<&'a str>,
     target: &'a str,
     is_dry_run: bool,
-    /// Of a follower.
+    /// For a follower: when its last complete pass began.
     synced_time: Option<Timestamp>,
 }
 
@@ -53,7 +53,7 @@ table! {
         kind: Text "Such as `DataMigrate`." = kind;
         dataset: Text "Its dataset; empty for a flow." = details.dataset;
         phase: Text "Such as `Executing`, `Complete` or `Failed`." = status.phase.as_str();
-        from_cluster: Text "The cluster that it reads in." = details.from;
+        from_cluster: Text "The cluster in which the operation reads." = details.from;
         to_cluster: Text "The clusters that it writes to, separated by commas." = details.to;
         bytes_done: Integer "Its progress in bytes." = status.progress.bytes_done;
         bytes_total: Integer "The bytes to process." = status.progress.bytes_total;
@@ -70,19 +70,21 @@ table! {
         version: Integer "The version of `dataset` that it read, copied or restored." = details.version,
             or "SELECT v.version FROM versions v WHERE t.root IS NOT NULL AND v.namespace = t.namespace \
                 AND v.dataset = t.dataset AND (v.root = t.root OR instr(v.aliases, t.root))";
-        root: Text "That version's root." = details.root.and_then(non_empty);
+        root: Text "The root of `version`." = details.root.and_then(non_empty);
         inputs: Text "The versions that a job read, as a JSON array of `NAME@NUMBER`." = names(details.inputs);
-        outputs: Text "The versions that a job wrote, in the same form." = names(details.outputs);
+        outputs: Text "The versions that a job wrote, as a JSON array of `NAME@NUMBER`." = names(details.outputs);
         labels: Text "Its labels, as a JSON object." = json(&meta.labels);
         annotations: Text "Its annotations, as a JSON object, without copies of its manifest." = annotations(meta);
-        mode: Text "A migration's mode, such as `sync` or `verify`; also `undo-cutover` and `verify-old-source`." = details.mode;
+        mode: Text "A migration's mode, such as `sync` or `verify`; also `undo-cutover` and `verify-old-source`."
+            = details.mode;
         target: Text "The Storages, repository, cluster or location that it names as its target; null if it names none."
             = non_empty(details.target);
         recurring: Integer "1 for a schedule, which shows its latest run. Each run has a row too." = recurs;
-        succeeded_at: Time "When it completed, or a run of it last did; for a follower, when its last complete pass \
-            began. Null for a dry run." = success_time(status, details);
-        problem: Text "What holds it up, or why the last run of a schedule failed; null if all is well." = problem(status);
-        problem_since: Time "When that began." = status.problem.as_ref().map(|problem| problem.since);
+        succeeded_at: Time "When the operation, or its latest successful run, completed. For a follower, when its \
+            last complete pass began. Null for a dry run." = success_time(status, details);
+        problem: Text "What blocks the operation, or why a schedule's last run failed; otherwise null."
+            = problem(status);
+        problem_since: Time "When the problem began." = status.problem.as_ref().map(|problem| problem.since);
     }
 }
 
@@ -97,13 +99,13 @@ table! {
         storage: Text "The copy's Storage, or several with commas." = sync.targets().collect::<Vec<_>>().join(",");
         uri: Text "The copy's location." = redacted(&plan.to_uri);
         passes: Integer "The number of passes." = follow.passes;
-        failures: Integer "How many failed in a row; at least 1 while a pass is held up."
+        failures: Integer "How many passes have failed in a row; at least 1 while a pass is blocked."
             = follow.failures.max(status.problem.is_some().into());
         synced_at: Time "When a pass last found or made the copy equal to the source." = follow.synced_time;
         lag_seconds: Integer "How far the copy may be behind." = follow.lag_seconds;
         message: Text "What it is doing." = &status.message;
-        problem: Text "What holds it up; null if nothing does." = problem(status);
-        problem_since: Time "When that began." = status.problem.as_ref().map(|problem| problem.since);
+        problem: Text "What blocks the sync; null if nothing does." = problem(status);
+        problem_since: Time "When the problem began." = status.problem.as_ref().map(|problem| problem.since);
     }
 }
 
@@ -116,8 +118,11 @@ fn problem(status: &OperationStatus) -> Option<String> {
 }
 
 fn success_time(status: &OperationStatus, details: &Details<'_>) -> Option<Timestamp> {
-    let completed = status.finished_time.filter(|_| status.phase == OperationPhase::Complete);
-    completed.max(status.last_successful_time).max(details.synced_time).filter(|_| !details.is_dry_run)
+    if details.is_dry_run {
+        return None;
+    }
+    let completed = if status.phase == OperationPhase::Complete { status.finished_time } else { None };
+    completed.max(status.last_successful_time).max(details.synced_time)
 }
 
 fn mode(migration: &DataMigrate) -> &'static str {
@@ -132,7 +137,8 @@ fn mode(migration: &DataMigrate) -> &'static str {
     }
 }
 
-/// The Storages, or else the location of an export, or the dataset's directory that an import fills.
+/// A migration's target as text: its Storages, the location of an export, or the dataset directory that an import
+/// fills.
 fn target(migration: &DataMigrate) -> String {
     let to = &migration.spec.to;
     match (&to.external_storage, &to.dataset) {
@@ -158,13 +164,13 @@ pub(super) fn of_flow(flow: &DataFlow) -> Vec<Row> {
 
 pub(super) fn of_load(load: &DataLoad) -> Vec<Row> {
     let clusters: Vec<&str> = load.status.iter().flat_map(|it| &it.clusters).map(|it| it.cluster.as_str()).collect();
-    let (dataset, target, is_dry_run) = (&*load.spec.dataset.name, &*load.spec.cluster, load.spec.dry_run);
+    let (dataset, target, is_dry_run) = (&*load.spec.dataset.name, &*load.spec.cluster, load.spec.common.dry_run);
     of_operation(load, &Details { dataset, to: &clusters.join(","), target, is_dry_run, ..Details::default() })
 }
 
 pub(super) fn of_backup(backup: &DataBackup) -> Vec<Row> {
     let root = backup.status.as_ref().and_then(|status| Some(status.snapshot.as_ref()?.root.as_str()));
-    let (dataset, target, is_dry_run) = (&*backup.spec.dataset, &*backup.spec.repository, backup.spec.dry_run);
+    let (dataset, target, is_dry_run) = (&*backup.spec.dataset, &*backup.spec.repository, backup.spec.common.dry_run);
     of_operation(backup, &Details { dataset, from: executor(backup), root, target, is_dry_run, ..Details::default() })
 }
 
@@ -172,7 +178,7 @@ pub(super) fn of_restore(restore: &DataRestore) -> Vec<Row> {
     let root = restore.status.as_ref().and_then(|status| status.root.as_deref());
     let spec = &restore.spec;
     let target = spec.directory.as_ref().map_or(&spec.storage, |directory| &directory.path).as_str();
-    let (dataset, is_dry_run) = (&*spec.dataset, spec.dry_run);
+    let (dataset, is_dry_run) = (&*spec.dataset, spec.common.dry_run);
     of_operation(restore, &Details { dataset, to: executor(restore), root, target, is_dry_run, ..Details::default() })
 }
 
@@ -183,11 +189,11 @@ pub(super) fn of_migration(migration: &DataMigrate) -> Vec<Row> {
         dataset: migration.dataset().map_or("", |(_, name)| name),
         from: &plan.from_cluster,
         to: &plan.to_cluster,
-        cost: plan.cost.filter(|_| !migration.spec.dry_run && !migration.fans_out()),
+        cost: if migration.spec.common.dry_run || migration.fans_out() { None } else { plan.cost },
         root: status.and_then(|status| status.root.as_deref()),
         mode: Some(mode(migration)),
         target: &target(migration),
-        is_dry_run: migration.spec.dry_run,
+        is_dry_run: migration.spec.common.dry_run,
         synced_time: status.and_then(|status| status.follow.as_ref()?.synced_time),
         ..Details::default()
     };

@@ -64,3 +64,51 @@ fn rows_hold_no_credentials() {
     let shown = format!("{:?}", rows(&Dataset::INFO.key("n", "d"), dataset.to_string().as_bytes()));
     assert!(shown.contains("host/data") && shown.contains("vision") && !shown.contains("hunter2"), "{shown}");
 }
+
+/// A value that has every field of a schema. Texts and numbers differ from field to field.
+fn sample(schema: &Value, name: &str) -> Value {
+    if schema["x-kubernetes-int-or-string"] == true {
+        return json!(name.len());
+    }
+    if let Some(branch) = ["allOf", "anyOf", "oneOf"].iter().find_map(|key| schema[key].get(0)) {
+        return sample(branch, name);
+    }
+    match schema["type"].as_str() {
+        _ if schema["enum"].is_array() => schema["enum"][0].clone(),
+        Some("string") if schema["format"] == "date-time" => json!(format!("2026-01-01T00:00:{:02}Z", name.len())),
+        Some("string") => json!(name),
+        Some("integer" | "number") => json!(name.len()),
+        Some("boolean") => json!(true),
+        Some("array") => json!([sample(&schema["items"], name)]),
+        _ if schema["additionalProperties"].is_object() => {
+            json!({ name: sample(&schema["additionalProperties"], name) })
+        }
+        _ => {
+            let fields = schema["properties"].as_object().into_iter().flatten();
+            fields.map(|(name, field)| (name.clone(), sample(field, name))).collect::<serde_json::Map<_, _>>().into()
+        }
+    }
+}
+
+/// Hubs compute their stored rows again only when the version or a column's name or type changes.
+#[test]
+fn a_change_to_the_value_of_a_column_raises_the_version() {
+    let mut all = Vec::new();
+    for kind in KINDS {
+        let object = sample((kind.schema)().as_value(), "");
+        all.extend(rows(&kind.info.key("n", "x"), object.to_string().as_bytes()));
+    }
+    // The rows of the other stored tables do not come from objects.
+    let tables = TABLES
+        .iter()
+        .filter(|table| table.stored && !["audit", "hub_snapshots", "usage", "readers"].contains(&table.name));
+    let empty: Vec<_> =
+        tables.map(|table| table.name).filter(|name| all.iter().all(|row| row.table != *name)).collect();
+    assert_eq!(empty, [""; 0], "the samples fill no row of these tables");
+    assert_eq!(
+        (PROJECTION.version, fluvial_base::manifest::short_hash(&format!("{all:?}"), 16).as_str()),
+        (1, "1b2477a7fa5e9a89"),
+        "the rows have changed: if a column now has another value for the same object, raise the version of PROJECTION, or old \
+         rows stay wrong; then record both values here"
+    );
+}

@@ -16,7 +16,8 @@ table! {
         dataset: Text "Its name." = &usage.dataset;
         cluster: Text "The cluster that served the reads." = &usage.cluster;
         day: Text "The day in UTC, as `date()` writes it: 2030-01-31." = day.to_string();
-        bytes_read: Integer "Bytes read. A file opened by passthrough counts whole." = total.counts.bytes_read;
+        bytes_read: Integer "The bytes read. A file that is opened with passthrough counts as read in full."
+            = total.counts.bytes_read;
         opens: Integer "Files opened, and requests for files." = total.counts.opens;
         last_used_at: Time "The last use on that day." = total.last_used_at;
     }
@@ -24,7 +25,7 @@ table! {
 
 table! {
     READERS = "readers", "Who read the datasets that have the annotation `fluvial.io/record-readers`.",
-    // Not by name: a share does not reveal the other readers.
+    // There is no name column here, so a user with whom only one dataset is shared cannot see its other readers.
     rows: [Rows::namespaced(DATA_GROUP, "datasets")],
     indexes: [[namespace, dataset, cluster, reader]],
     fn reader_row(usage: &Usage, reader: &str, total: &Total) {
@@ -32,7 +33,7 @@ table! {
         dataset: Text "Its name." = &usage.dataset;
         cluster: Text "The cluster that served the reads." = &usage.cluster;
         reader: Text "The user; for a mount or a job, its creator." = reader;
-        bytes_read: Integer "Bytes read in all." = total.counts.bytes_read;
+        bytes_read: Integer "The total bytes that the user has read." = total.counts.bytes_read;
         opens: Integer "Files opened, and requests for files." = total.counts.opens;
         last_used_at: Time "The user's last use." = total.last_used_at;
     }

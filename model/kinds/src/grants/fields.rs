@@ -32,7 +32,7 @@ const PLACES: [&str; 17] = [
     "storages",
     "to",
 ];
-/// How the names of options end whose value may be a path on the agent's machine.
+/// The name suffixes of options whose value may be a path on the agent's machine.
 const PATH_OPTIONS: [&str; 6] = ["file", "keytab", "private_key", "credential.path", "cache-dir", "bucket"];
 
 /// Whether objects of this kind can need a grant.
@@ -47,7 +47,7 @@ pub fn changes_places(kind: &str, old: &Value, new: &Value) -> bool {
     PLACES.iter().any(|field| old["spec"][field] != new["spec"][field]) || needs(kind, old) != needs(kind, new)
 }
 
-/// What an object names, whoever made it.
+/// The places that an object's spec and metadata name, regardless of who created the object.
 #[must_use]
 pub fn needs(kind: &str, object: &Value) -> Vec<Need> {
     let metadata = &object["metadata"];
@@ -65,7 +65,8 @@ pub fn needs(kind: &str, object: &Value) -> Vec<Need> {
     found.needs.into_iter().collect()
 }
 
-/// The locations whose cloud or region a spec declares, each with what it declares.
+/// The locations for which a spec declares a cloud or region. Each array has the location's address fields, followed by
+/// its cloud and region.
 #[must_use]
 pub fn declared_sites(spec: &Value) -> Vec<[&Value; 6]> {
     let ends = [&spec["from"]["externalStorage"], &spec["to"]["externalStorage"]];
@@ -87,7 +88,10 @@ pub fn option_path<'a>(key: &str, value: &'a str) -> Option<&'a str> {
     }
     let key = key.to_ascii_lowercase();
     let is_path = value.starts_with('/') && PATH_OPTIONS.iter().any(|end| key.ends_with(end));
-    folder_of(value).or((is_path || key == "ca_file").then_some(value))
+    match folder_of(value) {
+        None if is_path || key == "ca_file" => Some(value),
+        folder => folder,
+    }
 }
 
 fn folder_of(uri: &str) -> Option<&str> {
@@ -103,10 +107,10 @@ fn items(value: &Value) -> impl Iterator<Item = &Value> {
     value.as_array().into_iter().flatten()
 }
 
-/// The needs of one object so far.
+/// Collects the needs of one object.
 struct Found<'a> {
     namespace: &'a str,
-    /// Where its folders are; empty if it does not say.
+    /// The clusters on which the object's folders are; empty if the object names none.
     clusters: Vec<String>,
     needs: BTreeSet<Need>,
 }
@@ -153,14 +157,16 @@ impl Found<'_> {
         let has_no_prefix = self.namespace == "default" && matches!(text(&spec["mode"]), Some("sync" | "cutover"));
         for target in items(&spec["to"]["storages"]).chain([&spec["to"]["storage"]]) {
             let Some(storage) = text(&target["name"]) else { continue };
-            self.needs.insert(match text(&target["path"]).or(has_no_prefix.then_some(dataset)) {
+            self.needs.insert(match text(&target["path"]) {
                 Some(path) => Need::copy((self.namespace, dataset), storage, path),
+                None if has_no_prefix => Need::copy((self.namespace, dataset), storage, dataset),
                 None => Need::Storage(storage.to_owned()),
             });
         }
     }
 
-    /// What depends on another step's result is checked when the step starts.
+    /// Collects the needs of a flow's steps. A place that depends on another step's result is checked when its step
+    /// starts.
     fn steps(&mut self, flow: &Value) {
         const UNKNOWN: &str = "${}";
         let lookup = |reference: &str| {
@@ -175,7 +181,8 @@ impl Found<'_> {
         self.needs.retain(|need| !format!("{need:?}").contains(UNKNOWN));
     }
 
-    /// The `hostPath` volumes and options anywhere in a runtime or a job. The path of a tier is not one: agents choose it.
+    /// Collects the `hostPath` volumes and path options anywhere in a runtime or a job. The path of a cache tier needs
+    /// no grant, because agents choose it.
     fn host_paths(&mut self, value: &Value) {
         self.folder(text(&value["hostPath"]["path"]));
         self.options(&value["options"], &Value::Null);
@@ -208,7 +215,10 @@ impl Found<'_> {
 
     fn folder(&mut self, path: Option<&str>) {
         let Some(path) = path else { return };
-        let clusters = self.clusters.iter().cloned().map(Some).chain(self.clusters.is_empty().then_some(None));
+        if self.clusters.is_empty() {
+            self.needs.insert(Need::Folder { cluster: None, path: path.to_owned() });
+        }
+        let clusters = self.clusters.iter().cloned().map(Some);
         self.needs.extend(clusters.map(|cluster| Need::Folder { cluster, path: path.to_owned() }));
     }
 }

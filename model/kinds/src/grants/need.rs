@@ -6,7 +6,7 @@ use std::fmt;
 use crate::lending::ALL;
 use crate::names::printable;
 
-/// Something that is used with the fleet's rights.
+/// A cluster, Storage, repository or folder that is accessed with the fleet's credentials, and so needs a grant.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Need {
     Cluster(String),
@@ -17,7 +17,8 @@ pub enum Need {
         storage: String,
         path: String,
     },
-    /// The usual mirror of a dataset of `default`, which has no prefix. It must not be another namespace's prefix.
+    /// The default mirror path of a dataset in the namespace `default`, which has no namespace prefix. The path must
+    /// not be another namespace's prefix.
     DefaultMirror {
         storage: String,
         path: String,
@@ -31,7 +32,7 @@ pub enum Need {
 }
 
 impl Need {
-    /// What a copy of this dataset needs at a path of a Storage.
+    /// The grant that a copy of this dataset needs at a path in a Storage.
     #[must_use]
     pub fn copy((namespace, dataset): (&str, &str), storage: &str, path: &str) -> Self {
         let (storage, path) = (storage.to_owned(), path.trim_matches('/').to_owned());
@@ -64,7 +65,7 @@ impl Need {
     }
 }
 
-/// The namespace whose prefix a path in a Storage has: `NAMESPACE/…` or `NAMESPACE.…`.
+/// The namespace that a path in a Storage belongs to by its prefix, which is `NAMESPACE/…` or `NAMESPACE.…`.
 pub(super) fn prefix_owner(path: &str) -> &str {
     path.trim_start_matches('/').split(['/', '.']).next().unwrap_or_default()
 }

@@ -10,7 +10,7 @@ use crate::names::NameRule;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 use crate::selector::{LabelSelector, Operator};
 
-/// The name of the grant of everything, with which a fleet begins.
+/// The name of the AccessGrant that allows everything to all namespaces. A fleet starts with this grant.
 pub const OPEN: &str = "open";
 
 object!(
@@ -20,7 +20,7 @@ object!(
     AccessGrantStatus
 );
 
-/// Who may use what. Lists take names or `*`, and a selector adds to its list.
+/// Which namespaces may use which places. Each list takes names or `*`, and each selector adds to its list.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct AccessGrantSpec {
@@ -30,28 +30,28 @@ pub struct AccessGrantSpec {
     /// More namespaces, by label.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub namespace_selector: Option<LabelSelector>,
-    /// The clusters that may hold their data and keys, and run their jobs.
+    /// The clusters that may hold these namespaces' data and keys, and run their jobs.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub clusters: Vec<String>,
     /// More clusters, by label.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_selector: Option<LabelSelector>,
-    /// The Storages in which each may keep copies, below its own prefix.
+    /// The Storages in which each namespace may keep copies, below its own prefix.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub storages: Vec<String>,
     /// More Storages, by label.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub storage_selector: Option<LabelSelector>,
-    /// The repositories that they may back up to and restore from.
+    /// The repositories that these namespaces may back up to and restore from.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub repositories: Vec<String>,
     /// More repositories, by label.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub repository_selector: Option<LabelSelector>,
-    /// The folders that they may read, write and mount in, on granted clusters.
+    /// The folders on granted clusters that these namespaces may read, write and mount in.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub folders: Vec<GrantedFolder>,
-    /// Paths beyond their own prefix, in granted Storages.
+    /// Additional paths in granted Storages that these namespaces may use, outside their own prefixes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub storage_paths: Vec<GrantedPath>,
 }
@@ -59,7 +59,7 @@ pub struct AccessGrantSpec {
 /// A folder with all that is below it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct GrantedFolder {
-    /// A cluster's name, or `*` for each granted one.
+    /// A cluster's name, or `*` for every granted cluster.
     pub cluster: String,
     /// An absolute path.
     pub path: String,
@@ -68,9 +68,9 @@ pub struct GrantedFolder {
 /// A path in a Storage with all that is below it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct GrantedPath {
-    /// A Storage's name, or `*` for each granted one.
+    /// A Storage's name, or `*` for every granted Storage.
     pub storage: String,
-    /// Relative to the Storage; `/` is all of it.
+    /// A path relative to the Storage; `/` means the whole Storage.
     pub path: String,
 }
 
@@ -79,7 +79,7 @@ pub struct GrantedPath {
 pub struct AccessGrantStatus {}
 
 impl AccessGrant {
-    /// The grant [`OPEN`], as a fleet begins with it.
+    /// The grant [`OPEN`], as it is created for a new fleet.
     #[must_use]
     pub fn open() -> Self {
         let all = || vec![ALL.to_owned()];
@@ -97,7 +97,7 @@ impl AccessGrant {
 }
 
 impl AccessGrantSpec {
-    /// Whether its namespaces may use everything.
+    /// Whether the grant lets its namespaces use everything.
     #[must_use]
     pub fn is_unlimited(&self) -> bool {
         [&self.clusters, &self.storages, &self.repositories].iter().all(|names| names.iter().any(|name| name == ALL))
@@ -113,7 +113,9 @@ impl AccessGrantSpec {
 }
 
 fn validate_name(name: &str, at: &Path, errors: &mut FieldErrors) {
-    if let Some(problem) = NameRule::Dns1123Subdomain.problem(name).filter(|_| name != ALL) {
+    if name != ALL
+        && let Some(problem) = NameRule::Dns1123Subdomain.problem(name)
+    {
         errors.invalid(at, name, problem);
     }
 }

@@ -35,7 +35,7 @@ pub struct BackupRepositorySpec {
     /// The directory or prefix that is the repository: `file:///dir` or `s3://bucket/prefix`.
     #[schemars(extend("x-kubernetes-validations" = crate::schema::immutable()))]
     pub uri: String,
-    /// The cluster whose agent reaches it: needed for `file://`.
+    /// The cluster whose agent accesses the repository. Required for `file://`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub cluster: String,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -91,7 +91,7 @@ pub struct SnapshotInfo {
     pub id: String,
     #[schemars(with = "crate::schema::Time")]
     pub time: Timestamp,
-    /// `NAMESPACE/NAME` of the dataset; empty if it was written by other programs.
+    /// The snapshot's dataset as `NAMESPACE/NAME`; empty if another program wrote the snapshot.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub dataset: String,
     /// The manifest root of the dataset's version.
@@ -99,7 +99,7 @@ pub struct SnapshotInfo {
     pub root: String,
     pub files: u64,
     pub bytes: u64,
-    /// Bytes that it added to the repository.
+    /// The bytes that the snapshot added to the repository.
     pub added_bytes: u64,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub host: String,
@@ -130,7 +130,8 @@ pub struct BackupRepositoryStatus {
     pub snapshots: Vec<SnapshotInfo>,
     /// The total number of snapshots.
     pub snapshot_count: u64,
-    /// The namespaces that have some of `snapshots` and are not granted the repository, each with the refusal.
+    /// The namespaces that have snapshots in `snapshots` but are not granted the repository, each with the refusal
+    /// message.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub outside: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -145,16 +146,17 @@ pub struct BackupRepositoryStatus {
     pub prune_handled: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub check_handled: String,
-    /// The generation that a restored hub found. Its retention may be outdated, so backups do not apply it until the repository
-    /// is edited or pruned on request.
+    /// The repository's generation when the hub was restored from a snapshot. The restored retention may be outdated,
+    /// so backups do not apply it until the repository is edited or pruned on request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restored_generation: Option<i64>,
-    /// `Ready`: whether it can be used, and why not.
+    /// The condition `Ready` says whether the repository can be used, and if not, why.
     pub conditions: Vec<Condition>,
 }
 
 impl BackupRepository {
-    /// Whether it has a retention that a restored hub must not apply unasked.
+    /// Whether backups must skip the retention, because the hub was restored and no user has confirmed the retention
+    /// since.
     #[must_use]
     pub fn is_retention_paused(&self) -> bool {
         let restored = self.status.as_ref().and_then(|status| status.restored_generation);

@@ -43,7 +43,7 @@ pub struct CacheLocationStatus {
     pub total_files: u64,
     pub cached_fraction: f64,
     pub nodes: Vec<NodeUsage>,
-    /// The manifest root held.
+    /// The manifest root of the cached version.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub root: Option<String>,
     /// The versions that are pinned in this cluster. They share equal files with each other and with `root`.
@@ -60,12 +60,12 @@ pub struct CacheLocationStatus {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct VersionCacheStatus {
-    /// Absent if the Placement was refused.
+    /// The version's number. Absent if the Placement was refused.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub root: Option<String>,
-    /// The Placements that ask for it.
+    /// The Placements that request this version.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub placements: Vec<String>,
     pub phase: String,
@@ -78,7 +78,7 @@ pub struct VersionCacheStatus {
 }
 
 impl CacheLocationStatus {
-    /// How much is cached of the version with this root, if it is held.
+    /// How many bytes are cached of the version with this root. `None` if the cache does not hold that version.
     #[must_use]
     pub fn cached_bytes_of(&self, root: &str) -> Option<u64> {
         let pinned = self.versions.iter().map(|version| (&version.root, version.cached_bytes));

@@ -11,10 +11,10 @@ use super::runtime::sum;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum LoadTier {
-    /// Into the cache's tiers.
+    /// Load into the cache's tiers.
     #[default]
     Disk,
-    /// Also into the machine's page cache.
+    /// Load into the cache's tiers, and also into the machine's page cache.
     PageCache,
 }
 
@@ -64,7 +64,7 @@ pub struct ProcessMemory {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct EmptyDir {
     pub quota: Quantity,
-    /// `Memory`, or the machine's disk.
+    /// `Memory`, or empty for the machine's disk.
     pub medium: Option<String>,
 }
 

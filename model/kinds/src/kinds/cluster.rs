@@ -25,10 +25,10 @@ pub const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 /// The finalizer that a cluster keeps until its work has been unassigned.
 pub const CLUSTER_FINALIZER: &str = "fluvial.io/leave";
 
-/// The annotation that says, for people, who asked to register a cluster.
+/// The annotation that records who asked to register a cluster. It is only for people to read.
 pub const REQUESTED_BY: &str = "fluvial.io/requested-by";
 
-/// Maximum nodes per Cluster that wait for their revocation.
+/// The maximum number of entries in a Cluster's `revokedNodes`.
 const MAX_REVOKED_NODES: usize = 256;
 
 object!(
@@ -50,8 +50,8 @@ pub struct ClusterSpec {
     /// Maximum concurrent operations in the cluster; others are queued. No limit if unset.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_operations: Option<u32>,
-    /// The hub revokes all certificates issued to each listed node so far, and removes the entry. The time only identifies
-    /// the request: repeating a node's last one has no effect.
+    /// Nodes whose certificates are to be revoked. The hub revokes all certificates issued to each listed node so far,
+    /// and then removes the entry. The time only identifies the request: repeating a node's last time has no effect.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(with = "BTreeMap<String, crate::schema::Time>")]
     pub revoked_nodes: BTreeMap<String, Timestamp>,
@@ -73,14 +73,14 @@ pub enum Approval {
 pub struct Applicant {
     /// `jointoken/NAME` or `clusterissuer/NAME`.
     pub credential: String,
-    /// The issuer of its service account token.
+    /// The issuer of the agent's service account token.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub issuer: String,
-    /// SHA-256 of its public key, hex.
+    /// The SHA-256 hash of the agent's public key, in hex.
     pub key_hash: String,
 }
 
-/// Keeps away placements that do not tolerate it.
+/// A mark on a cluster. Placements avoid the cluster unless they tolerate the taint.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Taint {
@@ -92,7 +92,7 @@ pub struct Taint {
 /// The liveness of a cluster, as seen by the hub.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub enum ClusterState {
-    /// Its agent has not connected yet.
+    /// The cluster's agent has not connected yet.
     #[default]
     Pending,
     Ready,
@@ -100,7 +100,7 @@ pub enum ClusterState {
     Suspect,
     /// No contact for 30 s. Placements may choose another cluster; nothing is deleted.
     Unreachable,
-    /// Being removed.
+    /// The cluster is being removed.
     Leaving,
 }
 
@@ -121,10 +121,10 @@ impl ClusterState {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ControlPlane {
-    /// Such as `v1.34.3`; empty if it has never answered.
+    /// The Kubernetes version, such as `v1.34.3`; empty if the API server has never answered.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub version: String,
-    /// Whether its `/readyz` succeeded.
+    /// Whether the API server's `/readyz` check succeeded.
     pub healthy: bool,
 }
 
@@ -144,17 +144,18 @@ pub struct ClusterStatus {
     pub last_seen: Option<Timestamp>,
     pub platform: String,
     pub agent_version: String,
-    /// Absent for hosts, and from older agents.
+    /// The state of the cluster's Kubernetes API server. Absent for hosts, and if the agent is too old to report it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub control_plane: Option<ControlPlane>,
-    /// The optional features that the agent supports. Work that needs another one waits for an upgrade.
+    /// The optional features that the agent supports. Work that needs any other feature waits until the agent is
+    /// upgraded.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub features: Vec<String>,
     pub engines: Vec<String>,
     pub nodes: Vec<NodeUsage>,
     /// The size of the caches, summed over all nodes and media.
     pub capacity_bytes: u64,
-    /// The cached bytes, summed likewise.
+    /// The cached bytes, summed over all nodes and media.
     pub used_bytes: u64,
     /// Identifies one installation of the agent. Serial numbers and the like are not shown.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -168,7 +169,8 @@ pub struct ClusterStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub applicant: Option<Box<Applicant>>,
     pub conditions: Vec<Condition>,
-    /// For routing: where the agent's identity is lent. It is never stored or sent; the hub attaches it before it decides.
+    /// The loans of cloud identities, which routing needs. This field is never stored or sent. The hub attaches it
+    /// before it makes a decision.
     #[serde(skip)]
     pub loans: Option<Arc<Loans>>,
 }
@@ -228,7 +230,7 @@ impl Cluster {
         &self.metadata.labels
     }
 
-    /// Whether `fluvial up` runs its agent, with the cloud identity of the administrator.
+    /// Whether `fluvial up` runs the cluster's agent, which then has the cloud identity of the administrator.
     #[must_use]
     pub fn has_local_identity(&self) -> bool {
         self.metadata.annotations.get(LOCAL_ANNOTATION).is_some_and(|value| value == "true")
@@ -240,7 +242,7 @@ impl Cluster {
         self.status.as_ref().map_or(ClusterState::Pending, |s| s.state)
     }
 
-    /// The boot ID and mount namespace of its agent, if it has reported them.
+    /// The boot ID and mount namespace of the cluster's agent, if the agent has reported them.
     #[must_use]
     pub fn machine(&self) -> Option<&str> {
         self.status.as_ref().map(|status| status.machine.as_str()).filter(|machine| !machine.is_empty())

@@ -27,8 +27,8 @@ object!(
 pub struct ClusterIssuerSpec {
     /// The `iss` claim of the cluster's tokens. A `*` stands for one whole segment of the path.
     pub issuer: String,
-    /// The cluster's public keys, as `kubectl get --raw /openid/v1/jwks` prints them. Default: they are discovered under
-    /// the issuer's URL.
+    /// The cluster's public keys, as `kubectl get --raw /openid/v1/jwks` prints them. Default: they are discovered
+    /// under the issuer's URL.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub keys: String,
     /// PEM CA certificates for verifying the issuer's server. Defaults to the trust store of the hub's machine.
@@ -37,7 +37,8 @@ pub struct ClusterIssuerSpec {
     /// The agent's service account, as NAMESPACE/NAME. Default: fluvial-system/fluvial-member.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub service_account: String,
-    /// Without `names`, the cluster is named like this object; with a `*` in the issuer, `NAME-SEGMENT`.
+    /// Which clusters may register. Without `names`, the cluster gets the name of this object, or `NAME-SEGMENT` if the
+    /// issuer has a `*`.
     pub policy: JoinPolicy,
 }
 

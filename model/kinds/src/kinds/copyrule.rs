@@ -17,9 +17,11 @@ use crate::selector::LabelSelector;
 
 /// The most copies that a rule keeps of a dataset.
 pub const MAX_COPIES: u32 = 16;
-/// The annotation of an operation of a rule or a drain: the name of the rule, which is empty for a drain.
+/// The annotation on operations that a CopyRule or a drain has started. Its value is the rule's name, or empty for a
+/// drain.
 pub const FOR_RULE: &str = "fluvial.io/copy-rule";
-/// The annotation of such a sync that adds its version to those that the mirror keeps, and changes none of the mirror's own files.
+/// The annotation on a rule's or drain's sync that only adds its version to the mirror's kept versions, without
+/// changing the mirror's own files.
 pub const KEEP_ONLY: &str = "fluvial.io/keep-only";
 
 const DEFAULT_KEEP: SignedDuration = SignedDuration::from_hours(7 * 24);
@@ -39,12 +41,13 @@ object!(
 #[schemars(extend("required" = ["datasets", "copies"]))]
 pub struct CopyRuleSpec {
     pub datasets: DatasetChoice,
-    /// The copies of each dataset beside its source, each in another Storage.
+    /// How many copies of each dataset to keep in addition to its source. Each copy is in a different Storage.
     pub copies: u32,
     /// The Storages to choose from; by default all.
     #[serde(skip_serializing_if = "StorageChoice::is_any")]
     pub storages: StorageChoice,
-    /// `cloud`, `region`, `zone`, `cluster` or the key of a label: no two copies have the same value.
+    /// `cloud`, `region`, `zone`, `cluster` or the key of a label. No two copies of a dataset are placed in Storages
+    /// with the same value for it.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub spread_by: String,
     /// How long a copy may be unreachable before another replaces it. Defaults to `1h`.
@@ -56,15 +59,17 @@ pub struct CopyRuleSpec {
     /// The pause between two listings of a source. By default it grows from 10 s to 10 min while nothing changes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub interval: Option<String>,
-    /// How long the copies keep earlier versions, thinned to about ten restore points. Defaults to `7d`; `0` keeps none.
+    /// How long the copies keep earlier versions, thinned to about ten restore points. Defaults to `7d`; `0` keeps
+    /// none.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "text_or_number")]
     pub keep: Option<String>,
-    /// Have a store copy the objects that its own checksums can prove, where it has both ends. They get no digests.
+    /// Where source and copy are in the same store, let the store copy the objects that its own checksums can verify.
+    /// Such objects get no digests.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub server_side: bool,
 }
 
-/// YAML makes a number of `keep: 0`.
+/// Accepts a number as well as a string, because YAML reads `keep: 0` as a number.
 fn text_or_number<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
     Ok(Option::<serde_json::Value>::deserialize(deserializer)?.map(|value| match value {
         serde_json::Value::String(text) => text,
@@ -100,27 +105,27 @@ impl StorageChoice {
 #[serde(rename_all = "camelCase", default)]
 pub struct CopyRuleStatus {
     pub observed_generation: i64,
-    /// How many datasets it selects.
+    /// How many datasets the rule selects.
     pub datasets: u64,
-    /// How many of them have all their copies.
+    /// How many of the selected datasets have all their copies.
     pub protected: u64,
     pub conditions: Vec<Condition>,
 }
 
-/// The answer of the route `plan`: what a rule would do now. A cost is absent if a price is not known.
+/// The response of the API route `plan`, which shows what a rule would do now. A cost is absent if a price is unknown.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct RulePlan {
-    /// How many datasets it selects, and for how many of those in `items` it cannot be met.
+    /// How many datasets the rule selects. `unmet` counts the datasets in `items` for which the rule cannot be met.
     pub datasets: u64,
     pub unmet: u64,
-    /// The totals of `items`.
+    /// The bytes to transfer, summed over `items`. `cost` and `costPerMonth` are sums too.
     pub bytes: u64,
     pub cost: Option<f64>,
     pub cost_per_month: Option<f64>,
     /// For how long restore points are kept.
     pub keep_seconds: u32,
-    /// The first datasets.
+    /// The plans for the first few datasets.
     pub items: Vec<DatasetPlan>,
 }
 
@@ -129,12 +134,13 @@ pub struct RulePlan {
 #[serde(rename_all = "camelCase", default)]
 pub struct DatasetPlan {
     pub dataset: String,
-    /// Why there are too few copies.
+    /// Why the dataset would have too few copies.
     pub problem: Option<String>,
     pub copies: Vec<PlannedCopy>,
     /// The Storages from which the rule would remove the copies that it has made.
     pub removes: Vec<String>,
-    /// How many earlier versions are restore points now, and how many of them the rule would give up at once.
+    /// How many earlier versions are restore points now. `expiringRestorePoints` counts those that the rule would give
+    /// up at once.
     pub restore_points: u64,
     pub expiring_restore_points: u64,
     /// Why each other Storage is not chosen.
@@ -149,10 +155,10 @@ pub struct PlannedCopy {
     pub cloud: String,
     /// The Storage has a mirror of the dataset already.
     pub exists: bool,
-    /// What is transferred at most, and its cost.
+    /// The most bytes that would be transferred. `cost` is the cost of that transfer.
     pub bytes: u64,
     pub cost: Option<f64>,
-    /// The space for restore points and tagged versions, beyond the current one.
+    /// The space for restore points and tagged versions, in addition to the current version.
     pub kept_bytes: u64,
     pub cost_per_month: Option<f64>,
 }
@@ -186,7 +192,7 @@ impl CopyRuleSpec {
 }
 
 impl CopyRule {
-    /// Identifies it and its spec in the status of a dataset.
+    /// Identifies this rule and the generation of its spec, as a dataset's status records them.
     #[must_use]
     pub fn observed(&self) -> String {
         format!("{}/{}", self.metadata.uid, self.metadata.generation)

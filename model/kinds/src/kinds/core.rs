@@ -88,7 +88,7 @@ pub struct Secret {
     pub secret_type: String,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub data: BTreeMap<String, String>,
-    /// Write-only convenience: plain text, moved to `data` on the way in.
+    /// Values in plain text, for convenience. When the Secret is written, they are encoded and moved to `data`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub string_data: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "Option::is_none")]

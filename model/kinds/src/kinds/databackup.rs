@@ -4,10 +4,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::backuprepository::SnapshotInfo;
+use super::common_spec::{self, CommonSpec};
 use super::dataset::reference::validate_reference;
-use super::operation::{self, Operation, OperationKind, OperationStatus, Policy, RunAfter};
+use super::operation::{self, OperationKind, OperationStatus, RunAfter};
 use super::runtime::RunAs;
-use super::trigger::{self, Trigger};
+use super::trigger;
 use super::{DATA_GROUP, VERSION};
 use crate::field::{FieldErrors, Path};
 use crate::names::NameRule;
@@ -20,46 +21,25 @@ object!(
     DataBackupStatus
 );
 
-/// Fluid's fields, plus `repository`, `check`, `dryRun`, `pause`, `cancel`, `priority`, `policy`, `schedule`, `trigger`.
+/// Fluid's fields, plus `repository`, `check`, `dryRun`, `pause`, `cancel`, `priority`, `policy`, `schedule`,
+/// `trigger`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DataBackupSpec {
     /// A dataset of the same namespace.
     pub dataset: String,
-    /// The number, tag or root of the version to back up. By default it is what the sources have, or the version that the
-    /// dataset is rolled back to.
+    /// The number, tag or root of the version to back up. By default, the backup takes the sources' current contents,
+    /// or the version that the dataset is rolled back to.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub version: String,
-    /// The BackupRepository.
+    /// The name of the BackupRepository to write to.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub repository: String,
     /// Check the repository's structure after the backup.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub check: bool,
-    /// Only plan: reports the executor and the amount of data. The operation ends Complete.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub dry_run: bool,
-    /// Pauses the operation. Progress is kept, and it resumes when this is unset.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub pause: bool,
-    /// Cancels the operation; no snapshot is written.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub cancel: bool,
-    /// Queued operations with a higher priority start first. Defaults to 0.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub priority: Option<i32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub ttl_seconds_after_finished: Option<i64>,
-    /// When to run: `Once`, on a schedule (`Cron`), or on events (`OnEvent`).
-    #[serde(skip_serializing_if = "String::is_empty")]
-    #[schemars(with = "Policy")]
-    pub policy: String,
-    /// The cron expression for `policy: Cron`.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub schedule: String,
-    /// Settings for the `Cron` and `OnEvent` policies.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub trigger: Option<Trigger>,
+    #[serde(flatten)]
+    pub common: CommonSpec,
     // Fluid's fields, stored unchanged. Fluid's backup path cannot be used as a repository.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub backup_path: String,
@@ -75,10 +55,10 @@ pub struct DataBackupSpec {
 pub struct DataBackupStatus {
     #[serde(flatten)]
     pub operation: OperationStatus,
-    /// The number of the version that `spec.version` or a rollback has chosen.
+    /// The number of the version that is backed up, if `spec.version` or a rollback selects one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<u64>,
-    /// Why this agent, and why not others.
+    /// Why this agent was chosen, and why the others were not.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub reasons: Vec<String>,
     /// The snapshot that was written.
@@ -86,7 +66,7 @@ pub struct DataBackupStatus {
     pub snapshot: Option<SnapshotInfo>,
     /// Bytes read from the source; the rest was already in the previous snapshot.
     pub bytes_read: u64,
-    /// Snapshots that retention removed afterwards.
+    /// The number of snapshots that the retention removed after the backup.
     pub forgotten: u64,
     /// Problems found by the check after the backup; absent if no check ran.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -139,6 +119,7 @@ impl Resource for DataBackup {
     };
 
     common_methods!();
+    common_spec::unknown_flattened!(DataBackupSpec);
 
     fn validate(&self, old: Option<&Self>, errors: &mut FieldErrors) {
         let spec = Path::root("spec");
@@ -150,13 +131,14 @@ impl Resource for DataBackup {
             errors.required(&spec.key("repository"), "the name of a BackupRepository");
         }
         operation::check_run_after(OperationKind::DataBackup, &self.metadata, self.spec.run_after.as_ref(), errors);
-        let when = (self.spec.policy.as_str(), self.spec.schedule.as_str(), self.spec.trigger.as_ref());
+        let when =
+            (self.spec.common.policy.as_str(), self.spec.common.schedule.as_str(), self.spec.common.trigger.as_ref());
         trigger::check(&self.metadata, when, self.spec.run_after.is_some(), errors);
         if let Some(old) = old {
             operation::check_update! {
                 DataBackupSpec, old, self, errors;
-                fixed: dataset, repository, check, version, dry_run, run_after;
-                editable: pause, priority, ttl_seconds_after_finished, schedule, trigger, backup_path, run_as;
+                fixed: dataset, repository, check, version, run_after;
+                editable: backup_path, run_as;
             }
         }
     }

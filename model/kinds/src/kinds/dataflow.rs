@@ -7,8 +7,9 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::operation::{self, Operation as _, OperationStatus, Policy};
-use super::trigger::{self, EventKind, Trigger};
+use super::common_spec::{self, CommonSpec};
+use super::operation::{self, OperationStatus};
+use super::trigger::{self, EventKind};
 use super::{DataBackup, DataLoad, DataMigrate, DataProcess, DataRestore, FLUVIAL_GROUP, VERSION};
 use crate::field::{FieldError, FieldErrors, Path};
 use crate::names::NameRule;
@@ -40,30 +41,8 @@ pub struct DataFlowSpec {
     /// Increase this to rerun the failed steps and their dependents.
     #[serde(skip_serializing_if = "is_first")]
     pub attempt: u32,
-    /// Runs every operation as a dry run.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub dry_run: bool,
-    /// Starts no more operations until this is unset.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub pause: bool,
-    /// Cancels the flow and its running operations.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub cancel: bool,
-    /// The priority of steps that set none. Queued operations with a higher priority start first. Defaults to 0.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub priority: Option<i32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub ttl_seconds_after_finished: Option<i64>,
-    /// When to run: `Once`, on a schedule (`Cron`), or on events (`OnEvent`).
-    #[serde(skip_serializing_if = "String::is_empty")]
-    #[schemars(with = "Policy")]
-    pub policy: String,
-    /// The cron expression for `policy: Cron`.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub schedule: String,
-    /// Settings for the `Cron` and `OnEvent` policies.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub trigger: Option<Trigger>,
+    #[serde(flatten)]
+    pub common: CommonSpec,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes fields by reference")]
@@ -71,7 +50,7 @@ fn is_first(attempt: &u32) -> bool {
     *attempt == 0
 }
 
-/// One operation.
+/// One step of a flow, which runs one operation.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 #[schemars(extend("required" = ["name", "kind", "spec"]))]
@@ -81,7 +60,7 @@ pub struct FlowStep {
     /// The operation's spec. Strings may contain `${parameters.NAME}`, and `${steps.NAME.FIELD}` for a status field of
     /// an earlier step's operation.
     pub spec: StepSpec,
-    /// The steps that must have ended before.
+    /// The steps that must have ended before this step starts.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub depends_on: Vec<String>,
     /// The required outcome of the dependencies. Defaults to `Complete`.
@@ -110,7 +89,7 @@ pub enum StepKind {
 }
 
 impl StepKind {
-    /// The kind of its operation.
+    /// The API kind of the step's operation.
     #[must_use]
     pub fn kind(self) -> Kind {
         match self {
@@ -167,10 +146,10 @@ pub struct StepCondition {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum ConditionOperator {
-    /// It is one of the values.
+    /// The value equals one of `values`.
     #[default]
     In,
-    /// It is none of them.
+    /// The value equals none of `values`.
     NotIn,
 }
 
@@ -183,9 +162,9 @@ pub enum StepPhase {
     Complete,
     Failed,
     Cancelled,
-    /// Its conditions do not hold.
+    /// The step did not run, because its conditions do not hold.
     Skipped,
-    /// Its dependencies did not have the required outcome.
+    /// The step did not run, because its dependencies did not have the required outcome.
     Omitted,
 }
 
@@ -224,7 +203,7 @@ pub struct StepStatus {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DataFlowStatus {
-    /// The progress is that of all operations together.
+    /// The progress is the sum over the operations of all steps.
     #[serde(flatten)]
     pub operation: OperationStatus,
     /// The attempt that this status describes.
@@ -368,12 +347,14 @@ impl Resource for DataFlow {
     };
 
     common_methods!();
+    common_spec::unknown_flattened!(DataFlowSpec);
 
     fn validate(&self, old: Option<&Self>, errors: &mut FieldErrors) {
         self.check_steps(errors);
-        let when = (self.spec.policy.as_str(), self.spec.schedule.as_str(), self.spec.trigger.as_ref());
+        let when =
+            (self.spec.common.policy.as_str(), self.spec.common.schedule.as_str(), self.spec.common.trigger.as_ref());
         trigger::check(&self.metadata, when, false, errors);
-        let events = self.spec.trigger.iter().flat_map(|trigger| &trigger.events);
+        let events = self.spec.common.trigger.iter().flat_map(|trigger| &trigger.events);
         if events.into_iter().any(|rule| matches!(rule.event, EventKind::SourceChanged | EventKind::CacheBelow)) {
             let at = Path::root("spec").key("trigger").key("events");
             errors.push(
@@ -384,8 +365,8 @@ impl Resource for DataFlow {
         if let Some(old) = old {
             operation::check_update! {
                 DataFlowSpec, old, self, errors;
-                fixed: steps, parameters, dry_run;
-                editable: attempt, pause, priority, ttl_seconds_after_finished, schedule, trigger;
+                fixed: steps, parameters;
+                editable: attempt;
             }
             if self.spec.attempt < old.spec.attempt {
                 errors.push(&Path::root("spec").key("attempt"), "can only be increased");

@@ -3,16 +3,18 @@
 use std::collections::BTreeMap;
 
 use fluvial_base::manifest::RelativePath;
+use fluvial_base::reason::Reason;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::cachetiers::LoadTier;
+use super::common_spec::{self, CommonSpec};
 use super::datamigrate::DatasetRef;
 use super::dataset::reference::validate_reference;
 use super::embedded::{Affinity, ResourceRequirements, Toleration};
-use super::operation::{self, Operation, OperationKind, OperationPhase, OperationStatus, Policy, Progress, RunAfter};
+use super::operation::{self, OperationKind, OperationPhase, OperationStatus, Progress, RunAfter};
 use super::runtime::PodMetadata;
-use super::trigger::{self, Trigger};
+use super::trigger;
 use super::{DATA_GROUP, VERSION};
 use crate::field::{FieldErrors, Path};
 use crate::names::NameRule;
@@ -31,6 +33,7 @@ object!(
 /// Fluid's fields, plus `cluster`, `tier`, `dryRun`, `pause`, `cancel`, `priority` and `trigger`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
+#[schemars(transform = common_spec::default_to_once)]
 pub struct DataLoadSpec {
     pub dataset: DatasetRef,
     /// The number, tag or root of a version that a Placement or mount holds. Defaults to the current version.
@@ -42,34 +45,13 @@ pub struct DataLoadSpec {
     /// What to load; everything if empty.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub target: Vec<LoadTarget>,
-    /// The cluster to load in; every one that holds the dataset if none is named.
+    /// The cluster to load the data in. By default, every cluster that holds the dataset.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub cluster: String,
     #[serde(skip_serializing_if = "is_disk")]
     pub tier: LoadTier,
-    /// Say what would be loaded where, and load nothing.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub dry_run: bool,
-    /// Pauses the operation. Progress is kept, and it resumes when this is unset.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub pause: bool,
-    /// Set to stop the operation; what is loaded by then stays.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub cancel: bool,
-    /// Queued operations with a higher priority start first. Defaults to 0.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub priority: Option<i32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub ttl_seconds_after_finished: Option<i64>,
-    #[serde(skip_serializing_if = "String::is_empty")]
-    #[schemars(with = "Policy", extend("x-fluvial-default" = "Once"))]
-    pub policy: String,
-    /// The cron expression for `policy: Cron`.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub schedule: String,
-    /// Settings for the `Cron` and `OnEvent` policies.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub trigger: Option<Trigger>,
+    #[serde(flatten)]
+    pub common: CommonSpec,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub run_after: Option<RunAfter>,
     // Pod settings are stored unchanged.
@@ -99,7 +81,7 @@ fn is_disk(tier: &LoadTier) -> bool {
 #[serde(default)]
 #[schemars(extend("required" = ["path"]))]
 pub struct LoadTarget {
-    /// From the root of the dataset: `/` is all of it.
+    /// A path from the root of the dataset; `/` means the whole dataset.
     pub path: String,
     /// Stored but unused: a cluster's cache holds one copy.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -112,8 +94,8 @@ pub struct LoadTarget {
 pub struct ClusterLoad {
     pub cluster: String,
     pub phase: OperationPhase,
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub reason: String,
+    #[serde(skip_serializing_if = "Reason::is_unset")]
+    pub reason: Reason,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
     pub progress: Progress,
@@ -131,10 +113,10 @@ pub struct DataLoadStatus {
     pub operation: OperationStatus,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub clusters: Vec<ClusterLoad>,
-    /// The number of the version that `spec.version` named at first.
+    /// The number of the version that `spec.version` named when the load first resolved it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<u64>,
-    /// The dataset's `sourceChanges` that the load waits to be scanned before it begins.
+    /// A value of the dataset's `sourceChanges`. The load begins once a scan has covered the changes up to that value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub awaited_changes: Option<u64>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -187,6 +169,7 @@ impl Resource for DataLoad {
     };
 
     common_methods!();
+    common_spec::unknown_flattened!(DataLoadSpec);
 
     fn validate(&self, old: Option<&Self>, errors: &mut FieldErrors) {
         let spec = Path::root("spec");
@@ -219,13 +202,14 @@ impl Resource for DataLoad {
             }
         }
         operation::check_run_after(OperationKind::DataLoad, &self.metadata, self.spec.run_after.as_ref(), errors);
-        let when = (self.spec.policy.as_str(), self.spec.schedule.as_str(), self.spec.trigger.as_ref());
+        let when =
+            (self.spec.common.policy.as_str(), self.spec.common.schedule.as_str(), self.spec.common.trigger.as_ref());
         trigger::check(&self.metadata, when, self.spec.run_after.is_some(), errors);
         if let Some(old) = old {
             operation::check_update! {
                 DataLoadSpec, old, self, errors;
-                fixed: dataset, version, target, cluster, tier, load_metadata, dry_run, run_after;
-                editable: pause, priority, ttl_seconds_after_finished, schedule, trigger, options, pod_metadata,
+                fixed: dataset, version, target, cluster, tier, load_metadata, run_after;
+                editable: options, pod_metadata,
                     affinity, tolerations, node_selector, scheduler_name, resources;
             }
         }

@@ -17,12 +17,13 @@ pub use self::plan::{ArchivedObjects, IdleMonth, Leg, LegKind, MigratePlan, Requ
 pub use self::sync::{
     CheckResult, CheckedCopy, Follow, FollowStatus, PassStatus, Polls, RecentRemovals, RelocatedTable, Removed,
 };
+use super::common_spec::{self, CommonSpec};
 use super::dataset::reference::validate_reference;
 use super::embedded::{Affinity, ResourceRequirements, Toleration};
-use super::operation::{Operation, OperationKind, OperationStatus, Policy, RunAfter};
+use super::operation::{Operation, OperationKind, OperationStatus, RunAfter};
 use super::runtime::PodMetadata;
 use super::source::{EncryptOption, validate_options, validate_uri};
-use super::trigger::{self, Trigger};
+use super::trigger;
 use super::{DATA_GROUP, VERSION, operation, site};
 use crate::dialect;
 use crate::field::{FieldErrors, Path};
@@ -30,17 +31,16 @@ use crate::names::NameRule;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 use crate::uri::{self, Uri};
 
-/// The finalizer that an operation keeps until its data at the target is removed or belongs to a home.
+/// The finalizer that an operation keeps until its data at the target is removed or is recorded as a copy.
 pub const MIGRATE_FINALIZER: &str = "fluvial.io/migrate";
-/// The reason of a follower whose last pass was complete.
-pub const FOLLOWING: &str = "Following";
 /// Maximum parallel streams per migration.
 pub const MAX_STREAMS: u32 = 64;
 /// Maximum targets per migration.
 pub const MAX_TARGETS: usize = 16;
-/// The label that names the migration for one of whose targets this one was created.
+/// The label on each part of a migration with several targets. Its value is the name of that migration.
 pub const TARGET_OF: &str = "fluvial.io/target-of";
-/// The annotation by which a follower of several targets tells such a migration how many files it has recently removed there.
+/// The annotation in which a follower with several targets tells each part how many files were recently removed at the
+/// part's target.
 pub const RECENTLY_REMOVED: &str = "fluvial.io/recently-removed";
 
 object!(
@@ -54,12 +54,12 @@ object!(
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum MigrateMode {
-    /// Add a home.
+    /// Add a copy.
     #[default]
     Copy,
-    /// Replace every other home, except mirrors.
+    /// Add a copy, and remove all other copies except mirrors.
     Move,
-    /// Make or update a mirror: a home at a fixed path, to which only differences are written.
+    /// Make or update a mirror, which is a copy at a fixed path to which only differences are written.
     Sync,
     /// Read the copies in `to.storage`, or all copies, and compare them with their manifests.
     Verify,
@@ -68,7 +68,7 @@ pub enum MigrateMode {
 }
 
 impl MigrateMode {
-    /// Whether it makes a new copy under a name of its own.
+    /// Whether the mode writes a new copy into a directory of its own, instead of working on an existing copy.
     #[must_use]
     pub const fn makes_new_copy(self) -> bool {
         matches!(self, Self::Copy | Self::Move)
@@ -92,19 +92,20 @@ impl MigrateVerify {
     }
 }
 
-/// Fluid's fields, plus `to.storage`, `to.storages`, `to.externalStorage.options`, `mode`, `verify`, `maxCost`, `dryRun`, `pause`,
-/// `cancel`, `priority`, `trigger`, `maxDelete`, `follow`, `repair`, `undo`, `deadlineSeconds`,
-/// `allowEmpty`, `allowStale`, `keepForeign`, `deleteBefore`, `allowLeftOut`, `oldSource`, `readSource`, `sourceLost`, `maxReplace`,
-/// `deleteForeign`, `relocateTables`, `restoreArchived`, `storageClass`, `serverSide`.
+/// Fluid's fields, plus `to.storage`, `to.storages`, `to.externalStorage.options`, `mode`, `verify`, `maxCost`,
+/// `dryRun`, `pause`, `cancel`, `priority`, `trigger`, `maxDelete`, `follow`, `repair`, `undo`, `deadlineSeconds`,
+/// `allowEmpty`, `allowStale`, `keepForeign`, `deleteBefore`, `allowLeftOut`, `oldSource`, `readSource`, `sourceLost`,
+/// `maxReplace`, `deleteForeign`, `relocateTables`, `restoreArchived`, `storageClass`, `serverSide`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 #[schemars(extend("required" = ["from", "to"]))]
+#[schemars(transform = common_spec::default_to_once)]
 pub struct DataMigrateSpec {
     pub from: DataEnd,
     pub to: DataEnd,
     pub mode: MigrateMode,
-    /// The number, tag, root or time of the version to copy. By default it is what the sources have, or the version that the
-    /// dataset is rolled back to.
+    /// The number, tag, root or time of the version to copy. By default, the operation copies the sources' current
+    /// contents, or the version that the dataset is rolled back to.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub version: String,
     #[serde(skip_serializing_if = "MigrateVerify::is_default")]
@@ -112,11 +113,12 @@ pub struct DataMigrateSpec {
     /// The cost limit for all targets together. If the estimate is higher or unknown, nothing is copied.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_cost: Option<f64>,
-    /// How many files may have left the source; by default half. With more, a sync stops, and a migration keeps the
-    /// previous copy.
+    /// How many files may have been removed at the source; by default half. If more were removed, a sync stops, and a
+    /// migration keeps the previous copy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_delete: Option<u64>,
-    /// With mode `sync`: how many of the mirror's files the version of the last scan may replace or remove; by default any number.
+    /// With mode `sync`: how many of the mirror's files may be replaced or removed to reach the version of the last
+    /// scan. By default there is no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_replace: Option<u64>,
     /// With mode `sync` or `cutover`: a source without files may empty the mirror.
@@ -128,16 +130,19 @@ pub struct DataMigrateSpec {
     /// With mode `sync` or `cutover`: stop rather than replace or take over a file that Fluvial did not write.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub keep_foreign: bool,
-    /// With mode `sync` or `cutover`: remove the files that have left the source before copying, to make room.
+    /// With mode `sync` or `cutover`: to make room, first remove the files that were removed at the source, and then
+    /// copy.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub delete_before: bool,
-    /// With mode `sync` or `cutover`: remove the files that Fluvial did not write from the copy's tables and marked directories.
+    /// With mode `sync` or `cutover`: remove the files that Fluvial did not write from the copy's tables and marked
+    /// directories.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub delete_foreign: bool,
-    /// With mode `sync` or `cutover`: have the store copy the objects that its own checksums can prove. They get no digests.
+    /// With mode `sync` or `cutover`: let the store copy the objects that its own checksums can verify. Such objects
+    /// get no digests.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub server_side: bool,
-    /// With mode `sync`.
+    /// With mode `sync`: keep running, and copy changes as they happen.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub follow: Option<Follow>,
     /// With mode `verify`: write damaged files again, from another copy or the source.
@@ -146,55 +151,46 @@ pub struct DataMigrateSpec {
     /// With mode `cutover`: read from the sources in the dataset's spec again.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub undo: bool,
-    /// With mode `cutover`: the source is gone, so a copy is verified and becomes the source as it is. Without `to.storage`, that is
-    /// the copy with the latest version. With `version`, the copy goes back to that one first, even if the source still answers.
+    /// With mode `cutover`: the source is gone, so verify a copy and make it the source without syncing. Without
+    /// `to.storage`, the copy with the latest version is used. With `version`, the copy first goes back to that
+    /// version, even if the source still answers.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub source_lost: bool,
     /// With mode `cutover`: how long the source may keep changing after the first pass. Defaults to 30.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deadline_seconds: Option<u32>,
-    /// With mode `cutover`: switch although the source has entries that the dataset cannot hold, or tables that cannot be relocated.
-    /// With `sourceLost`: switch without the files that are lost in the copy.
+    /// With mode `cutover`: switch although the source has entries that the dataset cannot hold, or tables that cannot
+    /// be relocated. With `sourceLost`: switch without the files that are lost in the copy.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub allow_left_out: bool,
-    /// With mode `cutover`: write metadata that makes Iceberg tables read and write their new place.
+    /// With mode `cutover`: write new metadata for Iceberg tables, so that they use their new location.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub relocate_tables: bool,
-    /// Have the source restore its archived objects at this speed, wait for them, and copy them.
+    /// Ask the source's store to restore archived objects at this speed, wait for them, and copy them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restore_archived: Option<RestoreTier>,
-    /// The storage class of the objects that it writes, in place of the target's option `storage_class`.
+    /// The storage class of the written objects. It overrides the target's option `storage_class`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub storage_class: String,
-    /// With mode `verify`: compare the sources that a cutover has left with what it copied, in place of checking copies.
+    /// With mode `verify`: instead of checking copies, compare the sources from before a cutover with the files that
+    /// were cut over.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub old_source: bool,
-    /// With mode `cutover`, or `oldSource`: read every file of the source, even if its size, time and ETag are unchanged.
-    /// A cutover then reads the mirror too, and compares the objects' metadata and tags.
+    /// With mode `cutover`, or `oldSource`: read every file of the source, even if its size, time and ETag are
+    /// unchanged. A cutover then reads the mirror too, and compares the objects' metadata and tags.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub read_source: bool,
-    /// With modes `sync` and `verify`: make the copy this dataset's, though it is claimed by another fleet, was a deleted
-    /// dataset's source, or has changed since the hub's snapshot.
+    /// With mode `sync` or `verify`: make this dataset the copy's owner, even if another fleet claims the copy, it was
+    /// a deleted dataset's source, or it has changed since the hub's snapshot.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub take_over: bool,
-    /// Plan only: the route and the bytes go to `status.plan`, and the operation ends Complete.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub dry_run: bool,
-    /// Pauses the operation. Progress is kept, and it resumes when this is unset.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub pause: bool,
-    /// Set to stop the operation; an unfinished new copy is removed, a mirror stays.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub cancel: bool,
-    /// Parallel streams; automatic if not given. The API server of a cluster fills in Fluid's 1, which counts pods there.
+    #[serde(flatten)]
+    pub common: CommonSpec,
+    /// The number of parallel streams; automatic by default. A cluster's API server fills in Fluid's default of 1,
+    /// which means one pod there.
     #[schemars(extend("x-fluvial-default" = 1))]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub parallelism: Option<u32>,
-    /// Queued operations with a higher priority start first. Defaults to 0.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub priority: Option<i32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub ttl_seconds_after_finished: Option<i64>,
     // Fluid's fields that the native engine does not use are stored unchanged.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub block: Option<bool>,
@@ -208,15 +204,6 @@ pub struct DataMigrateSpec {
     pub runtime_type: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub options: Option<BTreeMap<String, String>>,
-    #[serde(skip_serializing_if = "String::is_empty")]
-    #[schemars(with = "Policy", extend("x-fluvial-default" = "Once"))]
-    pub policy: String,
-    /// The cron expression for `policy: Cron`.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub schedule: String,
-    /// Settings for the `Cron` and `OnEvent` policies.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub trigger: Option<Trigger>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub run_after: Option<RunAfter>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -267,14 +254,15 @@ pub struct DatasetRef {
 #[serde(default)]
 pub struct StorageRef {
     pub name: String,
-    /// The directory of a mirror in the Storage; `/` is the Storage itself. By default that of the dataset's mirror there,
-    /// or else the dataset's name, with `NAMESPACE.` before it outside the namespace `default`.
+    /// The directory of a mirror in the Storage; `/` is the Storage itself. The default is the directory of the
+    /// dataset's existing mirror there. For a new mirror it is `NAMESPACE.NAME`, or just `NAME` in the namespace
+    /// `default`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub path: String,
 }
 
-/// An external location that is not a Storage. As a target it must not exist yet, and does not become a home of the
-/// dataset.
+/// An external location that is not a Storage. As a target it must not exist yet, and it is not recorded as a copy of
+/// the dataset.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 #[schemars(extend("required" = ["uri"]))]
@@ -286,10 +274,11 @@ pub struct ExternalStorage {
     /// Options from Secrets of the operation's namespace.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub encrypt_options: Vec<EncryptOption>,
-    /// The cloud that it is in, for Links and their prices. By default that of a Storage around it, or of its address.
+    /// The cloud that the location is in, for Links and their prices. By default it is taken from a Storage that
+    /// contains the location, or from the address.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub cloud: String,
-    /// Its region in that cloud.
+    /// The location's region in that cloud.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub region: String,
 }
@@ -301,7 +290,7 @@ pub struct DataMigrateStatus {
     /// While Executing the reason is `Planning`, `Copying`, `Verifying` or `CuttingOver`.
     #[serde(flatten)]
     pub operation: OperationStatus,
-    /// The number of the version that `spec.version` or a rollback has chosen.
+    /// The number of the version that is copied, if `spec.version` or a rollback selects one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -309,24 +298,26 @@ pub struct DataMigrateStatus {
     /// The manifest root of the data at the target.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub root: Option<String>,
-    /// What the last pass did, or what a dry run found to do.
+    /// The changes that the last pass made, or that a dry run would make.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub changes: Option<Changes>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub follow: Option<FollowStatus>,
-    /// With `to.storages`: each of them.
+    /// With `to.storages`: the status of each target.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub targets: Vec<TargetStatus>,
     /// The copies that were checked.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub copies: Vec<CheckedCopy>,
-    /// After a cutover: the paths in the mirror that it has left out of the dataset.
+    /// After a cutover: the paths in the mirror that are left out of the dataset.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub excluded: Option<Vec<String>>,
-    /// A cutover's first 100 tables, those with a problem first; with `relocateTables` its report has all.
+    /// The first 100 tables that a cutover found, starting with those that have a problem. With `relocateTables`, the
+    /// operation's report lists all tables.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub tables: Vec<RelocatedTable>,
-    /// What programs that read the copy would notice after a cutover. These appear before the switch, and in a dry run.
+    /// Problems that programs reading the copy would have after a cutover. They are shown before the switch, and in a
+    /// dry run.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
     #[serde(skip_serializing_if = "PassStatus::is_default")]
@@ -336,10 +327,11 @@ pub struct DataMigrateStatus {
 }
 
 impl DataMigrate {
-    /// Whether it keeps following its source. The dry run of a follower ends with its plan.
+    /// Whether the operation keeps following its source. The dry run of a follower does not, because it ends after
+    /// planning.
     #[must_use]
     pub const fn follows(&self) -> bool {
-        self.spec.follow.is_some() && !self.spec.dry_run
+        self.spec.follow.is_some() && !self.spec.common.dry_run
     }
 
     /// Namespace and name of the dataset that is migrated or imported into.
@@ -356,18 +348,19 @@ impl DataMigrate {
         self.spec.to.storage.as_ref().map(|s| s.name.as_str())
     }
 
-    /// Whether it has `to.storages`, and so only directs one migration for each.
+    /// Whether the operation has `to.storages`. It then copies nothing itself, but starts one migration for each
+    /// target.
     #[must_use]
     pub fn fans_out(&self) -> bool {
         !self.spec.to.storages.is_empty()
     }
 
-    /// The names of all Storages that it writes to.
+    /// The names of all Storages that the operation writes to.
     pub fn targets(&self) -> impl Iterator<Item = &str> {
         self.spec.to.storage.iter().chain(&self.spec.to.storages).map(|storage| storage.name.as_str())
     }
 
-    /// The same Storages, each with its field.
+    /// The Storages that the operation writes to, each with the path of its field in the spec.
     pub fn storage_fields(&self) -> impl Iterator<Item = (&StorageRef, Path)> {
         let to = || Path::root("spec").key("to");
         let several =
@@ -375,7 +368,7 @@ impl DataMigrate {
         self.spec.to.storage.iter().map(move |it| (it, to().key("storage"))).chain(several)
     }
 
-    /// Whether both only add copies of the dataset, in different places.
+    /// Whether both operations only add copies of the dataset, and do so in different places.
     #[must_use]
     pub fn copies_beside(&self, other: &Self) -> bool {
         let only_adds = |it: &Self| it.spec.mode == MigrateMode::Copy && it.spec.to.dataset.is_none();
@@ -442,7 +435,9 @@ impl DataMigrate {
             Some(dataset) if !dataset.name.is_empty() => {
                 self.check_namespace(dataset, &to, errors);
                 let path = dataset.path.trim_matches('/');
-                if let Some(problem) = RelativePath::parse(path).err().filter(|_| !path.is_empty()) {
+                if !path.is_empty()
+                    && let Err(problem) = RelativePath::parse(path)
+                {
                     errors.invalid(&to.key("dataset").key("path"), &dataset.path, problem);
                 }
             }
@@ -526,14 +521,7 @@ impl DataMigrate {
                 "only a migration or a single sync of a dataset can name a version, or a cutover with sourceLost (--source-lost)",
             );
         }
-        for (StorageRef { path, .. }, at) in self.storage_fields() {
-            let inner = path.trim_matches('/');
-            if !path.is_empty() && spec.mode.makes_new_copy() {
-                errors.invalid(&at.key("path"), path, "needs mode sync: a migration chooses the path of its copy");
-            } else if let Some(problem) = RelativePath::parse(inner).err().filter(|_| !inner.is_empty()) {
-                errors.invalid(&at.key("path"), path, problem);
-            }
-        }
+        self.check_storage_paths(errors);
         if !spec.from.storages.is_empty() {
             errors.push(&at.key("from").key("storages"), "must not be set: the cheapest copy is read");
         }
@@ -548,8 +536,21 @@ impl DataMigrate {
         {
             errors.push(&at.key("takeOver"), "needs mode sync or verify, and no schedule: it is consent for one time");
         }
-        if spec.dry_run && spec.mode == MigrateMode::Verify {
+        if spec.common.dry_run && spec.mode == MigrateMode::Verify {
             errors.push(&at.key("dryRun"), "must not be set for a verification");
+        }
+    }
+
+    fn check_storage_paths(&self, errors: &mut FieldErrors) {
+        for (StorageRef { path, .. }, at) in self.storage_fields() {
+            let inner = path.trim_matches('/');
+            if !path.is_empty() && self.spec.mode.makes_new_copy() {
+                errors.invalid(&at.key("path"), path, "needs mode sync: a migration chooses the path of its copy");
+            } else if !inner.is_empty()
+                && let Err(problem) = RelativePath::parse(inner)
+            {
+                errors.invalid(&at.key("path"), path, problem);
+            }
         }
     }
 
@@ -562,8 +563,9 @@ impl DataMigrate {
 }
 
 impl ExternalStorage {
-    /// With the host of `minio://HOST[:PORT]/BUCKET/PREFIX`, as JuiceFS writes it, moved into the options. Where the
-    /// options name an endpoint and the URI has no port, it is `minio://BUCKET/PREFIX` as in a Dataset.
+    /// Converts a URI in JuiceFS's form `minio://HOST[:PORT]/BUCKET/PREFIX` by moving the host into the options. If the
+    /// options already name an endpoint and the URI has no port, it is left alone and means `minio://BUCKET/PREFIX`, as
+    /// in a Dataset.
     #[must_use]
     pub fn normalized(&self) -> Self {
         let mut normal = self.clone();
@@ -621,6 +623,7 @@ impl Resource for DataMigrate {
     };
 
     common_methods!();
+    common_spec::unknown_flattened!(DataMigrateSpec);
 
     fn validate(&self, old: Option<&Self>, errors: &mut FieldErrors) {
         let spec = Path::root("spec");
@@ -657,17 +660,18 @@ impl Resource for DataMigrate {
             errors.push(&spec.key("maxCost"), "must not be negative");
         }
         operation::check_run_after(OperationKind::DataMigrate, &self.metadata, self.spec.run_after.as_ref(), errors);
-        let when = (self.spec.policy.as_str(), self.spec.schedule.as_str(), self.spec.trigger.as_ref());
+        let when =
+            (self.spec.common.policy.as_str(), self.spec.common.schedule.as_str(), self.spec.common.trigger.as_ref());
         trigger::check(&self.metadata, when, self.spec.run_after.is_some(), errors);
         if let Some(old) = old {
             operation::check_update! {
                 DataMigrateSpec, old, self, errors;
                 fixed: from, to, mode, verify, repair, allow_stale, keep_foreign, delete_foreign, undo, source_lost, allow_left_out,
-                    old_source, read_source, version, take_over, dry_run, run_after, relocate_tables, restore_archived,
+                    old_source, read_source, version, take_over, run_after, relocate_tables, restore_archived,
                     storage_class, server_side;
                 editable: max_cost, max_delete, max_replace, allow_empty, delete_before, follow, deadline_seconds,
-                    pause, parallelism, priority, ttl_seconds_after_finished, block, image, image_tag,
-                    image_pull_policy, runtime_type, options, schedule, trigger, parallel_options, pod_metadata,
+                    parallelism, block, image, image_tag,
+                    image_pull_policy, runtime_type, options, parallel_options, pod_metadata,
                     affinity, tolerations, node_selector, scheduler_name, resources;
             }
         }

@@ -7,12 +7,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use serde_with::skip_serializing_none;
 
+use super::common_spec::{self, CommonSpec};
 use super::dataset::history::VersionId;
 use super::dataset::reference::{reference_problem, split_reference};
 use super::embedded::{EnvVar, PodSpec, ResourceRequirements, Volume, VolumeMount};
-use super::operation::{self, Operation as _, OperationKind, OperationStatus, Policy, RunAfter};
+use super::operation::{self, OperationKind, OperationStatus, RunAfter};
 use super::runtime::PodMetadata;
-use super::trigger::{self, Trigger};
+use super::trigger;
 use super::{DATA_GROUP, VERSION};
 use crate::field::{FieldErrors, Path};
 use crate::names::NameRule;
@@ -27,7 +28,7 @@ object!(
 
 /// Default retries with `restartPolicy: OnFailure`, the same as in Fluid.
 const RETRIES: u32 = 3;
-/// Maximum retries. Kubernetes' backoff amounts to hours by then.
+/// The maximum number of retries. After that many, Kubernetes' back-off adds up to hours.
 const MAX_RETRIES: u32 = 100;
 
 /// The status message for a paused process that runs in pods, which cannot be suspended.
@@ -38,6 +39,7 @@ pub const PODS_END: &str = "its pods are stopped, and restart from the beginning
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
+#[schemars(transform = common_spec::default_to_once)]
 pub struct DataProcessSpec {
     pub dataset: MountedDataset,
     pub processor: Processor,
@@ -48,29 +50,10 @@ pub struct DataProcessSpec {
     pub retries: Option<u32>,
     /// Seconds after which the process is stopped and fails, counted over all attempts.
     pub timeout_seconds: Option<u32>,
-    /// Plan only: say which cluster would run it; the operation ends Complete.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub dry_run: bool,
-    /// Pauses the process until this is unset. Pods cannot be suspended: they are stopped, and start over.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub pause: bool,
-    /// Set to stop it.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub cancel: bool,
-    /// The operation that must be complete before.
+    #[serde(flatten)]
+    pub common: CommonSpec,
+    /// The operation that must be complete before this one starts.
     pub run_after: Option<RunAfter>,
-    /// Queued operations with a higher priority start first. Defaults to 0.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub priority: Option<i32>,
-    pub ttl_seconds_after_finished: Option<i64>,
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    #[schemars(with = "Policy", extend("x-fluvial-default" = "Once"))]
-    pub policy: String,
-    /// The cron expression for `policy: Cron`.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub schedule: String,
-    /// Settings for the `Cron` and `OnEvent` policies.
-    pub trigger: Option<Trigger>,
 }
 
 /// A dataset and its mount path in the containers.
@@ -80,7 +63,8 @@ pub struct DataProcessSpec {
 pub struct MountedDataset {
     pub name: String,
     pub namespace: Option<String>,
-    /// The number, tag or root of a version to mount read-only. Defaults to the one that is current at the start.
+    /// The number, tag or root of a version to mount read-only. Defaults to the version that is current when the
+    /// process starts.
     pub version: Option<String>,
     pub mount_path: String,
     pub sub_path: Option<String>,
@@ -90,7 +74,7 @@ pub struct MountedDataset {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClaimedDataset {
     pub dataset: String,
-    /// What follows the `@` in the name of the claim.
+    /// The version that is named after the `@` in the claim's name.
     pub version: Option<String>,
     pub mount_path: String,
     pub sub_path: String,
@@ -152,16 +136,16 @@ pub struct DataProcessStatus {
     /// The output that the process wrote to the file named by `FLUVIAL_RESULT`, for later steps to use.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub result: String,
-    /// The versions that it reads.
+    /// The versions that the process reads.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub inputs: Vec<VersionId>,
-    /// The versions that hold what it wrote.
+    /// The versions that contain the files which the process wrote.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub outputs: Vec<VersionId>,
-    /// How it sees each of its datasets, `spec.dataset` first.
+    /// How each dataset is mounted for the process, starting with `spec.dataset`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<JobVolume>,
-    /// When the hub learnt that it had exited.
+    /// When the hub learnt that the process had exited.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::schema::Time>")]
     pub exited_time: Option<jiff::Timestamp>,
@@ -176,30 +160,31 @@ pub struct DataProcessStatus {
 pub struct JobVolume {
     /// `NAME` or `NAME@REF`.
     pub claim: String,
-    /// Its version when the process started.
+    /// The dataset's version when the process started.
     pub start: VersionId,
     #[serde(default)]
     pub mode: VolumeMode,
-    /// What its mounts reported before the process started. A write changes that.
+    /// A token that the dataset's mounts reported before the process started. Any write changes the token.
     pub write_token: Option<String>,
-    /// The dataset's `listedChanges` from which on its version has all that the process wrote.
+    /// Once the dataset's `listedChanges` reaches this value, its version contains everything that the process wrote.
     pub awaited_scan: Option<u64>,
 }
 
-/// What a process sees of changes to a dataset.
+/// Whether a process sees changes that are made to a dataset while it runs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum VolumeMode {
-    /// Nothing.
+    /// The process sees no changes.
     Pinned,
-    /// All, because an external engine or an older agent serves it. A new version fails the process.
+    /// The process sees all changes, because an external engine or an older agent serves the dataset. A new version
+    /// fails the process.
     #[default]
     Following,
-    /// All, because it works on the sources themselves.
+    /// The process sees all changes, because it works directly on the sources.
     Writable,
 }
 
 impl DataProcess {
-    /// Namespace and name of the dataset that it works on.
+    /// The namespace and name of the process's main dataset.
     #[must_use]
     pub fn dataset(&self) -> (&str, &str) {
         let named = &self.spec.dataset;
@@ -254,7 +239,7 @@ impl DataProcessSpec {
         mounts.iter().filter_map(seen).collect()
     }
 
-    /// The job's own dataset, described as a claim.
+    /// The job's main dataset, in the same form as its additional datasets.
     #[must_use]
     pub fn own_claim(&self) -> ClaimedDataset {
         ClaimedDataset {
@@ -266,7 +251,7 @@ impl DataProcessSpec {
         }
     }
 
-    /// The datasets that are asked for as `NAME@REF`, each with its `REF`. The job's own comes last.
+    /// The datasets that are requested as `NAME@REF`, each with its `REF`. The job's main dataset comes last.
     pub fn named_versions(&self) -> impl Iterator<Item = (ClaimedDataset, String)> + use<> {
         let all = self.claims().into_iter().chain([self.own_claim()]);
         all.filter_map(|claim| claim.version.clone().map(|reference| (claim, reference)))
@@ -358,6 +343,7 @@ impl Resource for DataProcess {
     };
 
     common_methods!();
+    common_spec::unknown_flattened!(DataProcessSpec);
 
     fn validate(&self, old: Option<&Self>, errors: &mut FieldErrors) {
         let spec = Path::root("spec");
@@ -367,13 +353,13 @@ impl Resource for DataProcess {
             errors.invalid(&at, self.dataset().0, "must be the operation's own namespace");
         }
         operation::check_run_after(OperationKind::DataProcess, &self.metadata, self.spec.run_after.as_ref(), errors);
-        let when = (self.spec.policy.as_str(), self.spec.schedule.as_str(), self.spec.trigger.as_ref());
+        let when =
+            (self.spec.common.policy.as_str(), self.spec.common.schedule.as_str(), self.spec.common.trigger.as_ref());
         trigger::check(&self.metadata, when, self.spec.run_after.is_some(), errors);
         if let Some(old) = old {
             operation::check_update! {
                 DataProcessSpec, old, self, errors;
-                fixed: dataset, processor, cluster, retries, timeout_seconds, dry_run, run_after;
-                editable: pause, priority, ttl_seconds_after_finished, schedule, trigger;
+                fixed: dataset, processor, cluster, retries, timeout_seconds, run_after;
             }
         }
     }

@@ -5,15 +5,16 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::backuprepository::SnapshotInfo;
+use super::common_spec::{self, CommonSpec};
 use super::datamigrate::MAX_STREAMS;
-use super::operation::{self, Operation, OperationStatus, Policy};
-use super::trigger::{self, EventKind, Trigger};
+use super::operation::{self, Operation, OperationStatus};
+use super::trigger::{self, EventKind};
 use super::{FLUVIAL_GROUP, VERSION};
 use crate::field::{FieldErrors, Path};
 use crate::names::NameRule;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 
-/// The finalizer that a restore keeps until its data at the target is removed or belongs to a home.
+/// The finalizer that a restore keeps until its data at the target is removed or is recorded as a copy.
 pub const RESTORE_FINALIZER: &str = "fluvial.io/restore";
 
 object!(
@@ -30,18 +31,18 @@ pub struct DataRestoreSpec {
     /// The target dataset, in the same namespace. With `storage`, a missing dataset is created from the snapshot's
     /// metadata.
     pub dataset: String,
-    /// The BackupRepository.
+    /// The name of the BackupRepository to restore from.
     pub repository: String,
     /// A snapshot id prefix, or `latest` (the default) for the newest snapshot of `fromDataset`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub snapshot: String,
-    /// `NAMESPACE/NAME` whose newest snapshot is meant; the dataset's own name if empty.
+    /// The dataset whose newest snapshot is restored, as `NAMESPACE/NAME`. Defaults to the target dataset.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub from_dataset: String,
     /// Files and directories to restore; everything if there are none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub paths: Vec<String>,
-    /// The Storage that gets a new home.
+    /// The Storage in which the restore creates a new copy of the dataset.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub storage: String,
     /// A directory to create on a member's machine. The catalog does not track it.
@@ -50,30 +51,8 @@ pub struct DataRestoreSpec {
     /// Parallel streams; 16 if not given.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub parallelism: Option<u32>,
-    /// Only plan: reports the executor and the target. The operation ends Complete.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub dry_run: bool,
-    /// Set to stop the operation; what it wrote is removed.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub cancel: bool,
-    /// Pauses the operation. Progress is kept, and it resumes when this is unset.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub pause: bool,
-    /// Queued operations with a higher priority start first. Defaults to 0.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub priority: Option<i32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub ttl_seconds_after_finished: Option<i64>,
-    /// When to run: `Once`, on a schedule (`Cron`), or on events (`OnEvent`).
-    #[serde(skip_serializing_if = "String::is_empty")]
-    #[schemars(with = "Policy")]
-    pub policy: String,
-    /// The cron expression for `policy: Cron`.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub schedule: String,
-    /// Settings for the `Cron` and `OnEvent` policies.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub trigger: Option<Trigger>,
+    #[serde(flatten)]
+    pub common: CommonSpec,
 }
 
 /// A directory of the machine that a member's agent runs on.
@@ -91,7 +70,7 @@ pub struct MemberDirectory {
 pub struct DataRestoreStatus {
     #[serde(flatten)]
     pub operation: OperationStatus,
-    /// Why this agent, and why not others.
+    /// Why this agent was chosen, and why the others were not.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub reasons: Vec<String>,
     /// The snapshot that was restored.
@@ -106,7 +85,7 @@ pub struct DataRestoreStatus {
 }
 
 impl DataRestoreSpec {
-    /// Namespace and name of the dataset whose newest snapshot is meant.
+    /// The namespace and name of the dataset whose snapshots the restore uses.
     #[must_use]
     pub fn origin<'a>(&'a self, namespace: &'a str) -> (&'a str, &'a str) {
         self.from_dataset.split_once('/').unwrap_or((namespace, &self.dataset))
@@ -117,7 +96,8 @@ impl DataRestore {
     /// Rejects settings that a recurring restore cannot have.
     fn check_repetition(&self, errors: &mut FieldErrors) {
         let spec = Path::root("spec");
-        let when = (self.spec.policy.as_str(), self.spec.schedule.as_str(), self.spec.trigger.as_ref());
+        let when =
+            (self.spec.common.policy.as_str(), self.spec.common.schedule.as_str(), self.spec.common.trigger.as_ref());
         trigger::check(&self.metadata, when, false, errors);
         let Some(repetition) = self.repetition() else { return };
         if self.spec.directory.is_some() {
@@ -160,6 +140,7 @@ impl Resource for DataRestore {
     };
 
     common_methods!();
+    common_spec::unknown_flattened!(DataRestoreSpec);
 
     fn validate(&self, old: Option<&Self>, errors: &mut FieldErrors) {
         let spec = Path::root("spec");
@@ -171,8 +152,8 @@ impl Resource for DataRestore {
                 errors.required(&spec.key(field), what);
             }
         }
-        if let Some(problem) =
-            NameRule::Dns1035Label.problem(&self.spec.dataset).filter(|_| !self.spec.dataset.is_empty())
+        if !self.spec.dataset.is_empty()
+            && let Some(problem) = NameRule::Dns1035Label.problem(&self.spec.dataset)
         {
             errors.invalid(&spec.key("dataset"), &self.spec.dataset, problem);
         }
@@ -216,14 +197,7 @@ impl Resource for DataRestore {
         self.check_repetition(errors);
         if let Some(old) = old {
             let may_change = |spec: &DataRestoreSpec| DataRestoreSpec {
-                cancel: false,
-                pause: false,
-                priority: None,
-                ttl_seconds_after_finished: None,
                 parallelism: None,
-                policy: String::new(),
-                schedule: String::new(),
-                trigger: None,
                 dataset: spec.dataset.clone(),
                 repository: spec.repository.clone(),
                 snapshot: spec.snapshot.clone(),
@@ -231,13 +205,22 @@ impl Resource for DataRestore {
                 paths: spec.paths.clone(),
                 storage: spec.storage.clone(),
                 directory: spec.directory.clone(),
-                dry_run: spec.dry_run,
+                common: CommonSpec {
+                    cancel: false,
+                    pause: false,
+                    priority: None,
+                    ttl_seconds_after_finished: None,
+                    policy: String::new(),
+                    schedule: String::new(),
+                    trigger: None,
+                    dry_run: spec.common.dry_run,
+                },
             };
             let changes_policy = old.repetition().is_none() != self.repetition().is_none();
             if may_change(&old.spec) != may_change(&self.spec) || changes_policy {
                 errors.push(&spec, "cannot be changed: create another operation");
             }
-            if old.spec.cancel && !self.spec.cancel {
+            if old.spec.common.cancel && !self.spec.common.cancel {
                 errors.push(&spec.key("cancel"), "cannot be undone: create another operation");
             }
         }

@@ -9,11 +9,13 @@ mod home;
 mod outside;
 mod protection;
 pub mod reference;
+mod scan_state;
 pub mod scanned;
+mod untracked;
 
 use std::collections::BTreeMap;
 
-use fluvial_base::file_report::{Reason, Summary};
+use fluvial_base::file_report::{FileReason, Summary};
 use fluvial_base::place::{Place, SourceFolder};
 use jiff::Timestamp;
 use schemars::JsonSchema;
@@ -24,14 +26,16 @@ pub use self::cutover::{Cutover, OldSources, Patterns};
 pub use self::description::{DescriptionEntry, DescriptionFailure, DescriptionStatus, DescriptionWrite};
 use self::history::{Rollback, Version, VersionId};
 pub use self::home::{
-    ClaimStatus, ClaimWrite, Home, HomeState, IN_USE, KeepStatus, Maintenance, MaintenanceFailure, Removal,
-    SOURCE_IS_MIRROR, UNTRACKED, WriteHold,
+    ClaimStatus, ClaimWrite, Home, HomeState, KeepStatus, Maintenance, MaintenanceFailure, Removal, SOURCE_IS_MIRROR,
+    WriteHold,
 };
 pub use self::outside::OutsidePlace;
 pub use self::protection::{CopyTask, Peak, Protection, RuleState};
 use self::reference::UnknownVersion;
-use super::absence::Absence;
+pub use self::scan_state::{ScanPhase, ScanState};
+pub use self::untracked::UntrackedCopy;
 use super::embedded::{NodeSelector, Toleration};
+use super::outage::Outage;
 use super::runtime::RunAs;
 use super::site::{self, Site};
 use super::source::{
@@ -48,7 +52,7 @@ use crate::uri::{Uri, UriError, is_reserved_scheme};
 pub const MAX_MOUNTS: usize = 64;
 
 object!(
-    /// A dataset: a tree of files with sources, homes and caches.
+    /// A dataset: a tree of files with sources, copies and caches.
     Dataset,
     DatasetSpec,
     DatasetStatus
@@ -115,9 +119,10 @@ pub struct BoundRuntime {
     pub replicas: Option<i32>,
     /// Maximum bytes of the dataset cached per node.
     pub quota_bytes: Option<u64>,
-    /// Fluid serves it, and not the cluster's agent.
-    pub adopted: Option<bool>,
-    /// The external engine that serves it, such as `juicefs`.
+    /// Fluid serves the dataset, instead of the cluster's agent.
+    #[serde(rename = "adopted")]
+    pub served_by_fluid: Option<bool>,
+    /// The external engine that serves the dataset, such as `juicefs`.
     pub engine: Option<String>,
     /// The runtime's fields that this engine honours.
     pub settings: Option<BTreeMap<String, String>>,
@@ -133,34 +138,34 @@ pub const QUEUE_READABLE: &str = "QueueReadable";
 #[serde(rename_all = "camelCase", default)]
 pub struct EngineStatus {
     pub cluster: String,
-    /// Such as `alluxio`, or `thin/PROFILE`.
+    /// The engine's name, such as `alluxio` or `thin/PROFILE`.
     pub name: String,
-    /// As the running engine reports it.
+    /// The engine's release, as the running engine reports it.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub version: String,
     pub ready: bool,
-    /// Why it is not ready.
+    /// Why the engine is not ready.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
-    /// Scans, migrations and backups read the dataset through it.
+    /// Whether scans, migrations and backups read the dataset through the engine.
     pub source: bool,
     pub desired_workers: u32,
     pub ready_workers: u32,
     pub ready_masters: u32,
     pub ready_clients: u32,
-    /// How often its components on the connected nodes have exited. A replaced pod counts from zero.
+    /// How often the engine's components on connected nodes have exited. A replaced pod counts from zero.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restarts: Option<u32>,
     /// The time of the latest exit, the component and its node, and its last log line.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub last_exit: String,
-    /// The number of named objects, if it holds objects instead of files.
+    /// The number of named objects, if the engine holds objects instead of files.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub objects: Option<u64>,
     /// The runtime's fields that have an effect.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub settings: BTreeMap<String, String>,
-    /// The runtime's fields that have none.
+    /// The runtime's fields that have no effect.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ignored_fields: Vec<String>,
 }
@@ -177,19 +182,19 @@ pub struct HcfsStatus {
 /// The phases that Fluid's clients read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum DatasetPhase {
-    /// Nothing serves it yet.
+    /// Nothing serves the dataset yet.
     #[default]
     #[serde(alias = "")]
     NotBound,
-    /// Its content is known and a cache or a home serves it.
+    /// The dataset's contents are known, and a cache or a copy serves them.
     Bound,
-    /// Its sources cannot be read.
+    /// The dataset's sources cannot be read.
     Failed,
     /// A migration is under way.
     DataMigrating,
-    /// Fluid's controllers have not reconciled it yet.
+    /// Fluid's controllers have not reconciled the dataset yet.
     Pending,
-    /// Fluid's controllers bring changed mounts into effect.
+    /// Fluid's controllers are applying changes to the mounts.
     Updating,
 }
 
@@ -220,24 +225,25 @@ pub struct DatasetStatus {
     /// The number of the current version.
     #[serde(skip_serializing_if = "is_zero")]
     pub version: u64,
-    /// The lowest number of a new version. A restored hub skips those that it may have given out since its snapshot.
+    /// The lowest number that a new version may get. A restored hub skips the numbers that may have been used since its
+    /// snapshot.
     #[serde(skip_serializing_if = "is_zero")]
     pub next_version: u64,
-    /// The history, in the order of the numbers.
+    /// The dataset's versions, ordered by number.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub versions: Vec<Version>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rollback: Option<Rollback>,
-    /// The number that each Placement's `version` named at first, by `UID@REF`.
+    /// The version number that each Placement's `version` first resolved to, keyed by `UID@REF`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub placed_versions: BTreeMap<String, u64>,
-    /// How often files were found rewritten with the same size and time, which ETags would otherwise not show.
+    /// How often files were found rewritten with the same size and time. It makes their ETags change nonetheless.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rewrites: Option<u32>,
     /// The uids that the dataset had before it was renamed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub earlier_uids: Vec<String>,
-    /// Whether every file's digest is part of `root`, or only sizes and times as listed.
+    /// Whether `root` covers every file's digest. Otherwise it covers only the listed sizes and times.
     pub digested: bool,
     pub total_bytes: u64,
     pub files: u64,
@@ -245,48 +251,22 @@ pub struct DatasetStatus {
     /// The cluster that reads `spec.mounts`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub source_cluster: Option<String>,
-    /// Where the folders among them are.
+    /// The machines and file systems on which the source folders were found.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub source_folders: Vec<SourceFolder>,
-    /// The places with its files that the namespace is not granted.
+    /// The places that hold the dataset's files although its namespace is not granted them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub outside: Vec<OutsidePlace>,
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::schema::Time>")]
     pub scanned_time: Option<Timestamp>,
-    /// The manifest root from the last scan of the sources. `root` is kept as long as this does not change.
+    /// The manifest root from the last scan of the sources. `root` stays the same while this is unchanged.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub scanned_root: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unscanned_backup: Option<history::UnscannedBackup>,
-    /// The last handled value of the annotation `fluvial.io/rescan-requested`.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub rescan_handled: String,
-    /// Counts change notifications from the sources. Several between two scans may count as one.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub source_changes: u64,
-    /// The value of `sourceChanges` when the running scan started.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub listing_changes: Option<u64>,
-    /// The value of `sourceChanges` when the last scan started. Later changes may be missing from it.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub listed_changes: u64,
-    /// Where the latest of those changes are. One that is missing here may be anywhere.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub reported_changes: Vec<changes::ReportedChange>,
-    /// How far the notifications from the sources' queues have been counted.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub queue_cursor: String,
-    /// When the sources were last listed in full, if scans since have listed only the reported changes.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<crate::schema::Time>")]
-    pub full_scan_time: Option<Timestamp>,
-    /// Counts the scans that operations have asked for.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub scans_requested: u64,
-    /// The value of `scansRequested` when the last scan began that has succeeded or failed.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub scans_answered: u64,
+    #[serde(flatten)]
+    pub scan: ScanState,
     /// What the last scan left out or found unreadable; `fluvial dataset report` lists it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub report: Option<Summary>,
@@ -297,10 +277,10 @@ pub struct DatasetStatus {
     pub write_hold: Option<Box<WriteHold>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub removal: Option<Box<Removal>>,
-    /// The write state reported by writable mounts when it was last counted in `sourceChanges`.
+    /// The write state that writable mounts had reported when `sourceChanges` last counted a write.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub writes_noticed: String,
-    /// The uid of the sync whose pass is to make the first version, so that the first scan need not ask about each object.
+    /// The uid of the sync that will create the first version, so that the first scan need not query each object.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_sync: Option<String>,
     /// The permission bits of the top directory at the last scan, unless they are 0755.
@@ -308,15 +288,18 @@ pub struct DatasetStatus {
     pub top_mode: Option<u32>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub homes: Vec<Home>,
+    /// The latest copies that were dropped from the catalog without removing their files, newest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub untracked: Vec<UntrackedCopy>,
     /// Why the sources cannot be reached at present, if that is known without a scan.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub source_absence: Option<Box<Absence>>,
+    #[serde(rename = "sourceAbsence", skip_serializing_if = "Option::is_none")]
+    pub source_outage: Option<Box<Outage>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub protection: Option<Box<Protection>>,
-    /// Where the sources that are on servers are known to be, by their path in the dataset.
+    /// The known cloud and region of each source on a server, keyed by its path in the dataset.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub source_sites: BTreeMap<String, Site>,
-    /// The external engines. In all other clusters the native cache serves.
+    /// The external engines that serve the dataset. In all other clusters, the native cache serves it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub engines: Vec<EngineStatus>,
     /// Running operations by kind, names joined by commas.
@@ -350,15 +333,15 @@ impl DatasetStatus {
     /// The version that a number, a tag, or a root or its prefix names.
     ///
     /// # Errors
-    /// If none does, or several.
+    /// If the reference matches no version, or several.
     pub fn resolve(&self, reference: &str) -> Result<&Version, UnknownVersion> {
         reference::by_name(&self.versions, reference)
     }
 
-    /// [`Self::resolve`] for a reference that may also be a time. A tag goes before a time that is spelt the same.
+    /// Like [`Self::resolve`], but also accepts a time. A tag takes precedence over a time with the same spelling.
     ///
     /// # Errors
-    /// If it names no version, or several.
+    /// If the reference matches no version, or several.
     pub fn resolve_at(&self, reference: &str, now: Timestamp) -> Result<&Version, UnknownVersion> {
         let is_stored = |version: &Version| {
             version.number == self.version || self.homes.iter().any(|home| home.has_files_of(version))
@@ -382,11 +365,11 @@ impl DatasetStatus {
     /// The version that has this root or alias.
     #[must_use]
     pub fn version_of(&self, root: &str) -> Option<&Version> {
-        let current = self.current_version().filter(|_| self.root.as_deref() == Some(root));
+        let current = if self.root.as_deref() == Some(root) { self.current_version() } else { None };
         current.or_else(|| self.versions.iter().find(|version| version.has_root(root)))
     }
 
-    /// The version with this listing: the current one, or else the newest.
+    /// The version whose listing has this root: the current version if it matches, and otherwise the newest match.
     #[must_use]
     pub fn version_listed_as(&self, root: &str) -> Option<&Version> {
         let listing = history::listing_hash(root);
@@ -411,7 +394,7 @@ impl DatasetStatus {
         self.versions.iter().filter(|version| version.restore_point.is_some())
     }
 
-    /// Whether `root` is the current version, an earlier one, or that of the last scan or of a home.
+    /// Whether `root` belongs to the current version, an earlier version, the last scan or a copy.
     #[must_use]
     pub fn has_root(&self, root: &str) -> bool {
         let homes = self.homes.iter().map(|home| &home.root);
@@ -431,10 +414,10 @@ impl DatasetStatus {
         self.conditions.iter().any(|it| it.kind == scanned::CONDITION && it.status == ConditionStatus::True)
     }
 
-    /// Whether that scan found entries that may not be read, and so may hide changes.
+    /// Whether the last scan found unreadable entries, which may hide changes.
     #[must_use]
     pub fn has_unreadable_files(&self) -> bool {
-        self.is_scanned() && self.report.as_ref().is_some_and(|report| report.count(Reason::Unreadable) > 0)
+        self.is_scanned() && self.report.as_ref().is_some_and(|report| report.count(FileReason::Unreadable) > 0)
     }
 
     /// The external engine in a cluster, if any.
@@ -450,26 +433,27 @@ fn is_zero(count: &u64) -> bool {
 }
 
 impl Dataset {
-    /// How other objects refer to one of its versions.
+    /// The identifier by which other objects refer to a version of this dataset.
     #[must_use]
     pub fn version_id(&self, version: &Version) -> VersionId {
         let (dataset, uid) = (self.metadata.name.clone(), self.metadata.uid.clone());
         VersionId { dataset, uid, version: version.number, root: version.root.clone() }
     }
 
-    /// The cutover that is in force. Other sources in the spec end it.
+    /// The cutover that is in force, if any. Changing the sources in the spec ends a cutover.
     #[must_use]
     pub fn cutover(&self) -> Option<&Cutover> {
         self.status.as_ref()?.cutover.as_deref().filter(|cutover| cutover.replaces == self.spec.locations())
     }
 
-    /// The sources that are read: `spec.mounts`, or the mirror after a cutover. [`Self::readable_sources`] has their patterns.
+    /// The sources that are read: `spec.mounts`, or the mirror after a cutover. Use [`Self::readable_sources`] to get
+    /// the mirror with the spec's patterns.
     #[must_use]
     pub fn sources(&self) -> &[Mount] {
         self.cutover().map_or(&self.spec.mounts, |cutover| std::slice::from_ref(&cutover.source))
     }
 
-    /// Whether one of these sources is known to lie in a copy. Such a copy is never written or removed.
+    /// Whether one of the dataset's sources is known to lie inside this copy. Such a copy is never written or removed.
     #[must_use]
     pub fn has_source_in(&self, home: &Home) -> bool {
         if let Some(cutover) = self.cutover() {
@@ -488,8 +472,8 @@ impl Dataset {
         sources.iter().filter_map(place).any(is_inside)
     }
 
-    /// [`DatasetSpec::readable_mounts`] of these sources. A mirror gets the spec's patterns, but none of its options, with
-    /// which a user could send its credentials elsewhere.
+    /// Like [`DatasetSpec::readable_mounts`], but after a cutover it returns the mirror. The mirror gets the spec's
+    /// patterns but not its options, with which a user could send the Storage's credentials to another server.
     #[must_use]
     pub fn readable_sources(&self) -> Vec<(Mount, Uri)> {
         let Some(cutover) = self.cutover() else { return self.spec.readable_mounts() };
@@ -594,7 +578,7 @@ fn validate_mount(mount: &Mount, at: &Path, errors: &mut FieldErrors) {
     match mount.mount_point.split_once("://") {
         // Schemes of Fluid and other engines are left to them to validate.
         Some((scheme, _)) if !is_reserved_scheme(scheme) && !scheme.is_empty() && mount.mount_point.len() >= 5 => {}
-        // So is `HOST:/PATH`, as NFS and CephFS write it.
+        // The form `HOST:/PATH`, as NFS and CephFS write it, is also left to the engines.
         None if mount
             .mount_point
             .split_once(":/")
@@ -622,7 +606,7 @@ fn is_server_address(point: &str) -> bool {
         && point.split_once(':').is_some_and(|(host, rest)| is_host(host) && !rest.is_empty())
 }
 
-/// Whether it is `HOST/PATH`, as Fluid's NFS add-on takes it. A host of letters alone is more likely a relative path.
+/// Whether a mount point is `HOST/PATH`, as in Fluid's NFS add-on. A host of only letters is taken for a relative path.
 fn is_export(point: &str) -> bool {
     let host = point.split_once('/').map_or("", |(host, _)| host);
     host.starts_with(|c: char| c.is_ascii_alphanumeric())

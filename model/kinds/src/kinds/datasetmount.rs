@@ -1,5 +1,7 @@
 //! ①⑥ DatasetMount: a dataset as a directory of a member's machine.
 
+use fluvial_base::old_messages;
+use fluvial_base::reason::Reason;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -20,12 +22,12 @@ object!(
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct DatasetMountSpec {
-    /// A dataset of the same namespace.
+    /// The dataset to mount, in the same namespace.
     pub dataset: String,
     /// The number, tag or root of a version to mount read-only. Without it the mount follows the dataset.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub version: String,
-    /// The member cluster, of platform `host`.
+    /// The cluster to mount on. Its platform must be `host`.
     pub cluster: String,
     /// An absolute path on the member's machine. The directory must be empty or not exist.
     pub directory: String,
@@ -41,14 +43,14 @@ pub struct DatasetMountSpec {
 /// The phase of a mount.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum DatasetMountPhase {
-    /// Waits for the dataset or the cluster.
+    /// The mount waits for the dataset or the cluster.
     #[default]
     Pending,
     /// The mount was assigned to the member.
     Mounting,
-    /// Readers are served.
+    /// The dataset is mounted and can be read.
     Mounted,
-    /// It cannot be mounted; the message says why.
+    /// The dataset cannot be mounted; the message says why.
     Failed,
 }
 
@@ -71,27 +73,39 @@ impl DatasetMountPhase {
 pub struct DatasetMountStatus {
     pub observed_generation: i64,
     pub phase: DatasetMountPhase,
-    /// The mounted version; absent if the mount is writable or forwards to an engine.
+    /// The root of the mounted version; absent if the mount is writable or forwards to an engine.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub root: Option<String>,
-    /// The number of the version that `spec.version` named at first.
+    /// The number of the version that `spec.version` named when the mount first resolved it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<u64>,
     /// A file of that version that could not be read, and why.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub unreadable: String,
-    /// How complete files are read: `passthrough` (by the kernel, from the cache file) or `daemon`; or `read-write`.
+    /// `passthrough` if the kernel reads fully cached files directly, `daemon` if the mount process serves them, or
+    /// `read-write` for a writable mount.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub mode: String,
-    /// Why nothing can be written through the mount, if so.
+    /// Why the mount is read-only, if it is.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub read_only_reason: String,
-    /// The process that serves it, on the member's machine.
+    /// The id of the process that serves the mount on the member's machine.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub process: Option<u32>,
-    /// What it waits for, why it failed, or why it is not read by passthrough.
+    /// Why the mount waits or has failed: `DatasetNotFound`, `NoSuchVersion`, `VersionGone`, or the reason that its agent gives.
+    #[serde(skip_serializing_if = "Reason::is_unset")]
+    pub reason: Reason,
+    /// What the mount waits for, why it failed, or why it does not use passthrough.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
+}
+
+impl DatasetMountStatus {
+    /// The reason of the status. Older hubs stored no reason, so it is then derived from the message.
+    #[must_use]
+    pub fn effective_reason(&self) -> Reason {
+        if self.reason.is_unset() { old_messages::mount_reason(&self.message) } else { self.reason.clone() }
+    }
 }
 
 /// Linux's `PATH_MAX`, without the terminating NUL.

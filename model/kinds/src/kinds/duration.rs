@@ -11,7 +11,9 @@ pub(super) fn duration(text: Option<&String>) -> Option<SignedDuration> {
 }
 
 pub(super) fn validate_duration(text: Option<&String>, at: &Path, errors: &mut FieldErrors) {
-    if let Some(invalid) = text.filter(|_| duration(text).is_none()) {
-        errors.invalid(at, invalid, "must be a duration from 1s to 3660d, such as 30s, 1h or 7d");
+    if let Some(given) = text
+        && duration(text).is_none()
+    {
+        errors.invalid(at, given, "must be a duration from 1s to 3660d, such as 30s, 1h or 7d");
     }
 }

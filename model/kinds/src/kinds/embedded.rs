@@ -95,7 +95,7 @@ impl Quantity {
             Self::Number(number) => &number.to_string(),
             Self::Text(text) => text,
         };
-        // `E` is an exponent or a unit.
+        // Try a plain number first, because `E` can be either an exponent or a unit.
         let (number, unit) = match text.parse::<f64>() {
             Ok(number) => (number, 1.0),
             Err(_) => {

@@ -29,7 +29,7 @@ const GROUPS_LEFT_OUT: &str = "your identity provider left your groups out of th
     so roles of groups do not apply: have it send only the groups that are assigned to the application";
 
 object!(
-    /// Users with tokens of this provider are users of the hub.
+    /// An OpenID Connect provider. Users who have a token from it can sign in to the hub.
     IdentityProvider,
     IdentityProviderSpec,
     IdentityProviderStatus
@@ -42,7 +42,7 @@ pub struct IdentityProviderSpec {
     /// The `iss` claim of the provider's tokens. Its keys are discovered at `/.well-known/openid-configuration` under
     /// this URL.
     pub issuer: String,
-    /// A token must be meant for one of these (claim `aud`).
+    /// The accepted audiences. A token's `aud` claim must contain one of them.
     pub audiences: Vec<String>,
     /// The claim that names the user. Defaults to `sub`.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -133,7 +133,8 @@ impl IdentityProvider {
         let user = self.prefixed(spec.username_prefix.as_deref(), name)?;
         let claim = or(&spec.groups_claim, "groups");
         let listed: Vec<&str> = texts(claims.get(claim)).collect();
-        // A distributed claim (section 5.6.2), or Entra's mark in the implicit flow.
+        // The token may say that its groups are stored elsewhere: as a distributed claim (section 5.6.2), or with
+        // Entra's `hasgroups` in the implicit flow.
         let is_elsewhere =
             claims["_claim_names"].get(claim).is_some() || (claim == "groups" && claims.get("hasgroups").is_some());
         let warning = (listed.is_empty() && is_elsewhere).then_some(GROUPS_LEFT_OUT);

@@ -10,23 +10,25 @@ use crate::names::{NameRule, label_key_problem, label_value_problem};
 
 /// How many clusters may register if the policy does not say.
 pub const DEFAULT_MAX_CLUSTERS: u32 = 100;
-/// The hub keeps one entry for each in a single stored value.
+/// The upper limit for `maxClusters`. The hub keeps one entry per cluster in a single stored value.
 const MAX_CLUSTERS: u32 = 2000;
 
-/// Which clusters may register, and which of them need no approval by hand.
+/// Which clusters may register, and which of them are approved automatically.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct JoinPolicy {
-    /// The names that clusters may take, each with at most one `*`. A cluster that asks for no name gets the first.
+    /// Patterns for the names that clusters may take, each with at most one `*`. A cluster that asks for no name gets
+    /// the first one.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub names: Vec<String>,
     /// The labels that these clusters get. A cluster cannot choose its own.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
-    /// How many names may be registered, those that were denied or removed included. Default: 100.
+    /// How many names may be registered, including names that were later denied or removed. Default: 100.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_clusters: Option<u32>,
-    /// The names that are approved by rule, each with at most one `*`. Others wait for an administrator.
+    /// Patterns for the names that are approved automatically, each with at most one `*`. Other clusters wait for an
+    /// administrator.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub approve: Vec<String>,
 }

@@ -11,37 +11,40 @@ use crate::names::NameRule;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 
 object!(
-    /// A token that one cluster, or one hub, may join with once, or many clusters under a policy. Its name is the token's public id.
+    /// A token with which one cluster or one hub may join once, or with which many clusters may join under a policy.
+    /// The object's name is the token's public id.
     JoinToken,
     JoinTokenSpec,
     JoinTokenStatus
 );
 
-/// What the token is good for.
+/// Who may join with the token, and until when.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct JoinTokenSpec {
     /// The cluster that may join; empty for a hub's token and a reusable one.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub cluster: String,
-    /// For a hub, not a cluster.
+    /// Whether the token is for a hub instead of a cluster.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub hub: bool,
-    /// Makes the token reusable: any cluster that this allows may register with it.
+    /// Makes the token reusable: any cluster that the policy allows may register with it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub policy: Option<JoinPolicy>,
-    /// SHA-256 of the secret part, hex. That of a reusable token has a prefix, so that older hubs refuse it.
+    /// The SHA-256 hash of the token's secret part, in hex. For a reusable token the hash has a prefix, so that older
+    /// hubs refuse the token.
     pub secret_hash: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::schema::Time>")]
     pub expires_at: Option<Timestamp>,
 }
 
-/// Whether it was used.
+/// Whether and when the token was used.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct JoinTokenStatus {
-    /// SHA-256 of the key that used the token, hex: the same key may ask again after a lost reply.
+    /// The SHA-256 hash of the key that used the token, in hex. The same key may use the token again, in case the reply
+    /// was lost.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub used_by: String,
     #[serde(skip_serializing_if = "Option::is_none")]

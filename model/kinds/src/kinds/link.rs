@@ -14,7 +14,8 @@ use crate::field::{FieldErrors, Path};
 use crate::names::{NameRule, label_value_problem};
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 
-/// The smallest cap: with less, one part of a file (some MiB) would take minutes and nothing would seem to move.
+/// The lowest allowed bandwidth limit. With less, one part of a file (a few MiB) would take minutes, and the transfer
+/// would seem stuck.
 pub const MIN_BANDWIDTH: u64 = 64 << 10;
 /// The largest number of bytes per second that JSON's numbers and SQL's integers both carry exactly.
 pub const MAX_BANDWIDTH: u64 = 1 << 53;
@@ -115,7 +116,8 @@ impl<'a> LinkEnd<'a> {
         }
     }
 
-    /// Whether a site matches this end. A cluster's name also stands for the stores beside it that belong to no cluster.
+    /// Whether a site matches this end. A cluster's name also matches stores that belong to no cluster, but are in that
+    /// cluster's cloud and region.
     #[must_use]
     pub fn holds(self, site: &Site, clusters: &BTreeMap<String, Cluster>) -> bool {
         match self {

@@ -4,12 +4,15 @@ use std::collections::BTreeMap;
 
 use fluvial_base::file_report::Summary;
 use fluvial_base::problem::Problem;
+use fluvial_base::reason::Reason;
 use fluvial_base::transfer::Bottleneck;
 use jiff::{SignedDuration, Timestamp};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
+use super::common_spec::CommonSpec;
+pub use super::common_spec::Policy;
 use super::embedded::NodeAffinity;
 pub use super::operation_ref::{OperationKind, OperationPhase, OperationRef};
 use super::trigger::Repetition;
@@ -17,8 +20,8 @@ use crate::field::{FieldErrors, Path};
 use crate::meta::{Condition, ConditionStatus, ObjectMeta, set_condition};
 use crate::resource::Resource;
 
-/// The annotation of an operation that was admitted before the objects that it names. On a flow, `false` says that its
-/// steps must not wait for theirs.
+/// The annotation on an operation that was admitted although objects that it refers to did not exist yet. On a flow,
+/// the value `false` means that its steps must not wait for missing objects.
 pub const AWAITS_REFERENCES: &str = "fluvial.io/awaits-references";
 
 /// The common interface of operation kinds.
@@ -31,23 +34,36 @@ pub trait Operation: Resource {
     /// The operation that must be complete first.
     fn run_after(&self) -> Option<&RunAfter>;
 
-    /// Seconds after which a finished operation is deleted.
-    fn ttl_seconds_after_finished(&self) -> Option<i64>;
-
-    /// Queued operations with a higher priority start first.
-    fn priority(&self) -> i32;
-
-    /// The recurrence; `None` if the operation runs once.
-    fn repetition(&self) -> Option<Repetition>;
+    /// The fields that all operations have.
+    fn common(&self) -> &CommonSpec;
 
     /// Cancels the operation by changing its spec, as a user would.
     fn cancel(&mut self);
 
+    /// Seconds after which a finished operation is deleted.
+    fn ttl_seconds_after_finished(&self) -> Option<i64> {
+        self.common().ttl_seconds_after_finished
+    }
+
+    /// Queued operations with a higher priority start first.
+    fn priority(&self) -> i32 {
+        self.common().priority.unwrap_or_default()
+    }
+
+    /// The recurrence; `None` if the operation runs once.
+    fn repetition(&self) -> Option<Repetition> {
+        self.common().repetition()
+    }
+
     /// Whether cancellation was requested.
-    fn is_cancelled(&self) -> bool;
+    fn is_cancelled(&self) -> bool {
+        self.common().cancel
+    }
 
     /// Whether a pause is requested, and the operation is neither cancelled nor being deleted.
-    fn is_pause_requested(&self) -> bool;
+    fn is_pause_requested(&self) -> bool {
+        self.common().pause && !self.is_cancelled() && self.meta().deletion_timestamp.is_none()
+    }
 
     /// The phase, `Pending` if none was written yet.
     fn phase(&self) -> OperationPhase {
@@ -63,7 +79,7 @@ pub trait Operation: Resource {
 
 /// An operation that can recur. A recurring operation does no work itself; each run is a separate operation.
 pub trait Recurring: Operation {
-    /// The namespace and name of the dataset that it works on.
+    /// The namespace and name of the dataset that the operation works on.
     fn dataset_of(&self) -> (&str, &str);
 
     /// Creates the operation for one run, without a name.
@@ -92,8 +108,7 @@ macro_rules! operation {
 
             fn new_run(&self) -> Self {
                 let mut spec = self.spec.clone();
-                spec.pause = false;
-                (spec.policy, spec.schedule, spec.trigger) = Default::default();
+                spec.common = spec.common.of_run();
                 Self::new(&self.metadata.namespace, "", spec)
             }
         }
@@ -112,49 +127,39 @@ macro_rules! operation {
                 $run_after
             }
 
-            fn repetition(&self) -> Option<$crate::kinds::trigger::Repetition> {
-                let spec = &self.spec;
-                $crate::kinds::trigger::Repetition::of(&spec.policy, &spec.schedule, spec.trigger.as_ref())
-                    .map(|it| it.suspended_if(spec.pause))
+            fn common(&self) -> &$crate::kinds::CommonSpec {
+                &self.spec.common
             }
 
             fn cancel(&mut self) {
-                self.spec.cancel = true;
+                self.spec.common.cancel = true;
                 self.metadata.generation += 1;
-            }
-
-            fn is_cancelled(&self) -> bool {
-                self.spec.cancel
-            }
-
-            fn is_pause_requested(&self) -> bool {
-                self.spec.pause && !self.spec.cancel && self.metadata.deletion_timestamp.is_none()
-            }
-
-            fn priority(&self) -> i32 {
-                self.spec.priority.unwrap_or_default()
-            }
-
-            fn ttl_seconds_after_finished(&self) -> Option<i64> {
-                self.spec.ttl_seconds_after_finished
             }
         }
     };
 }
 pub(super) use operation;
 
-/// Validates an update. Each field of the spec but `policy` and `cancel` must be in one of the lists, or it does not compile.
+/// Validates an update of an operation. Each of the kind's own fields must be listed as `fixed` or `editable`, or the
+/// macro does not compile.
 macro_rules! check_update {
-    ($spec:ident, $old:expr, $new:expr, $errors:expr; fixed: $($fixed:ident),+; editable: $($editable:ident),+;) => {{
-        let $spec { $($fixed,)+ $($editable: _,)+ policy: _, cancel } = &$new.spec;
-        let fixed = [
-            $((stringify!($fixed), *$fixed != $old.spec.$fixed),)+
-            ("policy", $old.repetition().is_none() != $new.repetition().is_none()),
-        ];
-        $crate::kinds::operation::check_change(&fixed, $old.spec.cancel, *cancel, $errors);
+    ($spec:ident, $old:expr, $new:expr, $errors:expr; fixed: $($fixed:ident),+; $(editable: $($editable:ident),+;)?) => {{
+        let $spec { $($fixed,)+ $($($editable: _,)+)? common } = &$new.spec;
+        let fixed = [$($crate::kinds::operation::FixedField {
+            name: stringify!($fixed),
+            has_changed: *$fixed != $old.spec.$fixed,
+        },)+];
+        $crate::kinds::operation::check_change(&fixed, &$old.spec.common, common, $errors);
     }};
 }
 pub(super) use check_update;
+
+/// A field of a spec that an update must not change.
+pub(super) struct FixedField {
+    /// The field's name in Rust.
+    pub(super) name: &'static str,
+    pub(super) has_changed: bool,
+}
 
 fn camel_case(name: &str) -> String {
     let word =
@@ -162,14 +167,19 @@ fn camel_case(name: &str) -> String {
     name.split('_').enumerate().map(word).collect()
 }
 
-/// Rejects changes to immutable fields, and unsetting `cancel`. Takes `(field, changed)` pairs, and the old and new
-/// `cancel`.
-pub(super) fn check_change(fixed: &[(&str, bool)], before: bool, after: bool, errors: &mut FieldErrors) {
+/// Rejects changes to immutable fields, and unsetting `cancel`. `fixed` has the immutable fields that are specific to
+/// the kind.
+pub(super) fn check_change(fixed: &[FixedField], old: &CommonSpec, new: &CommonSpec, errors: &mut FieldErrors) {
     let spec = Path::root("spec");
-    for (field, _) in fixed.iter().filter(|(_, changed)| *changed) {
-        errors.immutable(&spec.key(&camel_case(field)));
+    let common = [
+        FixedField { name: "dry_run", has_changed: old.dry_run != new.dry_run },
+        // A recurring operation may change its schedule, but cannot become a single run.
+        FixedField { name: "policy", has_changed: old.repetition().is_none() != new.repetition().is_none() },
+    ];
+    for field in fixed.iter().chain(&common).filter(|field| field.has_changed) {
+        errors.immutable(&spec.key(&camel_case(field.name)));
     }
-    if before && !after {
+    if old.cancel && !new.cancel {
         errors.push(&spec.key("cancel"), "cannot be undone: create another operation");
     }
 }
@@ -192,15 +202,6 @@ pub(super) fn check_run_after(
     if let Some(namespace) = after.namespace.as_ref().filter(|it| !it.is_empty() && **it != metadata.namespace) {
         errors.invalid(&field.key("namespace"), namespace, "must be the operation's own namespace");
     }
-}
-
-/// When an operation runs.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub enum Policy {
-    #[default]
-    Once,
-    Cron,
-    OnEvent,
 }
 
 /// The operation that must be complete before this one begins.
@@ -237,7 +238,7 @@ pub struct PreferredLabel {
     pub weight: i32,
 }
 
-/// A label of nodes.
+/// A node label.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RequiredLabel {
     pub name: String,
@@ -265,13 +266,10 @@ pub struct Progress {
     /// What limits the rate of a running copy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bottleneck: Option<Bottleneck>,
-    /// How many machines carry out a running copy, if there are several.
+    /// How many machines take part in a running copy, if there is more than one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub nodes: Option<u32>,
 }
-
-/// The status reason of an operation that is waiting for a free slot.
-const QUEUED_REASON: &str = "Queued";
 
 /// The observed state of an operation.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -279,15 +277,15 @@ const QUEUED_REASON: &str = "Queued";
 pub struct OperationStatus {
     pub phase: OperationPhase,
     /// The current activity while Executing; afterwards, the reason for the outcome.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub reason: String,
+    #[serde(skip_serializing_if = "Reason::is_unset")]
+    pub reason: Reason,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
-    /// What holds it up, until it gets further.
+    /// The problem that blocks the operation. It is cleared when the operation makes progress again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<Box<OperationProblem>>,
     pub observed_generation: i64,
-    /// The cluster whose agent does it.
+    /// The cluster whose agent runs the operation.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub executor: String,
     pub progress: Progress,
@@ -297,14 +295,14 @@ pub struct OperationStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::schema::Time>")]
     pub finished_time: Option<Timestamp>,
-    /// `Unfinished`, or how long it took, as Fluid's clients read it.
+    /// How long the operation took, or `Unfinished`, in the format that Fluid's clients read.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub duration: String,
     pub conditions: Vec<Condition>,
-    /// The files that it left out or could not copy; `fluvial op report` lists them.
+    /// The files that the operation left out or could not copy; `fluvial op report` lists them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub report: Option<Summary>,
-    /// The scan of the dataset's sources that it has asked for.
+    /// The scan of the dataset's sources that the operation has requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub scan: Option<RequestedScan>,
     // Written by Fluid's controllers: run times of the pods, and information for dependent operations.
@@ -321,18 +319,19 @@ pub struct OperationStatus {
     /// The scheduling state of a recurring operation. The other fields then describe its latest run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub runs: Option<RunsStatus>,
-    /// The uids of the datasets that it was made for, by name. It does not work on a later dataset of the same name.
+    /// The uids of the datasets that the operation was created for, by name. It never works on a later dataset of the
+    /// same name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub dataset_uids: BTreeMap<String, String>,
 }
 
-/// A fault that an operation is waiting out.
+/// A fault that blocks an operation. The operation waits until the fault is gone.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct OperationProblem {
-    pub reason: String,
+    pub reason: Reason,
     pub message: String,
-    /// When it last got further.
+    /// The time since which the operation has been blocked.
     #[schemars(with = "crate::schema::Time")]
     pub since: Timestamp,
 }
@@ -346,7 +345,8 @@ pub struct RequestedScan {
     pub number: u64,
     #[schemars(with = "Option<crate::schema::Time>")]
     pub answered_time: Option<Timestamp>,
-    /// For the result of an operation that reads a copy: which version that is, and of when.
+    /// For an operation that reads a copy: a remark for its result that names the copy's version and that version's
+    /// time.
     pub remark: Option<String>,
 }
 
@@ -368,27 +368,24 @@ pub struct RunsStatus {
     /// Identifies the trigger settings that were evaluated. When they change, runs that were due earlier are dropped.
     #[serde(skip_serializing_if = "String::is_empty", rename = "goesBy")]
     pub trigger_key: String,
-    /// The state observed at that time, for each event rule.
+    /// For each event rule, the state that was last observed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub seen: Vec<String>,
 }
 
 impl OperationStatus {
-    /// Records the reason and message of what holds it up, or that nothing does. One fault after another is one hold-up.
-    pub fn set_problem(&mut self, problem: Option<(&str, &str)>, now: Timestamp) {
+    /// Records the problem that blocks the operation, or clears it. If one problem directly follows another, `since`
+    /// keeps the time of the first.
+    pub fn set_problem(&mut self, problem: Option<(Reason, &str)>, now: Timestamp) {
         let since = self.problem.as_ref().map_or(now, |earlier| earlier.since);
-        let new = |(reason, message): (&str, &str)| OperationProblem {
-            reason: reason.into(),
-            message: message.into(),
-            since,
-        };
+        let new = |(reason, message): (Reason, &str)| OperationProblem { reason, message: message.into(), since };
         self.problem = problem.map(new).map(Box::new);
     }
 
     /// Marks the operation as started by `executor`.
     pub fn begin(&mut self, executor: &str, message: String, now: Timestamp) {
         self.phase = OperationPhase::Executing;
-        "Planning".clone_into(&mut self.reason);
+        self.reason = Reason::Planning;
         self.message = message;
         executor.clone_into(&mut self.executor);
         self.started_time = Some(now);
@@ -416,14 +413,14 @@ impl OperationStatus {
     /// Marks the operation as Pending, with what it is waiting for.
     pub fn wait(&mut self, message: String) {
         self.phase = OperationPhase::Pending;
-        self.reason.clear();
+        self.reason = Reason::Unset;
         self.message = message;
     }
 
     /// Queues an operation that was about to start until a slot is free.
     pub fn set_queued(&mut self, why: String) {
         self.wait(why);
-        QUEUED_REASON.clone_into(&mut self.reason);
+        self.reason = Reason::Queued;
         self.started_time = None;
         self.duration.clear();
     }
@@ -431,13 +428,13 @@ impl OperationStatus {
     /// Whether the operation is queued for a slot.
     #[must_use]
     pub fn is_queued(&self) -> bool {
-        self.phase == OperationPhase::Pending && self.reason == QUEUED_REASON
+        self.phase == OperationPhase::Pending && self.reason == Reason::Queued
     }
 
     /// Records the current activity, progress and problem of a running operation.
-    pub fn record_progress(&mut self, reason: &str, progress: &Progress, problem: Option<&Problem>) {
+    pub fn record_progress(&mut self, reason: Reason, progress: &Progress, problem: Option<&Problem>) {
         self.phase = OperationPhase::Executing;
-        reason.clone_into(&mut self.reason);
+        self.reason = reason;
         if *progress != Progress::default() {
             self.progress = progress.clone();
         }
@@ -449,7 +446,7 @@ impl OperationStatus {
         self.waiting_for.as_ref()?.operation_complete
     }
 
-    /// Bytes per second since it began, all waiting included.
+    /// The average bytes per second since the operation began, including the time that it spent waiting.
     #[allow(clippy::cast_precision_loss, reason = "the rate is for display only")]
     pub fn average_rate(&self, now: Timestamp) -> f64 {
         let took = self.started_time.map_or(0.0, |start| now.duration_since(start).as_secs_f64());
@@ -457,9 +454,8 @@ impl OperationStatus {
     }
 
     /// Ends the operation and sets the matching condition.
-    pub fn finish(&mut self, phase: OperationPhase, reason: &str, message: &str, now: Timestamp) {
+    pub fn finish(&mut self, phase: OperationPhase, reason: Reason, message: &str, now: Timestamp) {
         self.phase = phase;
-        reason.clone_into(&mut self.reason);
         message.clone_into(&mut self.message);
         self.problem = None;
         let started = *self.started_time.get_or_insert(now);
@@ -472,10 +468,11 @@ impl OperationStatus {
             kind: phase.as_str().to_owned(),
             status: ConditionStatus::True,
             observed_generation: self.observed_generation,
-            reason: reason.to_owned(),
+            reason: reason.to_string(),
             message: message.to_owned(),
             last_transition_time: now,
         };
+        self.reason = reason;
         set_condition(&mut self.conditions, condition);
     }
 }
@@ -491,8 +488,23 @@ fn duration_text(d: SignedDuration) -> String {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::Operation;
     use crate::kinds::{DataLoad, DataLoadSpec};
+    use crate::resource::Kind;
+
+    #[test]
+    fn unknown_and_wrong_fields_beside_the_common_ones_are_named() {
+        let decode = Kind::of::<DataLoad>().decode;
+        let spec = json!({ "dataset": { "nmae": "d" }, "dryrun": true, "dryRun": false, "trigger": { "zone": "UTC" }, "pause": true });
+        let mut decoded = decode(&json!({ "spec": spec })).unwrap();
+        decoded.unknown.sort();
+        assert_eq!(decoded.unknown, ["spec.dataset.nmae", "spec.dryrun", "spec.trigger.zone"]);
+        assert_eq!(decoded.object["spec"]["pause"], true);
+        let wrong = decode(&json!({ "spec": { "priority": "high" } })).unwrap_err().to_string();
+        assert!(wrong.starts_with("spec.priority: invalid type"), "{wrong}");
+    }
 
     #[test]
     fn cancelling_increments_the_generation() {

@@ -16,7 +16,7 @@ use crate::names::NameRule;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 use crate::selector::LabelSelector;
 
-/// The condition that says why a Placement has expired, or why it has not although no reads were reported.
+/// The condition that says why a Placement has expired, or why it has not expired even though no reads were reported.
 pub const EXPIRED: &str = "Expired";
 
 object!(
@@ -26,7 +26,7 @@ object!(
     PlacementStatus
 );
 
-/// Which datasets, where.
+/// Which datasets to cache, and in which clusters.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct PlacementSpec {
@@ -41,24 +41,26 @@ pub struct PlacementSpec {
     /// Fetch nothing ahead: files are cached when they are read or loaded, and may be evicted.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub on_demand: bool,
-    /// How long a cluster must be Unreachable before another replaces it, such as `5m`. No failover if unset. A cluster
-    /// that has recovered loses its assignment only after it has been back for as long.
+    /// How long a cluster must be Unreachable before another replaces it, such as `5m`. No failover if unset. A
+    /// replaced cluster that recovers loses its assignment only after it has been back for the same time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failover_after: Option<String>,
-    /// When it expires. An expired Placement stays, but chooses no cluster until its spec changes.
+    /// When the Placement expires. An expired Placement is not deleted, but chooses no cluster until its spec changes.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::schema::Time>")]
     pub expires_at: Option<Timestamp>,
-    /// It expires once none of its datasets has been used in its clusters for this long, such as `30d` or `12h`.
+    /// The Placement expires once none of its datasets has been used in its clusters for this long, such as `30d` or
+    /// `12h`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expire_after_idle: Option<String>,
-    /// Never evict.
+    /// Never evict the cached files.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub pinned: bool,
 }
 
 impl PlacementSpec {
-    /// [`Self::on_demand`], which earlier Python SDKs ask for by placing a path that does not exist.
+    /// Whether the Placement is on demand. Earlier Python SDKs request that with a special path instead of
+    /// [`Self::on_demand`].
     #[must_use]
     pub fn is_on_demand(&self) -> bool {
         self.on_demand || self.paths == ["/.fluvial-on-demand"]
@@ -83,7 +85,7 @@ impl DatasetChoice {
     }
 }
 
-/// Clusters by name or labels, how many of them, and over what to spread.
+/// Selects clusters by name or label, and says how many of them to use and how to spread the choice.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ClusterChoice {
@@ -102,7 +104,7 @@ pub struct ClusterChoice {
     pub tolerations: Vec<String>,
 }
 
-/// What was decided, and why.
+/// The clusters that the Placement has chosen, and why.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct PlacementStatus {
@@ -115,15 +117,16 @@ pub struct PlacementStatus {
     /// omitted.
     pub reasons: BTreeMap<String, String>,
     pub conditions: Vec<Condition>,
-    /// With `expireAfterIdle`: the last use, or the last change of the spec or the clusters. Refreshed every few minutes.
+    /// With `expireAfterIdle`: the time of the last use, or of the last change to the spec or the clusters. It is
+    /// refreshed every few minutes.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::schema::Time>")]
     pub idle_since: Option<Timestamp>,
-    /// When it expires, unless further use postpones that.
+    /// When the Placement expires, unless further use postpones that.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::schema::Time>")]
     pub expires_at: Option<Timestamp>,
-    /// When it expired.
+    /// When the Placement expired.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::schema::Time>")]
     pub expired_at: Option<Timestamp>,
@@ -209,7 +212,7 @@ impl Resource for Placement {
 }
 
 impl Placement {
-    /// Whether it has expired, and its spec has not changed since.
+    /// Whether the Placement has expired, and its spec has not changed since.
     #[must_use]
     pub fn is_expired(&self) -> bool {
         self.status
@@ -233,7 +236,8 @@ impl Placement {
 }
 
 impl CacheLocationStatus {
-    /// What it says about a Placement's version; `None` if it does not take the Placement into account yet.
+    /// The cache's status for the version that a Placement requests; `None` if the status does not reflect the
+    /// Placement yet.
     #[must_use]
     pub fn for_placement(self, placement: &Placement) -> Option<Self> {
         if placement.spec.version.is_empty() {

@@ -223,7 +223,7 @@ fn validate_subject(subject: &Subject, at: &Path, errors: &mut FieldErrors) {
     if subject.api_group != group {
         errors.invalid(&at.key("apiGroup"), &subject.api_group, format!("must be \"{group}\""));
     }
-    // As in Kubernetes, that of a user or a group is ignored. Terraform's provider always fills it in.
+    // As in Kubernetes, the namespace of a user or a group is ignored. Terraform's provider always fills it in.
     if subject.kind == "ServiceAccount" && subject.namespace.is_empty() {
         errors.invalid(&at.key("namespace"), &subject.namespace, "is required for a ServiceAccount");
     }

@@ -1,4 +1,5 @@
-//! ① What the runtimes have in common: images, tiers, users, pods' labels, the status of masters, workers and FUSE pods.
+//! ① What the runtimes have in common: images, tiers, users, pods' labels, the status of masters, workers and FUSE
+//! pods.
 //!
 //! A runtime says how a cluster's engine serves the dataset of the same name. Every field except its name is optional.
 
@@ -16,7 +17,7 @@ use crate::meta::Condition;
 use crate::names::NameRule;
 use crate::resource::{KindInfo, PrinterColumn, Scale, Scope, Writers};
 
-/// An image.
+/// A container image.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -75,7 +76,7 @@ pub(super) fn sum(one: Option<u64>, other: Option<u64>) -> Option<u64> {
     one.into_iter().chain(other).reduce(u64::saturating_add)
 }
 
-/// One tier.
+/// One tier of a cache.
 #[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -199,7 +200,7 @@ pub(super) const SCALE: Scale = Scale {
     selector: Some("/status/selector"),
 };
 
-/// Without a selector, so autoscalers that use pod metrics do not work.
+/// Scaling without a selector. Autoscalers that use pod metrics do not work with it.
 pub(super) const SCALE_WITHOUT_SELECTOR: Scale = Scale { selector: None, ..SCALE };
 
 const fn wide(name: &'static str, kind: &'static str, pointer: &'static str) -> PrinterColumn {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use fluvial_base::backends::{self, Provider};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -11,25 +12,12 @@ use crate::field::{FieldErrors, Path};
 use crate::names::label_value_problem;
 use crate::uri::Uri;
 
-/// A public cloud.
-struct Provider {
-    /// Its name, and others that people label clusters with.
-    names: &'static [&'static str],
-    /// The schemes that lead there without an `endpoint`.
-    schemes: &'static [&'static str],
-    domains: &'static [&'static str],
+/// The scheme of each object store, with the cloud that runs the store.
+fn providers() -> impl Iterator<Item = (&'static str, Provider)> {
+    backends::ALL.iter().filter_map(|backend| Some((backend.scheme, backend.store?.provider)))
 }
 
-const PROVIDERS: &[Provider] = &[
-    Provider { names: &["aws", "amazon"], schemes: &["s3"], domains: &[".amazonaws.com", ".amazonaws.com.cn"] },
-    Provider { names: &["gcp", "google", "gce"], schemes: &["gs"], domains: &[".googleapis.com"] },
-    Provider { names: &["azure"], schemes: &["azblob", "abfss"], domains: &[".core.windows.net"] },
-    Provider { names: &["alibaba", "aliyun", "alicloud"], schemes: &["oss"], domains: &[".aliyuncs.com"] },
-    Provider { names: &["tencent"], schemes: &["cos"], domains: &[".myqcloud.com"] },
-    Provider { names: &["huawei"], schemes: &["obs"], domains: &[".myhuaweicloud.com"] },
-];
-
-/// A place. Whatever is not known of it is empty.
+/// The cluster, cloud and region of a store or an agent. Unknown fields are empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Site {
@@ -39,7 +27,8 @@ pub struct Site {
     pub cloud: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub region: String,
-    /// Nothing says where the store is. The cluster that lists it stands in for caps and windows, but not for prices.
+    /// The store's location is unknown, so it is assumed to be in the cluster that lists it. That assumption applies to
+    /// bandwidth limits and time windows, but not to prices.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub assumed: bool,
 }
@@ -55,7 +44,8 @@ impl Site {
         Self { cloud: cloud.to_owned(), region: region.to_owned(), ..Self::default() }
     }
 
-    /// What a store's address proves. `may_be_elsewhere` says that the endpoint is in a Secret.
+    /// The cloud and region that follow from a store's address. `may_be_elsewhere` means that the endpoint is set in a
+    /// Secret, so the scheme alone does not identify the cloud.
     #[must_use]
     pub fn of_address(uri: &Uri, options: &BTreeMap<String, String>, may_be_elsewhere: bool) -> Self {
         let is_web = matches!(uri.scheme(), "http" | "https");
@@ -64,13 +54,13 @@ impl Site {
             let rest = address.split_once("://").map_or(address, |(_, rest)| rest);
             rest.split(['/', ':']).next().unwrap_or_default().to_ascii_lowercase()
         });
-        let provider = PROVIDERS.iter().find(|provider| match &host {
+        let provider = providers().find(|(scheme, provider)| match &host {
             Some(host) => provider.domains.iter().any(|domain| host.ends_with(domain)),
-            None => !may_be_elsewhere && provider.schemes.contains(&uri.scheme()),
+            None => !may_be_elsewhere && *scheme == uri.scheme(),
         });
         let option = options.get("region").map(String::as_str).filter(|region| *region != "auto");
         let region = host.as_deref().and_then(region_in).or(option).unwrap_or_default();
-        provider.map_or_else(Self::default, |provider| Self::in_cloud(provider.names[0], region))
+        provider.map_or_else(Self::default, |(_, provider)| Self::in_cloud(provider.names[0], region))
     }
 
     #[must_use]
@@ -78,20 +68,21 @@ impl Site {
         !(self.assumed || (self.cluster.is_empty() && self.cloud.is_empty()))
     }
 
-    /// Whether it is in the cloud of this name.
+    /// Whether the site is in the named cloud. All names of one provider count as the same cloud.
     #[must_use]
     pub fn is_in(&self, cloud: &str) -> bool {
         let has = |provider: &Provider, name: &str| provider.names.iter().any(|it| it.eq_ignore_ascii_case(name));
-        !cloud.is_empty() && (self.cloud == cloud || PROVIDERS.iter().any(|it| has(it, &self.cloud) && has(it, cloud)))
+        !cloud.is_empty()
+            && (self.cloud == cloud || providers().any(|(_, it)| has(&it, &self.cloud) && has(&it, cloud)))
     }
 
-    /// Its cloud, by one name for all that a provider has.
+    /// The site's cloud, under the provider's canonical name.
     #[must_use]
     pub fn provider(&self) -> &str {
-        PROVIDERS.iter().map(|provider| provider.names[0]).find(|name| self.is_in(name)).unwrap_or(&self.cloud)
+        providers().map(|(_, provider)| provider.names[0]).find(|name| self.is_in(name)).unwrap_or(&self.cloud)
     }
 
-    /// Whether both are in one cloud and name the same region, or none.
+    /// Whether both sites are in the same cloud, and have the same region or both have none.
     #[must_use]
     pub fn is_beside(&self, other: &Self) -> bool {
         self.is_in(&other.cloud) && self.region == other.region
@@ -102,7 +93,8 @@ impl Site {
             || !(self.region.is_empty() || other.region.is_empty() || self.region == other.region)
     }
 
-    /// Fills the gaps from a weaker statement about the same place, as far as the two agree.
+    /// Fills the empty fields from `other`, a less reliable description of the same site. If the two contradict each
+    /// other, only a missing cloud is filled in.
     #[must_use]
     pub fn or(self, other: &Self) -> Self {
         let fill = |own: &String, other: &String| if own.is_empty() { other.clone() } else { own.clone() };
@@ -113,7 +105,8 @@ impl Site {
         Self { cloud, cluster: fill(&self.cluster, &other.cluster), region: fill(&self.region, &other.region), ..self }
     }
 
-    /// With the cloud and region of its cluster. A store that is elsewhere does not count as part of that cluster.
+    /// The site with missing fields filled in from its cluster's labels. If the site's own cloud or region contradicts
+    /// the labels, the result does not belong to the cluster.
     #[must_use]
     pub fn labelled(&self, clusters: &BTreeMap<String, Cluster>) -> Self {
         let label =
@@ -140,14 +133,16 @@ fn region_in(host: &str) -> Option<&str> {
     let label = labels.find(|label| *label != "vpce")?;
     let region =
         label.strip_prefix("s3-").or(label.strip_prefix("oss-")).unwrap_or(label).trim_end_matches("-internal");
-    // Regions begin with two letters for their part of the world.
+    // The names of regions begin with two letters and a hyphen, such as `eu-`.
     (region.find('-') == Some(2)).then_some(region)
 }
 
 /// Checks the fields `cloud` and `region` of a location.
 pub fn validate(cloud: &str, region: &str, at: &Path, errors: &mut FieldErrors) {
     for (field, value) in [("cloud", cloud), ("region", region)] {
-        if let Some(problem) = label_value_problem(value).filter(|_| !value.is_empty()) {
+        if !value.is_empty()
+            && let Some(problem) = label_value_problem(value)
+        {
             errors.invalid(&at.key(field), value, problem);
         }
     }

@@ -26,7 +26,7 @@ pub struct SecretKeySelector {
     pub name: String,
     #[serde(default)]
     pub key: String,
-    /// Only where the referring object has no namespace of its own; `default` if empty.
+    /// The Secret's namespace; `default` if empty. It applies only if the referring object has no namespace of its own.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub namespace: String,
     /// The cluster whose API server stores the Secret; only its agent reads it. If empty, the hub stores it.
@@ -58,7 +58,7 @@ pub struct Mount {
     /// The source's location, such as `s3://BUCKET/PREFIX`, `pvc://CLAIM` or `local:///DIRECTORY`.
     #[schemars(length(min = 5))]
     pub mount_point: String,
-    /// The name of its directory in the dataset, unless `path` is set.
+    /// The name of the source's directory in the dataset, unless `path` is set.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub name: String,
     /// Where the source appears in the dataset; empty means `/<name>`, and `/` is the dataset's root.
@@ -81,18 +81,19 @@ pub struct Mount {
     /// Files and directories to leave out, as in `.gitignore`. Takes precedence over `include`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub exclude: Vec<String>,
-    /// In a folder or claim, a symbolic link stands for the file or directory that it points to.
+    /// In a folder or claim, treat a symbolic link as the file or directory that it points to.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub follow_links: bool,
-    /// The cloud that it is in, for Links and their prices. By default that of a Storage around it, or of its address.
+    /// The cloud that the source is in, for Links and their prices. By default it is taken from a Storage that contains
+    /// the source, or from the address.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub cloud: String,
-    /// Its region in that cloud.
+    /// The source's region in that cloud.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub region: String,
 }
 
-/// The server that a location's options choose, in whichever dialect they are given.
+/// The server that a location's options select. The options may use Fluvial's names or those of another engine.
 pub(crate) fn server(uri: &str, options: &BTreeMap<String, String>, secret: &[EncryptOption]) -> String {
     let scheme = backends::of_uri(uri).map_or("", |backend| backend.scheme);
     let secret = dialect::translate(scheme, secret.iter().map(|option| (option.name.clone(), ())));
@@ -140,8 +141,9 @@ pub fn validate_options(
     validate_encrypt_options(encrypt_options, &path.key("encryptOptions"), errors);
 }
 
-/// The options of some mounts that [`validate_options`] is to see. An external engine may use the name of one backend's
-/// secret too, so that name passes if no mount has the backend, its value is the path of a file, or it `is_stored` already.
+/// Removes the options that [`validate_options`] must not reject as secrets. An external engine may have a harmless
+/// option with the same name as one backend's secret. Such an option is removed if no mount uses that backend, if its
+/// value is a file path, or if it `is_stored` already.
 pub(super) fn without_engine_options(
     options: &BTreeMap<String, String>,
     mounts: &[Mount],
@@ -150,7 +152,7 @@ pub(super) fn without_engine_options(
     let mut options = options.clone();
     options.retain(|key, value| {
         let mut readers = mounts.iter().filter_map(|mount| backends::of_uri(&mount.mount_point));
-        // A key in base64 may begin with a slash too.
+        // A base64 key may also begin with a slash, so a value that ends with `=` does not count as a path.
         let is_path = value.starts_with('/') && !value.ends_with('=');
         backends::secrecy(key) != Secrecy::InBackend
             || (readers.any(|backend| backend.option(key).is_some()) && !is_path && !is_stored(key, value))
@@ -170,7 +172,7 @@ pub fn validate_encrypt_options(encrypt_options: &[EncryptOption], path: &Path, 
         }
         for (field, value) in [("name", &reference.name), ("namespace", &reference.namespace), ("key", &reference.key)]
         {
-            // It is not quoted, since it may be the secret itself.
+            // The message does not quote the value, because the user may have put the secret itself there.
             if value.len() > MAX_SUBDOMAIN {
                 let message =
                     format!("must have at most {MAX_SUBDOMAIN} bytes: it refers to a Secret, which holds the value");

@@ -1,4 +1,4 @@
-//! ① Storage: a location for homes, the replicas of record of datasets.
+//! ① Storage: a location that holds durable copies of datasets.
 
 use std::collections::BTreeMap;
 
@@ -7,8 +7,8 @@ use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::absence::Absence;
 use super::duration::{duration, validate_duration};
+use super::outage::Outage;
 use super::site::{self, Site};
 use super::source::{EncryptOption, server, validate_options, validate_uri};
 use super::{FLUVIAL_GROUP, VERSION};
@@ -41,10 +41,11 @@ pub struct StorageSpec {
     pub options: BTreeMap<String, String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub encrypt_options: Vec<EncryptOption>,
-    /// The cloud that it is in, for Links and their prices. By default that of its address, or of its cluster.
+    /// The cloud that the Storage is in, for Links and their prices. By default it is taken from the address, or from
+    /// the Storage's cluster.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub cloud: String,
-    /// Its region in that cloud.
+    /// The Storage's region in that cloud.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub region: String,
     /// The price of 1,000 requests that read or describe an object.
@@ -66,10 +67,12 @@ pub struct StorageSpec {
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "super::embedded::bytes")]
     #[schemars(with = "Option<super::embedded::Quantity>")]
     pub capacity_bytes: Option<u64>,
-    /// It takes no more copies. Those that it has are moved to other Storages, with the versions that they keep.
+    /// Drain the Storage: it takes no new copies, and its copies are moved to other Storages together with their kept
+    /// versions.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub draining: bool,
-    /// The pause between two checks that it answers and has its copies. Defaults to `10s`, or `5s` for a folder.
+    /// The pause between two checks that the Storage answers and still has its copies. Defaults to `10s`, or `5s` for a
+    /// folder.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub check_every: Option<String>,
 }
@@ -86,16 +89,16 @@ impl StorageSpec {
 #[serde(rename_all = "camelCase", default)]
 pub struct StorageStatus {
     pub observed_generation: i64,
-    /// Bytes of all copies here.
+    /// The total size of the copies in the Storage.
     pub used_bytes: u64,
     pub homes: u64,
-    /// Where it is, if its spec or its address says so. Otherwise it is where its cluster is.
+    /// The Storage's cloud and region, if its spec or its address gives them. Otherwise those of its cluster apply.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub site: Option<Site>,
-    /// Why no agent can read it at present.
+    /// Why no agent can read the Storage at present.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub outage: Option<Absence>,
-    /// When its last outage ended.
+    pub outage: Option<Outage>,
+    /// When the Storage's last outage ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::schema::Time>")]
     pub recovered_time: Option<Timestamp>,
@@ -103,18 +106,18 @@ pub struct StorageStatus {
 }
 
 impl Storage {
-    /// Whether only its own cluster can reach it.
+    /// Whether only the Storage's own cluster can reach it.
     #[must_use]
     pub fn is_local(&self) -> bool {
         Uri::parse(&self.spec.uri).is_ok_and(|uri| uri.is_local())
     }
 
     #[must_use]
-    pub fn outage(&self) -> Option<&Absence> {
+    pub fn outage(&self) -> Option<&Outage> {
         self.status.as_ref()?.outage.as_ref()
     }
 
-    /// The server of its bucket, as far as the hub can tell.
+    /// The server of the Storage's bucket; empty if the hub cannot tell.
     #[must_use]
     pub fn server(&self) -> String {
         server(&self.spec.uri, &self.spec.options, &self.spec.encrypt_options)

@@ -16,8 +16,6 @@ use crate::names::NameRule;
 pub const MAX_EVENTS: usize = 32;
 /// Length of the suffix of a run's name: a hyphen and the Unix time in seconds.
 pub const RUN_SUFFIX: usize = 11;
-/// The reason of a schedule's problem from a failed run until one completes.
-pub const LAST_RUN_FAILED: &str = "LastRunFailed";
 /// The default number of finished runs to keep.
 const HISTORY: u32 = 10;
 
@@ -28,7 +26,7 @@ pub struct Trigger {
     /// The time zone of `schedule`, such as `Europe/Berlin`. Defaults to UTC.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub time_zone: String,
-    /// With `policy: OnEvent`: it runs whenever any of these happens.
+    /// With `policy: OnEvent`: the operation runs whenever any of these events happens.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub events: Vec<EventRule>,
     /// What to do when a run is due while the previous one is active. Defaults to `Forbid`.
@@ -52,7 +50,7 @@ pub enum ConcurrencyPolicy {
     /// Wait for the active run to end. Of several due runs, only the latest starts.
     #[default]
     Forbid,
-    /// Both run.
+    /// Start the new run while the previous one continues.
     Allow,
     /// Cancel the active run.
     Replace,
@@ -79,7 +77,7 @@ pub struct EventRule {
     /// For `CloudEvent`: the SourceHook that receives it, in the same namespace.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hook: Option<String>,
-    /// With `CloudEvent`: its type; any if not given.
+    /// For `CloudEvent`: the event's type. Any type matches if unset.
     #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
     pub kind: Option<String>,
 }

@@ -92,7 +92,7 @@ pub struct UserTokenSpec {
     pub user: String,
     /// The uid of the User, so that the token is not valid for a recreated user of the same name.
     pub user_uid: String,
-    /// SHA-256 of the secret part, hex.
+    /// The SHA-256 hash of the token's secret part, in hex.
     pub secret_hash: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::schema::Time>")]

@@ -13,12 +13,12 @@ use crate::field::{FieldErrors, Path};
 #[serde(rename_all = "camelCase", default)]
 #[schemars(extend("required" = ["start", "end"]))]
 pub struct Window {
-    /// The days on which it begins; every day if there are none.
+    /// The days on which the window begins; every day if empty.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub days: Vec<Day>,
-    /// When it begins, as `22:00`.
+    /// The time of day at which the window begins, such as `22:00`.
     pub start: String,
-    /// When it ends: on the next day, if that is not later than `start`.
+    /// The time of day at which the window ends. If it is not later than `start`, the window ends on the next day.
     pub end: String,
     /// The time zone, such as `Europe/Berlin`. Defaults to UTC.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -110,8 +110,10 @@ fn zone(name: &str) -> Option<TimeZone> {
 /// Parses `HH:MM`; no other format is accepted.
 fn time(text: &str) -> Option<Time> {
     let (hours, minutes) = text.split_once(':')?;
-    let number = |digits: &str| digits.parse::<i8>().ok().filter(|_| digits.len() == 2 && !digits.starts_with('+'));
-    Time::new(number(hours)?, number(minutes)?, 0, 0).ok()
+    if [hours, minutes].iter().any(|digits| digits.len() != 2 || digits.starts_with('+')) {
+        return None;
+    }
+    Time::new(hours.parse::<i8>().ok()?, minutes.parse::<i8>().ok()?, 0, 0).ok()
 }
 
 #[cfg(test)]

@@ -2,17 +2,16 @@
 //!
 //! The rules read JSON, because decoding each object of a long list would cost more than sending it.
 
+use fluvial_base::reason::Reason;
 use serde_json::Value;
 
-use crate::kinds::datamigrate::FOLLOWING;
 use crate::kinds::dataset::scanned;
-use crate::kinds::trigger::LAST_RUN_FAILED;
 
-/// The object is what its spec asks for.
+/// The object has reached the state that its spec asks for.
 pub const READY: &str = "Ready";
-/// It is not, and may become so without a user.
+/// The object is not ready, but may become ready without a user's help.
 pub const RECONCILING: &str = "Reconciling";
-/// It is not, and a user has to act.
+/// The object is not ready, and a user has to act.
 pub const STALLED: &str = "Stalled";
 
 /// Fluid's conditions of a runtime.
@@ -28,7 +27,7 @@ const CLUSTER_FAILURES: [&str; 7] = [
     scanned::UNSUPPORTED,
 ];
 
-/// The API server that has an object.
+/// The API server that stores an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Server {
     Hub,
@@ -39,7 +38,7 @@ pub enum Server {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Health {
     Ready,
-    /// No controller has looked at the current spec.
+    /// No controller has processed the current spec yet.
     Unknown,
     Reconciling,
     Stalled,
@@ -54,7 +53,8 @@ pub struct Readiness {
 }
 
 impl Readiness {
-    /// A long message is shortened: several conditions repeat it, and the rest of the status has all of it.
+    /// Creates a readiness. A long message is shortened, because several conditions repeat it and the rest of the
+    /// status has the full text.
     #[must_use]
     pub fn new(health: Health, reason: &str, message: impl Into<String>) -> Self {
         const MAX_MESSAGE_BYTES: usize = 1024;
@@ -67,17 +67,17 @@ impl Readiness {
     }
 }
 
-/// What a rule finds.
+/// The result of applying a kind's readiness rule to an object.
 pub(super) struct Finding {
     pub(super) readiness: Readiness,
-    /// The generation that it is about.
+    /// The generation of the spec that the result refers to.
     pub(super) observed: i64,
     /// The status must not have `observedGeneration`.
     pub(super) hides_observed: bool,
     pub(super) since: String,
-    /// The final phase of an operation, which is a condition too.
+    /// The final phase of an operation, which is also reported as a condition.
     pub(super) outcome: Option<String>,
-    /// The object's own `Ready` says the same, and stays.
+    /// The object already stores a matching `Ready` condition, which is kept.
     pub(super) is_stored: bool,
 }
 
@@ -95,7 +95,7 @@ impl Finding {
 
 pub(super) type Rule = fn(Server, &Value) -> Finding;
 
-/// The rule of a kind.
+/// The readiness rule of a kind; `None` if the kind has no readiness conditions.
 pub(super) fn of(kind: &str) -> Option<Rule> {
     let rule: Rule = match kind {
         "Dataset" => dataset,
@@ -112,7 +112,8 @@ pub(super) fn of(kind: &str) -> Option<Rule> {
     Some(rule)
 }
 
-/// Applies a rule, and what holds for every kind.
+/// Applies a kind's rule, and then the checks that all kinds share: an object is not ready while it is being deleted or
+/// its spec is unprocessed.
 pub(super) fn find(rule: Rule, server: Server, object: &Value) -> Finding {
     let (mut found, metadata) = (rule(server, object), &object["metadata"]);
     let instead = if metadata["deletionTimestamp"].is_string() {
@@ -153,7 +154,7 @@ fn condition<'a>(object: &'a Value, kind: &str) -> &'a Value {
     items(&object["status"]["conditions"]).find(|it| it["type"] == kind).unwrap_or(&Value::Null)
 }
 
-/// For a kind whose controller writes `Ready` itself.
+/// The rule for kinds whose controller writes `Ready` itself.
 fn own_ready(object: &Value, is_stalled: bool) -> Finding {
     let ready = condition(object, READY);
     let health = match text(&ready["status"]) {
@@ -164,7 +165,7 @@ fn own_ready(object: &Value, is_stalled: bool) -> Finding {
     Finding { is_stored: ready.is_object(), ..Finding::of_condition(health, ready) }
 }
 
-/// For a kind whose controller calls `Readiness::record`.
+/// The rule for kinds whose controller calls `Readiness::record`.
 fn recorded(_: Server, object: &Value) -> Finding {
     own_ready(object, condition(object, STALLED)["status"] == "True")
 }
@@ -173,7 +174,7 @@ fn repository(_: Server, object: &Value) -> Finding {
     own_ready(object, condition(object, READY)["reason"] != "Locked")
 }
 
-/// For a kind that is in force once it is stored.
+/// The rule for kinds that take effect as soon as they are stored.
 fn setting(_: Server, object: &Value) -> Finding {
     let readiness = Readiness::new(Health::Ready, "Accepted", "it applies from now on");
     Finding::new(readiness, &object["metadata"]["generation"], &Value::Null)
@@ -206,8 +207,8 @@ fn dataset(server: Server, object: &Value) -> Finding {
         _ => Readiness::new(Health::Reconciling, "Waiting", "its sources are being listed"),
     };
     let observed = if is_current { &status["observedGeneration"] } else { &scan["observedGeneration"] };
-    // Clients take `root` for the version of the generation that the status names, and kstatus reports no reason while
-    // it names an earlier one.
+    // If `root` belongs to an earlier generation, omit `observedGeneration`. Naming the new generation would make
+    // clients take `root` for its version, and naming the old generation would make kstatus report no reason.
     let hides_observed = has_version && !is_current;
     Finding { hides_observed, ..Finding::new(readiness, observed, &scan["lastTransitionTime"]) }
 }
@@ -229,25 +230,26 @@ fn operation(_: Server, object: &Value) -> Finding {
     let phase = text_or(&status["phase"], "Pending");
     let (reason, message) = (text_or(&status["reason"], phase), text_or(&status["message"], phase));
     let is_final = matches!(phase, "Complete" | "Failed" | "Cancelled");
-    // The other fields of a recurring operation describe its latest run, which may have been cancelled by itself.
+    // The other fields of a recurring operation describe its latest run. That run may have been cancelled without
+    // cancelling the schedule.
     let recurs = status["runs"].is_object() && object["spec"]["cancel"] != true;
     let (follow, problem) = (&status["follow"], &status["problem"]);
     let held_up = |health| Readiness::new(health, text(&problem["reason"]), text(&problem["message"]));
     let readiness = match phase {
-        "Failed" if recurs => Readiness::new(Health::Ready, LAST_RUN_FAILED, message),
+        "Failed" if recurs => Readiness::new(Health::Ready, Reason::LastRunFailed.as_str(), message),
         _ if recurs && problem.is_object() => held_up(Health::Ready),
         _ if recurs => Readiness::new(Health::Ready, "Scheduled", "its runs are separate operations"),
         "Complete" => Readiness::new(Health::Ready, reason, message),
         "Failed" | "Cancelled" => Readiness::new(Health::Stalled, reason, message),
         "Paused" => Readiness::new(Health::Reconciling, phase, message),
-        // It goes on by itself when the store or the agent is back.
+        // The operation is not stalled, because it continues by itself when the store or the agent is back.
         _ if problem.is_object() => held_up(Health::Reconciling),
         _ if follow["syncedTime"].is_string() && number(&follow["failures"]) == 0 => {
-            Readiness::new(Health::Ready, FOLLOWING, "the copy follows its source")
+            Readiness::new(Health::Ready, Reason::Following.as_str(), "the copy follows its source")
         }
         _ => Readiness::new(Health::Reconciling, reason, message),
     };
-    // No change of the spec undoes a result, except another attempt of a flow.
+    // A final result holds for all later generations of the spec, unless a flow is asked for another attempt.
     let is_over = is_final && !recurs && number(&object["spec"]["attempt"]) <= number(&status["attempt"]);
     let observed = if is_over { &object["metadata"]["generation"] } else { &status["observedGeneration"] };
     let since = if is_over {
@@ -275,7 +277,7 @@ fn cluster(_: Server, object: &Value) -> Finding {
     Finding::new(Readiness::new(health, state, message), &status["observedGeneration"], &status["stateSince"])
 }
 
-/// For a kind with a phase and a message.
+/// The rule for kinds whose status has a phase and a message.
 fn by_phase(status: &Value, ready: &[&str], stalled: &[&str]) -> Readiness {
     let phase = text_or(&status["phase"], "Pending");
     let health = match phase {

@@ -36,7 +36,8 @@ pub struct RegisteredOperation {
     pub record: RegistrationRecord,
     #[serde(default = "load")]
     pub kind: OperationKind,
-    /// The digest of the spec that the cluster last submitted. Edits made on the hub are kept until it changes.
+    /// The digest of the spec that the cluster last submitted. Edits made on the hub are kept until the cluster's spec
+    /// changes.
     #[serde(default)]
     pub offered: String,
 }
@@ -77,7 +78,7 @@ pub trait HubOperation: Recurring + PartialEq {
 macro_rules! without_pods {
     ($spec:expr) => {
         let spec = &mut $spec;
-        spec.ttl_seconds_after_finished = None;
+        spec.common.ttl_seconds_after_finished = None;
         // The predecessor has a different name on the hub.
         spec.run_after = None;
         (spec.pod_metadata, spec.affinity, spec.tolerations) = (None, None, None);
@@ -138,7 +139,7 @@ impl HubOperation for DataBackup {
 
     fn set_hub_dataset(&mut self, dataset: &str) {
         dataset.clone_into(&mut self.spec.dataset);
-        (self.spec.ttl_seconds_after_finished, self.spec.run_after) = (None, None);
+        (self.spec.common.ttl_seconds_after_finished, self.spec.run_after) = (None, None);
     }
 
     fn writes_to(&self) -> Result<Vec<Target<'_>>, &'static str> {

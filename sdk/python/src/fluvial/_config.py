@@ -25,7 +25,8 @@ from ._util import Json, StrPath, compact
 from .errors import ConfigError
 
 DEFAULT_KUBECONFIG = "~/.config/fluvial/kubeconfig"
-# Not the pod's default token: that one is for its cluster's API server, and a hub could replay it there.
+# Where a pod's Fluvial credentials are mounted. The pod's default token is never used: it is meant for the cluster's
+# API server, where a hub could replay it.
 POD_SECRETS = Path("/var/run/secrets/fluvial.io")
 PLUGIN_TIMEOUT = 300
 
@@ -51,7 +52,7 @@ class Options:
         token_file: StrPath | None = None,
         ca_file: StrPath | None = None,
     ) -> Options:
-        """Credentials from the environment go only to the server that the environment names."""
+        """Completes the arguments from the environment. Its credentials go only to the server that it names itself."""
         env = os.environ.get
         if not kubeconfig and not server:
             kubeconfig = env("FLUVIAL_KUBECONFIG")
@@ -106,12 +107,12 @@ class Config:
 
     @cached_property
     def tls(self) -> ssl.SSLContext:
-        """Verifies the hub, and presents the user's certificate if there is one."""
+        """The TLS context, which verifies the hub and presents the user's certificate if there is one."""
         try:
             authority = self._pem(self._cluster, "certificate-authority")
             context = trusting(authority.decode() if authority else None)
             if certificate := self._pem(self._user, "client-certificate"):
-                # The ssl module loads keys from files only. This one is private to the user.
+                # The ssl module loads keys only from files. Only the user can read this temporary file.
                 with tempfile.NamedTemporaryFile(buffering=0) as file:
                     file.write(certificate + b"\n" + (self._pem(self._user, "client-key") or b""))
                     context.load_cert_chain(file.name)
@@ -120,7 +121,7 @@ class Config:
         return context
 
     def headers(self) -> dict[str, str]:
-        """The authorization of one request. Token files are read each time, because they rotate."""
+        """The authorization header for one request. A token file is read each time, because its token may rotate."""
         token = self._user.get("token")
         if not token and (path := self._user.get("tokenFile")):
             try:
@@ -141,7 +142,7 @@ class Config:
         return self._pem(self._cluster, "certificate-authority") or b""
 
     def as_kubeconfig(self) -> Json:
-        """The same hubs and user for another program, with no reference to a file."""
+        """A kubeconfig with the same hubs and user for the CLI. It is self-contained, and refers to no file."""
 
         def inline(section: Json, *keys: str) -> Json:
             return {f"{key}-data": base64.b64encode(pem).decode() for key in keys if (pem := self._pem(section, key))}
@@ -188,7 +189,7 @@ def trusting(authority: str | None) -> ssl.SSLContext:
 
 
 def proxy_for(host: str) -> str | None:
-    """`HTTPS_PROXY`, except for this machine and the hosts in `NO_PROXY`."""
+    """The proxy for a host: `HTTPS_PROXY`, except for this machine and the hosts in `NO_PROXY`."""
     try:
         local = ipaddress.ip_address(host).is_loopback
     except ValueError:

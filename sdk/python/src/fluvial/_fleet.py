@@ -74,7 +74,7 @@ class LocalFleet:
             command.append(f"--members={','.join(as_list(members))}")
         with open(self.data_dir / "up.log", "ab") as log:
             log_start = log.tell()
-            # In a session of its own, it outlives the interruption of a notebook cell.
+            # Start a new session, so that the fleet survives the interruption of a notebook cell.
             self._process = subprocess.Popen(
                 ["/bin/sh", "-c", _TETHER, "sh", *command],
                 stdin=subprocess.PIPE,
@@ -109,7 +109,7 @@ class LocalFleet:
         return Client(self.kubeconfig, namespace=namespace)
 
     def stop(self) -> None:
-        """Stops the fleet. A temporary one also ends its processes, mounts and engines, and removes its directory."""
+        """Stops the fleet. A temporary fleet also ends its processes, mounts and engines, and loses its directory."""
         if os.getpid() != self._owner:
             return
         atexit.unregister(self.stop)
@@ -124,7 +124,7 @@ class LocalFleet:
             self._terminate()
 
     def _release(self) -> None:
-        """Processes, mounts and engines are made to outlive their agent."""
+        """Ends the fleet's processes, mounts and engines, which are designed to outlive their agent."""
         with suppress(FluvialError), self.client() as client:
             for kind in ("DataFlow", "DataProcess"):
                 for run in client.list_resources(kind, "*"):
@@ -161,7 +161,7 @@ class LocalFleet:
                 process.kill()
         if not self._temporary:
             return
-        # Deleting through a writable mount would delete the user's files.
+        # Keep the directory if something is mounted in it: deleting through a mount would delete the user's files.
         if any(mount.directory.is_relative_to(self.data_dir) for mount in _host.mount_points()):
             warnings.warn(f"{self.data_dir} is kept, because something is mounted in it", FluvialWarning, stacklevel=3)
         else:

@@ -1,4 +1,4 @@
-"""What this machine has: its identity as agents report it, and mounted datasets."""
+"""Finds this machine's identity, in the form that agents report, and the datasets that are mounted on it."""
 
 import json
 import os
@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 JOB_MOUNTS = "/run/fluvial/processes/"
-# The variable that tells a process step which version it has at which mount path, in JSON.
+# The environment variable that tells a process step, in JSON, which version is mounted at which path.
 VERSIONS = "FLUVIAL_VERSIONS"
 
 
@@ -19,7 +19,7 @@ class MountPoint(NamedTuple):
 
 
 def machine() -> str:
-    """Equal for processes that see the same mounts. Empty where there is no /proc."""
+    """An ID that is equal for processes that see the same mounts. Empty on systems without /proc."""
     try:
         return f"{Path('/proc/sys/kernel/random/boot_id').read_text().strip()} {os.readlink('/proc/self/ns/mnt')}"
     except OSError:
@@ -39,12 +39,12 @@ def is_mounted(uid: str) -> bool:
 
 
 def is_occupied_by(uid: str) -> bool:
-    """Whether that mount, or the guard that stands in while it is away, holds its directory."""
+    """Whether the mount with this uid, or the placeholder that stands in for it, is in the mount table."""
     return f"@{uid} " in _mount_table()
 
 
 def is_job_mount(directory: str | Path) -> bool:
-    """Such a mount is private to a process step, and ends with it."""
+    """Whether a directory is the mount of a process step. Such a mount is private to the step, and ends with it."""
     return str(directory).startswith(JOB_MOUNTS)
 
 
@@ -73,14 +73,15 @@ def dataset_mounts(namespace: str, name: str) -> dict[Path, str]:
 
 
 def socket_mount(dataset_uid: str) -> Path | None:
-    """A mount or volume of a dataset whose engine serves objects: the directory with its socket."""
+    """The local directory with the Vineyard socket of a dataset, in a mount or a volume; `None` if there is none."""
     return next((one.directory for one in _usable_mount_points() if f"/{dataset_uid}/mount" in one.subtree), None)
 
 
 def volume(namespace: str, name: str, ref: str | None = None) -> Path | None:
-    """The volume of `NAME` or `NAME@REF`, if this is a pod or a process step. The hub has no object for it."""
+    """The path of the volume of `NAME` or `NAME@REF`, in a pod or a process step. The hub has no object for it."""
     if "FLUVIAL_RESULT" in os.environ:
-        # All of a step's inputs stay at one version, so only the step can say which were asked for by one.
+        # Every input of a step is fixed at a version, so the mounts do not show which were requested as `NAME@REF`. The
+        # step's environment does.
         asked = {Path(path).resolve(): one for path, one in json.loads(os.environ.get(VERSIONS, "{}")).items()}
         found = [path for path in dataset_mounts(namespace, name) if asked.get(path) == ref]
         found.sort(key=lambda path: path == Path(os.environ.get("FLUVIAL_DATA", "/data")))

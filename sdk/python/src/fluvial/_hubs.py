@@ -1,6 +1,6 @@
-"""The other hubs of a kubeconfig's fleet: those that it lists, and those that a hub has named since.
+"""The addresses of a fleet's hubs: those that the kubeconfig lists, and those learned from the hubs' responses.
 
-What hubs name is kept in the user's cache directory, which the command line shares.
+Learned addresses are kept in the user's cache directory, which the command line shares.
 """
 
 from __future__ import annotations
@@ -13,14 +13,14 @@ from pathlib import Path
 
 from ._util import Json
 
-# Asks the hub for the fleet's addresses, and carries them in the response.
+# The header with which a request asks for the addresses of the fleet's hubs, and in which the response lists them.
 HEADER = "Fluvial-Hubs"
 EXTENSION = "fluvial.io/hubs"
 
 
 class KnownHubs:
     def __init__(self, server: str, cluster: Json) -> None:
-        """`cluster` is the kubeconfig's entry; empty to use `server` alone."""
+        """`cluster` is the kubeconfig's entry for the fleet. If it is empty, only `server` is used."""
         self.current = self._server = server
         self._listed: list[str] = []
         self._learned: list[str] = []
@@ -29,7 +29,8 @@ class KnownHubs:
             self._listed = list(
                 next(e for e in cluster["extensions"] if e["name"] == EXTENSION)["extension"]["servers"]
             )
-        # Without the fleet's own CA, nothing would show that another address is of the same fleet.
+        # Cache addresses only if the kubeconfig has the fleet's CA. Without it, nothing would prove that another
+        # address belongs to the same fleet.
         if authority := cluster.get("certificate-authority-data") or cluster.get("certificate-authority"):
             folder = os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")
             self._cache = Path(folder, "fluvial/hubs", hashlib.sha256(f"{server}\n{authority}".encode()).hexdigest())
@@ -37,22 +38,22 @@ class KnownHubs:
                 self._learned = self._cache.read_text().splitlines()
 
     def all(self) -> list[str]:
-        """Every hub once, the kubeconfig's own first."""
+        """The URLs of all known hubs, without duplicates. The kubeconfig's own server comes first."""
         urls = (str(url).rstrip("/") for url in [self._server, *self._learned, *self._listed])
         return list(dict.fromkeys(url for url in urls if url.startswith("https://")))
 
     def leave(self, url: str) -> None:
-        """Sends further requests to the hub after this one."""
+        """Sends further requests to the hub that follows `url` in the list."""
         urls = self.all()
         self.current = urls[(urls.index(url) + 1) % len(urls) if url in urls else 0]
 
     def learn(self, addresses: str) -> None:
-        """Remembers the addresses that a hub has named, separated by commas."""
+        """Remembers the comma-separated addresses from a hub's response, and saves them in the cache file."""
         urls = [url for address in addresses.split(",") if address and (url := f"https://{address}") != self._server]
         if not self._cache or urls == self._learned:
             return
         self._learned = urls
-        # Without a writable home directory, they are known only to this process.
+        # If the cache file cannot be written, only this process knows the addresses.
         with suppress(OSError):
             self._cache.parent.mkdir(parents=True, exist_ok=True)
             with tempfile.NamedTemporaryFile("w", dir=self._cache.parent, delete=False) as part:

@@ -23,7 +23,7 @@ def _read(file: StrPath) -> tuple[str, str | None]:
         text = data.decode()
     except UnicodeDecodeError:
         raise ValueError(f"{file} is neither UTF-8 nor UTF-16 with a byte order mark") from None
-    # The line ends are those of `Path.read_text`.
+    # In the untrimmed text, normalize the line ends as `Path.read_text` does.
     return _trimmed(text), None if text == _trimmed(text) else text.replace("\r\n", "\n")
 
 

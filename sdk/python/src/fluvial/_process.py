@@ -28,7 +28,7 @@ from .errors import FluvialError
 Work: TypeAlias = Callable[..., Any] | StrPath | Sequence[str]
 
 FUNCTION_HEADER = "# A Python function, packed by the Fluvial SDK.\n"
-# An object on the hub has at most 1.5 MiB.
+# The size limit for a pickled call. The whole object on the hub may have at most 1.5 MiB.
 MAX_CALL_BYTES = 512 << 10
 PYTHON = f"{sys.version_info.major}.{sys.version_info.minor}"
 RESULT_LINE = re.compile(re.escape(_runner.LOG_PREFIX) + r"(\w+):(\d+):([\w+/=]*)\n")
@@ -62,7 +62,7 @@ def _shebang(source: str) -> list[str]:
 
 
 def _python() -> list[str]:
-    """Prefers the caller's own environment, which a local fleet or a shared file system has."""
+    """The command that runs Python. It prefers the caller's own interpreter, if the cluster has it at the same path."""
     candidates = shlex.join([sys.executable, f"python{PYTHON}"])
     choose = f'for p in {candidates}; do "$p" -V >/dev/null 2>&1 && exec "$p" -u "$0"; done; exec python3 -u "$0"'
     return ["/bin/sh", "-c", choose]
@@ -70,14 +70,14 @@ def _python() -> list[str]:
 
 class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
     def reducer_override(self, value: object) -> Any:
-        # Everybody who may read the operation can read the pickle.
+        # Refuse to pickle credentials, because everybody who may read the operation can read the pickle.
         if isinstance(value, Options):
             raise TypeError("it refers to a Fluvial client, dataset or file system; use its path argument instead")
         return super().reducer_override(value)
 
 
 def _own_package(function: Callable[..., Any]) -> list[ModuleType]:
-    """The function's package, unless it is installed and so is expected on the other side."""
+    """The function's package, which is sent along. Empty for an installed package, which the cluster must have too."""
     while isinstance(function, functools.partial):
         function = function.func
     name = getattr(function, "__module__", None) or ""
@@ -97,7 +97,7 @@ def _neighbours(function: Callable[..., Any]) -> list[ModuleType]:
         return []
     found = []
     for name, module in sys.modules.copy().items():
-        # A lazy module would load on any other access.
+        # Use `vars`, because any attribute access would load a lazy module.
         file = vars(module).get("__file__") if type(module) is ModuleType else None
         stem = os.path.join(home, *name.split("."))
         if file in (f"{stem}.py", os.path.join(stem, "__init__.py")) and module.__name__ == name:
@@ -136,7 +136,7 @@ def _pack(
             "put large inputs into a dataset"
         )
     arguments = (PYTHON, _libraries(), base64.b64encode(call).decode())
-    # On a line of its own, which no traceback quotes.
+    # Put the packed data on a line of its own, so that no traceback quotes it.
     start = f"PACKED = {arguments!r}\nif __name__ == '__main__':\n    main(*PACKED)\n"
     return f"{FUNCTION_HEADER}{inspect.getsource(_runner)}\n{start}"
 
@@ -152,7 +152,7 @@ def _libraries() -> str:
 
 
 def unpickle_result(result: str, log: str) -> Any:
-    """Collects a return value from the log, which may also hold those of earlier attempts."""
+    """Reassembles a pickled return value from the log, which may also hold the values of earlier attempts."""
     checksum = result.removeprefix(_runner.PICKLED)
     parts = {int(start): text for tag, start, text in RESULT_LINE.findall(log) if tag == checksum}
     data = base64.b64decode("".join(parts[start] for start in sorted(parts)))

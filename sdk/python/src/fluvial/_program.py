@@ -1,6 +1,6 @@
-"""Runs the `fluvial` program, for the commands whose logic is in the client and should exist only once.
+"""Runs the `fluvial` CLI, for the commands whose logic is on the client's side and should exist only once.
 
-Secrets reach it in its environment or in a private file, never as arguments.
+Secrets reach the CLI in its environment or in a private file, never as arguments.
 """
 
 import importlib.util
@@ -26,7 +26,7 @@ from .errors import CommandFailed, ConfigError, FluvialWarning
 
 
 def search_path() -> str:
-    """PATH, after the programs that pip has installed: a kernel's environment is often not activated."""
+    """PATH, preceded by pip's script directories, because a notebook kernel's environment is often not activated."""
     schemes = (sysconfig.get_default_scheme(), sysconfig.get_preferred_scheme("user"))
     vineyard = importlib.util.find_spec("vineyard")
     servers = [f"{package}/bdist" for package in vineyard.submodule_search_locations or []] if vineyard else []
@@ -34,7 +34,7 @@ def search_path() -> str:
 
 
 def find_program() -> str:
-    """`$FLUVIAL_BIN`, else the program from the wheel, else that on PATH."""
+    """The path of the CLI: `$FLUVIAL_BIN`, else the binary from the wheel, else the one on PATH."""
     wanted = os.environ.get("FLUVIAL_BIN") or "fluvial"
     if program := shutil.which(wanted, path=search_path()):
         return program
@@ -43,7 +43,7 @@ def find_program() -> str:
 
 @dataclass(frozen=True)
 class Secret:
-    """The value of a flag that takes `env:NAME`, after a prefix such as `KEY=`."""
+    """A secret for a CLI flag. It is passed in the environment, and the flag gets `prefix` and `env:NAME`."""
 
     value: str = field(repr=False)
     prefix: str = ""
@@ -64,7 +64,7 @@ def _callers_level() -> int:
 
 
 def run(config: Config, command: str, names: Sequence[str], flags: Mapping[str, Any], check: bool) -> str:
-    """Returns what it prints. Without `check`, a failure is raised only if it has printed nothing."""
+    """Runs a CLI command and returns its output. Without `check`, a failure is raised only if there is no output."""
     words, env = [find_program(), *command.split()], os.environ | {"NO_COLOR": "1"}
     for name, given in flags.items():
         for value in given if isinstance(given, list) else [given]:

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True)
 class Progress:
-    """How far an operation is. A flow adds up its steps."""
+    """The progress of an operation. For a flow, it is the sum of its steps."""
 
     phase: str
     message: str
@@ -21,12 +21,12 @@ class Progress:
     bottleneck: str | None = None
     """What limits a running copy: source, line, target, disk or processor."""
     problem: str | None = None
-    """What holds it up, such as a store that does not answer. It goes on by itself when that is over."""
+    """What holds the operation up, such as a store that does not answer. The operation resumes by itself."""
 
 
 @contextmanager
 def reporter(title: str, progress: bool | Callable[[Progress], object]) -> Iterator[Callable[[Progress], object]]:
-    """The caller's own callback, a bar, or nothing."""
+    """Yields the function that reports progress: the caller's callback, a progress bar, or one that does nothing."""
     if callable(progress) or not progress:
         yield progress or (lambda _: None)
         return
@@ -39,7 +39,7 @@ def reporter(title: str, progress: bool | Callable[[Progress], object]) -> Itera
 
         def show(state: Progress) -> None:
             bar.total = state.bytes_total or None
-            # A process does not count the bytes that it reads.
+            # A process does not count the bytes that it reads, so fill the bar when it completes.
             bar.update((state.bytes_total if state.phase == "Complete" else state.bytes_done) - bar.n)
             bar.set_postfix_str(f"{state.phase}: {state.message}" if state.message else state.phase)
 

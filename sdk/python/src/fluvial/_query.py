@@ -36,8 +36,8 @@ def bind(sql: str, parameters: Sequence[Parameter]) -> str:
 
 
 def _parameter(value: Any, before: str) -> str:
-    """A list is an array, or after `IN` a list of values."""
-    # The scalars and arrays of NumPy, and the series of pandas.
+    """The SQL literal of a parameter. A list becomes an array, or a list of values if it follows `IN`."""
+    # Convert NumPy scalars and arrays, and pandas series, to plain Python values.
     value = value.tolist() if hasattr(value, "tolist") else value
     if not isinstance(value, list | tuple | set):
         return f"({_literal(value)})"
@@ -73,7 +73,7 @@ def _time(value: Any) -> datetime:
 
 
 def _duration(text: Any) -> timedelta:
-    """A year has 365.25 days and a month 30, as in `extract(epoch …)`."""
+    """Parses an SQL interval. A year has 365.25 days and a month 30, as in `extract(epoch …)`."""
     if not (found := _INTERVAL.fullmatch(str(text))):
         raise ValueError(text)
     years, months, days, hours, minutes, seconds = (float(found[part] or 0) for part in (1, 2, 3, 5, 6, 7))
@@ -81,7 +81,7 @@ def _duration(text: Any) -> timedelta:
     return timedelta(days=365.25 * years + 30 * months + days) + (-time if found[4] == "-" else time)
 
 
-# The type in Python of each logical type of the hub, and how a value is converted.
+# For each of the hub's logical column types: the Python type, and the function that converts a value to it.
 _LOGICAL: dict[str, tuple[type, Callable[[Any], Any]]] = {
     **dict.fromkeys(("timestamptz", "timestamp", "date"), (datetime, _time)),
     "boolean": (bool, bool),
@@ -123,7 +123,7 @@ class QueryResult:
         return self.rows[0][0]
 
     def _typed(self) -> Iterator[tuple[str, type, list[Any]]]:
-        """Each column with one type. SQLite allows a type for each value."""
+        """Yields each column with its values converted to a single type. In SQLite, each value has its own type."""
         for index, (name, declared) in enumerate(zip(self.columns, self._declared, strict=True)):
             values = [row[index] for row in self.rows]
             if converted := self._converted(self._logical[index], values):
@@ -136,7 +136,7 @@ class QueryResult:
 
     @staticmethod
     def _converted(logical: str, values: list[Any]) -> tuple[type, list[Any]] | None:
-        """`None` for a plain column, and for one with a value that Python lacks, such as the time `infinity`."""
+        """Converts a column of a logical type. `None` for other columns, or if Python cannot represent a value."""
         with suppress(KeyError, ValueError, OverflowError):
             kind, convert = _LOGICAL[logical]
             return kind, [None if value is None else convert(value) for value in values]

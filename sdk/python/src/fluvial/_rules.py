@@ -8,7 +8,8 @@ from typing import Any, Literal, TypedDict
 from ._specs import Choice, Places, as_arguments, choice, is_location
 from ._util import Json, compact
 
-# How long a wait goes on while a rule or a drain needs a user. A storage that was just created needs a moment too.
+# How long a wait continues while a rule or a drain cannot proceed without the user. A newly created storage causes that
+# state for a moment too.
 STALLED_SECONDS = 5.0
 
 
@@ -17,7 +18,7 @@ class RuleOptions(TypedDict, total=False):
 
     Attributes:
         spread_by: `cloud`, `region`, `zone`, `cluster` or a label: no two copies have the same value.
-        storages: Those to choose from: names, directories and URIs, or a dict of labels to match. Default: all.
+        storages: The storages to choose from: names, directories and URIs, or a dict of labels to match. Default: all.
         replace_after: How long a copy may be unreachable before another replaces it. Default: `1h`.
         verify_every: How often each copy is read, compared and repaired. Default: `7d`.
         interval: The pause between two listings of a source. Default: from 10 s to 10 min, by how often it changes.
@@ -37,7 +38,7 @@ class RuleOptions(TypedDict, total=False):
 
 def has_locations(datasets: Choice | Places, options: RuleOptions) -> bool:
     """Whether a directory or a URI is among the datasets and storages of a rule."""
-    # An iterator can be read only once, so it is taken for names.
+    # Looking into an iterator would consume it, so its items are assumed to be names.
     given = [one for one in (datasets, options.get("storages")) if one and not isinstance(one, Mapping | Iterator)]
     return any(is_location(text) for one in given for text in as_arguments(one))
 
@@ -63,7 +64,7 @@ def rule_spec(datasets: Any, copies: int, options: RuleOptions) -> Json:
 
 
 class Stall:
-    """Tells an obstacle that lasts from one that passes."""
+    """Distinguishes a lasting stall from a brief one, by whether it has lasted `STALLED_SECONDS`."""
 
     def __init__(self) -> None:
         self._since: float | None = None
@@ -78,10 +79,10 @@ class RulePlan:
     """What a rule would do now. A cost is `None` if a price is not known.
 
     Attributes:
-        datasets: How many it selects.
-        unmet: For how many of those in `items` it cannot be met.
-        bytes: What is transferred for `items`, at most.
-        cost: The cost of that.
+        datasets: How many datasets the rule selects.
+        unmet: For how many of the datasets in `items` the rule cannot be met.
+        bytes: The most bytes that are transferred for the datasets in `items`.
+        cost: The cost of that transfer.
         cost_per_month: The cost of keeping their copies.
         items: The first datasets, each with `dataset`, `problem`, `copies`, and the `reasons` against other storages.
 

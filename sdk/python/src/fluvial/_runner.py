@@ -19,14 +19,14 @@ from pathlib import Path
 PICKLED = "pickle:"
 LOG_PREFIX = "\x1efluvial-result:"
 MAX_INLINE_BYTES = 4096
-# In base64 this stays below the 10 MiB at which a kubelet rotates a log.
+# The limit for a pickled result. In base64, it stays below the 10 MiB at which a kubelet rotates a log.
 MAX_RESULT_BYTES = 6 << 20
-# Each line is one atomic write, also to a pipe.
+# Short enough for each line to be one atomic write, even to a pipe.
 LINE_LENGTH = 3072
 
 
 def is_json(value: object) -> bool:
-    """Whether JSON gives back the same types."""
+    """Whether a value keeps its types through a round trip in JSON."""
     if type(value) is dict:
         return all(type(key) is str and is_json(item) for key, item in value.items())
     if type(value) is list:
@@ -35,7 +35,7 @@ def is_json(value: object) -> bool:
 
 
 def publish(value: object) -> str:
-    """Returns the text for the result file."""
+    """Publishes a return value, through the log if necessary, and returns the text for the result file."""
     try:
         if is_json(value) and len(text := json.dumps(value)) <= MAX_INLINE_BYTES:
             return text

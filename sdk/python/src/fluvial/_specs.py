@@ -10,12 +10,13 @@ from ._util import Json, StrPath, compact
 BackendOptions: TypeAlias = Mapping[str, str | int | bool]
 Selector: TypeAlias = str | Mapping[str, str]
 
-# Wider than the hub's list on purpose: any option may be kept in a Secret.
+# The options that count as credentials. This is wider than the hub's list on purpose: any option may be kept in a
+# Secret.
 _SECRET = re.compile(r"key|secret|token|password|credential|delegation|connection_string|^access$", re.IGNORECASE)
-# The keys of Storages and repositories are kept there, where no team has a role.
+# The namespace for the keys of Storages and repositories. No team has a role in it.
 SYSTEM_NAMESPACE = "fluvial-system"
 _URI = re.compile(r"[a-zA-Z][a-zA-Z0-9+.-]*://")
-# With a slash or a colon missing, these would become local folders.
+# URIs that lack a slash or the colon. Without this check, they would be taken for local folders.
 _MISTYPED = re.compile(
     r"(s3a?|minio|gs|gcs|azblob|az|abfss?|oss|cos|obs|sftp|https?|webhdfs|hf|pvc)(?::/?|//)(.*)", re.IGNORECASE
 )
@@ -28,14 +29,14 @@ class Named(Protocol):
 
 # Names, or objects from the client.
 Names: TypeAlias = str | Named | Iterable[str | Named]
-# Those, or directories and URIs.
+# Names, objects from the client, directories or URIs.
 Places: TypeAlias = StrPath | Named | Iterable[StrPath | Named]
 # Names or objects, or labels to match.
 Choice: TypeAlias = Names | Mapping[str, str]
 
 
 def name_of(value: str | Named) -> str:
-    """Lets callers pass an object or its name."""
+    """The name of an object from the client; a string is returned unchanged."""
     if isinstance(value, str):
         return value
     if isinstance(value, os.PathLike) or not hasattr(value, "name"):
@@ -55,7 +56,7 @@ def choice(given: Choice) -> Json:
 
 
 def dataset_reference(value: Any) -> str:
-    """`NAME`, or `NAME@REF` for what `Dataset.at` returns."""
+    """`NAME`, or `NAME@REF` for a dataset that `Dataset.at` has pinned to a version."""
     pinned = getattr(value, "pinned", None)
     return f"{name_of(value)}@{pinned.number}" if pinned else name_of(value)
 
@@ -65,14 +66,14 @@ def is_uri(value: object) -> bool:
 
 
 def location_uri(location: StrPath) -> str:
-    """A URI as it is, and a path as `file://`."""
+    """Returns a URI unchanged, and converts a path to a `file://` URI."""
     text = os.fspath(location)
     if not text:
         raise ValueError("the location is empty: give a directory or a URI such as s3://bucket/prefix")
     if is_uri(text):
         return text
     if (mistyped := _MISTYPED.fullmatch(text)) and not os.path.exists(text):
-        # A login or a query may be a secret.
+        # Do not repeat the rest if it has a login or a query, which may be a secret.
         rest = "…" if re.search(r"[@?]", mistyped[2]) else mistyped[2]
         raise ValueError(f"this location is not a URI: did you mean {mistyped[1].lower()}://{rest}?")
     return f"file://{os.path.abspath(os.path.expanduser(text))}"
@@ -85,7 +86,7 @@ def is_location(value: object) -> bool:
 
 
 def as_arguments(given: Places) -> list[str]:
-    """Names and locations as the program takes them."""
+    """Converts names, objects and locations to arguments for the CLI."""
     many = given if isinstance(given, Iterable) and not isinstance(given, str) else [given]
     return [
         location_uri(one) if isinstance(one, str | os.PathLike) and is_location(one) else dataset_reference(one)
@@ -104,7 +105,8 @@ class Backend:
             if not isinstance(value, str | int):
                 raise TypeError(f"the option {key!r} must be a string, not {type(value).__name__}")
             text = str(value).lower() if isinstance(value, bool) else str(value)
-            # The hub must see this one, to check who may use the agent's identity.
+            # `credentials=agent` stays in the spec, because the hub must see it to check who may use the agent's
+            # identity.
             is_secret = _SECRET.search(key) and (key, text) != ("credentials", "agent")
             (self.credentials if is_secret else self.plain)[key] = text
 
@@ -117,7 +119,7 @@ class Backend:
 
 
 def mounts(source: StrPath | Mapping[str, StrPath] | None, backend: Backend) -> list[Json]:
-    """A dataset's sources. Options go to the remote ones, or to all if all are local."""
+    """The `mounts` of a dataset's spec. The options go to the remote sources, or to all sources if all are local."""
     if source is None:
         return []
     if not isinstance(source, str | os.PathLike | Mapping):
@@ -138,7 +140,7 @@ def selector_text(selector: Selector | None) -> str | None:
 
 
 def selects(choice: Json, name: str, labels: Mapping[str, str]) -> bool:
-    """Whether a Placement's choice of datasets includes one."""
+    """Whether a Placement's choice of datasets includes the dataset with this name and these labels."""
     if name in choice.get("names", []):
         return True
     if (selector := choice.get("selector")) is None:
@@ -153,7 +155,7 @@ def selects(choice: Json, name: str, labels: Mapping[str, str]) -> bool:
 
 
 def with_keys_in_default(value: Any) -> Any:
-    """A manifest or spec that refers to Secrets in `default`, as those of earlier releases do."""
+    """Rewrites a manifest or spec to refer to Secrets in `default`, as objects from earlier releases do."""
     if isinstance(value, list):
         return [with_keys_in_default(item) for item in value]
     if isinstance(value, dict):

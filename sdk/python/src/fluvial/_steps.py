@@ -10,7 +10,8 @@ from typing import Any, Literal, TypedDict
 from . import _kinds as kinds
 from ._util import Json, as_list, compact, merged
 
-# Flows substitute every `${…}`. Those of shell scripts get their dollar sign from a parameter, which is not rescanned.
+# A flow substitutes every `${…}`. To protect those of shell scripts, their dollar sign is replaced by a parameter,
+# whose value the flow does not expand again.
 _FOREIGN_REFERENCE = re.compile(r"\$(?=\{(?!\s*(?:parameters|steps)\.))")
 _DOLLAR = "fluvial-dollar"
 
@@ -21,7 +22,7 @@ class StepOptions(TypedDict, total=False):
     Attributes:
         name: The step's name. Default: the method's, numbered if it repeats.
         after: The steps to wait for. Default: the previous one. With `[]` it starts at once.
-        when: The outcome that those must have. Default: `Complete`.
+        when: The outcome that the steps in `after` must have. Default: `Complete`.
         only_if: Skips the step unless each text, such as `${steps.check.result}`, has one of its values.
         retries: How often to try again after a failure.
         timeout: Seconds after which an attempt is stopped and fails.
@@ -47,7 +48,7 @@ class Step:
     control: Json
 
     def datasets(self) -> list[str]:
-        """Its own dataset, and those of a process's volumes."""
+        """The step's own dataset, followed by the datasets that a process mounts as volumes."""
         volumes = self.spec.get("processor", {}).get("script", {}).get("volumes", [])
         claims = [one["persistentVolumeClaim"]["claimName"] for one in volumes if "persistentVolumeClaim" in one]
         return [self.dataset, *(claim.partition("@")[0] for claim in claims)]
@@ -59,7 +60,7 @@ def append(
     if unknown := options.keys() - StepOptions.__annotations__.keys():
         raise TypeError(f"{verb}() got an unexpected keyword argument {min(unknown)!r}")
     taken = [step.name for step in steps]
-    # Without a hyphen: the second attempt of step `x` is called `x-2`.
+    # Number the names without a hyphen, because `x-2` is the name of the second attempt of step `x`.
     names = itertools.chain([verb], (f"{verb}{number}" for number in itertools.count(2)))
     timeout = options.get("timeout")
     control = compact(
@@ -77,7 +78,7 @@ def append(
 
 
 def assemble(steps: Sequence[Step], parameters: Mapping[str, object]) -> tuple[kinds.Kind, Json]:
-    """One plain step is an operation of its own. Anything more is a DataFlow."""
+    """The kind and spec of a chain: a single plain step becomes an operation, and anything more a DataFlow."""
     if not steps:
         raise ValueError("the flow has no steps: add one, such as .preload(), before .run()")
     if len(steps) == 1 and not steps[0].control and not parameters:

@@ -36,7 +36,7 @@ async def async_call(function: Callable[..., T], *args: Any) -> T:
 
 
 def backoff(first: float = 0.1, longest: float = 2.0) -> Iterator[float]:
-    """Growing pauses with jitter. It leaves the global generator alone, which users seed."""
+    """Yields growing pauses with jitter. It does not use the global random generator, which users may have seeded."""
     jitter = random.SystemRandom()
     while True:
         yield first * jitter.uniform(0.75, 1)
@@ -44,7 +44,7 @@ def backoff(first: float = 0.1, longest: float = 2.0) -> Iterator[float]:
 
 
 def at_exit(function: Callable[[], None]) -> None:
-    """Calls a function once when this process ends. Workers of `multiprocessing` would skip `atexit`."""
+    """Calls a function once when this process ends. Unlike `atexit`, this works in `multiprocessing` workers too."""
     if (key := (os.getpid(), function)) not in _exit_calls:
         from multiprocessing.util import Finalize
 
@@ -53,7 +53,7 @@ def at_exit(function: Callable[[], None]) -> None:
 
 
 def parse_time(text: str) -> datetime:
-    """Python 3.10 reads neither the `Z` nor nanoseconds."""
+    """Parses a time from the hub. Python 3.10's `fromisoformat` accepts neither the `Z` nor nanoseconds."""
     seconds, _, fraction = text.removesuffix("Z").partition(".")
     return datetime.fromisoformat(f"{seconds}.{fraction[:6]:0<6}+00:00")
 
@@ -67,12 +67,12 @@ def require(module: str, extra: str) -> ModuleType:
 
 
 def compact(**fields: Any) -> Json:
-    """The fields that are set."""
+    """The keyword arguments as a dict, without those that are `None`, `[]` or `{}`."""
     return {name: value for name, value in fields.items() if value not in (None, [], {})}
 
 
 def as_list(value: str | Iterable[str]) -> list[str]:
-    """Takes one string for a list of one, not for its letters."""
+    """Converts to a list. A string becomes a list of one item, not a list of its characters."""
     return [value] if isinstance(value, str) else list(value)
 
 

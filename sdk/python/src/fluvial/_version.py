@@ -1,3 +1,3 @@
-"""The version, which deploy/release.py requires to be that of the program."""
+"""The SDK's version. deploy/release.py requires it to equal the version of the CLI."""
 
 __version__ = "0.1.0"

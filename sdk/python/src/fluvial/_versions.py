@@ -11,21 +11,21 @@ from ._util import Json, parse_time
 
 @dataclass(frozen=True)
 class Version:
-    """One content that a dataset has had.
+    """One version of a dataset: its files as they were at one time.
 
     Attributes:
         number: Counts from 1, and never changes.
-        time: When it was first seen.
+        time: When the version was first seen.
         files: The number of files.
         size: Their size in bytes.
-        cause: What first saw it, such as `scan`, `write` or `job`.
-        tags: Its names.
-        current: Whether the dataset has it now.
+        cause: What led to the version, such as `scan`, `write` or `job`.
+        tags: The version's tags.
+        current: Whether it is the dataset's current version.
         readable: Whether its files are still stored.
-        kept_in: The storages that keep them.
+        kept_in: The storages that keep its files.
         root: Its root hash.
         restore_point: Whether the copies of a rule keep it.
-        kept_until: When its time as a restore point is over, once the copies have moved on.
+        kept_until: When the restore point expires. It is set once the copies have a newer version.
 
     """
 
@@ -90,7 +90,7 @@ Ref: TypeAlias = int | str | Version
 
 
 def reference(ref: Ref) -> str:
-    """The text after the `@`."""
+    """The text that names a version after the `@` of `NAME@REF`."""
     if isinstance(ref, bool) or not isinstance(ref, Ref):
         raise TypeError(f"a version is named by its number, a tag or its root hash, not by {ref!r}")
     if not (text := str(ref.number if isinstance(ref, Version) else ref)) or "/" in text or "@" in text:

@@ -5,7 +5,8 @@ import re
 from collections.abc import Mapping
 from errno import EIO
 
-# The hub advises in the words of the command line. A command in backquotes that is not named here stays as it is.
+# The hub's messages name CLI commands and flags, which are translated to the SDK's terms. A command in backquotes that
+# is not listed here stays as it is.
 _ADVICE = re.compile(
     r"`fluvial dataset (versions|rescan|report|untag|remove-copy|set-source|ls)\b[^`]*`|`[^`]*`|(?<= )--("
     r"force|take-over|repair|allow-(?:empty|stale|left-out)|keep-foreign|delete-(?:before|foreign)|server-side|"
@@ -35,7 +36,7 @@ class FluvialError(Exception):
 
 
 class ConfigError(FluvialError):
-    """The settings lead to no usable hub or program."""
+    """The settings are invalid, or the hub or the CLI that they name cannot be used."""
 
 
 class Timeout(FluvialError, TimeoutError):
@@ -47,7 +48,7 @@ class NotReady(FluvialError):
 
 
 class CommandFailed(FluvialError):
-    """A method that runs the `fluvial` program has failed. The message is the program's."""
+    """A method that runs the `fluvial` CLI has failed. The message is the CLI's error."""
 
 
 class OperationFailed(FluvialError):
@@ -98,7 +99,7 @@ class AlreadyExists(Conflict):
 
 
 class NoSuchVersion(NotFound, OSError):
-    """The dataset has no such version. It is no `FileNotFoundError`, which `glob` would take for an empty result."""
+    """The dataset has no such version. It is not a `FileNotFoundError`, which `glob` would treat as no matches."""
 
 
 class VersionGone(ApiError, OSError):
@@ -135,7 +136,7 @@ _BY_CODE: dict[int, type[ApiError]] = {
 
 
 def from_response(code: int, body: bytes | str) -> ApiError:
-    """The exception for an error response, which is no `Status` object if it comes from a proxy."""
+    """The exception for an error response. The body is a `Status` object, unless it comes from a proxy."""
     try:
         status = json.loads(body)
         message, reason = status["message"], status.get("reason", "")

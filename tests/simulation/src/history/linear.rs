@@ -21,11 +21,12 @@ pub struct Impossible {
     pub stuck: Operation,
 }
 
-/// The list: node 0 is before the first; each operation has a node for its call, and one for its answer if it has one.
+/// A doubly linked list of calls and responses in time order. Node 0 is the head. Each operation has a node for its
+/// call, and another for its response if it got one.
 struct Events {
     next: Vec<usize>,
     before: Vec<usize>,
-    /// The operation of a node, and whether it is the call.
+    /// For each list node, the index of its operation and whether the node is the call or the response.
     of: Vec<(usize, bool)>,
     /// The nodes of each operation.
     nodes: Vec<[usize; 2]>,
@@ -39,7 +40,7 @@ impl Events {
     fn new(operations: &[Operation]) -> Self {
         let mut times = Vec::with_capacity(operations.len() * 2);
         for (number, operation) in operations.iter().enumerate() {
-            // At the same moment a call is before an answer: the two may overlap.
+            // At equal times a call sorts before a response, so that the two operations count as overlapping.
             times.push((operation.called, false, number));
             times.extend(operation.answered.map(|answered| (answered, true, number)));
         }
@@ -62,10 +63,10 @@ impl Events {
         events
     }
 
-    /// The operations that can come next at this value, in the order to try and with their resulting values; and the
-    /// pending operation with the earliest response.
+    /// Returns the operations that can be linearized next when the register holds `value`, in search order and each
+    /// with its resulting value. Also returns the pending operation with the earliest response.
     fn candidates(&self, operations: &[Operation], value: u64) -> (Vec<(usize, u64)>, Option<usize>) {
-        let (mut valid_prefix, mut look, mut at) = (Vec::new(), None, self.next[0]);
+        let (mut candidates, mut read_only, mut at) = (Vec::new(), None, self.next[0]);
         while at != END {
             let (number, is_call) = self.of[at];
             if !is_call {
@@ -73,17 +74,17 @@ impl Events {
             }
             let kind = operations[number].kind;
             match step(value, kind) {
-                Some(_) if is_read_only(kind) => look = look.or(Some(number)),
-                Some(after) => valid_prefix.push((number, after)),
+                Some(_) if is_read_only(kind) => read_only = read_only.or(Some(number)),
+                Some(after) => candidates.push((number, after)),
                 None => {}
             }
             at = self.next[at];
         }
-        if let Some(look) = look {
-            valid_prefix = vec![(look, value)];
+        if let Some(number) = read_only {
+            candidates = vec![(number, value)];
         }
-        valid_prefix.sort_by_key(|(number, _)| self.order[*number]);
-        (valid_prefix, (at != END).then(|| self.of[at].0))
+        candidates.sort_by_key(|(number, _)| self.order[*number]);
+        (candidates, (at != END).then(|| self.of[at].0))
     }
 
     /// Takes an operation out of the list.
@@ -143,7 +144,7 @@ fn order(operations: &[Operation]) -> Vec<u64> {
 
 /// A frame of the search stack.
 struct SearchFrame {
-    /// What may be next, with the value after it, and how many of them were tried.
+    /// The operations that can be linearized next, each with its resulting value.
     candidates: Vec<(usize, u64)>,
     tried: usize,
     /// The pending operation with the earliest response.
@@ -184,7 +185,8 @@ pub fn check(operations: &[Operation], initial: u64) -> Result<(), Impossible> {
             continue;
         }
         let valid_prefix = all - left;
-        if let Some(stuck) = now.first.filter(|_| worst.as_ref().is_none_or(|worst| worst.valid_prefix < valid_prefix))
+        if let Some(stuck) = now.first
+            && worst.as_ref().is_none_or(|worst| worst.valid_prefix < valid_prefix)
         {
             worst = Some(Impossible { valid_prefix, stuck: operations[stuck] });
         }

@@ -1,4 +1,4 @@
-//! Copies to and from Azurite, against rclone. Both have the store verify a checksum of what they upload.
+//! Benchmarks copies to and from Azurite against rclone. Both programs make the store verify a checksum of each upload.
 
 use std::fs;
 use std::path::Path;
@@ -14,7 +14,7 @@ use crate::{copy_once, measured};
 pub(crate) const RCLONE_FLAGS: [&str; 5] =
     ["--checksum", "--transfers=32", "--checkers=32", "--no-traverse", "--azureblob-chunk-size=8M"];
 
-/// A tree below the benchmark's folder, and its size in the unit's terms.
+/// A file tree in the benchmark's folder. `amount` is its size in the quantity that `unit` counts: files or MiB.
 pub(crate) struct Workload<'a> {
     pub name: &'a str,
     pub amount: f64,
@@ -22,7 +22,7 @@ pub(crate) struct Workload<'a> {
     pub rounds: usize,
 }
 
-/// The prefix `tree` as rclone names it.
+/// The rclone path of the prefix `tree` in Azurite's container.
 pub(crate) fn remote(azurite: &Azurite) -> String {
     format!(":azureblob,use_emulator,no_check_container,endpoint='{}':container/tree", azurite.endpoint)
 }
@@ -39,7 +39,7 @@ pub(crate) async fn run(
     let [mut our_uploads, mut our_downloads, mut peer_uploads, mut peer_downloads] = [const { Vec::new() }; 4];
     for round in 1..=rounds {
         eprintln!("azure-{name}: round {round} of {rounds}");
-        // Azurite slows down with every blob that it holds, so each side gets an empty one.
+        // Azurite slows down with every blob that it holds, so each program gets an empty server.
         let azurite = Azurite::start();
         let (local, remote) = (|path: &str| format!("file://{path}"), "azblob://container/tree");
         for (from, to, speeds) in

@@ -13,7 +13,7 @@ use fluvial_model::manifest::RelativePath;
 use fluvial_tests::minio::Minio;
 use fluvial_tests::tree;
 use fluvial_transfer::BlockStore;
-use fluvial_transfer::listing::OpenMount;
+use fluvial_transfer::records::listing::OpenMount;
 use tempfile::TempDir;
 use tokio::process::Command;
 use tokio::runtime::Handle;
@@ -86,7 +86,8 @@ struct Bench {
 
 /// Runs the benchmark.
 pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
-    // Model weights do not compress; logs and tables do.
+    // Two workloads: large files that do not compress, like model weights, and small files that do, like logs and
+    // tables.
     let (large, small, rounds) = match size {
         Size::Small => (2, 1000, 3),
         Size::Full => (16, 20_000, 5),

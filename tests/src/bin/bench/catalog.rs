@@ -45,7 +45,7 @@ pub(crate) struct Arguments {
 enum Part {
     Datasets,
     Files,
-    /// Not part of a whole run.
+    /// The start-up cases. They run only if they are selected with `--only`.
     Starts,
 }
 
@@ -102,7 +102,7 @@ pub(crate) fn fill(data_dir: PathBuf, datasets: usize) -> Result<()> {
     Ok(())
 }
 
-/// How long the planner takes to see a new dataset.
+/// Creates a dataset, and returns how long the planner takes to see it.
 pub(crate) async fn planned(hubs: &Hubs, name: &str) -> Result<Duration> {
     let started = Instant::now();
     let side = hubs.side().await;
@@ -306,7 +306,7 @@ impl Catalog<'_> {
         let (mut ours, mut theirs) = (Vec::new(), Vec::new());
         for sql in statements.iter().cycle().take(times * statements.len()) {
             let sql = sql.replace("NAME", &format!("'{}'", name(rand::random_range(0..self.datasets))));
-            // The second would find the pages in memory.
+            // Alternate who asks first, because the second query finds the database pages in memory.
             let (member, administrator) = if ours.len() % 2 == 0 {
                 (ask_member(&sql).await?, self.ask(&sql).await?)
             } else {

@@ -13,7 +13,8 @@ use fluvial_transfer::{BlockStore, CopyContext, CopyJob, Journal, Location, Prog
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// Environment variables with the S3 server's address and keys: arguments can be seen by everybody on the machine.
+/// The environment variables for the S3 server's address and keys. Arguments are not used, because every user of the
+/// machine can see them.
 pub(crate) const ENDPOINT: &str = "BENCH_S3_ENDPOINT";
 pub(crate) const ACCESS_KEY: &str = "BENCH_S3_ACCESS_KEY";
 pub(crate) const SECRET_KEY: &str = "BENCH_S3_SECRET_KEY";
@@ -52,11 +53,14 @@ pub(crate) fn location(uri: String) -> Result<Location> {
 pub(crate) async fn run(arguments: Arguments) -> Result<()> {
     let Arguments { source, target, state, mirror } = arguments;
     std::fs::create_dir_all(&state).context("creating the state directory")?;
-    let sources = vec![SourceMount { path: RelativePath::root(), location: location(source)? }];
-    // An agent gets the root of the last pass from its hub.
+    let (source, mut target) = (location(source)?, location(target)?);
+    // As in an agent, both ends share their connections and credentials.
+    target.context = source.context.clone();
+    let sources = vec![SourceMount { path: RelativePath::root(), location: source }];
+    // A real agent gets the root of the previous pass from its hub; here it is kept in a file.
     let previous = std::fs::read_to_string(state.join("root")).ok().and_then(|root| root.parse().ok());
     let mode = if mirror { Mode::Mirror { previous, rules: Default::default() } } else { Mode::Create };
-    let job = CopyJob { mode, adapts: true, ..CopyJob::new("bench", sources, location(target)?) };
+    let job = CopyJob { mode, adapts: true, ..CopyJob::new("bench", sources, target) };
     let journal = Journal::open(state.join("journal.db"))?;
     let blocks = BlockStore::open(state.join("blocks"))?;
     let (progress, _) = watch::channel(Progress::default());

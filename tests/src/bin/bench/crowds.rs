@@ -67,7 +67,7 @@ struct Process {
     answers: Lines<BufReader<ChildStdout>>,
 }
 
-/// All members, in as many processes as they take.
+/// All simulated members, spread over as many processes as needed.
 pub(crate) struct MemberProcesses {
     processes: Vec<Process>,
 }

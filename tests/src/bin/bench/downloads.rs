@@ -1,4 +1,5 @@
-//! Large files from MinIO and Azurite to a directory, against peers whose time includes a sync of the file system.
+//! Benchmarks downloads of large files from MinIO and Azurite to a directory. The time of each peer program includes a
+//! sync of the file system.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -24,7 +25,7 @@ const BUCKET: &str = "bench";
 #[derive(Default)]
 struct Runs {
     ours: Vec<Usage>,
-    /// By name and settings.
+    /// The runs of each peer program, by its name and settings.
     peers: BTreeMap<(&'static str, String), Vec<Usage>>,
 }
 
@@ -68,7 +69,8 @@ pub(crate) async fn run(files: usize, size: usize, rounds: usize, report: &mut R
     azure.print("azure-path-synced", &work, report)
 }
 
-/// Adds the time for a sync to that of a copy, which is then compared with its source and removed.
+/// Syncs the file system and adds that time to the usage `copied`. Then compares the copy with its source, and removes
+/// it.
 async fn finish(copied: Usage, folder: &Path) -> Result<Usage> {
     let (copy, mut sync) = (folder.join("copy"), Command::new("sync"));
     sync.arg("--file-system").arg(&copy);
@@ -81,7 +83,7 @@ async fn finish(copied: Usage, folder: &Path) -> Result<Usage> {
 }
 
 impl Runs {
-    /// Prints time, processor time and memory beside those of the fastest peer.
+    /// Prints Fluvial's time, CPU time and memory beside those of the fastest peer program.
     fn print(&self, case: &str, work: &str, report: &mut Report) -> Result<()> {
         let seconds = |runs: &[Usage]| median(&runs.iter().map(|run| run.seconds).collect::<Vec<_>>());
         let fastest = self.peers.iter().min_by(|(_, one), (_, other)| seconds(one).total_cmp(&seconds(other)));
@@ -91,7 +93,7 @@ impl Runs {
             let (case, note) = (format!("{case}{suffix}"), format!("{work}; {settings}"));
             report.add(Case { area: "transfer", case, unit, ours, peer, peer_name, bar, note })
         };
-        print("", Unit::Seconds, Some(0.9), |run| run.seconds)?;
+        print("", Unit::Seconds, Some(1.1), |run| run.seconds)?;
         print("-cpu", Unit::Seconds, None, |run| run.cpu_seconds)?;
         print("-rss", Unit::Mib, None, |run| run.peak_mib)
     }

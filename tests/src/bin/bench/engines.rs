@@ -1,4 +1,5 @@
-//! `bench engines`: the same files through each engine's mount, beside the native cache and the engine's own mount.
+//! `bench engines`: reads the same files through Fluvial's mount of each cache engine, and compares that with the
+//! native cache and with the engine's own mount.
 
 use std::fs;
 use std::path::Path;
@@ -21,7 +22,7 @@ const CASES: [(&str, Unit, &str); 6] = [
     ("random", Unit::MibPerSecond, "random reads of 4 KiB from the engine's cache"),
     ("memory", Unit::Mib, "peak resident memory of the mount process and the engine's processes, without the agent"),
 ];
-/// Those of [`CASES`] that [`read_warm`] measures.
+/// The indexes in [`CASES`] of the cases that [`read_warm`] measures.
 const WARM: [usize; 3] = [2, 3, 4];
 /// The engines that applications read without the native cache in between.
 const FORWARDED: [&str; 2] = ["alluxio", "juicefs"];
@@ -33,7 +34,7 @@ struct Contender {
     runtime: String,
     /// The results of each case, by round.
     results: [Vec<f64>; CASES.len()],
-    /// The same for [`WARM`] on the engine's own mount.
+    /// The results of the [`WARM`] cases on the engine's own mount, by round.
     own: [Vec<f64>; WARM.len()],
 }
 
@@ -119,7 +120,7 @@ fn read_warm(directory: &Path, plan: &Plan) -> Result<[f64; WARM.len()]> {
     Ok([reads.sequential[0], reads.small[0], random])
 }
 
-/// One round of [`CASES`] on a new dataset.
+/// Runs one round of [`CASES`] on a new dataset.
 fn measure(world: &World<'_>, plan: &Plan, contender: &mut Contender) -> Result<[f64; CASES.len()]> {
     let Contender { name, mount, runtime, own, .. } = contender;
     let (manifest, directory) = (world.folder.join("dataset.json"), world.folder.join("mount"));

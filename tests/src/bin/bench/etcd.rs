@@ -24,12 +24,12 @@ pub(crate) struct Etcd {
 }
 
 impl Etcd {
-    /// Starts them and waits until they have a leader.
+    /// Starts the members and waits until they have a leader.
     pub(crate) async fn start() -> Result<Self> {
         Self::start_apart(None).await
     }
 
-    /// Like `start`, with such a line between each two.
+    /// Like `start`, with a simulated network line of this `shape` between the members.
     pub(crate) async fn start_apart(shape: Option<Shape>) -> Result<Self> {
         programs::peer("etcd")?;
         let members = fluvial_tests::etcd::Etcd::start_apart(MEMBERS, true, shape);
@@ -45,7 +45,7 @@ impl Etcd {
         self.members.run(member);
     }
 
-    /// SIGKILL.
+    /// Kills a member with SIGKILL.
     pub(crate) fn kill(&mut self, member: usize) {
         self.members.kill(member);
     }
@@ -86,7 +86,7 @@ impl Etcd {
         Side { api, addresses, tls: self.tls.clone() }
     }
 
-    /// The version, for the note.
+    /// The etcd version, for the note beside the results.
     pub(crate) fn version(&self) -> Result<String> {
         Ok(self.members.version())
     }

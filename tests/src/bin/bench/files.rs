@@ -1,4 +1,5 @@
-//! The files and versions part of the `catalog` benchmark: lookups and differences, against DuckDB on the export.
+//! The part of the `catalog` benchmark about files and versions: file lookups and diffs on the hub, compared with
+//! DuckDB on the catalog's Parquet export.
 //!
 //! The manifests are generated and put into the hub's block store. The index, the queries, the export and the rescans
 //! are those of a real hub and agent.
@@ -13,13 +14,13 @@ use anyhow::{Context as _, Result, anyhow, ensure};
 use fluvial_hub::blocks::Blocks;
 use fluvial_hub::data_dir::DataDirectory;
 use fluvial_hub::run::{Hub, HubConfig};
+use fluvial_model::copies::versions::{self, Found};
 use fluvial_model::kinds::dataset::history::Cause;
 use fluvial_model::kinds::{Dataset, DatasetStatus};
 use fluvial_model::manifest::{Digest, Entry, File, RelativePath, TreeBuilder};
-use fluvial_model::report::{Totals, Version};
+use fluvial_model::protocol::report::{Totals, Version};
 use fluvial_model::resource::Resource as _;
 use fluvial_model::store::{Op, Txn};
-use fluvial_model::versions::{self, Found};
 use fluvial_raft::Store as _;
 use fluvial_tests::connection::{Call, Connection, Protocol};
 use fluvial_tests::federation::{DEADLINE, Process, stdout_of};
@@ -35,15 +36,16 @@ use crate::{fill, programs};
 
 const DATASETS: usize = 10;
 const FILES_PER_DIRECTORY: usize = 1000;
-/// Versions 2, 3 and 4 of the first dataset differ from version 1 in every n-th file, so changes share few pages.
+/// Versions 2, 3 and 4 of the first dataset differ from version 1 in every n-th file, with these values of n. The
+/// changes are spread out, so that they share few pages.
 const STRIDES: [usize; 3] = [100_000, 1000, 10];
 const LOOKUPS: usize = 100;
 const ROUNDS: usize = 3;
-/// As many as a history keeps by default.
+/// The number of versions that a dataset's history keeps by default.
 const RESCANS: usize = 100;
 const LIMIT: Duration = Duration::from_secs(600);
 
-/// Runs each statement on the export, and prints its first value and its milliseconds.
+/// A Python script that runs each statement on the export, and prints its first value and its duration in milliseconds.
 const DUCKDB: &str = r#"
 import duckdb, json, sys, time
 duckdb.sql("set enable_progress_bar = false; set parquet_metadata_cache = true")
@@ -87,7 +89,7 @@ pub(crate) async fn manifest(blocks: &Blocks, files: std::ops::Range<usize>, str
     Ok(Version { root: built.root.to_string(), totals, digested: true })
 }
 
-/// Gives a stopped hub its datasets. Their source does not exist, so no scan replaces their versions.
+/// Writes the datasets into a stopped hub's store. Their source does not exist, so no scan replaces their versions.
 async fn populate(data_dir: &Path, each: usize) -> Result<()> {
     let (blocks, time) = (Blocks::open(&DataDirectory::new(data_dir).blocks())?, Timestamp::now());
     let mut datasets = Vec::new();
@@ -157,7 +159,8 @@ impl Bench<'_> {
         self.report.add(Case { area: "catalog", case: case.to_owned(), unit, ours, peer, peer_name, bar, note })
     }
 
-    /// The milliseconds of each statement on the hub. Each must count `expected`.
+    /// Runs each statement on the hub, and returns the durations in milliseconds. Each statement must count `expected`
+    /// rows.
     async fn on_hub(&self, statements: &[String], expected: usize) -> Result<Vec<f64>> {
         let side = self.hubs.side().await;
         let mut connection = Connection::open(&side.addresses[0], &side.tls, Protocol::Http1).await?;
@@ -174,7 +177,7 @@ impl Bench<'_> {
         Ok(times)
     }
 
-    /// The same on DuckDB, and its name.
+    /// Like `on_hub`, but on DuckDB. Also returns DuckDB's name and version.
     fn on_duckdb(&self, statements: &[String], expected: usize) -> Result<(Vec<f64>, String)> {
         let export = self.path("storage/_catalog/all");
         let output = Command::new(&self.python).args(["-c", DUCKDB, &export]).args(statements).output()?;
@@ -233,7 +236,7 @@ impl Bench<'_> {
 
     async fn lookups(&mut self) -> Result<()> {
         for column in ["name", "digest"] {
-            // Not of the first dataset, whose files the export has once for each version.
+            // Skip the first dataset, because the export has its files once for each version.
             let files = (0..LOOKUPS).map(|_| rand::random_range(self.each..self.each * DATASETS));
             let values = files.map(|file| if column == "name" { name(file) } else { digest(file, false).to_string() });
             let statements: Vec<String> = values
@@ -269,7 +272,7 @@ impl Bench<'_> {
         Ok(())
     }
 
-    /// Changes and rescans a dataset until its history is full, and then half as often again.
+    /// Changes and rescans a dataset until its history is full, and then for half as many rescans again.
     fn history(&mut self) -> Result<()> {
         eprintln!("rescanning");
         let (source, started) = (self.path("source"), Instant::now());

@@ -1,7 +1,7 @@
 //! Fills a hub's store with cached datasets, as if each had been planned and loaded.
 //!
 //! Writes go through the hub's Raft node, in transactions of a few hundred writes, run concurrently to share fsyncs.
-//! The data matches the dataset controller's output (`fluvial_model::dataset_controller`), so a hub started on it has nothing to
+//! The data matches the dataset controller's output (`fluvial_model::datasets::dataset_controller`), so a hub started on it has nothing to
 //! do. The exception is the last dataset, whose phase is deliberately wrong: its correction shows that all datasets
 //! were reconciled. The planner is disabled while filling.
 
@@ -11,15 +11,17 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use fluvial_hub::run::{Hub, HubConfig, RunningHub};
-use fluvial_model::dataset_controller::{Inputs, plan};
-use fluvial_model::desired::assignment_key;
+use fluvial_model::caching::placement::{Decision, place};
+use fluvial_model::datasets::dataset_controller::{Inputs, plan};
 use fluvial_model::kinds::placement::{ClusterChoice, DatasetChoice};
 use fluvial_model::kinds::{
     Cluster, ClusterSpec, ClusterState, ClusterStatus, Dataset, DatasetPhase, DatasetSpec, DatasetStatus, Placement,
     PlacementSpec,
 };
-use fluvial_model::placement::{Decision, place};
-use fluvial_model::report::{CachePhase, CacheReport, Report, ScanReport, StoredReport, Totals, Version, report_key};
+use fluvial_model::protocol::desired::assignment_key;
+use fluvial_model::protocol::report::{
+    CachePhase, CacheReport, Report, ScanReport, StoredReport, Totals, Version, report_key,
+};
 use fluvial_model::resource::Resource;
 use fluvial_model::selector::LabelSelector;
 use fluvial_model::store::{Compare, Op, Txn};
@@ -27,7 +29,7 @@ use fluvial_raft::Store as _;
 use futures::stream::{StreamExt as _, TryStreamExt as _};
 use jiff::Timestamp;
 
-/// Clusters, each with a Placement of its own.
+/// The number of clusters. Each has its own Placement.
 pub(crate) const CLUSTERS: usize = 50;
 /// Datasets in one transaction, with four objects each.
 const DATASETS_EACH: usize = 100;
@@ -35,7 +37,7 @@ const DATASETS_EACH: usize = 100;
 const AT_ONCE: usize = 8;
 const LABEL: &str = "placed-by";
 
-/// What to fill.
+/// The arguments of `bench fill`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     /// The data directory of a stopped hub.

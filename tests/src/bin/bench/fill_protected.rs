@@ -1,7 +1,8 @@
 //! Fills a hub's store with datasets that its CopyRule has protected for a day.
 //!
-//! The clusters, the Storages and the rule exist already. The model decides each status from the simulated members' reports, so a
-//! hub that is started on the store has nothing to do but the periodic scans. Each dataset is at a random point between two of them.
+//! The clusters, the Storages and the rule must exist already. The model computes each status from the simulated
+//! members' reports, so a hub that is started on the store has only the periodic scans to do. Each dataset is at a
+//! random point between two of its scans.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -12,13 +13,13 @@ use fluvial_hub::blocks::Blocks;
 use fluvial_hub::data_dir::DataDirectory;
 use fluvial_hub::run::{Hub, HubConfig, RunningHub};
 use fluvial_model::claim::Fleet;
+use fluvial_model::copies::overlaps::Registry;
+use fluvial_model::datasets::{dataset_controller, protection};
 use fluvial_model::kinds::{Cluster, CopyRule, Dataset, Home, HomeState, Namespace, Storage};
-use fluvial_model::neighbours::Registry;
-use fluvial_model::report::{Report, StoredReport, Version};
+use fluvial_model::protocol::report::{Report, StoredReport, Version};
 use fluvial_model::resource::Resource;
 use fluvial_model::store::{EPOCH_KEY, Op, Txn};
 use fluvial_model::uri::Uri;
-use fluvial_model::{dataset_controller, protection};
 use fluvial_raft::{Consistency, Store as _};
 use fluvial_tests::members::done;
 use futures::stream::{StreamExt as _, TryStreamExt as _};
@@ -38,10 +39,10 @@ const AT_ONCE: usize = 8;
 const AGE: SignedDuration = SignedDuration::from_hours(24);
 /// The files of each dataset.
 const FILES: usize = 1000;
-/// The most plans that one dataset may need.
+/// The maximum number of planning rounds for one dataset.
 const MAX_PLANS: usize = 10;
 
-/// What to fill.
+/// The arguments of `bench fill-protected`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     /// The data directory of a stopped hub.
@@ -56,7 +57,8 @@ struct Filler {
     storages: BTreeMap<String, Storage>,
     rule: CopyRule,
     registry: Registry,
-    /// The version of all datasets. The hub has its manifest, or it would keep trying to index it.
+    /// The version that all datasets share. Its manifest is in the hub's block store, or the hub would keep trying to
+    /// index it.
     version: Version,
     datasets: usize,
 }

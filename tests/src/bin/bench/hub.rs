@@ -56,7 +56,8 @@ pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
     let folder = std::env::temp_dir();
     let tmpfs = statfs(&folder)?.filesystem_type() == TMPFS_MAGIC;
     ensure!(!tmpfs, "{} is on tmpfs, where fsync is free: set TMPDIR to a directory on a disk", folder.display());
-    // A thousand watchers are a thousand open files here and as many at the servers, which inherit the limit.
+    // Raise the limit on open files: a thousand watchers need a thousand sockets here, and as many in the servers,
+    // which inherit the limit.
     let (_, max) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, max, max)?;
 

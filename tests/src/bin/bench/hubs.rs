@@ -27,7 +27,7 @@ pub(crate) struct Hubs {
     program: PathBuf,
     hubs: BTreeMap<usize, Process>,
     addresses: Vec<String>,
-    /// The lines through which hubs reach each other, if any.
+    /// The simulated network lines through which the hubs reach each other, if any.
     lines: Vec<Line>,
     shape: Option<Shape>,
     tls: Arc<ClientConfig>,
@@ -40,7 +40,7 @@ impl Hubs {
         Self::start_apart(program, count, None).await
     }
 
-    /// Like `start`, with such a line between each two.
+    /// Like `start`, with a simulated network line of this `shape` between the hubs.
     pub(crate) async fn start_apart(program: PathBuf, count: usize, shape: Option<Shape>) -> Result<Self> {
         let folder = tempfile::Builder::new().prefix("bench-hubs-").tempdir()?;
         let kubeconfig = folder.path().join("kubeconfig");
@@ -86,7 +86,7 @@ impl Hubs {
         self.folder.path()
     }
 
-    /// `fluvial` as the administrator, to add arguments to.
+    /// A `fluvial` command with the administrator's kubeconfig, to which the caller adds arguments.
     pub(crate) fn command(&self) -> Command {
         let mut command = Command::new(&self.program);
         command.arg("--kubeconfig").arg(self.folder().join("kubeconfig"));
@@ -98,19 +98,19 @@ impl Hubs {
         self.hubs.insert(hub, start_hub(&self.program, self.folder.path(), hub));
     }
 
-    /// SIGKILL.
+    /// Kills a hub with SIGKILL.
     pub(crate) fn kill(&mut self, hub: usize) {
         if let Some(process) = self.hubs.remove(&hub) {
             process.kill();
         }
     }
 
-    /// SIGTERM, and waits until it has closed its catalog.
+    /// Sends SIGTERM to a hub, and waits until it has closed its catalog and exited.
     pub(crate) fn stop(&mut self, hub: usize) -> Result<()> {
         let Some(process) = self.hubs.remove(&hub) else { return Ok(()) };
         let id = Pid::from_raw(process.id().cast_signed());
         kill(id, Signal::SIGTERM)?;
-        // The process is reaped when it is dropped.
+        // Wait without reaping the process; dropping it does that.
         Ok(waitid(Id::Pid(id), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT).map(drop)?)
     }
 

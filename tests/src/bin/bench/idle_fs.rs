@@ -15,11 +15,11 @@ const DIRECTORY: u64 = 2;
 
 pub(crate) enum Opens {
     Answered,
-    /// After one `ENOSYS`, the kernel sends no more opens.
+    /// The server answers the first open with `ENOSYS`, after which the kernel handles opens by itself.
     LeftToKernel,
 }
 
-/// Every number is the name of a file with these contents, and any other name is the one directory.
+/// A file system in which every numeric name is a file with `contents`, and every other name is the same directory.
 pub(crate) struct IdleFs {
     pub(crate) opens: Opens,
     pub(crate) contents: Vec<u8>,

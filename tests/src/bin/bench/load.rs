@@ -9,9 +9,9 @@ use tokio::task::JoinSet;
 use crate::figures::{milliseconds, percentile};
 use crate::side::Side;
 
-/// Objects that reads are spread over.
+/// The number of objects that the reads are spread over.
 const SEEDS: u64 = 1000;
-/// Clients that write them.
+/// The number of clients that create those objects.
 const SEEDERS: u64 = 50;
 
 /// The request type.

@@ -91,7 +91,7 @@ enum Area {
     /// Fills a hub's store, in a process of its own.
     #[command(hide = true)]
     Fill(fill::Arguments),
-    /// The same with datasets under a CopyRule.
+    /// Fills a hub's store with datasets under a CopyRule, in a process of its own.
     #[command(hide = true)]
     FillProtected(fill_protected::Arguments),
     /// Runs a subset of the simulated members.
@@ -106,7 +106,7 @@ enum Area {
 }
 
 fn main() -> Result<()> {
-    // As the agent does.
+    // Limit the allocator's arenas as the agent does, so that memory use is comparable.
     fluvial_mount::limit_malloc_arenas();
     tokio::runtime::Runtime::new().context("starting the runtime")?.block_on(run())
 }

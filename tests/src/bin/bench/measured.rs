@@ -36,7 +36,7 @@ impl Usage {
     }
 }
 
-/// Runs a program that must succeed; it is killed if this is dropped. Its output goes to `log`.
+/// Runs a program that must succeed, with its stderr in `log`. The program is killed if the future is dropped.
 ///
 /// CPU time includes every child that exited meanwhile, so callers must run one at a time.
 pub(crate) async fn run(mut command: Command, log: &Path) -> Result<Usage> {
@@ -85,7 +85,7 @@ fn children_cpu() -> Result<f64> {
     Ok((usage.user_time() + usage.system_time()).num_microseconds() as f64 / 1e6)
 }
 
-/// `VmHWM` of `/proc/PID/status`.
+/// Parses the peak resident memory, `VmHWM`, from the text of `/proc/PID/status`.
 pub(crate) fn high_water_kib(status: &str) -> Option<u64> {
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
     line.trim().strip_suffix(" kB")?.parse().ok()

@@ -285,7 +285,7 @@ fn small_cached(report: &mut Report, plan: &Plan, world: &World<'_>, source: &Pa
     Ok(())
 }
 
-/// MiB/s of one fio job on one file that is in the page cache.
+/// Runs one fio job on a file that is in the page cache, and returns its throughput in MiB/s.
 pub(crate) fn fio(file: &Path, arguments: &[&str], seconds: u32) -> Result<f64> {
     let output = Command::new("fio")
         .args(["--name=warm", "--readonly", "--invalidate=0", "--time_based", "--group_reporting", "--minimal"])
@@ -295,7 +295,7 @@ pub(crate) fn fio(file: &Path, arguments: &[&str], seconds: u32) -> Result<f64> 
         .output()
         .context("starting fio: `tests/bed/install benches` installs it")?;
     ensure!(output.status.success(), "fio exited with {}: {}", output.status, String::from_utf8_lossy(&output.stderr));
-    // The seventh field of its terse output: KiB/s of all reads.
+    // The seventh field of fio's terse output is the read throughput in KiB/s.
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let kib: f64 = text.split(';').nth(6).and_then(|field| field.parse().ok()).context("reading fio's output")?;
     Ok(kib / 1024.0)

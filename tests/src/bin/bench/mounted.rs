@@ -78,7 +78,7 @@ impl Server {
         succeed(command)
     }
 
-    /// The highest resident memory of the processes that serve its mounts, in MiB.
+    /// The highest peak of resident memory among this server's mount processes, in MiB.
     pub(crate) fn mount_peak_mib(&self) -> Result<f64> {
         let mut peak = 0.0_f64;
         for entry in fs::read_dir("/proc")?.flatten() {
@@ -152,7 +152,7 @@ impl World<'_> {
         command.envs(rclone::environment(self.minio, &["ONE"]));
         command.args(["--config", "", "mount", &format!("one:{}", self.bucket)]).arg(directory);
         command.args(["--read-only", "--vfs-cache-mode", "full", "--dir-cache-time", "1h", "--cache-dir"]).arg(cache);
-        // Its fastest setting for large files: several streams for one.
+        // rclone's fastest setting for large files: several streams for each file.
         command.args(["--vfs-read-chunk-streams", "8", "--vfs-read-chunk-size", "8M"]);
         self.spawn(command)
     }
@@ -173,7 +173,7 @@ impl World<'_> {
         self.spawn(command)
     }
 
-    /// The volume that [`World::fill_juicefs`] has filled.
+    /// Mounts the JuiceFS volume that [`World::fill_juicefs`] has filled.
     fn juicefs(&self, directory: &Path, cache: &Path) -> Result<Child> {
         let mut command = self.juicefs_command("mount")?;
         command.args(["--read-only", "--buffer-size", "600", "--cache-dir"]).arg(cache).arg(self.meta()).arg(directory);

@@ -22,7 +22,7 @@ pub(crate) enum End {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CopyTool {
     Rclone(Setting),
-    /// Does not copy between two endpoints.
+    /// s5cmd cannot copy between two S3 endpoints.
     S5cmd,
     Juicefs,
 }
@@ -74,7 +74,7 @@ impl CopyTools {
         Ok(Self { rclone, minio: access, bucket, home: folder.to_owned() })
     }
 
-    /// Copies a tree with one of them.
+    /// Copies a tree with the tool `mover`.
     pub(crate) async fn copy(&self, mover: CopyTool, from: &End, to: &End) -> Result<Usage> {
         let (endpoint, access, secret) = &self.minio;
         let bucket = self.bucket;

@@ -17,9 +17,9 @@ const ATTEMPT: Duration = Duration::from_secs(5);
 /// After this long the cluster is considered broken.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// The time until one of the survivors, all but the first of the side's addresses, acknowledges a write.
+/// Measures the time from killing the leader until a surviving server acknowledges a write.
 ///
-/// `kill` kills the leader, which has the first address.
+/// `kill` must kill the leader, which has the first of the side's addresses.
 pub(crate) async fn measure(side: &Side, kill: impl FnOnce()) -> Result<Duration> {
     kill();
     let killed = Instant::now();

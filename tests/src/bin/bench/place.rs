@@ -48,7 +48,8 @@ pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
     Ok(())
 }
 
-/// How many pods with these labels land on the holders, and in their zone.
+/// Starts pods with these labels, and counts those scheduled on the nodes that cache the dataset, and those in the same
+/// zone.
 fn measure(nodes: usize, labels: &Value) -> Result<[usize; 2]> {
     eprintln!("starting a cluster with {nodes} nodes");
     let mut cluster = Cluster::start();
@@ -78,7 +79,7 @@ fn measure(nodes: usize, labels: &Value) -> Result<[usize; 2]> {
     near(&landed).with_context(|| format!("looking at {landed:?}"))
 }
 
-/// How many pods are on the holders, and in their zone.
+/// From the number of pods on each node, counts those on the nodes that cache the dataset, and those in the same zone.
 fn near(landed: &BTreeMap<String, usize>) -> Result<[usize; 2]> {
     let [mut holders, mut zone] = [0; 2];
     for (node, pods) in landed {

@@ -32,7 +32,7 @@ pub(crate) fn fluvial() -> Result<PathBuf> {
         .context("starting cargo")?;
     ensure!(status.success(), "`cargo build --release -p fluvial` exited with {status}");
     let this = std::env::current_exe().context("finding this program")?;
-    // Both are in target/release.
+    // This program and `fluvial` are both in target/release.
     let program = this.with_file_name("fluvial");
     ensure!(program.is_file(), "no `fluvial` beside {}: run this with `cargo run --release`", this.display());
     Ok(program)

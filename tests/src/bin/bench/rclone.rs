@@ -54,8 +54,8 @@ impl Setting {
     }
 }
 
-/// rclone with two remotes, `one` and `two`, of the same server. As they differ in name it streams between them, as
-/// between two clouds, instead of letting the server copy to itself.
+/// rclone with two remotes, `one` and `two`, for the same server. Because their names differ, rclone streams between
+/// them as it would between two clouds, instead of using server-side copies.
 pub(crate) struct Rclone {
     program: PathBuf,
     environment: Vec<(String, String)>,
@@ -83,7 +83,7 @@ impl Rclone {
         Ok(Self { program: programs::peer("rclone")?, environment, log: folder.join("rclone.log") })
     }
 
-    /// Runs one of its commands.
+    /// Runs rclone with these arguments.
     pub(crate) async fn run(&self, arguments: &[&str]) -> Result<Usage> {
         let mut command = Command::new(&self.program);
         // Isolate rclone from the user's configuration.

@@ -1,4 +1,5 @@
-//! A pass over a mirror in a directory after one of many files has changed: its speed, and how its memory grows.
+//! Benchmarks a repeated sync to a local directory after one of many files has changed: its speed, and how its memory
+//! grows with the number of files.
 
 use std::fs;
 use std::path::Path;
@@ -12,7 +13,8 @@ use crate::programs;
 
 const ROUNDS: usize = 3;
 
-/// `this` is the benchmark's own program. The second tree is the first, grown.
+/// Runs the cases on 30,000 files, and again after growing the tree to 300,000. `this` is the path of the benchmark
+/// program.
 pub(crate) async fn run(this: &Path, folder: &Path, report: &mut Report) -> Result<()> {
     let [source, our_copy, their_copy] =
         ["resync", "ours", "theirs"].map(|name| folder.join(name).display().to_string());

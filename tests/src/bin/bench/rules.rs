@@ -23,17 +23,18 @@ use crate::programs;
 
 const API: &str = "/apis/fluvial.io/v1alpha1";
 const DATASETS: &str = "/apis/data.fluid.io/v1alpha1/namespaces/default/datasets";
-/// Each has one member and one Storage.
+/// The number of clouds. Each has one member and one Storage.
 const CLOUDS: usize = 4;
 const COPIES: usize = 2;
 const REPLACE_AFTER: &str = "10s";
-/// The rules' steady rate is about 5.5 scans a second. Above this one, the hub is still catching up after its start.
+/// In the steady state, the rule causes about 5.5 scans a second. Above this limit, the hub is still catching up after
+/// its start.
 const MAX_STEADY_SCANS: f64 = 8.0;
-/// The period over which that is judged.
+/// The period over which the rate of scans is measured.
 const SAMPLE: Duration = Duration::from_secs(10);
 /// Timeout for each step.
 const LIMIT: Duration = Duration::from_secs(900);
-/// The queries compete with the planner, so they are rare.
+/// The poll interval. It is long because the queries compete with the planner for the CPU.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Runs the cases. `idle` is the duration of the CPU measurement.
@@ -147,24 +148,29 @@ impl Fleet<'_> {
 
     async fn sample(&self, length: Duration) -> Result<Load> {
         let counts = || {
-            let (scans, looks) = (self.storages.iter().map(|it| &it.scans), self.storages.iter().map(|it| &it.looks));
+            let (scans, health_checks) =
+                (self.storages.iter().map(|it| &it.scans), self.storages.iter().map(|it| &it.health_checks));
             let scans: usize = scans.map(|count| count.load(Ordering::Relaxed)).sum();
-            let looks: usize = looks.map(|count| count.load(Ordering::Relaxed)).sum();
-            [scans, looks, self.stats.count().stored]
+            let health_checks: usize = health_checks.map(|count| count.load(Ordering::Relaxed)).sum();
+            [scans, health_checks, self.stats.count().stored]
         };
         let before = counts();
         let cores = cores(&[self.process()?], length).await?;
         let after = counts();
-        let [scans, looks, reports] = [0, 1, 2].map(|at| (after[at] - before[at]) as f64 / length.as_secs_f64());
-        Ok(Load { cores, scans, looks, reports })
+        let [scans, health_checks, reports] =
+            [0, 1, 2].map(|at| (after[at] - before[at]) as f64 / length.as_secs_f64());
+        Ok(Load { cores, scans, health_checks, reports })
     }
 
     async fn measure_idle(&mut self, length: Duration) -> Result<()> {
-        let Load { cores, scans, looks, reports } = self.sample(length).await?;
-        ensure!(scans > 0.0 && looks > 0.0, "the hub has asked for {scans} scans and {looks} looks a second");
+        let Load { cores, scans, health_checks, reports } = self.sample(length).await?;
+        ensure!(
+            scans > 0.0 && health_checks > 0.0,
+            "the hub has asked for {scans} scans and {health_checks} health checks a second"
+        );
         self.check_protected().await?;
         let note = format!(
-            "over {length:?}, with {scans:.1} scans, {reports:.1} reports and {looks:.1} looks at Storages a second; {} MiB resident",
+            "over {length:?}, with {scans:.1} scans, {reports:.1} reports and {health_checks:.1} health checks of Storages a second; {} MiB resident",
             resident_kib(self.process()?)? / 1024
         );
         self.add("idle-cpu", Unit::Cores, cores, 0.1, &note)
@@ -189,9 +195,8 @@ impl Fleet<'_> {
         let any_counts = format!("select exists (select 1 {counting})");
         until("no lost copy counts", async || Ok(api.number(&any_counts).await? == 0)).await?;
         let discounted = recorded.elapsed().as_secs_f64();
-        // The rule names a Storage that is away for as long as it is chosen.
-        let any_waits =
-            format!("select exists (select 1 from datasets where at_risk = 1 and risk like '%Storage {lost} is%')");
+        // A dataset's risk says that the lost Storage, or the copy in it, is unreachable until its rule has chosen a replacement.
+        let any_waits = format!("select exists (select 1 from datasets where at_risk = 1 and risk like '%{lost} is%')");
         until("all replacements are chosen", async || Ok(api.number(&any_waits).await? == 0)).await?;
         let (planned, cpu) = (recorded.elapsed().as_secs_f64(), cpu_seconds(self.process()?)? - cpu);
         let replaced = count_replaced(&mut self.api().await?, &lost).await?;
@@ -208,15 +213,15 @@ impl Fleet<'_> {
     }
 }
 
-/// The hub's CPU, and what the members did for it in a second.
+/// The cores that the hub uses, and the scans, health checks and reports of the members per second.
 struct Load {
     cores: f64,
     scans: f64,
-    looks: f64,
+    health_checks: f64,
     reports: f64,
 }
 
-/// The datasets with a copy in `lost` whose rule has chosen enough other Storages.
+/// Counts the datasets with a copy in the Storage `lost` whose rule has chosen enough other Storages.
 async fn count_replaced(api: &mut Api, lost: &String) -> Result<usize> {
     let (mut replaced, mut token) = (0, String::new());
     loop {
@@ -253,7 +258,7 @@ impl Api {
         self.post(route, &object).await.map(drop)
     }
 
-    /// The result of a query that has one number.
+    /// Runs a query whose result is a single number.
     async fn number(&mut self, sql: &str) -> Result<usize> {
         let answer = self.post("query", &json!({ "sql": sql, "format": "csv" })).await?;
         let text = String::from_utf8_lossy(&answer);

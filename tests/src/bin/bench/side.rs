@@ -28,7 +28,7 @@ const PREFIX: &str = "/registry/core/events/default/";
 pub(crate) enum Api {
     /// The Kubernetes-style REST API: JSON over HTTP/1.1.
     Fluvial,
-    /// etcd's JSON gateway over HTTP/1.1: like ours.
+    /// etcd's JSON gateway over HTTP/1.1, which is comparable to Fluvial's API.
     EtcdJson,
     /// etcd's own protocol: gRPC over HTTP/2.
     EtcdGrpc,
@@ -38,7 +38,8 @@ pub(crate) enum Api {
 #[derive(Debug, Clone)]
 pub(crate) struct Side {
     pub(crate) api: Api,
-    /// HOST:PORT of each, the leader's first: one client works with the leader, several are spread.
+    /// HOST:PORT of each server, the leader's first. A single client thus talks to the leader, and several clients are
+    /// spread over all servers.
     pub(crate) addresses: Vec<String>,
     pub(crate) tls: Arc<ClientConfig>,
 }

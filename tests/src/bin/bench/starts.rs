@@ -44,7 +44,8 @@ pub(crate) async fn run(datasets: usize, report: &mut Report) -> Result<()> {
     start(&mut hubs, "start-crashed", "after SIGKILL").await
 }
 
-/// Makes the catalog of a stopped hub look as if a release with other columns had closed it.
+/// Makes the catalog of a stopped hub look as if it had been closed by a release with other SQL columns, so that the
+/// next start rebuilds its rows.
 fn outdate_rows(data_dir: &Path) -> Result<()> {
     let seal = find_seal(data_dir).context("the hub has not closed its catalog cleanly")?;
     let catalog = seal.with_extension("db");

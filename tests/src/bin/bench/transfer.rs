@@ -26,7 +26,7 @@ const AREA: &str = "transfer";
 const BUCKET: &str = "bench";
 const MIB: f64 = (1 << 20) as f64;
 const OURS_VERIFIES: &str =
-    "Fluvial has S3 verify a CRC-64/NVME of each upload, and reads local files back with BLAKE3";
+    "Fluvial has S3 verify a CRC-64/NVME of each upload, and compares local files with what it wrote";
 
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
@@ -69,7 +69,7 @@ struct Tree {
 }
 
 impl Tree {
-    /// Its files or MiB, as the unit has it.
+    /// The tree's size in the quantity that its unit counts: files or MiB.
     fn amount(&self) -> f64 {
         if self.shape.unit == Unit::FilesPerSecond { self.shape.files as f64 } else { self.bytes as f64 / MIB }
     }
@@ -133,7 +133,7 @@ struct Bench {
     movers: CopyTools,
     this: PathBuf,
     folder: TempDir,
-    /// Numbers targets, so that each copy has one of its own.
+    /// A counter that gives each copy a target of its own.
     copies: usize,
 }
 
@@ -340,7 +340,7 @@ fn make(folder: &Path, files: usize, smallest: usize, largest: usize) -> Result<
     Ok(total)
 }
 
-/// Spread over the range in steps that do not follow the names' order.
+/// The size of a file. The sizes are spread over the range, and do not grow with the file's number.
 fn size_of_file(number: usize, smallest: usize, largest: usize) -> usize {
     smallest + number.wrapping_mul(7919) % (largest - smallest + 1)
 }

@@ -1,7 +1,8 @@
-//! The `wan` benchmark: copies, listings, mounts and hubs across long lines ([`fluvial_tests::line`]).
+//! The `wan` benchmark: copies, listings, mounts and hubs across simulated long-distance network lines
+//! ([`fluvial_tests::line`]).
 //!
-//! Fluvial is the real program with its defaults. Every copy, also a peer's, is compared with its source after the clock has
-//! stopped. A case that fails is named at the end, and the others still run.
+//! Fluvial runs as the real program with its defaults. Every copy, including those of the peer programs, is compared
+//! with its source after the timing has ended. A case that fails is named at the end, and the other cases still run.
 
 mod buckets;
 mod consensus;
@@ -105,11 +106,11 @@ pub(crate) async fn run(size: Size, arguments: Arguments, report: &mut Report) -
     programs::fluvial()?;
     let mut failed = Vec::new();
     for case in if only.is_empty() { Case::value_variants() } else { &only } {
-        // Cases block this task, so this is where the caller notices Ctrl-C.
+        // A case blocks this task, so yield between cases to let the caller notice Ctrl-C.
         tokio::time::sleep(Duration::from_millis(50)).await;
         let name = case.to_possible_value().unwrap_or_default().get_name().to_owned();
         let (started, mut run) = (Instant::now(), Run { name: &name, scale, settings: &settings, report });
-        // The test bed fails by panicking.
+        // The test helpers fail by panicking, so catch the panic and go on with the next case.
         let ended = block_in_place(|| catch_unwind(AssertUnwindSafe(|| case.measure(&mut run))));
         match ended.unwrap_or_else(|_| Err(anyhow!("see the panic above"))) {
             Ok(()) => eprintln!("{name}: done in {:.0?}", started.elapsed()),

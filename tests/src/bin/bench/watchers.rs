@@ -42,7 +42,7 @@ impl Watcher {
         Ok(watcher)
     }
 
-    /// The next line, and when it was complete.
+    /// Reads the next line of the watch, and returns it with its time of arrival.
     async fn line(&mut self) -> Result<(Vec<u8>, Instant)> {
         loop {
             if let Some(end) = self.buffer.iter().position(|byte| *byte == b'\n') {
@@ -69,7 +69,7 @@ impl Watcher {
     }
 }
 
-/// Every delivery's time, sorted.
+/// Runs one round, and returns the latencies of all deliveries, sorted.
 pub(crate) async fn round(side: &Side, watchers: usize, writes: usize) -> Result<Vec<Duration>> {
     let mut tasks = JoinSet::new();
     // One report per watcher, since only one write is in flight at a time.

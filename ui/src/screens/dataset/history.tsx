@@ -23,7 +23,7 @@ export function VersionSelect({
   label: string;
   versions?: Version[];
   value?: number;
-  /** The label of the choice of no version. */
+  /** The label of the option that selects no particular version. */
   any?: string;
   change: (value: string) => void;
 }) {

@@ -9,7 +9,7 @@ import { Empty, Loaded } from '../../parts/basics.tsx';
 import { ActionDialog, type Closable } from '../../parts/controls.tsx';
 import { queryString } from '../../route.ts';
 
-/** Both versions are read whole. */
+/** The size limit for comparing a file, because both of its versions are read in full. */
 export const MAX_COMPARED = 2 << 20;
 
 const Row = ({ mark, number, text }: Line) => (

@@ -61,7 +61,10 @@ function parseRows(text: string, separator: string): string[][] {
   return rows;
 }
 
-/** The separator that gives all of the first rows the same number of cells, and the most. A decimal comma does not. */
+/**
+ * Guesses the separator: the one that splits the first rows into the most cells, equally many in each row. This rules
+ * out decimal commas.
+ */
 function separatorOf(text: string): string {
   const width = (separator: string) => {
     const [header = [], ...rows] = parseRows(`${text}\n`, separator).slice(0, 20);

@@ -92,7 +92,10 @@ const FINDINGS = CHECKS.map(
     `select * from (select ${at} as source, count(*) over () as total, * from (${named(sql)} limit 10000) order by state = 'Unavailable' desc, time desc, name limit ${SHOWN})`,
 );
 
-/** A statement for each check: SQLite limits the tables in one, and a user's rights add several to each. */
+/**
+ * Runs each check as its own statement: SQLite limits the tables per statement, and a user's permissions add several
+ * tables to each check.
+ */
 async function find(signal: AbortSignal) {
   const rows = [];
   for (const sql of FINDINGS) {
@@ -134,7 +137,7 @@ function Item({ finding }: { finding: Finding }) {
 }
 
 export function Attention() {
-  // A key for each visit, so that the "no problem" of an earlier one is never shown.
+  // Use a new cache key for each visit, so that a stale "no problem" result is never shown.
   const [visit] = useState(Date.now);
   const live = useLive(`findings ${visit}`, find);
   const requests = useJoinRequests()

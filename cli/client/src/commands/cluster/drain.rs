@@ -1,4 +1,4 @@
-//! `fluvial cluster drain`: takes a cluster out of service, and says which caches no other cluster takes.
+//! `fluvial cluster drain`: takes a cluster out of service, and warns of the caches that no other cluster takes over.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,10 +13,10 @@ use crate::client::{self, MERGE_PATCH};
 use crate::commands::query;
 use crate::output;
 
-/// How long to wait for the Placements to choose again.
+/// How long to wait for the Placements to choose other clusters.
 const TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// The most Placements that one line names.
+/// The maximum number of Placements that one warning names.
 const NAMED: usize = 10;
 
 /// The clusters of each Placement, by `NAMESPACE/NAME`.
@@ -54,7 +54,7 @@ async fn outcome(client: &Client, name: &str, before: Result<Choices>) -> Result
     }
 }
 
-/// What became of the Placements that had chosen `name`, unless another cluster took its place.
+/// Warnings about the Placements that had chosen the drained cluster `name`, and have found no replacement for it.
 fn warnings(name: &str, before: &Choices, after: &Choices) -> Vec<String> {
     let has_it = |clusters: &[String]| clusters.iter().any(|cluster| cluster == name);
     let mut groups: BTreeMap<&str, Vec<&str>> = BTreeMap::new();

@@ -1,4 +1,5 @@
-//! `fluvial dataset set-source|rename`: changes that would otherwise take several steps.
+//! `fluvial dataset set-source|rename`: changes a dataset's sources or its name, together with its Secret and the
+//! objects that refer to it.
 //!
 //! Invariant: a rename deletes the old dataset last, so an interrupted one loses nothing.
 
@@ -98,7 +99,8 @@ pub(super) async fn set_source(client: &Client, arguments: SetSource) -> Result<
     let (path, mut patch) = (path(namespace, name)?, json!({ "spec": { "mounts": mounts } }));
     let (mut request, has_secrets) = (String::new(), !options.secret.is_empty());
     if has_secrets || !arguments.clusters.is_empty() {
-        // Other clusters, and new values in the same Secret, leave the spec as it is, so only a request makes a scan try them.
+        // New clusters, and new values in the same Secret, do not change the spec and so trigger no scan. Request one
+        // explicitly.
         request = jiff::Timestamp::now().to_string();
         patch["metadata"] = json!({ "annotations": { annotations::REQUESTED: request } });
     }
@@ -156,7 +158,8 @@ pub(super) async fn rename(client: &Client, Rename { name, new_name, namespace }
     output::print(&format!("dataset.data.fluid.io/{name} renamed to {new_name}"))
 }
 
-/// Fails if something is tied to the dataset that cannot follow it to another name.
+/// Fails if the dataset cannot be renamed: it is defined in Kubernetes, is mounted, or is used by an unfinished
+/// operation.
 async fn check_unused(client: &Client, dataset: &Dataset) -> Result<()> {
     let (namespace, name) = (&dataset.metadata.namespace, dataset.metadata.name.as_str());
     if let Some(cluster) = fluvial_kinds::registration::cluster_of(dataset) {
@@ -188,7 +191,8 @@ async fn rename_in(
     info: &KindInfo,
     object: &ObjectMeta,
     mut names: Vec<String>,
-    (old, new): (&Dataset, &Dataset),
+    old: &Dataset,
+    new: &Dataset,
 ) -> Result<()> {
     let (old, new) = (&old.metadata.name, &new.metadata.name);
     if names.contains(old) {
@@ -201,10 +205,11 @@ async fn rename_in(
     Ok(())
 }
 
-/// Has the rules that name a dataset protect it under its new name. It must have its copies first, or they would make others.
+/// Replaces the old name in the CopyRules that list it. Call this after the copies were transferred to the new dataset,
+/// or the rules would make new copies.
 async fn rename_in_rules(client: &Client, old: &Dataset, new: &Dataset) -> Result<()> {
     for rule in objects::list::<CopyRule>(client, &old.metadata.namespace).await? {
-        rename_in(client, &CopyRule::INFO, &rule.metadata, rule.spec.datasets.names, (old, new)).await?;
+        rename_in(client, &CopyRule::INFO, &rule.metadata, rule.spec.datasets.names, old, new).await?;
     }
     Ok(())
 }
@@ -225,7 +230,7 @@ async fn replace(client: &Client, old: &Dataset, new: &Dataset) -> Result<()> {
         Err(error) => return Err(error),
     }
     for placement in objects::list::<Placement>(client, namespace).await? {
-        rename_in(client, &Placement::INFO, &placement.metadata, placement.spec.datasets.names, (old, new)).await?;
+        rename_in(client, &Placement::INFO, &placement.metadata, placement.spec.datasets.names, old, new).await?;
     }
     if let Some(status) = old.status.as_ref().filter(|it| !it.homes.is_empty() || !it.versions.is_empty()) {
         let copies = format!("{}/copies", path(namespace, name)?);

@@ -24,7 +24,7 @@ use crate::{objects, output};
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long sources may stay unreadable before the command fails. The agent retries meanwhile.
 const UNREADABLE_FOR: Duration = Duration::from_secs(5);
-/// How long a command waits for the scan that it needs first.
+/// How long [`scan_now`] waits for its scan.
 const SCAN_TIMEOUT: Duration = Duration::from_hours(1);
 
 /// The Secret that holds the secret options of a dataset.
@@ -36,7 +36,7 @@ pub(crate) fn options_secret(
     OptionsSecret::new(namespace, format!("{name}-options"), format!("dataset.{name}"), values)
 }
 
-/// [`scanned()`], until Ctrl-C.
+/// Waits like [`scanned()`], but stops on Ctrl-C. Then prints the warnings about the dataset's sources and its queue.
 pub(super) async fn wait_for_scan(
     client: &Client,
     namespace: &str,
@@ -58,17 +58,26 @@ pub(super) async fn wait_for_scan(
     Ok(status)
 }
 
-/// Asks for a scan. Returns the request, and the dataset as it is before that scan.
-pub(super) async fn request_scan(client: &Client, namespace: &str, name: &str) -> Result<(String, Dataset)> {
+/// A scan that has been requested.
+pub(super) struct RequestedScan {
+    /// The value of the request's annotation. The dataset's status repeats it once the scan is done.
+    pub request: String,
+    /// The dataset as it was before the scan.
+    pub before: Dataset,
+}
+
+/// Asks the hub to scan a dataset again, without waiting for the scan.
+pub(super) async fn request_scan(client: &Client, namespace: &str, name: &str) -> Result<RequestedScan> {
     let request = jiff::Timestamp::now().to_string();
     let patch = json!({ "metadata": { "annotations": { annotations::REQUESTED: request } } });
     let before = client::write(client, Method::PATCH, &path(namespace, name)?, Some((MERGE_PATCH, &patch))).await?;
-    Ok((request, objects::decode(&before)?))
+    Ok(RequestedScan { request, before: objects::decode(&before)? })
 }
 
-/// Makes the current version that of the sources as they are now. If that is not possible, it warns that the last scan counts.
+/// Scans a dataset, so that its current version matches its sources. If the scan fails, warns that the result of the
+/// last scan is used.
 pub(super) async fn scan_now(client: &Client, namespace: &str, name: &str) -> Result<()> {
-    // If the dataset cannot be read, the caller's own request says why.
+    // If the dataset cannot be read, the caller's next request fails too and reports the reason.
     let Ok(Some(dataset)) = objects::get::<Dataset>(client, namespace, name).await else { return Ok(()) };
     let status = dataset.status.clone().unwrap_or_default();
     if status.root.is_none() || status.rollback.is_some() || dataset.sources().is_empty() {
@@ -78,7 +87,7 @@ pub(super) async fn scan_now(client: &Client, namespace: &str, name: &str) -> Re
         if let Some(problem) = status.source_problem() {
             bail!("{problem}");
         }
-        let (request, _) = request_scan(client, namespace, name).await?;
+        let request = request_scan(client, namespace, name).await?.request;
         tokio::select! {
             scanned = Box::pin(scanned(client, namespace, name, SCAN_TIMEOUT, &request)) => scanned.map(drop),
             problem = lost_agent(client, &status) => bail!("{problem}"),
@@ -92,12 +101,12 @@ pub(super) async fn scan_now(client: &Client, namespace: &str, name: &str) -> Re
     Ok(())
 }
 
-/// Returns once the cluster that scans a dataset is known not to be Ready.
+/// Waits until the cluster that scans the dataset is not Ready, and returns a message that says so.
 async fn lost_agent(client: &Client, status: &DatasetStatus) -> String {
     let name = status.source_cluster.as_deref().unwrap_or_default();
     let path = client::with_query(&objects::path(&Cluster::INFO, "", Some(name)), [client::VISIBLE]);
     loop {
-        // Another cluster may take over meanwhile.
+        // Wait before checking, since another cluster may take over the scan meanwhile.
         tokio::time::sleep(UNREADABLE_FOR).await;
         let cluster = client::get(client, &path, JSON).await.unwrap_or_default();
         if let Some(state) = cluster["status"]["state"].as_str().filter(|state| *state != "Ready") {
@@ -106,7 +115,8 @@ async fn lost_agent(client: &Client, status: &DatasetStatus) -> String {
     }
 }
 
-/// Why a dataset's queue of notifications cannot be read, if it has one and its agent says so soon.
+/// Why the dataset's notification queue cannot be read. `None` if it has no queue, the queue is readable, or the agent
+/// has not reported on it within a few seconds.
 async fn queue_problem(client: &Client, namespace: &str, name: &str) -> Option<String> {
     const POLLS: usize = 20;
     for _ in 0..POLLS {
@@ -120,7 +130,8 @@ async fn queue_problem(client: &Client, namespace: &str, name: &str) -> Option<S
     None
 }
 
-/// Waits until a dataset is scanned; for the given `request`, unless that is empty. Tolerates brief hub outages.
+/// Waits until a dataset has been scanned. If `request` is not empty, waits for the scan that answers that request.
+/// Tolerates brief hub outages.
 ///
 /// # Errors
 /// If the sources are unreadable, or on timeout, in which case the scan continues.
@@ -133,7 +144,7 @@ pub(crate) async fn scanned(
 ) -> Result<DatasetStatus> {
     let path = path(namespace, name)?;
     let deadline = Instant::now() + within;
-    let (mut unreadable_since, mut waiting) = (None, WaitReason::new());
+    let (mut unreadable_since, mut waiting) = (None::<Instant>, WaitReason::new());
     let mut last = "its sources are being listed".to_owned();
     let mut pause = Pause::default();
     loop {
@@ -145,9 +156,9 @@ pub(crate) async fn scanned(
                 let condition = status.conditions.iter().find(|condition| condition.kind == scanned::CONDITION);
                 let reason = condition.map_or("", |condition| condition.reason.as_str());
                 let current = status.observed_generation == dataset.metadata.generation;
-                // A later request replaces this one, and answers it too.
-                let is_handled = status.rescan_handled == request
-                    || dataset.metadata.annotations.get(annotations::REQUESTED) == Some(&status.rescan_handled);
+                // If a later request has replaced ours, the scan for that request answers ours too.
+                let is_handled = status.scan.rescan_handled == request
+                    || dataset.metadata.annotations.get(annotations::REQUESTED) == Some(&status.scan.rescan_handled);
                 if current && status.root.is_some() && (request.is_empty() || is_handled) {
                     return Ok(status);
                 }
@@ -155,8 +166,11 @@ pub(crate) async fn scanned(
                     last.clone_from(&condition.message);
                 }
                 let never = [scanned::UNSUPPORTED, scanned::NO_MOUNTS].contains(&reason);
-                let since = (reason == scanned::SOURCE_UNREADABLE).then(Instant::now);
-                unreadable_since = since.and(unreadable_since).or(since);
+                if reason != scanned::SOURCE_UNREADABLE {
+                    unreadable_since = None;
+                } else if unreadable_since.is_none() {
+                    unreadable_since = Some(Instant::now());
+                }
                 if never || unreadable_since.is_some_and(|since| since.elapsed() > UNREADABLE_FOR) {
                     return Err(Unusable(last)).with_context(|| format!("dataset \"{name}\""));
                 }
@@ -201,7 +215,8 @@ pub(crate) fn path(namespace: &str, name: &str) -> Result<String> {
     Ok(objects::path(&Dataset::INFO, namespace, Some(in_path("dataset", name)?)))
 }
 
-/// The dataset and the version that `NAME[@REF]` and the flag `--root` name.
+/// Splits `NAME[@REF]` into the dataset's name and its version. `flag` is the value of `--root`, which may name the
+/// version instead.
 pub(crate) fn name_and_version<'a>(text: &'a str, flag: Option<&'a str>) -> Result<(&'a str, Option<&'a str>)> {
     let (name, reference) = split_reference(text);
     match (reference, flag) {

@@ -1,9 +1,10 @@
-//! What `dataset set-source` does beyond the spec, and what it cannot do after a cutover.
+//! The warnings of `dataset set-source`: its side effects on copies and cutovers, and the settings that have no effect
+//! after a cutover.
 
 use fluvial_kinds::kinds::dataset::Cutover;
 use fluvial_kinds::kinds::{Dataset, DatasetSpec, HomeState, Mount};
 
-/// What the command line has asked for, whether or not it changes the spec.
+/// Which kinds of change the command line asks for, even if the spec stays the same.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Asked {
     pub(super) mounts: bool,
@@ -11,12 +12,14 @@ pub(super) struct Asked {
     pub(super) no_filters: bool,
 }
 
-/// The warnings for giving a dataset these sources.
+/// The warnings to print when the dataset's sources are replaced by `mounts`.
 pub(super) fn of(dataset: &Dataset, mounts: &[Mount], asked: Asked) -> Vec<String> {
     let locations = DatasetSpec { mounts: mounts.to_vec(), ..DatasetSpec::default() }.locations();
     let cutover = dataset.cutover().filter(|cutover| cutover.replaces == locations);
     let mut warnings = cutover.map(|cutover| after_cutover(dataset, cutover, mounts, asked)).unwrap_or_default();
-    if let Some(ended) = dataset.cutover().filter(|_| cutover.is_none()) {
+    if cutover.is_none()
+        && let Some(ended) = dataset.cutover()
+    {
         let mirror = &ended.source.mount_point;
         warnings.push(format!("this ends the cutover: what was written to {mirror} is not copied to the new sources"));
     }

@@ -3,6 +3,7 @@
 //!
 //! Invariants: a file appears only when it is complete; nothing is overwritten without `--force`.
 
+mod copied;
 mod download;
 mod upload;
 
@@ -13,6 +14,7 @@ use clap::Args;
 use fluvial_kinds::kinds::dataset::reference::{split_path, split_reference};
 use kube::Client;
 
+use self::copied::Copied;
 use self::download::Download;
 use self::upload::Upload;
 use super::common;
@@ -25,7 +27,7 @@ pub struct Arguments {
     source: String,
     /// A local path, or NAME:PATH in a writable dataset. As with cp, the copy goes inside a directory that exists.
     destination: PathBuf,
-    /// Overwrite existing files. A whole dataset then replaces an earlier copy of it in DESTINATION, instead of going inside.
+    /// Overwrite existing files. A whole dataset then replaces the copy that this command made in DESTINATION, instead of going inside.
     #[arg(short, long)]
     force: bool,
     /// The version to copy instead of the current one.
@@ -35,7 +37,7 @@ pub struct Arguments {
     namespace: Namespace,
 }
 
-/// The `NAME[@REF]` and the path, if the text can be `NAME[@REF][:PATH]`.
+/// Splits `NAME[@REF][:PATH]` into `NAME[@REF]` and the path. `None` if the text cannot name a dataset.
 fn in_dataset(text: &str) -> Option<(&str, &str)> {
     let (dataset, path) = split_path(text);
     let (name, _) = split_reference(dataset);
@@ -44,15 +46,15 @@ fn in_dataset(text: &str) -> Option<(&str, &str)> {
 
 pub(super) async fn run(client: &Client, arguments: Arguments) -> Result<()> {
     let destination = arguments.destination.clone();
-    let (files, bytes, target) = tokio::select! {
+    let Copied { files, bytes, target } = tokio::select! {
         copied = Box::pin(copy(client, arguments)) => copied?,
         _ = tokio::signal::ctrl_c() => bail!("interrupted: {} is incomplete", destination.display()),
     };
     output::print(&format!("copied {}, {} to {target}", output::count(files, "file", "files"), output::bytes(bytes)))
 }
 
-/// Returns the number of files and bytes, and where they are.
-async fn copy(client: &Client, arguments: Arguments) -> Result<(u64, u64, String)> {
+/// Uploads or downloads, depending on which argument names a dataset.
+async fn copy(client: &Client, arguments: Arguments) -> Result<Copied> {
     let Arguments { source, destination, force, root, namespace } = arguments;
     let (namespace, local) = (namespace.of(client), Path::new(&source));
     let into = destination.to_str().filter(|text| text.contains(':')).and_then(in_dataset);
@@ -61,8 +63,8 @@ async fn copy(client: &Client, arguments: Arguments) -> Result<(u64, u64, String
             let (name, version) = common::name_and_version(dataset, root.as_deref())?;
             ensure!(version.is_none(), "a version never changes: copy to {name}:{path}");
             let upload = Upload { client, source: format!("{}/source", common::path(namespace, name)?), force };
-            let (files, bytes, target) = upload.copy(local, path).await?;
-            Ok((files, bytes, format!("{name}:{target} (version {})", upload.scanned().await?)))
+            let Copied { files, bytes, target } = upload.copy(local, path).await?;
+            Ok(Copied { files, bytes, target: format!("{name}:{target} (version {})", upload.scanned().await?) })
         }
         (Some((dataset, path)), _) => {
             let (name, version) = common::name_and_version(dataset, root.as_deref())?;
@@ -71,8 +73,7 @@ async fn copy(client: &Client, arguments: Arguments) -> Result<(u64, u64, String
             }
             let version = version.unwrap_or_default();
             let download = Download::open(client, common::path(namespace, name)?, version, force).await?;
-            let (files, bytes, target) = download.copy(name, path.trim_matches('/'), destination).await?;
-            Ok((files, bytes, target.display().to_string()))
+            download.copy(name, path.trim_matches('/'), destination).await
         }
         (None, _) => bail!("neither {source:?} nor {destination:?} is in a dataset: write one as NAME:PATH"),
     }

@@ -67,7 +67,7 @@ impl Place {
     }
 }
 
-/// The mounts of one dataset.
+/// Parses the `--source` arguments of one dataset into its mounts.
 ///
 /// # Errors
 /// If a local folder does not exist, or an argument is empty.
@@ -92,7 +92,8 @@ pub(super) fn read(texts: &[String]) -> Result<Vec<Mount>> {
 fn mount(text: &str) -> Result<Mount> {
     let (location, path) = split(text);
     let mount_point = location_uri(location).with_context(|| format!("--source {}", redacted(text)))?;
-    // The hub would refuse these too, but also quote the path and name that are derived from them.
+    // The hub would refuse such a URI too, but its error would quote the path and name derived from the URI, which may
+    // contain a secret.
     if let Err(error @ (UriError::Query(_) | UriError::Credentials(_))) = Uri::parse(&mount_point)
         && !backends::of_uri(&mount_point).is_some_and(Backend::is_shared_with_engines)
     {
@@ -103,7 +104,7 @@ fn mount(text: &str) -> Result<Mount> {
     Ok(Mount { mount_point, path, name, ..Mount::default() })
 }
 
-/// The location and the path in the tree, if one is given.
+/// Splits a `--source` argument into the location and, if one is given, its path in the dataset.
 fn split(text: &str) -> (&str, Option<&str>) {
     if text.starts_with('/')
         && let Some((path, uri)) = text.split_once('=')
@@ -123,7 +124,7 @@ fn is_scheme(text: &str) -> bool {
         && text.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '+' | '-' | '.'))
 }
 
-/// A URI as it is; a folder of this machine as `file://`.
+/// Returns a URI unchanged, and converts a local folder to a `file://` URI.
 ///
 /// # Errors
 /// If it is neither.
@@ -135,7 +136,7 @@ fn location_uri(location: &str) -> Result<String> {
         bail!("a location is required: s3://bucket/prefix, file:///dir or a folder");
     }
     crate::location::refuse_mistyped(location)?;
-    // An absolute path may be meant for another machine: it is taken as it is written.
+    // An absolute path may be meant for another machine, so it is not resolved or checked here.
     if location.starts_with('/') {
         return Ok(format!("file://{location}"));
     }
@@ -148,18 +149,19 @@ fn location_uri(location: &str) -> Result<String> {
     Ok(format!("file://{folder}"))
 }
 
-/// As for a source, but the folder may be new if it is written as `./NAME` or `../NAME`. A bare name may be a bucket's.
+/// The URI of a location to write to. Unlike a source, a folder written as `./NAME` or `../NAME` need not exist. A bare
+/// name must exist, because the user may have meant a bucket.
 ///
 /// # Errors
 /// If it is no URI, and neither the folder nor, for those forms, its parent exists.
 pub(crate) fn target_uri(location: &str) -> Result<String> {
     let is_new = (location.starts_with("./") || location.starts_with("../")) && !Path::new(location).exists();
-    match location.trim_end_matches('/').rsplit_once('/').filter(|_| is_new) {
-        Some((parent, name)) => {
+    match location.trim_end_matches('/').rsplit_once('/') {
+        Some((parent, name)) if is_new => {
             let parent = location_uri(parent)?;
             Ok(format!("{}/{name}", parent.strip_suffix('/').unwrap_or(&parent)))
         }
-        None => location_uri(location),
+        _ => location_uri(location),
     }
 }
 

@@ -74,7 +74,7 @@ pub(super) async fn run(client: &Client, arguments: Arguments) -> Result<()> {
         }
         return Ok(());
     }
-    // These forms have one endpoint for a whole bucket.
+    // Shell variables and Spark settings have one endpoint for the whole bucket, so one member must serve all datasets.
     let serves_all = |one: &&Endpoint| all.iter().all(|it| it.items.iter().any(|other| other.cluster == one.cluster));
     let endpoint = all[0].items.iter().find(serves_all).with_context(|| {
         format!("no one member serves all of {}: name them one at a time, or use --format duckdb", names.join(", "))
@@ -82,7 +82,8 @@ pub(super) async fn run(client: &Client, arguments: Arguments) -> Result<()> {
     print(format, namespace, names, &all[0], endpoint)
 }
 
-/// The members that serve `NAME` or `NAME@REF`; at least one.
+/// Asks the hub for the S3 endpoints and keys with which `NAME` or `NAME@REF` can be read. Fails if no member serves
+/// it.
 async fn access(client: &Client, Arguments { namespace, cluster, ttl, .. }: &Arguments, text: &str) -> Result<Access> {
     let (name, version) = super::common::name_and_version(text, None)?;
     let dataset = super::common::path(namespace.of(client), name)?;
@@ -106,10 +107,11 @@ async fn access(client: &Client, Arguments { namespace, cluster, ttl, .. }: &Arg
 fn print(format: Format, namespace: &str, names: &[String], access: &Access, endpoint: &Endpoint) -> Result<()> {
     let (Access { region, expires_at, .. }, name) = (access, &names[0]);
     let Endpoint { cluster, url, access_key_id: id, secret_access_key: secret, .. } = endpoint;
-    // The URL is the member's own claim, and shells and databases evaluate this output.
+    // The member itself reports this URL, and shells and databases evaluate our output, so refuse special characters.
     let is_plain = url.chars().all(|letter| letter.is_ascii_alphanumeric() || ":/.-_[]".contains(letter));
-    let Some((scheme, host)) = url.split_once("://").filter(|_| is_plain) else {
-        bail!("member \"{cluster}\" has the invalid S3 URL {url:?}: correct its --s3-url");
+    let (scheme, host) = match url.split_once("://") {
+        Some(parts) if is_plain => parts,
+        _ => bail!("member \"{cluster}\" has the invalid S3 URL {url:?}: correct its --s3-url"),
     };
     let uris: Vec<_> = names.iter().map(|name| format!("s3://{namespace}/{name}/")).collect();
     let (tls, uri) = (scheme == "https", uris.join(", "));

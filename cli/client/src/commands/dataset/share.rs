@@ -1,6 +1,6 @@
 //! `fluvial dataset share|unshare`: read access to one dataset, as an ordinary Role and RoleBinding.
 //!
-//! Invariant: the dataset owns both, so they are deleted with it.
+//! Invariant: the dataset owns the Role and the RoleBinding, so they are deleted with it.
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
@@ -50,7 +50,8 @@ impl Arguments {
 pub(super) struct Shares<'a> {
     dataset: &'a Dataset,
     pub subjects: Vec<Subject>,
-    /// The binding as it was read, so that a concurrent change is a conflict; null if there is none.
+    /// The RoleBinding as it was read, or null if there is none. Its resource version makes a concurrent change a
+    /// conflict.
     binding: Value,
 }
 
@@ -75,8 +76,11 @@ impl<'a> Shares<'a> {
         let binding = read(client, &RoleBinding::INFO, dataset).await?;
         // The binding of an earlier dataset with this name may not have been garbage-collected yet.
         let ours = binding["metadata"]["ownerReferences"][0]["uid"] == dataset.metadata.uid;
-        let subjects = binding.get("subjects").filter(|_| ours).cloned().map(serde_json::from_value).transpose()?;
-        Ok(Self { dataset, subjects: subjects.unwrap_or_default(), binding })
+        let subjects = match binding.get("subjects") {
+            Some(subjects) if ours => serde_json::from_value(subjects.clone())?,
+            _ => Vec::new(),
+        };
+        Ok(Self { dataset, subjects, binding })
     }
 
     pub(super) async fn save(&self, client: &Client) -> Result<()> {
@@ -120,7 +124,7 @@ impl<'a> Shares<'a> {
 pub(super) async fn share(client: &Client, arguments: Arguments) -> Result<()> {
     let dataset = arguments.dataset(client).await?;
     let mut shares = Shares::read(client, &dataset).await?;
-    // Users of an identity provider have no object, so this is not an error.
+    // Only warn of an unknown user, because the users of an identity provider have no User object.
     for user in arguments.users.iter().filter(|user| in_path("user", user).is_ok()) {
         if let Err(error) = objects::check_exists::<User>(client, "", user).await {
             eprintln!("warning: {error:#}");

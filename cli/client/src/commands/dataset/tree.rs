@@ -129,7 +129,7 @@ pub(super) fn text<'a>(item: &'a Value, field: &str) -> &'a str {
     item.get(field).and_then(Value::as_str).unwrap_or_default()
 }
 
-/// One entry. Names are shown without control characters; `-o json` has them as they are.
+/// Formats one entry of a listing. Control characters in names are escaped; `-o json` has the exact names.
 fn line(item: &Value, long: bool) -> String {
     let mark = match text(item, "type") {
         "directory" => "/".to_owned(),
@@ -189,7 +189,8 @@ pub(super) async fn diff(client: &Client, arguments: Diff) -> Result<()> {
     }
 }
 
-/// Whether an argument names a dataset. One that has a tag's name takes precedence, and `@TAG` names the tag.
+/// Whether an argument of `diff` names a dataset and not a version. If a dataset and a tag have the same name, the
+/// dataset is meant; `@TAG` names the tag.
 async fn is_dataset(client: &Client, namespace: &str, text: &str) -> Result<bool> {
     let (false, Ok(url)) = (text.contains('@') || text.parse::<Root>().is_ok(), path(namespace, text)) else {
         return Ok(text.find('@').is_some_and(|at| at > 0));
@@ -201,7 +202,7 @@ async fn is_dataset(client: &Client, namespace: &str, text: &str) -> Result<bool
     }
 }
 
-/// Returns whether anything differs.
+/// Prints the differences between two versions, and returns whether there are any.
 async fn print_diff(client: &Client, arguments: &Diff) -> Result<bool> {
     let namespace = arguments.namespace.of(client);
     let (name, older) = name_and_version(&arguments.name, None)?;
@@ -221,7 +222,9 @@ async fn print_diff(client: &Client, arguments: &Diff) -> Result<bool> {
         Box::pin(scan_now(client, namespace, name)).await?;
     }
     let mut query = vec![("from", from.as_str())];
-    query.extend((!arguments.no_renames).then_some(("renames", "true")));
+    if !arguments.no_renames {
+        query.push(("renames", "true"));
+    }
     query.extend(to.as_deref().map(|to| ("to", to)));
     let url = client::with_query(&format!("{}/diff", path(namespace, name)?), query);
     let response = client::open(client, Call { method: Method::GET, path: &url, content: None, accept: "*/*" }).await?;
@@ -242,7 +245,7 @@ async fn print_diff(client: &Client, arguments: &Diff) -> Result<bool> {
     Ok(differs)
 }
 
-/// `+ path`, `- path`, `R old -> path` or `~ path (size, digest)`.
+/// Formats one change as `+ path`, `- path`, `R old -> path` or `~ path (size, digest)`.
 fn difference(change: &Value) -> String {
     let path = output::plain(text(change, "path"));
     match text(change, "change") {

@@ -18,7 +18,7 @@ use crate::output::{self, Form};
 use crate::wait::WaitReason;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// How long `tag` waits for the claims of the copies that keep the version.
+/// How long `tag` waits until agents have recorded the new tag in the claims of the copies that keep the version.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(5);
 const UNREADABLE_RESPONSE: &str = "reading the hub's response";
 
@@ -70,7 +70,7 @@ pub struct Target {
     output: Form,
 }
 
-/// The calls about one dataset.
+/// Makes the API calls about one dataset's history, and prints their results.
 struct History<'a> {
     client: &'a Client,
     name: &'a str,
@@ -138,7 +138,10 @@ impl History<'_> {
 
     async fn tag(&self, tag: &str, version: Option<&str>, force: bool, timeout: Duration) -> Result<()> {
         let mut query = vec![("tag", tag)];
-        query.extend(version.map(|version| ("version", version)).into_iter().chain(force.then_some(("force", "true"))));
+        query.extend(version.map(|version| ("version", version)));
+        if force {
+            query.push(("force", "true"));
+        }
         let mut info = self.change(Method::PUT, "tags", &query).await?;
         let (deadline, mut waiting) = (Instant::now() + timeout, WaitReason::new());
         while info.pending && Instant::now() < deadline {
@@ -224,7 +227,8 @@ fn version_table(answer: &Value) -> Result<String> {
     Ok(output::table(&headings.map(str::to_owned), versions.iter().enumerate().map(row).collect(), &[3, 4]))
 }
 
-/// The line below the table, if earlier versions take any space.
+/// The line below the table of versions that says how much space earlier versions take in each Storage; empty if they
+/// take none.
 fn kept_space(by_storage: &Value) -> String {
     let in_storage = |(storage, bytes): (&String, &Value)| {
         Some(format!("{} in {}", output::bytes(bytes.as_u64()?), output::plain(storage)))

@@ -1,6 +1,8 @@
-//! Before a deletion: keep or remove the copies in Storages that it would leave behind.
+//! Handles the copies that deleting a dataset, namespace, Storage or cluster would leave behind: they are kept or
+//! removed first.
 //!
-//! Invariant: files are removed only on an explicit flag or answer, and the object is deleted only once they are gone.
+//! Invariant: files are removed only if the user asks for that by a flag or at the prompt, and the object is deleted
+//! only after the files are gone.
 
 use std::collections::BTreeSet;
 use std::io::IsTerminal as _;
@@ -8,7 +10,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
-use fluvial_kinds::kinds::dataset::{self, IN_USE, UNTRACKED};
+use fluvial_base::old_messages;
+use fluvial_base::reason::Reason;
+use fluvial_kinds::kinds::dataset;
 use fluvial_kinds::kinds::{DataMigrate, Dataset, MigrateMode};
 use fluvial_kinds::resource::Resource as _;
 use fluvial_kinds::uri::Uri;
@@ -39,11 +43,11 @@ pub(crate) struct CopyOptions {
 /// The object that is about to be deleted.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Target<'a> {
-    /// The singular name of its kind.
+    /// The singular name of the object's kind.
     pub kind: &'a str,
     pub namespace: &'a str,
     pub name: &'a str,
-    /// Its path in the API.
+    /// The object's API path.
     pub path: &'a str,
 }
 
@@ -61,7 +65,7 @@ struct Accepted {
 }
 
 impl Target<'_> {
-    /// The query for its copies, if objects of its kind have any.
+    /// The SQL query that lists the object's copies; `None` for a kind that has no copies.
     fn sql(&self) -> Option<String> {
         let equals = |column: &str, value: &str| format!("{column} = '{}'", value.replace('\'', "''"));
         let condition = match self.kind {
@@ -93,7 +97,8 @@ impl CopyOptions {
         if copies.is_empty() {
             return Ok(());
         }
-        // Nothing is removed for a deletion that would be refused. Its warnings that copies stay do not apply yet.
+        // Dry-run the deletion first, so that no copy is removed if the hub would refuse it. The hub's warnings that
+        // copies stay are not printed, since the copies may yet be removed.
         let path = &client::with_query(target.path, [("dryRun", "All")]);
         client::open(client, client::Call { method: Method::DELETE, path, content: None, accept: client::JSON })
             .await?;
@@ -130,7 +135,7 @@ pub(crate) async fn remove_from(
     Ok(())
 }
 
-/// Removes the copies that `sql` lists, says so, and returns their number.
+/// Removes `copies`, prints each removed one, and returns their number. `sql` lists the copies that are still there.
 async fn remove(
     client: &Client,
     copies: &[Row],
@@ -153,13 +158,13 @@ async fn remove(
     Ok(removing.len())
 }
 
-/// The copies that the caller may see. The hub warns of any others when the object is deleted.
+/// Lists the copies that the user may see. The hub warns of the other copies when the object is deleted.
 async fn list(client: &Client, sql: &str) -> Result<Vec<Row>> {
     let answer = client::post(client, QUERY, &json!({ "sql": sql })).await.context("listing the copies")?;
     serde_json::from_str(&answer).context("reading the list of copies")
 }
 
-/// Whether the user wants the copies removed.
+/// Asks on the terminal whether the copies are to be removed. Fails if the user cancels.
 async fn confirm_removal(copies: &[Row]) -> Result<bool> {
     eprintln!("These copies would stay in their Storages:");
     for Row { namespace, dataset, uri, bytes } in copies {
@@ -174,12 +179,12 @@ async fn confirm_removal(copies: &[Row]) -> Result<bool> {
     }
 }
 
-/// How far a request goes.
+/// The stages of a removal, in their order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
-    /// The hub says whether it would take it.
+    /// The hub only says whether it would accept the request.
     DryRun,
-    /// Sources are scanned, and agents look at the places.
+    /// Sources are scanned and agents check the places, but nothing is removed yet.
     Check,
     Remove,
 }
@@ -191,20 +196,24 @@ struct Removal<'a> {
     filter: Option<(&'a str, &'a str)>,
     sql: &'a str,
     timeout: Duration,
-    /// The URIs that are to go. A copy that is its dataset's source is not among them.
+    /// The URIs of the copies that the hub has agreed to remove. A copy that has become its dataset's source is not
+    /// among them.
     removing: BTreeSet<String>,
 }
 
 impl Removal<'_> {
-    /// Each stage ends for all datasets before the next begins, so one refusal leaves every copy in place.
+    /// Runs the stages. All datasets finish a stage before the next begins, so a refusal in the checks leaves every
+    /// copy in place.
     async fn run(&mut self, copies: &[Row]) -> Result<()> {
         let datasets: BTreeSet<_> = copies.iter().map(|copy| (&*copy.namespace, &*copy.dataset)).collect();
         for stage in [Stage::DryRun, Stage::Check, Stage::Remove] {
             for dataset in &datasets {
                 self.request(*dataset, stage).await?;
             }
-            for dataset in datasets.iter().filter(|_| stage != Stage::DryRun) {
-                self.wait(*dataset, stage).await?;
+            if stage != Stage::DryRun {
+                for dataset in &datasets {
+                    self.wait(*dataset, stage).await?;
+                }
             }
         }
         Ok(())
@@ -225,7 +234,8 @@ impl Removal<'_> {
         Ok(())
     }
 
-    /// Waits until a dataset's copies have passed the checks, or are gone. Copies that must stand in for them are verified.
+    /// Waits until a dataset's copies have passed the checks or, in the last stage, are gone. If the hub first wants a
+    /// remaining copy verified, runs that verification and repeats the request.
     async fn wait(&mut self, (namespace, name): (&str, &str), stage: Stage) -> Result<()> {
         let (mut deadline, mut verified) = (Instant::now() + self.timeout, BTreeSet::new());
         let mut pause = POLL_INTERVAL / 8;
@@ -235,25 +245,28 @@ impl Removal<'_> {
                 (&*copy.namespace, &*copy.dataset) == (namespace, name) && self.removing.contains(&copy.uri)
             };
             let row = left.iter().find(is_left);
-            // The right to remove copies does not include that to read the dataset.
+            // A user who may remove copies may still lack the right to read the dataset.
             let found = objects::require::<Dataset>(self.client, namespace, name).await.ok();
             let status = found.and_then(|found| found.status).unwrap_or_default();
-            let spared = status.conditions.iter().find(|it| it.kind == UNTRACKED && it.reason == IN_USE);
-            let spared = spared.and_then(|condition| condition.message.split("; ").next()).filter(|_| row.is_none());
-            if let Some(why) = spared.filter(|why| self.removing.iter().any(|uri| why.starts_with(&format!("{uri} "))))
-            {
-                bail!("a copy of dataset {name} is kept: {}", output::plain(why));
-            }
-            let Some(row) = row else { return Ok(()) };
+            let Some(row) = row else {
+                return match status.untracked_copies().first() {
+                    Some(copy) if copy.reason == Reason::InUse && self.removing.contains(&copy.uri) => {
+                        bail!("a copy of dataset {name} is kept: {}", output::plain(&copy.message))
+                    }
+                    _ => Ok(()),
+                };
+            };
             let uri = output::plain(&row.uri);
             match status.removal.as_deref() {
                 Some(removal @ dataset::Removal { refusal: Some(why), .. }) => {
                     let kept = format!("{uri} of dataset {name} is kept: {}", output::plain(why));
-                    // A hub from before `verify` relies on a current copy.
-                    let current =
-                        status.homes.iter().filter(|it| status.is_current(it) && !self.removing.contains(&it.uri));
-                    let current = current.map(|home| &home.storage).filter(|_| why.contains("`fluvial verify"));
-                    let storage = removal.verify.iter().chain(current).find(|it| verified.insert((*it).clone()));
+                    let mut to_verify: Vec<&String> = removal.verify.iter().collect();
+                    // An older hub does not say which copies to verify, and accepts any current one.
+                    if old_messages::asks_for_verification(why) {
+                        let staying = status.homes.iter().filter(|home| !self.removing.contains(&home.uri));
+                        to_verify.extend(staying.filter(|home| status.is_current(home)).map(|home| &home.storage));
+                    }
+                    let storage = to_verify.into_iter().find(|storage| verified.insert((*storage).clone()));
                     if let Err(error) = verify(self.client, row, storage.context(kept.clone())?).await {
                         eprintln!("{error:#}");
                     }
@@ -279,12 +292,13 @@ impl Removal<'_> {
     }
 }
 
-/// Has a copy that stays read, so that the hub can rely on it in place of the source.
+/// Verifies the dataset's copy in `storage`, which is to stay, so that the hub can rely on that copy in place of the
+/// source.
 async fn verify(client: &Client, Row { namespace, dataset, .. }: &Row, storage: &str) -> Result<()> {
     eprintln!("verifying the copy of {dataset} in Storage {storage}, which is to stay");
     let mut request = DataMigrate::new(namespace, "", migrate::spec(dataset, Some(storage), None, MigrateMode::Verify));
     request.metadata.generate_name = format!("{dataset}-");
-    let (name, _) = operation::make(client, &request).await?;
+    let name = operation::make(client, &request).await?.name;
     let ended = migrate::follow(client, namespace, &name, operation::DAY, &mut Progress::stderr()).await?;
     eprintln!("{}", output::plain(&ended.operation.message));
     Ok(())

@@ -1,6 +1,7 @@
 //! The support archive of `fluvial doctor --bundle`.
 //!
-//! Invariant: it takes only what is listed here. Specs, annotations and Secrets, where users put credentials, are not.
+//! Invariant: the archive has only the data that is listed in this file. It has no specs, annotations or Secrets,
+//! because users put credentials there.
 
 use std::path::Path;
 
@@ -14,7 +15,7 @@ use crate::client::{self, Call};
 use crate::commands::query;
 
 const MAX_ROWS: usize = 2000;
-/// Each table, with what puts the rows of most interest first.
+/// The SQL tables in the archive, each with an `order by` expression that puts the most interesting rows first.
 const TABLES: [(&str, &str); 11] = [
     ("clusters", "state = 'Ready'"),
     ("storages", "name"),
@@ -28,7 +29,7 @@ const TABLES: [(&str, &str); 11] = [
     ("operations", "created_at desc"),
     ("events", "last_seen desc"),
 ];
-/// Columns with text that users write freely.
+/// The columns that are left out, because users write free text into them.
 const LEFT_OUT: [&str; 2] = ["annotations", "description"];
 
 pub(super) async fn write(client: Option<&Client>, examination: &Examination, file: &Path) -> Result<()> {

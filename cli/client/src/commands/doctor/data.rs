@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::commands::risks::{self, LastSuccess, MAX_ROWS, Risk};
 use crate::output::cell;
 
-/// A survivor answers too.
+/// Stale reads, so that a hub without a majority can answer too.
 const CONSISTENCY: &str = "stale";
 
 pub(super) async fn findings(client: &Client, sees_hubs: bool) -> Result<Vec<Finding>> {
@@ -42,7 +42,8 @@ fn of_list(risk: &Risk, rows: &[Value]) -> Vec<Finding> {
     rows.iter().take(MAX_ROWS).map(of_row).chain(more).collect()
 }
 
-/// The limits are those of the shipped alerts. Only a missing hub snapshot is worth a note: not everybody wants backups.
+/// A finding about the age of the last backup, check or hub snapshot, with the limits of the shipped alert rules. If
+/// there never was one, only the hub snapshot gets a note, because not everybody wants backups.
 fn of_age(last: &LastSuccess, now: Timestamp) -> Option<Finding> {
     let (days, subject, advice) = match last.key {
         "backup" => (8, "datasets", "run `fluvial backup` with --schedule"),

@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::client::{self, Expiry};
 use crate::output::cell;
 
-/// A kubeconfig whose certificate has expired, or will soon.
+/// A finding if the certificate in the user's kubeconfig has expired, or will soon.
 pub(super) fn own_certificate(kubeconfig: Option<PathBuf>) -> Option<Finding> {
     let path = client::kubeconfig(kubeconfig).ok()?;
     let file = fluvial_kube::read_kubeconfig(&path).ok()?;
@@ -18,7 +18,7 @@ pub(super) fn own_certificate(kubeconfig: Option<PathBuf>) -> Option<Finding> {
     Some(Finding { severity, subject: "this command".to_owned(), check: "certificate", problem, advice })
 }
 
-/// A second agent that the hubs have lately refused, by the cluster's `health`.
+/// A finding if the cluster's `health` says that the hubs recently refused a second agent with its identity.
 pub(super) fn second_agent(cluster: &str, health: &Value) -> Option<Finding> {
     let at = health.get("agentRefusedAt").filter(|at| !at.is_null())?;
     Some(Finding {

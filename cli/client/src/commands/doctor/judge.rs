@@ -8,16 +8,16 @@ use serde_json::{Map, Value};
 
 use crate::output::cell;
 
-/// A hub that is this many revisions behind is not merely between two writes.
+/// A hub that is more than this many revisions behind gets a warning. Smaller lags are normal while writes go on.
 const LAG: u64 = 1000;
 
 #[derive(Debug, Default)]
 pub(super) struct Examination {
     pub(super) findings: Vec<Finding>,
     pub(super) checked: Checked,
-    /// The answers themselves, for the bundle.
+    /// The raw answers of the hubs and clusters, for the support archive.
     pub(super) answers: Map<String, Value>,
-    /// That of the hub that answered.
+    /// The version of the hub that answered, with which all other machines are compared.
     version: String,
 }
 
@@ -39,12 +39,11 @@ impl Examination {
         self.add(severity, subject, "reachability", why, advice);
     }
 
-    /// `now` is this machine's time when the list arrived.
+    /// Adds the findings about the hubs in `list`. `now` is this machine's time when the list arrived.
     pub(super) fn hubs(&mut self, list: Value, now: Timestamp) {
         let hubs = list["items"].as_array().cloned().unwrap_or_default();
-        if let Some(own) =
-            hubs.iter().find_map(|hub| Machine::deserialize(&hub["machine"]).ok().filter(|_| hub["id"] == list["self"]))
-        {
+        let mut answering = hubs.iter().filter(|hub| hub["id"] == list["self"]);
+        if let Some(own) = answering.find_map(|hub| Machine::deserialize(&hub["machine"]).ok()) {
             self.version.clone_from(&own.version);
             let here = Machine { version: env!("CARGO_PKG_VERSION").to_owned(), time: now, ..Machine::default() };
             self.findings.extend(here.received_at(own.time).findings("this command", &own.version));

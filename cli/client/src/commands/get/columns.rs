@@ -1,4 +1,5 @@
-//! The columns of datasets, Storages and AccessGrants. The hub's tables, which kubectl shows, have Fluid's columns and only stored fields.
+//! Builds the tables of datasets, Storages and AccessGrants in the client. The hub's own tables, which kubectl shows,
+//! have Fluid's columns and only stored fields.
 
 use anyhow::Result;
 use fluvial_kinds::display::age;
@@ -13,7 +14,7 @@ use serde_json::{Value, json};
 
 use crate::objects;
 
-/// Turns one response of the hub into what is kept of it.
+/// Converts one response of the hub, for example from a list of objects to a table.
 pub(super) type Convert = fn(Value) -> Result<Value>;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -25,10 +26,11 @@ enum Style {
     Wide,
 }
 
-/// The cells between the name and the age, each with its heading, and the reason.
+/// An object's cells between the columns Name and Age, each with its heading and style, and the text of the column
+/// Reason.
 type Row = (Vec<(&'static str, Style, Value)>, Option<String>);
 
-/// What makes a table of an object or a list, if the kind has its columns here.
+/// The function that converts an object or a list of this kind to a table; `None` if the hub's table is used.
 pub(super) fn of(kind: &str) -> Option<Convert> {
     match kind {
         "Dataset" => Some(|found| table(&found, dataset)),
@@ -61,7 +63,7 @@ fn definition(name: &str, style: Style) -> Value {
     json!({ "name": name, "type": kind, "description": description, "priority": u8::from(style == Style::Wide) })
 }
 
-/// The message of a condition that is false.
+/// The message of the condition `kind`, if that condition is false.
 fn unmet(conditions: &[Condition], kind: &str) -> Option<String> {
     conditions.iter().find(|it| it.kind == kind && it.status == ConditionStatus::False).map(|it| it.message.clone())
 }
@@ -94,10 +96,14 @@ fn dataset(dataset: &Dataset) -> Row {
         ("Source", Style::Wide, json!(sources.join(","))),
         ("Root", Style::Wide, json!(status.root)),
     ];
-    let unready = [scanned::CONDITION, "Ready"].into_iter().filter(|_| matches!(state, "Failed" | "Pending"));
-    let mut reasons = unready.filter_map(|kind| unmet(&status.conditions, kind)).chain(redundancy.risk);
+    let unready = match state {
+        "Failed" | "Pending" => {
+            unmet(&status.conditions, scanned::CONDITION).or_else(|| unmet(&status.conditions, "Ready"))
+        }
+        _ => None,
+    };
     let outside = || status.outside.first().map(|place| place.reason.clone());
-    (cells, reasons.next().or_else(|| status.source_problem().map(str::to_owned)).or_else(outside))
+    (cells, unready.or(redundancy.risk).or_else(|| status.source_problem().map(str::to_owned)).or_else(outside))
 }
 
 fn storage(storage: &Storage) -> Row {
@@ -108,7 +114,7 @@ fn storage(storage: &Storage) -> Row {
         (_, Some(reason)) => ("NotReady", Some(reason)),
         _ => ("Ready", None),
     };
-    // A team does not see how much the others keep there.
+    // The hub hides the usage from a team, since it includes other teams' copies. Show a dash then.
     let known = |number: u64| if status.observed_generation > 0 { json!(number) } else { json!("-") };
     let cells = vec![
         ("Cluster", Style::Text, json!(storage.spec.cluster)),
@@ -122,10 +128,8 @@ fn storage(storage: &Storage) -> Row {
 
 fn access_grant(AccessGrant { spec, .. }: &AccessGrant) -> Row {
     let cell = |names: &[String], selector: &Option<LabelSelector>| {
-        let labels = selector.iter().flat_map(|it| &it.match_labels).map(|(key, value)| format!("{key}={value}"));
-        let expressions = selector.iter().flat_map(|it| &it.match_expressions);
-        let expressions = expressions.map(|it| format!("{}:{:?}({})", it.key, it.operator, it.values.join("|")));
-        let all: Vec<String> = names.iter().cloned().chain(labels).chain(expressions).collect();
+        let labels = selector.iter().map(LabelSelector::to_string).filter(|text| !text.is_empty());
+        let all: Vec<String> = names.iter().cloned().chain(labels).collect();
         json!(if all.is_empty() { "-".to_owned() } else { all.join(",") })
     };
     let paths = spec.storage_paths.iter().map(|it| format!("{}:{}", it.storage, it.path));

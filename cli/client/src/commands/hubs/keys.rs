@@ -71,7 +71,7 @@ pub(super) async fn list(client: &Client, form: output::Form) -> Result<()> {
     if waiting.is_empty() { Ok(()) } else { output::print(&waiting.join("\n")) }
 }
 
-/// The beginning of an id: enough to tell two apart.
+/// Shortens a hexadecimal key id to enough digits to tell two keys apart. Other text is returned unchanged.
 fn short(text: &str) -> String {
     const DIGITS: usize = 16;
     let is_id = text.len() > DIGITS && text.bytes().all(|b| b.is_ascii_hexdigit());
@@ -114,7 +114,7 @@ async fn wait(client: &Client, key: SharedKey, until: Until, within: Duration) -
     let deadline = Instant::now() + within;
     let mut last = Value::Null;
     loop {
-        // A hub whose certificate changes may not answer at once.
+        // Ignore errors: a hub may not answer while its certificate is being replaced.
         if let Ok(keys) = state(client).await {
             last = keys.get(key.as_str()).cloned().context("the key is missing from the hub's response")?;
             let used = last.get("settlesAt").is_some_and(|at| !at.is_null());

@@ -31,9 +31,12 @@ pub(super) async fn show(
             form => output::value(&json!({ "version": status.version, "message": status.operation.message }), form),
         };
     }
-    let Some(plan) = status.plan.as_ref().filter(|_| status.operation.phase == OperationPhase::Complete) else {
-        let verb = if request.spec.mode.makes_new_copy() { "migrated" } else { "synced" };
-        bail!("the dataset cannot be {verb}: {}: {}", status.operation.reason, status.operation.message);
+    let plan = match &status.plan {
+        Some(plan) if status.operation.phase == OperationPhase::Complete => plan,
+        _ => {
+            let verb = if request.spec.mode.makes_new_copy() { "migrated" } else { "synced" };
+            bail!("the dataset cannot be {verb}: {}: {}", status.operation.reason, status.operation.message);
+        }
     };
     if form != output::Form::Table {
         let mut shown = serde_json::to_value(plan).context("writing the plan")?;
@@ -71,7 +74,7 @@ pub(super) async fn show(
 
 async fn show_one(client: &Client, path: &str, request: &DataMigrate, status: &DataMigrateStatus) -> Result<()> {
     let plan = status.plan.as_ref().context("the hub's response has no plan")?;
-    // A first migration adds every file.
+    // A first migration adds every file, so the added files are not listed one by one.
     let is_first =
         request.spec.mode.makes_new_copy() && status.changes.is_none_or(|changes| changes.previous_files == 0);
     let mut text = route(plan, status.changes);
@@ -89,7 +92,7 @@ async fn show_one(client: &Client, path: &str, request: &DataMigrate, status: &D
     output::print(&(text + &details(plan) + &line("Result", &status.operation.message)))
 }
 
-/// A line for each table of a cutover.
+/// One line for each Iceberg table of a cutover, which says whether and how the table is relocated.
 pub(super) fn tables(status: &DataMigrateStatus) -> String {
     let describe = |RelocatedTable { path, metadata, from, problem }: &RelocatedTable| {
         let from = from.as_deref().unwrap_or_default();
@@ -159,7 +162,9 @@ fn idle_month(IdleMonth { listings, requests, queue_requests }: &IdleMonth) -> S
         let price = cost.map_or_else(|| "no price".to_owned(), amount);
         text += &line("Following", &format!("{writes} requests a month to {uri}: {price}"));
     }
-    text.extend((*queue_requests > 0).then(|| line("Following", &format!("{queue_requests} requests a month to SQS"))));
+    if *queue_requests > 0 {
+        text += &line("Following", &format!("{queue_requests} requests a month to SQS"));
+    }
     text
 }
 

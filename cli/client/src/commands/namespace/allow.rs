@@ -1,7 +1,7 @@
 //! `fluvial namespace allow`: adds to the AccessGrant that is named after a namespace.
 //!
-//! A grant has one selector for each kind, so further ones go into `NAMESPACE.2` and so on. A grant that is also for other
-//! namespaces is never changed.
+//! A grant has only one label selector for each kind of place, so further selectors go into grants named `NAMESPACE.2`
+//! and so on. A grant that also applies to other namespaces is never changed.
 
 use std::path::PathBuf;
 
@@ -21,7 +21,7 @@ use kube::Client;
 use crate::client::{self, Failure, JSON};
 use crate::{objects, output};
 
-/// How often a grant is read again after somebody else has changed it.
+/// How many conflicts with other writers of a grant are retried.
 const MAX_CONFLICTS: usize = 16;
 
 #[derive(Debug, Args)]
@@ -45,7 +45,7 @@ pub struct Arguments {
     undo: bool,
 }
 
-/// What is still to be granted.
+/// The places that are still to be granted, or to be taken back.
 #[derive(Debug, Clone, Default, PartialEq)]
 struct Wanted {
     clusters: Choice,
@@ -71,7 +71,8 @@ impl Choice {
         Ok(())
     }
 
-    /// Adds the place that a path is in. There, `*` stands for those that are granted anyway.
+    /// Adds the cluster or Storage that a granted path lies in. `*` means all that are granted anyway, so it adds
+    /// nothing.
     fn add_owner(&mut self, name: &str) {
         if name != ALL {
             move_new(&mut vec![name.to_owned()], &mut self.names);
@@ -91,7 +92,7 @@ impl Choice {
     }
 }
 
-/// Returns those of `unwanted` that `from` did not have.
+/// Removes the `unwanted` items from `from`, and returns the ones that were not in it.
 fn remove_all<T: PartialEq + Clone>(unwanted: &[T], from: &mut Vec<T>) -> Vec<T> {
     let rest = unwanted.iter().filter(|item| !from.contains(item)).cloned().collect();
     from.retain(|item| !unwanted.contains(item));
@@ -133,7 +134,7 @@ impl Wanted {
         Ok(wanted)
     }
 
-    /// Like [`Self::parse`], without the clusters and Storages that folders and paths are in.
+    /// Like [`Self::parse`], but leaves out the clusters and Storages that are named only as part of a folder or path.
     fn named_by(arguments: &Arguments) -> Result<Self> {
         let mut wanted = Self::parse(arguments)?;
         let is_named = |texts: &[String], name: &String| texts.iter().any(|text| text.split(',').any(|it| it == name));
@@ -142,7 +143,7 @@ impl Wanted {
         Ok(wanted)
     }
 
-    /// Removes from a grant what it has of these, and returns the rest.
+    /// Removes these places from a grant, and returns the places that the grant did not have.
     fn remove_from(&self, spec: &mut AccessGrantSpec) -> Self {
         Self {
             clusters: self.clusters.remove_from(&mut spec.clusters, &mut spec.cluster_selector),
@@ -153,7 +154,7 @@ impl Wanted {
         }
     }
 
-    /// Adds to a grant all that fits, and returns the rest.
+    /// Adds these places to a grant. Returns the selectors that did not fit, because the grant already has another one.
     fn add_to(mut self, spec: &mut AccessGrantSpec) -> Self {
         self.clusters.move_to(&mut spec.clusters, &mut spec.cluster_selector);
         self.storages.move_to(&mut spec.storages, &mut spec.storage_selector);
@@ -204,7 +205,8 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     Ok(())
 }
 
-/// Removes places from the namespace's own grants. It changes nothing unless all of them are there as they were typed.
+/// Removes places from the namespace's own grants. Changes nothing unless the grants have every place exactly as it was
+/// typed.
 async fn take_back(client: &Client, own: &AccessGrantSpec, unwanted: &Wanted) -> Result<()> {
     let grants = objects::list::<AccessGrant>(client, "").await?;
     let is_own =
@@ -214,7 +216,9 @@ async fn take_back(client: &Client, own: &AccessGrantSpec, unwanted: &Wanted) ->
         let mut grant = held.clone();
         rest = rest.remove_from(&mut held.spec.clone());
         unwanted.remove_from(&mut grant.spec);
-        changed.extend((grant.spec != held.spec).then_some((grant, held)));
+        if grant.spec != held.spec {
+            changed.push((grant, held));
+        }
     }
     ensure!(
         rest == Wanted::default(),
@@ -233,7 +237,7 @@ async fn take_back(client: &Client, own: &AccessGrantSpec, unwanted: &Wanted) ->
     Ok(())
 }
 
-/// Writes a grant, and says what became of it.
+/// Creates or updates a grant, and returns `created`, `configured` or `unchanged`.
 async fn store(client: &Client, grant: &AccessGrant, held: Option<&AccessGrant>) -> Result<&'static str> {
     let (method, name, outcome) = match held {
         Some(held) if held.spec == grant.spec => return Ok("unchanged"),
@@ -245,7 +249,7 @@ async fn store(client: &Client, grant: &AccessGrant, held: Option<&AccessGrant>)
     Ok(outcome)
 }
 
-/// A grant may precede what it names, but more often the name is misspelt.
+/// Warns of each name that no object has. A grant may name a future object, but more often the name is misspelt.
 async fn warn_of_missing<R: Resource>(client: &Client, names: &[String]) {
     for name in names {
         if R::INFO.name_rule.problem(name).is_none() && matches!(objects::get::<R>(client, "", name).await, Ok(None)) {
@@ -254,14 +258,12 @@ async fn warn_of_missing<R: Resource>(client: &Client, names: &[String]) {
     }
 }
 
-/// Warns of each selector that chooses nothing.
+/// Warns of each selector that matches no object.
 async fn warn_of_empty<R: Resource>(client: &Client, selectors: &[LabelSelector]) {
     for selector in selectors {
         let Ok(all) = objects::list::<R>(client, "").await else { return };
         if !all.iter().any(|it| it.to_bytes().is_ok_and(|bytes| selector.matches(&labels_of(&bytes)))) {
-            let labels: Vec<String> =
-                selector.match_labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
-            eprintln!("warning: no {} has the labels {} yet", R::INFO.singular, labels.join(","));
+            eprintln!("warning: no {} has the labels {selector} yet", R::INFO.singular);
         }
     }
 }

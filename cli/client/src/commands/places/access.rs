@@ -12,7 +12,7 @@ use fluvial_kinds::{dialect, lending};
 
 use crate::commands::options::SplitOptions;
 
-/// Each option, and the variables that set it, the strongest first.
+/// The options that can come from the environment, each with its variables in order of precedence.
 const SETTINGS: [(&str, &[&str]); 2] =
     [("endpoint", &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]), ("region", &["AWS_REGION", "AWS_DEFAULT_REGION"])];
 const KEYS: [(&str, &str); 3] = [
@@ -22,7 +22,8 @@ const KEYS: [(&str, &str); 3] = [
 ];
 const PROFILE: &str = "AWS_PROFILE";
 
-/// The variables that each command reads for itself. A fleet that a command starts must not keep them for later ones.
+/// The environment variables that each command reads for itself. A fleet that a command starts must not inherit them,
+/// or they would apply to later commands too.
 pub fn variables() -> impl Iterator<Item = &'static str> {
     let settings = SETTINGS.into_iter().flat_map(|(_, names)| names.iter().copied());
     settings.chain(KEYS.map(|(_, name)| name)).chain([PROFILE])
@@ -67,11 +68,13 @@ pub(super) fn options(
     options
 }
 
-/// Whether the options of a registered location lead to the server that the `wanted` ones do.
+/// Whether the options `wanted` lead to the same server as the options `known` of an existing dataset or Storage. If
+/// its `secret` options hide the endpoint, the answer is no.
 pub(super) fn is_same_server(
     uri: &Uri,
     wanted: &BTreeMap<String, String>,
-    (known, secret): (&BTreeMap<String, String>, &[EncryptOption]),
+    known: &BTreeMap<String, String>,
+    secret: &[EncryptOption],
 ) -> bool {
     let [wanted, known] = [wanted, known].map(|options| dialect::options(uri.scheme(), options));
     let server = |options| place::server(&uri.to_string(), options, |_| false).replace("localhost", "127.0.0.1");
@@ -119,7 +122,7 @@ mod tests {
             ("profile=p", "profile=q", false),
         ] {
             let uri = Uri::parse("s3://bucket").unwrap();
-            assert_eq!(is_same_server(&uri, &map(wanted), (&map(known), &[])), is_same, "{wanted} | {known}");
+            assert_eq!(is_same_server(&uri, &map(wanted), &map(known), &[]), is_same, "{wanted} | {known}");
         }
     }
 }

@@ -21,7 +21,8 @@ struct Source {
 }
 
 impl Registrar<'_> {
-    /// The dataset that has exactly the files at a location. Among several, one with a copy at one of `targets` goes first.
+    /// Finds or registers the dataset that has exactly the files at a location. If there are several, prefers one that
+    /// already has a copy at one of `targets`.
     pub(super) async fn dataset_at(&mut self, text: &str, targets: &[Uri]) -> Result<Dataset> {
         let uri = location::parse(text)?;
         location::require_source(text, &uri)?;
@@ -56,7 +57,8 @@ impl Registrar<'_> {
         Ok(found)
     }
 
-    /// Whether a dataset with a source at this URI shows that source as it is, and nothing else.
+    /// Whether a dataset with a source at `uri` consists of exactly that source: on the same server or machine,
+    /// unfiltered, and not rolled back.
     fn has_all_files(&self, dataset: &Dataset, uri: &Uri, options: &SplitOptions) -> bool {
         let ([mount], [_]) = (dataset.sources(), dataset.spec.mounts.as_slice()) else { return false };
         let (status, meta) = (dataset.status.clone().unwrap_or_default(), &dataset.metadata);
@@ -64,14 +66,15 @@ impl Registrar<'_> {
         let is_same_store = if uri.is_folder() {
             cluster.is_some_and(|cluster| self.local_clusters().any(|local| local == cluster))
         } else {
-            access::is_same_server(uri, &options.plain, (&mount.options, &mount.encrypt_options))
+            access::is_same_server(uri, &options.plain, &mount.options, &mount.encrypt_options)
         };
         let is_whole = mount.path == "/" && mount.filter() == Mount::default().filter();
         is_same_store && is_whole && status.rollback.is_none() && meta.deletion_timestamp.is_none()
     }
 
     async fn register_dataset(&mut self, uri: &Uri, options: SplitOptions) -> Result<Dataset> {
-        // A folder must be read on this machine, by a cluster on which it is granted.
+        // A folder can be read only by a cluster on this machine. Try each, since the folder may be granted on only
+        // one.
         let mut clusters: Vec<Vec<String>> = self.local_clusters().map(|name| vec![name.clone()]).collect();
         if !uri.is_folder() {
             clusters = vec![Vec::new()];

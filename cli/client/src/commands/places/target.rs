@@ -1,7 +1,7 @@
 //! Finds or registers the Storage that a location lies in.
 //!
-//! A new Storage is the directory above the target if that can be written. A copy that fills its whole Storage has no room
-//! beside it for its claim and its earlier versions.
+//! A new Storage is placed at the parent directory of the target, if that can be written. If the copy filled the whole
+//! Storage, there would be no room beside it for its claim and its earlier versions.
 
 use std::os::unix::fs::MetadataExt as _;
 
@@ -27,7 +27,8 @@ fn is_mount_point(folder: &Uri, parent: &Uri) -> bool {
 }
 
 impl Registrar<'_> {
-    /// The Storage and the path of a target. A command has one copy in each Storage, so none of `taken` is chosen.
+    /// Finds or registers the Storage for a target, and returns it with the target's path in it. A command makes only
+    /// one copy in each Storage, so the Storages in `taken` are not chosen.
     pub(super) async fn storage_at(&mut self, uri: &Uri, role: Role<'_>, taken: &[StorageRef]) -> Result<StorageRef> {
         let options = self.options(uri)?;
         let storages = objects::list_visible::<Storage>(self.client).await?;
@@ -74,15 +75,17 @@ impl Registrar<'_> {
         if uri.is_folder() {
             return self.local_clusters().any(|cluster| *cluster == storage.spec.cluster);
         }
-        // A team need not know the addresses of the Storages that it is given.
+        // On a shared fleet, users need not know the endpoints of their Storages, so any server matches if none is
+        // given.
         let is_unspecified = !self.is_own_fleet && !options.plain.contains_key("endpoint");
         is_unspecified
-            || access::is_same_server(uri, &options.plain, (&storage.spec.options, &storage.spec.encrypt_options))
+            || access::is_same_server(uri, &options.plain, &storage.spec.options, &storage.spec.encrypt_options)
     }
 
     async fn register_storage(&mut self, uri: &Uri, role: Role<'_>, options: &SplitOptions) -> Result<StorageRef> {
         let parent = location::parent(uri).filter(|(parent, _)| {
-            // A dry run writes nothing, so it cannot find out whether the keys reach beyond the target.
+            // A dry run writes nothing, so it cannot test whether the keys of a bucket also allow writing to the
+            // parent.
             matches!(role, Role::CopyOf(_)) && !is_mount_point(uri, parent) && (uri.is_folder() || !self.is_dry_run)
         });
         let mut problem = String::new();
@@ -90,7 +93,7 @@ impl Registrar<'_> {
             let storage = self.create_storage(&root, options).await?;
             let name = storage.metadata.name.clone();
             self.registered.push((Storage::INFO, storage.metadata));
-            // If no agent could check it, the sync says what it waits for.
+            // If no agent could check the Storage, go on: the sync then reports what it waits for.
             let found =
                 if self.is_dry_run { None } else { storage::check(self.client, &name).await.unwrap_or_default() };
             let Some(found) = found else {

@@ -26,7 +26,7 @@ pub struct Adopt {
     output: Form,
 }
 
-/// The hub's answer for one copy. Its texts come from the Storage.
+/// The hub's answer for one copy. Its texts were read from the Storage, so they are untrusted.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 struct Adoption {
@@ -81,12 +81,13 @@ pub(super) async fn run(client: &Client, Adopt { name, dry_run, output: form }: 
     Ok(())
 }
 
-/// The copies of the pages before a failure stay in `copies`.
+/// Requests the adoption page by page, and appends the results to `copies`. After a failure, `copies` still has the
+/// earlier pages.
 async fn ask_for_all(client: &Client, path: &str, dry_run: bool, copies: &mut Vec<Adoption>) -> Result<()> {
     let mut next: Option<String> = None;
     loop {
-        let parameters =
-            dry_run.then_some(("dryRun", "All")).into_iter().chain(next.as_deref().map(|it| ("continue", it)));
+        let mut parameters = if dry_run { vec![("dryRun", "All")] } else { Vec::new() };
+        parameters.extend(next.as_deref().map(|token| ("continue", token)));
         let page = client::with_query(path, parameters);
         let page = client::write(client, http::Method::POST, &page, None).await?;
         let page: Page = serde_json::from_value(page).context("reading the hub's response")?;

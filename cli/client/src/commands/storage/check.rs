@@ -1,4 +1,4 @@
-//! `fluvial storage check`: has the agents that use a Storage try every call there.
+//! `fluvial storage check`: asks the agents that use a Storage to try each call that Fluvial makes to it.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use crate::kinds::in_path;
 use crate::output::Form;
 use crate::{client, objects, output};
 
-/// Clusters that check at a time.
+/// How many clusters run the check at a time.
 const CONCURRENCY: usize = 8;
 
 #[derive(Debug, Args)]
@@ -39,14 +39,14 @@ pub(super) struct Answer {
     /// `None` if the check could not be made.
     pub(super) writable: Option<bool>,
     pub(super) message: String,
-    /// As the hub gives them: a newer agent may have other outcomes.
+    /// The result of each call, kept as raw JSON because a newer agent may report outcomes that are unknown here.
     calls: Vec<Value>,
     left_behind: Vec<String>,
     #[serde(skip_serializing)]
     lent_on: BTreeSet<String>,
 }
 
-/// Without parameters, the Storage's own agent only writes and deletes a file.
+/// Asks the hub to check a Storage. Without parameters, the Storage's own agent only writes and deletes one file.
 pub(super) async fn ask(client: &Client, name: &str, parameters: &[(&str, &str)]) -> Result<Answer> {
     let path = format!("{}/check", objects::path(&Storage::INFO, "", Some(in_path("storage", name)?)));
     let path = client::with_query(&path, parameters.iter().copied());
@@ -54,7 +54,8 @@ pub(super) async fn ask(client: &Client, name: &str, parameters: &[(&str, &str)]
         .context("reading the hub's response")
 }
 
-/// The clusters that cache a dataset with a copy in the Storage, if that is not a directory.
+/// The clusters that cache a dataset that has a copy in the Storage. Empty for a folder, which only its own cluster
+/// reads.
 async fn readers(client: &Client, name: &str) -> Result<BTreeSet<String>> {
     let sql = format!(
         "select distinct c.cluster from homes h join cache_locations c using (namespace, dataset) \

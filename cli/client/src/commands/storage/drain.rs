@@ -1,4 +1,5 @@
-//! `fluvial storage drain`: has the copies in a Storage moved to others, and says when it can go.
+//! `fluvial storage drain`: asks the hub to move a Storage's copies to other Storages, and waits until it can be
+//! deleted.
 
 use std::time::Duration;
 
@@ -20,9 +21,9 @@ use crate::wait::{WaitReason, interruptible};
 use crate::{objects, output};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a wait goes on when all that is left needs a user.
+/// How long the wait continues when none of the remaining copies can move without the user's help.
 const STALLED_FOR: Duration = Duration::from_secs(5);
-/// The datasets that a message names.
+/// The maximum number of datasets that a message names.
 const NAMED: usize = 5;
 
 #[derive(Debug, Args)]
@@ -41,7 +42,7 @@ pub struct Drain {
     timeout: Option<Duration>,
 }
 
-/// A copy that has not left yet.
+/// A copy that is still in the Storage.
 #[derive(Deserialize)]
 struct Left {
     namespace: String,
@@ -65,7 +66,7 @@ pub(super) async fn run(client: &Client, Drain { name, undo, no_wait, timeout, .
 
 async fn wait(client: &Client, name: &str, limit: Duration) -> Result<()> {
     let (deadline, mut reason) = (Instant::now() + limit, WaitReason::new());
-    // Those that are getting on come first, so the first row tells whether any is.
+    // Copies that are still moving sort first, so if the first row is stalled, all are.
     let sql = format!(
         "select h.namespace, h.dataset, d.drain_problem as problem, d.drain_stalled as stalled from homes h \
          join datasets d on d.namespace = h.namespace and d.name = h.dataset where h.storage = '{name}' \

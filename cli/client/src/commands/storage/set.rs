@@ -47,7 +47,7 @@ pub(super) async fn run(client: &Client, Set { name, cluster, options }: Set) ->
         }
     }
     let mut references = storage.spec.encrypt_options;
-    // Others may refer to an older Secret too, so it is updated where it is.
+    // A Secret in the old namespace is updated in place, because other objects may refer to it too.
     let old = secret_of(OLD_NAMESPACE, &name, BTreeMap::new());
     let mut used = references.iter().map(|option| &option.value_from.secret_key_ref);
     let is_old = used.any(|it| it.name == old.name() && matches!(it.namespace.as_str(), "" | OLD_NAMESPACE));
@@ -59,7 +59,9 @@ pub(super) async fn run(client: &Client, Set { name, cluster, options }: Set) ->
     references.extend(secret_of(namespace, &name, secret.clone()).references(true));
     let mut patch = json!({ "spec": { "options": plain, "encryptOptions": references } });
     secret.keys().for_each(|key| patch["spec"]["options"][key] = serde_json::Value::Null);
-    cluster.into_iter().for_each(|cluster| patch["spec"]["cluster"] = cluster.into());
+    if let Some(cluster) = cluster {
+        patch["spec"]["cluster"] = cluster.into();
+    }
     let path = objects::path(&Storage::INFO, "", Some(&name));
     if !secret.is_empty() {
         let trial = client::with_query(&path, [("dryRun", "All")]);

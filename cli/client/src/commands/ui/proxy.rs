@@ -1,7 +1,8 @@
 //! The loopback server of `fluvial ui`.
 //!
-//! Invariants: only the page's own files are fetched without the session token, which a browser never sends by itself;
-//! a request for another host name (DNS rebinding) or from another origin is refused; only listed headers are forwarded.
+//! Invariants: every request needs the session token, except those that load the page and sign in; a browser never
+//! sends that token by itself; a request for another host name (DNS rebinding) or from another origin is refused; only
+//! listed headers are forwarded.
 
 use std::sync::Arc;
 
@@ -20,7 +21,7 @@ use tokio::sync::watch;
 
 use crate::client::RESPONSE_TIMEOUT;
 
-/// More than the hub accepts in an object or a query.
+/// The limit for a request body. It is above the hub's own limits for objects and queries.
 const MAX_BODY: usize = 4 << 20;
 const FORWARDED: [HeaderName; 4] = [header::ACCEPT, header::CONTENT_TYPE, header::IF_NONE_MATCH, header::RANGE];
 
@@ -97,7 +98,7 @@ impl Proxy {
             Ok(Ok(response)) => {
                 let (mut parts, body) = response.into_parts();
                 parts.version = http::Version::HTTP_11;
-                // The files of datasets stay out of the browser's cache.
+                // Keep the files of datasets out of the browser's cache.
                 parts.headers.entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
                 Response::from_parts(parts, Body::new(body))
             }
@@ -108,7 +109,8 @@ impl Proxy {
     }
 }
 
-/// Any port is accepted, so that the page also works through an SSH tunnel.
+/// Whether a request is for a loopback host and from the same origin. Any port is accepted, so that the page also works
+/// through an SSH tunnel.
 fn is_from_the_page(headers: &HeaderMap) -> bool {
     let host = headers.get(header::HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
     host.is_some_and(|host| {
@@ -117,7 +119,8 @@ fn is_from_the_page(headers: &HeaderMap) -> bool {
     })
 }
 
-/// Strict, since a reverse proxy in front of the hub may decode and normalise paths.
+/// Whether a path names one of the page's own files. The check is strict, because a reverse proxy in front of the hub
+/// may decode and normalise paths.
 fn is_page_file(path: &str) -> bool {
     let is_plain = |name: &str| !name.starts_with('.') && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '.');
     path.strip_prefix("/ui/").is_some_and(is_plain)

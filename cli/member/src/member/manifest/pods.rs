@@ -1,4 +1,4 @@
-//! What the helpers in the chart's `_pods.tpl` compute, for the values that have flags.
+//! Reimplements the helpers in the chart's `_pods.tpl`, for the values that can be set with flags.
 
 use clap::Args;
 use fluvial_operator::chart_settings::WITHOUT_AGENT;
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 const VALUES: &str = include_str!("../../../../../deploy/chart/values.yaml");
-/// What is always reached without the proxy: Services, and the metadata servers of clouds.
+/// The hosts that are always reached without the proxy: Kubernetes Services, and the metadata servers of clouds.
 const DIRECT: &str = "localhost,.svc,.cluster.local,169.254.0.0/16,metadata.google.internal";
 
 #[derive(Debug, Default, Args)]
@@ -29,7 +29,7 @@ impl Options {
         self.https_proxy.is_some()
     }
 
-    /// The further items of a container's `env`, each on a line of its own.
+    /// The proxy variables for a container's `env`, each on its own line; empty without a proxy.
     pub(super) fn env(&self) -> String {
         if !self.has_proxy() {
             return String::new();
@@ -41,7 +41,7 @@ impl Options {
             .concat()
     }
 
-    /// The text for an expression of a template.
+    /// The value of a template expression, or `None` if the expression is unknown.
     pub(super) fn value(&self, name: &str) -> Option<String> {
         let defaults: Value = serde_yaml_ng::from_str(VALUES).ok()?;
         let architectures =
@@ -69,7 +69,7 @@ impl Options {
                 }),
                 _ => return None,
             };
-        // As Helm does.
+        // Helm sorts the keys too, and the output must be the same.
         value.sort_all_objects();
         Some(value.to_string())
     }

@@ -1,7 +1,8 @@
 //! `fluvial hub snapshot save`: from the fleet, from a hub without a majority, or from a stopped hub's directory.
 //!
-//! Invariants: a file appears, and older ones go, only once it is complete, checked and synced; a survivor's snapshot
-//! never replaces a newer one; only a key derived from the password leaves this process.
+//! Invariants: the new file appears, and older ones are deleted, only once it is complete, checked and synced; a
+//! snapshot from a hub without a majority never replaces a newer one; the password never leaves this process, only a
+//! key derived from it.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -40,12 +41,14 @@ pub(crate) struct Options {
     data_dir: Option<PathBuf>,
 }
 
-/// Saves a snapshot, and returns its file.
-pub(super) async fn run(
-    kubeconfig: Option<PathBuf>,
-    options: Options,
-    password: SecretString,
-) -> Result<(PathBuf, Contents)> {
+/// A snapshot that is complete and on disk.
+pub(super) struct Saved {
+    pub file: PathBuf,
+    pub contents: Contents,
+}
+
+/// Saves a snapshot and, with `--keep`, deletes the oldest ones.
+pub(super) async fn run(kubeconfig: Option<PathBuf>, options: Options, password: SecretString) -> Result<Saved> {
     let Options { mut file, keep, data_dir, .. } = options;
     if keep.is_some() {
         std::fs::create_dir_all(&file).with_context(|| format!("making {}", file.display()))?;
@@ -62,7 +65,7 @@ pub(super) async fn run(
         fluvial_runtime::spawn_blocking(move || derivation.derive(&password)).await??
     };
     let is_stale = if let Some(data_dir) = data_dir {
-        // On a port of its own, it is seen by no agent or client.
+        // Start the stopped hub on a random port, so that no agent or client connects to it.
         let listener = Some(tokio::net::TcpListener::bind("127.0.0.1:0").await.context("finding a port")?.into());
         let hub =
             Hub::start(HubConfig { listener, plans: false, indexes_files: false, ..HubConfig::new(data_dir) }).await?;
@@ -111,10 +114,11 @@ pub(super) async fn run(
             );
         }
     }
-    Ok((file, contents))
+    Ok(Saved { file, contents })
 }
 
-/// Tells the hubs that the snapshot is on a disk. Older hubs keep no such record.
+/// Tells the hubs that the snapshot was saved, for `fluvial status`. Older hubs keep no such record, which is not an
+/// error.
 async fn record(kubeconfig: Option<PathBuf>, contents: &Contents) -> Result<()> {
     let (client, path) = (client::connect(kubeconfig).await?, format!("{HUBS}/snapshot/saved"));
     let saved = json!({ "created": contents.header.created, "revision": contents.header.revision });
@@ -124,7 +128,8 @@ async fn record(kubeconfig: Option<PathBuf>, contents: &Contents) -> Result<()> 
     }
 }
 
-/// Passes the hub's snapshot to `write`. Returns whether it is stale.
+/// Downloads a snapshot and passes its bytes to `write`. Returns whether it is stale, that is, from a hub without a
+/// majority.
 async fn download(
     kubeconfig: Option<PathBuf>,
     mut request: Value,
@@ -156,8 +161,9 @@ async fn download(
     }
 }
 
-/// Deletes all but `keep` of the snapshots of `fleet` that are named by [`NAME`]. `newest` stays even if the clock has gone
-/// back. Returns the number of other files with such a name: they may be all that is left of a lost fleet.
+/// Among the files named by [`NAME`], deletes all but the newest `keep` snapshots of `fleet`. `newest` stays even if
+/// the clock has gone back. Other files with such a name are kept, since they may be all that is left of a lost fleet;
+/// their number is returned.
 fn prune(folder: &Path, newest: &Path, fleet: &str, keep: usize) -> std::io::Result<u64> {
     let (mut older, mut others) = (Vec::new(), 0);
     for entry in std::fs::read_dir(folder)? {

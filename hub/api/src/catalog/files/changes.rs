@@ -19,7 +19,7 @@ use crate::catalog::query::Failure;
 pub(super) struct Changes {
     reading: Arc<Reading>,
     scope: Scope,
-    /// Those of the present dataset that are not finished; the running one is the last.
+    /// The unfinished comparisons of the current dataset. The last in the list is running.
     comparisons: Vec<Comparison>,
 }
 
@@ -72,24 +72,25 @@ impl Changes {
     }
 }
 
-/// One of the two versions.
+/// One of the two versions in a comparison.
 struct Side {
     root: Root,
-    /// The manifest that is compared.
+    /// The root of the manifest that is compared: `root` itself, or the version's manifest without digests.
     compared: Root,
 }
 
 impl Side {
-    /// A manifest with digests shares no page with one without. The version's first manifest then stands in for it, as
-    /// long as the hubs keep that.
+    /// A manifest with digests shares no page with a manifest without digests, so comparing them would read both in
+    /// full. If only `version` has digests, its first manifest is compared instead, as long as the hubs still have it.
     fn new(reading: &Reading, version: &Version, other: &Version) -> Result<Self, HashError> {
         let root = version.root.parse()?;
-        let alias = version.aliases.first().filter(|_| version.digested && !other.digested);
+        let alias = if version.digested && !other.digested { version.aliases.first() } else { None };
         let alias = alias.and_then(|it| it.parse::<Root>().ok()).filter(|it| reading.node(it.block()).is_ok());
         Ok(Self { root, compared: alias.unwrap_or(root) })
     }
 
-    /// The file or link, with its digest if the version knows it.
+    /// Completes an entry of the compared manifest with its digest, if the version has digests. Returns `None` for a
+    /// directory.
     fn complete(&self, reading: &Reading, path: &str, entry: Option<Entry>) -> Result<Option<Entry>, ReadError> {
         match entry.filter(|entry| !entry.is_directory()) {
             Some(_) if self.compared != self.root => reading.find(self.root.block(), path),

@@ -14,7 +14,7 @@ const SELECT: &str = "SELECT namespace, name, version, root FROM datasets";
 /// A dataset's namespace and name.
 pub(super) type DatasetName = (String, String);
 
-/// A dataset and its current version, if it has one.
+/// A dataset's name, with the number and root of its current version if it has been scanned.
 pub(super) struct Head {
     pub name: DatasetName,
     pub number: Option<u64>,
@@ -22,7 +22,7 @@ pub(super) struct Head {
 }
 
 impl Head {
-    /// Names one of the dataset's versions.
+    /// The name of this dataset's version `number`.
     pub fn version(&self, number: Option<u64>) -> Arc<VersionName> {
         let (namespace, dataset) = self.name.clone();
         Arc::new(VersionName { namespace, dataset, number })
@@ -44,9 +44,9 @@ pub(super) fn named(catalog: &CatalogReader, name: &str) -> rusqlite::Result<Vec
     catalog.tables().prepare_cached(&format!("{SELECT} WHERE name = ?1"))?.query_map([name], head)?.collect()
 }
 
-/// The next few datasets, in the order of namespace and name.
+/// The next page of datasets after the given dataset, ordered by namespace and name.
 pub(super) fn after(catalog: &CatalogReader, (namespace, name): &DatasetName) -> rusqlite::Result<Vec<Head>> {
-    // A comparison of row values would read the namespace from its start.
+    // Use two queries: with a single comparison of row values, SQLite would read the namespace from its start.
     for condition in ["namespace = ?1 AND name > ?2", "namespace > ?1 AND ?2 IS NOT NULL"] {
         let sql = format!("{SELECT} WHERE {condition} ORDER BY namespace, name LIMIT 256");
         let page: Vec<Head> =
@@ -58,7 +58,8 @@ pub(super) fn after(catalog: &CatalogReader, (namespace, name): &DatasetName) ->
     Ok(Vec::new())
 }
 
-/// The datasets that were written or deleted after a revision; `None` if the store no longer knows.
+/// The datasets that were written or deleted after a revision. `None` if the store's history does not reach back that
+/// far.
 pub(super) fn changed(catalog: &CatalogReader, after: Revision) -> rusqlite::Result<Option<Vec<DatasetName>>> {
     let prefix = Dataset::INFO.prefix();
     let name = |key: &String| {

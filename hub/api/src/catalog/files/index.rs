@@ -1,7 +1,7 @@
-//! ② The file index, and its queries: which manifest blocks lead to a name or a digest.
+//! ② The file index and its queries. The index records which manifest blocks lead to a given file name or digest.
 //!
-//! Invariants: a block is listed only together with everything below it; `heads` is exact for every dataset that has not
-//! been written since the index's position.
+//! Invariants: a block is indexed only together with all blocks below it; the table `heads` is exact for every dataset
+//! that has not been written since the revision in [`FileIndex::position`].
 
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
@@ -19,11 +19,13 @@ use super::heads::{self, DatasetName};
 use super::patterns;
 use crate::catalog::query::{CatalogSource, Deadline, lock};
 
-/// Names are in ASCII lower case, as `LIKE` compares them. A head without a block could not be indexed. Ids are never
-/// used again, so a row that outlives its block is harmless.
+/// File names are stored in ASCII lower case, as `LIKE` compares them. A row of `heads` without a block is a dataset
+/// whose current version could not be indexed. Block ids are never reused, so a row that outlives its block is
+/// harmless.
 ///
-/// A dataset that is scanned and copied in turn has versions with and without digests, which share no block. Its `twin` is the
-/// last version of the other sort, which stays indexed for the next one to share blocks with.
+/// A dataset that is alternately scanned and copied has versions without and with digests, and the two sorts share no
+/// block. The dataset's `twin` is its last version of the other sort. The twin stays indexed, so that the next version
+/// of that sort needs only its changed blocks to be indexed.
 pub(super) const SCHEMA: &str = "
     CREATE TABLE blocks (id INTEGER PRIMARY KEY AUTOINCREMENT, hash BLOB NOT NULL UNIQUE, is_digested INTEGER NOT NULL);
     CREATE TABLE edges (child INTEGER, parent INTEGER, PRIMARY KEY (child, parent)) WITHOUT ROWID;
@@ -35,10 +37,10 @@ pub(super) const SCHEMA: &str = "
     ) WITHOUT ROWID;
     CREATE INDEX heads_by_twin ON heads (twin) WHERE twin IS NOT NULL;
     CREATE INDEX heads_by_block ON heads (block);";
-/// An index of another format is rebuilt.
+/// The version of [`SCHEMA`]. An index with another version is rebuilt.
 pub(super) const FORMAT: i64 = 2;
 pub(super) const BUSY: Duration = Duration::from_secs(1);
-/// With more matches than this, the index would spare a search little.
+/// With more matches than this, the index would save little work, and a search does without it.
 const MAX_MATCHES: usize = 100_000;
 /// SQLite VM steps between deadline checks.
 const STEPS: i32 = 10_000;
@@ -52,12 +54,13 @@ pub struct FileIndex {
     pub(super) block: BlockGetter,
     /// The catalog file and the revision that the index has caught up with.
     pub(super) position: Mutex<Option<(PathBuf, Revision)>>,
-    /// Tells the indexer to start again.
+    /// Set when a query finds the index corrupt, so that the indexer rebuilds it.
     pub(super) is_damaged: AtomicBool,
 }
 
 impl FileIndex {
-    /// An index in the file `path` for the datasets of `source`. `block` may block.
+    /// An index in the file `path` for the datasets of `source`. The function `block` reads a manifest block, and may
+    /// block the thread.
     pub fn new(
         path: PathBuf,
         source: Arc<dyn CatalogSource>,
@@ -91,7 +94,7 @@ pub(super) fn is_damage(error: &rusqlite::Error) -> bool {
     matches!(error.sqlite_error_code(), Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase))
 }
 
-/// Six bytes of a digest. A false match costs one block read.
+/// The index key of a digest, taken from its first six bytes. A false match only costs one block read.
 pub(super) fn digest_key(digest: &Digest) -> i64 {
     digest.as_bytes()[..6].iter().fold(0, |key, byte| key << 8 | i64::from(*byte)) >> 1
 }
@@ -107,13 +110,13 @@ pub(super) fn block_hash(db: &Connection, id: i64) -> rusqlite::Result<Option<Bl
     select.query_row([id], |row| row.get(0).map(BlockHash::from_bytes)).optional()
 }
 
-/// The datasets whose current version has this top block.
+/// The datasets whose current version has this top block. With `None`, the datasets that could not be indexed.
 pub(super) fn datasets_at(db: &Connection, block: Option<i64>) -> rusqlite::Result<Vec<DatasetName>> {
     let mut select = db.prepare_cached("SELECT namespace, dataset FROM heads WHERE block IS ?1")?;
     select.query_map([block], |row| row.try_into())?.collect()
 }
 
-/// What the index can look for.
+/// What a search can look up in the index.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Key {
     Name(String),
@@ -122,16 +125,16 @@ pub(super) enum Key {
     Patterns(Vec<String>),
 }
 
-/// Where the index allows a match.
+/// The blocks and datasets that can contain a match, according to the index.
 #[derive(Default)]
 pub(super) struct Candidates {
     /// The pages that have the key, and all blocks above them.
     pub blocks: HashSet<BlockHash>,
-    /// The datasets whose current version has one of these, or could not be indexed.
+    /// The datasets whose current version has one of these blocks, or could not be indexed.
     pub datasets: Vec<DatasetName>,
 }
 
-/// One state of the index.
+/// A read transaction, which sees one consistent state of the index.
 pub(super) struct IndexReader(Connection);
 
 impl IndexReader {
@@ -147,7 +150,7 @@ impl IndexReader {
         Ok(block_id(&self.0, block)?.is_some())
     }
 
-    /// `None` if the key is too common.
+    /// Looks up where `key` can match. Returns `None` if there are too many matches for the index to help.
     pub fn candidates(&self, key: &Key) -> rusqlite::Result<Option<Candidates>> {
         let pages = match key {
             Key::Name(name) => self.ids("SELECT block FROM names WHERE key = ?1", [name.to_ascii_lowercase()])?,
@@ -177,10 +180,11 @@ impl IndexReader {
         Ok((ids.len() < MAX_MATCHES).then_some(ids))
     }
 
-    /// The pages with a name that matches. `img_0001.jpg` is a pattern too, so a `_` is replaced by each character that
-    /// names have there, and only a `%` needs a scan.
+    /// The pages with a name that matches one of the patterns. Ordinary names such as `img_0001.jpg` contain the
+    /// wildcard `_`, so `_` is expanded to each character that indexed names have at that position. Only `%` needs a
+    /// range scan.
     fn matching(&self, patterns: &[String]) -> rusqlite::Result<Option<Vec<i64>>> {
-        // No UTF-8 text has the byte FF.
+        // No UTF-8 text has the byte FF, so `?1 || x'ff'` sorts after every key that begins with `?1`.
         const SCAN: &str = "SELECT block FROM names WHERE key >= ?1 AND key < ?1 || x'ff' AND key LIKE ?2";
         let (mut pages, mut seeks) = (Vec::new(), 0);
         for pattern in patterns.iter().map(|pattern| pattern.to_ascii_lowercase()) {
@@ -197,14 +201,16 @@ impl IndexReader {
                     self.ids(SCAN, [&start, &pattern])?
                 };
                 seeks += 1;
-                let Some(found) = found.filter(|_| pages.len() + seeks < MAX_MATCHES) else { return Ok(None) };
-                pages.extend(found);
+                match found {
+                    Some(found) if pages.len() + seeks < MAX_MATCHES => pages.extend(found),
+                    _ => return Ok(None),
+                }
             }
         }
         Ok(Some(pages))
     }
 
-    /// The beginnings of names that are one character longer than `start`.
+    /// The distinct prefixes of indexed names that extend `start` by one character.
     fn continuations(&self, start: &str) -> rusqlite::Result<Vec<String>> {
         let mut select = self.0.prepare_cached(
             "SELECT substr(key, 1, length(?1) + 1) FROM names \

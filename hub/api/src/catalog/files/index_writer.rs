@@ -1,4 +1,5 @@
-//! ② Changes the file index: adds the blocks of a new current version, and removes those that no dataset has any more.
+//! ② Writes to the file index: adds the blocks of a new current version, and removes the blocks that no dataset uses
+//! any more.
 //!
 //! Blocks are added from the bottom and removed from the top, so that a commit at any point leaves a valid index.
 
@@ -12,7 +13,8 @@ use thiserror::Error;
 use super::heads::DatasetName;
 use super::index::{BUSY, FORMAT, FileIndex, SCHEMA, block_hash, block_id, digest_key};
 
-/// Names per transaction, about 50 MB. They are written in order, which touches each page of the index once.
+/// The number of names per transaction, about 50 MB. They are written in sorted order, so that each page of the index
+/// is touched once.
 const BATCH: usize = 500_000;
 const MAX_IDLE_LOG_BYTES: i64 = 16 * 1024 * 1024;
 const IS_UNUSED: &str =
@@ -45,14 +47,14 @@ pub(super) fn open(index: &FileIndex) -> Result<Connection, IndexError> {
     Ok(db)
 }
 
-/// Within one key and block, an insertion sorts first.
+/// A change to a row of the index. For the same key and block, an insertion sorts before a deletion.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Edit {
     Insert,
     Delete,
 }
 
-/// A series of transactions. After an error, the connection must be closed.
+/// Writes to the index in a series of transactions. After an error, the connection must be closed.
 pub(super) struct IndexWriter<'a> {
     db: &'a Connection,
     index: &'a FileIndex,
@@ -90,7 +92,7 @@ impl<'a> IndexWriter<'a> {
         if self.stopped.load(Ordering::Relaxed) { Err(IndexError::Stopped) } else { Ok(()) }
     }
 
-    /// Records a dataset's current version; `None` if it has none or is gone.
+    /// Records a dataset's current version. `root` is `None` if the dataset has no version or is gone.
     pub fn set_head(&mut self, (namespace, name): &DatasetName, root: Option<&str>) -> Result<(), IndexError> {
         self.check_running()?;
         let db = self.db;
@@ -107,7 +109,8 @@ impl<'a> IndexWriter<'a> {
             let old = old.flatten();
             let twin = match (self.is_digested(old)?, self.is_digested(block)?) {
                 (Some(true), Some(false)) => old,
-                // A dataset that is copied once needs none.
+                // Keep the old version only if the dataset already has a twin. A dataset that is copied just once needs
+                // none.
                 (Some(false), Some(true)) => twin.and(old),
                 _ => twin,
             };
@@ -124,7 +127,7 @@ impl<'a> IndexWriter<'a> {
             .optional()
     }
 
-    /// Removes what an interrupted run has left.
+    /// Removes the unused blocks that an interrupted run has left behind.
     pub fn remove_unused(&mut self) -> Result<(), IndexError> {
         let sql = format!("SELECT id FROM blocks WHERE {IS_UNUSED}");
         let unused = self.db.prepare(&sql)?.query_map([], |row| row.get(0))?.collect::<Result<_, _>>()?;
@@ -135,9 +138,11 @@ impl<'a> IndexWriter<'a> {
         decode(&(self.index.block)(hash)?).ok()
     }
 
-    /// Adds the blocks of a tree that are new. Returns the id of the top one, or `None` if a block cannot be read.
+    /// Indexes the blocks of a tree that are not indexed yet. Returns the id of the top block, or `None` if a block
+    /// cannot be read.
     fn add(&mut self, top: BlockHash) -> Result<Option<i64>, IndexError> {
-        // A block comes up twice: to be read, and with its content when those below it are done.
+        // Each block is taken from the stack twice: first without its node, to be read, and then with its node, to be
+        // inserted once its children are indexed.
         let mut waiting = vec![(top, None::<Node>)];
         while let Some((hash, node)) = waiting.pop() {
             if let Some(node) = node {
@@ -164,7 +169,7 @@ impl<'a> IndexWriter<'a> {
         Ok(block_id(self.db, &top)?)
     }
 
-    /// Removes these blocks and those below them, as far as nothing else uses them.
+    /// Removes these blocks and their descendants from the index, unless something else still uses them.
     fn release(&mut self, mut waiting: Vec<i64>) -> Result<(), IndexError> {
         let db = self.db;
         let mut delete = db.prepare_cached(&format!("DELETE FROM blocks WHERE id = ?1 AND {IS_UNUSED}"))?;
@@ -173,7 +178,8 @@ impl<'a> IndexWriter<'a> {
             let Some(hash) = block_hash(db, id)? else { continue };
             if delete.execute([id])? > 0 {
                 waiting.extend(unlink.query_map([id], |row| row.get(0))?.collect::<Result<Vec<i64>, _>>()?);
-                // The keys of a block that is gone stay, and match nothing.
+                // If the block can no longer be read, its keys stay in the index. They match nothing, because its id is
+                // never reused.
                 if let Some(node) = self.node(&hash) {
                     self.edit_keys(id, node, Edit::Delete)?;
                 }

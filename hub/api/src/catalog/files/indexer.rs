@@ -1,7 +1,7 @@
 //! ② Keeps this hub's file index in step with the datasets' current versions.
 //!
-//! It follows the store's history, outside the path of writes. A pass indexes the newest version of each dataset that
-//! has changed, so nothing queues up when versions come faster than they are indexed.
+//! The indexer follows the store's history in the background, so it never delays a write. A pass indexes only the
+//! newest version of each changed dataset, so no backlog builds up when versions arrive faster than they are indexed.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -18,9 +18,10 @@ use super::index_writer::{self, IndexError, IndexWriter};
 use crate::catalog::query::lock;
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The pause after an error, and between attempts at versions whose blocks are missing.
+/// The pause after an error, and between attempts to index versions whose blocks are missing.
 const RETRY: Duration = Duration::from_secs(30);
-/// A slow attempt at such versions is followed by a pause of this many times its duration.
+/// After a slow attempt to index versions whose blocks are missing, the pause is this many times the attempt's
+/// duration.
 const PAUSE_FACTOR: u32 = 20;
 
 /// Ends the running pass when the task is dropped.
@@ -33,7 +34,7 @@ impl Drop for StopOnDrop {
     }
 }
 
-/// Updates the index until it is dropped.
+/// Keeps the index up to date until the returned future is dropped.
 pub fn run_indexer(index: Arc<FileIndex>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let (stop, mut indexer) = (StopOnDrop::default(), Indexer::new(index));
@@ -65,7 +66,7 @@ impl Indexer {
         Self { index, db: None, next_retry: Instant::now() + RETRY }
     }
 
-    /// Catches up with the catalog. An index that cannot be used is built again.
+    /// Brings the index up to date with the catalog. Rebuilds an index that is damaged or has another format.
     pub fn pass(&mut self, stopped: &AtomicBool) -> Result<(), IndexError> {
         if !self.index.is_damaged.swap(false, Ordering::Relaxed) && self.index.path.exists() {
             match self.update(stopped) {
@@ -123,7 +124,8 @@ fn refresh(catalog: &CatalogReader, writer: &mut IndexWriter<'_>, names: &[Datas
     Ok(())
 }
 
-/// Compares every dataset with the index: at the start, and when the store's history does not reach back far enough.
+/// Compares every dataset with the index. Needed at startup, and when the store's history does not reach back to the
+/// index's position.
 fn refresh_all(catalog: &CatalogReader, db: &Connection, writer: &mut IndexWriter<'_>) -> Result<(), IndexError> {
     let mut page = heads::after(catalog, &DatasetName::default())?;
     while let Some(last) = page.last() {

@@ -1,6 +1,6 @@
 //! ② What a `LIKE` or `GLOB` pattern says about the names and directories that it can match.
 //!
-//! Invariant: every result matches at least what the pattern does. SQLite checks the rows again.
+//! Invariant: a derived pattern may match more than the original pattern, but never less. SQLite checks the rows again.
 
 use regex::Regex;
 
@@ -12,12 +12,13 @@ pub(super) fn from_glob(glob: &str) -> String {
     like.split_once('[').map_or_else(|| like.clone(), |(before, _)| format!("{before}%"))
 }
 
-/// What every match begins with.
+/// The literal text that every match of the pattern begins with.
 pub(super) fn prefix(pattern: &str) -> &str {
     pattern.split(WILDCARDS).next().unwrap_or_default()
 }
 
-/// The patterns of which a file's name matches one if its path matches `pattern`. Wildcards also match a slash.
+/// Derives patterns for a file's name from a pattern for its path: if the path matches `pattern`, the name matches at
+/// least one of the results. There can be several, because a wildcard may also match a slash.
 pub(super) fn of_name(pattern: &str) -> Vec<String> {
     let last = pattern.rsplit('/').next().unwrap_or_default();
     let last = &last[last.rfind('%').unwrap_or(0)..];
@@ -25,7 +26,7 @@ pub(super) fn of_name(pattern: &str) -> Vec<String> {
     std::iter::once(last).chain(shorter).map(str::to_owned).collect()
 }
 
-/// Matches what any of the patterns does.
+/// A case-insensitive regular expression that matches whatever any of the `LIKE` patterns matches.
 pub(super) fn matcher(patterns: &[String]) -> Option<Regex> {
     let each: Vec<String> = patterns.iter().map(|it| regex::escape(it).replace('%', ".*").replace('_', ".")).collect();
     Regex::new(&format!("(?is)^(?:{})$", each.join("|"))).ok()

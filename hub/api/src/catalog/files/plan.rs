@@ -1,4 +1,5 @@
-//! ② Chooses the conditions that a scan of files takes over from SQLite, and tells its planner what the scan costs.
+//! ② Chooses which conditions of a statement are passed to a scan of files, and tells SQLite's query planner what the
+//! scan costs.
 //!
 //! SQLite checks every condition again, except `=` on a version, where the value may be a tag.
 
@@ -19,7 +20,7 @@ pub(super) enum Test {
     Greater,
     Like,
     Glob,
-    /// A join will compare the version with a value that is not known yet.
+    /// A join compares the version with a value that is not known yet when this scan runs.
     Later,
 }
 
@@ -27,9 +28,9 @@ pub(super) enum Test {
 pub(super) struct Condition {
     pub column: &'static str,
     pub test: Test,
-    /// Whether the value is written in the statement, and so does not come from a join.
+    /// Whether the value is a literal in the statement, as opposed to coming from a join.
     pub is_literal: bool,
-    /// As text; empty for [`Test::Later`].
+    /// The value as text. Empty for [`Test::Later`].
     pub value: String,
 }
 
@@ -50,7 +51,8 @@ pub(super) fn is_version(column: &str) -> bool {
     column.ends_with("version")
 }
 
-/// The number of a plan whose statement reads a version column, but passes no condition on one.
+/// The `idxNum` that marks a plan whose statement reads a version column but passes no condition on a version to the
+/// scan.
 pub(super) const READS_UNCHOSEN_VERSION: c_int = 1;
 
 /// A condition before its value is known: the column's position, the test, and whether the value is literal.
@@ -78,7 +80,7 @@ fn test(column: &str, operator: &Op) -> Option<Test> {
     narrows.then_some(test)
 }
 
-/// Answers one of the planner's proposals.
+/// Implements SQLite's `xBestIndex`: picks the constraints that the scan applies, and estimates the cost.
 pub(super) fn choose(table: &Table, info: &mut IndexInfo) -> rusqlite::Result<()> {
     let name = |column: usize| table.columns[column].name;
     let mut chosen: Vec<(usize, Term)> = Vec::new();
@@ -91,7 +93,7 @@ pub(super) fn choose(table: &Table, info: &mut IndexInfo) -> rusqlite::Result<()
             chosen.push((at, (column, Test::Later, false)));
         }
     }
-    // SQLite leaves out the check of the first 16 arguments at most.
+    // Put the conditions on versions first: SQLite can omit its own check only for the first 16 arguments.
     chosen.sort_by_key(|(_, (column, test, _))| (*test == Test::Later, !is_version(name(*column))));
     for (argument, (at, (column, test, _))) in (1..).zip(&chosen).filter(|(_, (_, term))| term.1 != Test::Later) {
         let mut usage = info.constraint_usage(*at);
@@ -110,11 +112,11 @@ pub(super) fn choose(table: &Table, info: &mut IndexInfo) -> rusqlite::Result<()
     Ok(())
 }
 
-/// The cost and the number of rows. Only their order matters.
+/// Estimates a plan's cost and number of rows. Only the relative order of the estimates matters.
 ///
-/// A condition on the version decides which rows there are, so a plan that passes it to the scan must always win. Such
-/// plans are the cheapest. They also differ by less than a factor of two, or SQLite would split an `OR` into several
-/// scans and then compare a tag with the version's number itself.
+/// A condition on the version decides which rows exist, so a plan that passes the condition to the scan must always
+/// win. Such plans therefore get the lowest costs. Their costs also differ by less than a factor of two; otherwise
+/// SQLite would split an `OR` into several scans, and then compare a tag with the version's number itself.
 fn estimate(terms: &[(&str, Test)]) -> (f64, i64) {
     let is_fixed = |column: &str| terms.contains(&(column, Test::Equal));
     let is_lookup = ["path", "name", "digest"].into_iter().any(is_fixed);
@@ -125,7 +127,7 @@ fn estimate(terms: &[(&str, Test)]) -> (f64, i64) {
     if terms.iter().any(|(column, _)| is_version(column)) {
         let savings = [(is_lookup, 2), (is_fixed("dataset"), 2), (is_fixed("namespace"), 2)];
         let size = 15 - savings.iter().filter(|(applies, _)| *applies).map(|(_, saving)| saving).sum::<i32>();
-        // SQLite keeps four bits of a cost below 2e9, and one bit above.
+        // SQLite keeps four significant bits of a cost below 2e9, but only one bit of a higher cost.
         return (f64::from(size << 26), i64::from(size << 6));
     }
     let (cost, rows) = match (is_fixed("dataset"), is_lookup, has_pattern) {
@@ -139,7 +141,7 @@ fn estimate(terms: &[(&str, Test)]) -> (f64, i64) {
     (if is_fixed("namespace") { cost / 2.0 } else { cost }, rows)
 }
 
-/// The conditions of a plan with their values; `None` if no row can meet them.
+/// Combines the terms of a plan with their values. Returns `None` if no row can meet the conditions.
 pub(super) fn bind(table: &Table, plan: &str, values: &Filters<'_>) -> rusqlite::Result<Option<Conditions>> {
     let terms: Vec<Term> =
         serde_json::from_str(plan).map_err(|error| rusqlite::Error::ModuleError(error.to_string()))?;
@@ -150,7 +152,7 @@ pub(super) fn bind(table: &Table, plan: &str, values: &Filters<'_>) -> rusqlite:
             None => String::new(),
             Some(ValueRef::Null) => return Ok(None),
             Some(ValueRef::Text(text)) => String::from_utf8_lossy(text).into_owned(),
-            // How a text column compares with another type is left to SQLite.
+            // Leave the comparison of a text column with a value of another type to SQLite.
             Some(_) if !is_version(column) => continue,
             Some(ValueRef::Blob(_)) => return Ok(None),
             Some(ValueRef::Integer(number)) => number.to_string(),

@@ -1,4 +1,5 @@
-//! ② What one statement reads files from: a state of the catalog, a state of the index, and the blocks.
+//! ② The sources from which one statement reads files: a snapshot of the catalog, a snapshot of the index, and the
+//! manifest blocks.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,7 +19,7 @@ use super::index::{Candidates, FileIndex, IndexReader, Key, is_damage};
 use crate::catalog::query::{Deadline, Failure, QueryError, lock};
 use crate::catalog::row_filter::RowFilter;
 
-/// Decoded blocks that a statement keeps, because a join looks up neighbouring paths. A few megabytes.
+/// How many decoded blocks a statement caches, since a join often looks up nearby paths. They take a few megabytes.
 const CACHED_BLOCKS: usize = 64;
 
 /// The state of the file tables of one connection.
@@ -28,7 +29,7 @@ pub struct FileAccess {
     deadline: Arc<Mutex<Deadline>>,
     reading: Mutex<Option<Arc<Reading>>>,
     pub(super) has_indirect_condition: AtomicBool,
-    /// SQLite passes on only the text of an error.
+    /// The error that stopped a scan. It is kept here because SQLite passes on only an error's text.
     pub(super) failure: Mutex<Option<QueryError>>,
 }
 
@@ -44,12 +45,13 @@ impl FileAccess {
         })
     }
 
-    /// Takes note of the statement that is about to run.
+    /// Prepares for the next statement. `has_indirect_condition` says that the statement has a condition on a version
+    /// that SQLite cannot pass to a scan.
     pub fn begin(&self, has_indirect_condition: bool) {
         self.has_indirect_condition.store(has_indirect_condition, Ordering::Relaxed);
     }
 
-    /// Releases what the statement has read, and returns the error that ended it here, if any.
+    /// Releases the statement's snapshots and caches. Returns the error that stopped a scan, if any.
     pub fn end(&self) -> Option<QueryError> {
         *lock(&self.reading) = None;
         lock(&self.failure).take()
@@ -60,14 +62,16 @@ impl FileAccess {
         if let Some(open) = &*reading {
             return Ok(Arc::clone(open));
         }
-        // In this order, the index is no older than its position and no newer than the catalog.
+        // Read the position first, then open the index, then the catalog. The index is then no older than the position
+        // and no newer than the catalog.
         let (deadline, path) = (lock(&self.deadline).clone(), self.index.source.path());
         let position = self.index.revision_in(&path);
         let reader = IndexReader::open(&self.index, deadline.clone()).ok().flatten();
         let catalog = CatalogReader::open_snapshot(&path)?;
+        // Forget the position if a rebuild of the index has begun since the position was read.
+        let position = if self.index.revision_in(&path).is_some() { position } else { None };
         Ok(Arc::clone(reading.insert(Arc::new(Reading {
-            // A rebuild may have begun in between.
-            position: position.filter(|_| self.index.revision_in(&path).is_some()),
+            position,
             index: Arc::clone(&self.index),
             filter: Arc::clone(&self.filter),
             deadline,
@@ -80,7 +84,7 @@ impl FileAccess {
     }
 }
 
-/// What the inner table of a join asks for again and again.
+/// Caches the lookups that the inner table of a join repeats for every outer row.
 #[derive(Default)]
 struct Cache {
     nodes: HashMap<BlockHash, Arc<Node>>,
@@ -91,7 +95,7 @@ struct Cache {
 pub(super) struct Reading {
     pub filter: Arc<RowFilter>,
     pub catalog: Mutex<CatalogReader>,
-    /// The statement's literal references that some dataset is known to have.
+    /// The version references in the statement's text that at least one dataset is known to have.
     pub known_references: Mutex<HashSet<String>>,
     index: Arc<FileIndex>,
     deadline: Deadline,
@@ -103,7 +107,8 @@ pub(super) struct Reading {
 }
 
 impl Reading {
-    /// SQLite checks the deadline only between rows.
+    /// Fails if the statement's deadline has passed. A scan must call this, because SQLite checks the deadline only
+    /// between rows.
     pub fn check_deadline(&self) -> Result<(), Failure> {
         if self.deadline.has_passed() {
             return Err(rusqlite::Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_INTERRUPT), None).into());
@@ -119,14 +124,16 @@ impl Reading {
         self.check_deadline().err().unwrap_or(Failure::Query(error))
     }
 
-    /// `None` after the deadline too.
+    /// Reads a manifest block. Returns `None` if the block is missing or the deadline has passed.
     pub fn block(&self, hash: &BlockHash) -> Option<Bytes> {
         self.check_deadline().ok().and_then(|()| (self.index.block)(hash))
     }
 
     pub fn node(&self, block: BlockHash) -> Result<Arc<Node>, ReadError> {
         let nodes = &mut lock(&self.cache).nodes;
-        if let Some(node) = nodes.get(&block).filter(|_| !self.deadline.has_passed()) {
+        if let Some(node) = nodes.get(&block)
+            && !self.deadline.has_passed()
+        {
             return Ok(Arc::clone(node));
         }
         let bytes = self.block(&block).ok_or(ReadError::Missing { block })?;
@@ -171,7 +178,8 @@ impl Reading {
         Ok(status)
     }
 
-    /// `None` without an index. After an error the statement goes on without it.
+    /// Runs a lookup in the index. Returns `None` if there is no index or the lookup fails. After a failure, the
+    /// statement continues without the index.
     fn ask_index<T>(&self, ask: impl FnOnce(&IndexReader) -> rusqlite::Result<T>) -> Option<T> {
         let mut reader = lock(&self.reader);
         let answer = ask(reader.as_ref()?);
@@ -187,7 +195,7 @@ impl Reading {
         self.ask_index(|index| index.has(block)).unwrap_or(false)
     }
 
-    /// `None` if the index cannot narrow the search.
+    /// The blocks and datasets where `key` can match, or `None` if the index cannot narrow the search.
     pub fn candidates(&self, key: &Key) -> Option<Arc<Candidates>> {
         let cached = &mut lock(&self.cache).candidates;
         cached.take_if(|(of, _)| of != key);
@@ -195,7 +203,8 @@ impl Reading {
         cached.get_or_insert_with(ask).1.clone()
     }
 
-    /// The datasets whose current version can have a match; `None` if any can.
+    /// The datasets whose current version can contain a match: the index's candidates, and the datasets written since
+    /// the index's position. `None` if every dataset must be searched.
     pub fn datasets_with(&self, candidates: &Candidates) -> Option<BTreeSet<DatasetName>> {
         let changed = self.changed.get_or_init(|| heads::changed(&lock(&self.catalog), self.position?).ok()?);
         Some(changed.as_ref()?.iter().chain(&candidates.datasets).cloned().collect())

@@ -1,6 +1,7 @@
 //! ② The datasets and versions that a scan covers.
 //!
-//! A reference selects the datasets that have it. It is an error if none of those asked for has.
+//! A reference to a version, such as a tag, selects the datasets that have that version. If none of the scanned
+//! datasets has it, the scan fails.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,9 +20,9 @@ pub(super) struct Scope {
     reading: Arc<Reading>,
     conditions: Conditions,
     page: std::vec::IntoIter<Head>,
-    /// Where the next page begins, if there is one.
+    /// The dataset after which the next page begins. `None` if there are no more pages.
     after: Option<DatasetName>,
-    /// For each reference, the first error, or `None` once a dataset had it.
+    /// For each version reference, the error from the first dataset that lacks it, or `None` once some dataset has it.
     references: BTreeMap<String, Option<String>>,
 }
 
@@ -30,7 +31,8 @@ fn invalid(message: String) -> Failure {
 }
 
 impl Scope {
-    /// The datasets that the caller may see and the conditions allow, of `among` or of all.
+    /// A scope over the datasets that the caller may see and the conditions allow. If `among` is given and no condition
+    /// names a dataset, only those datasets are considered.
     pub fn new(
         reading: &Arc<Reading>,
         conditions: Conditions,
@@ -128,7 +130,7 @@ impl Scope {
         let is_joined = conditions.on("namespace").chain(conditions.on("dataset")).any(|it| !it.is_literal);
         for (reference, error) in std::mem::take(&mut self.references) {
             let Some(error) = error else { continue };
-            // A join makes a scan for each dataset, and a tag in the statement need not be on all of them.
+            // A join runs a separate scan for each dataset, and a tag in the statement need not exist in all of them.
             let is_literal = conditions.0.iter().any(|it| it.is_literal && it.value == reference);
             if !(is_joined && is_literal && self.is_known_elsewhere(reference)?) {
                 return Err(invalid(error));
@@ -137,7 +139,7 @@ impl Scope {
         Ok(())
     }
 
-    /// Whether any dataset that the join can reach has this version.
+    /// Whether any dataset that the join can reach has the version `reference`.
     fn is_known_elsewhere(&self, reference: String) -> Result<bool, Failure> {
         if lock(&self.reading.known_references).contains(&reference) {
             return Ok(true);

@@ -22,13 +22,13 @@ const MAX_FRUITLESS: usize = 200_000;
 /// SQLite refuses a longer pattern.
 const MAX_PATTERN_BYTES: usize = 256;
 
-/// What the conditions say about the files.
+/// What the statement's conditions require of a file.
 struct Wanted {
     path: Option<String>,
-    /// What every path begins with, in either case.
+    /// The prefix of every matching path, ignoring case.
     prefix: String,
     key: Option<Key>,
-    /// For [`Key::Patterns`].
+    /// The compiled patterns, if `key` is [`Key::Patterns`].
     matcher: Option<Regex>,
 }
 
@@ -40,7 +40,7 @@ impl Wanted {
             let pattern = like.or_else(|| conditions.value(column, Test::Glob).map(patterns::from_glob));
             pattern.filter(|it| it.len() <= MAX_PATTERN_BYTES && !it.contains('\0'))
         };
-        // No file has a malformed digest, so any other will do for it.
+        // A malformed digest matches no file, so the zero digest can stand in for it.
         let digest = equal("digest").map(|text| Key::Digest(text.parse().unwrap_or(Digest::from_bytes([0; 32]))));
         let name = equal("name").or_else(|| equal("path")?.rsplit('/').next()).map(|name| Key::Name(name.to_owned()));
         let names = pattern("name").map(|it| vec![it]).or_else(|| pattern("path").map(|it| patterns::of_name(&it)));
@@ -53,7 +53,7 @@ impl Wanted {
         }
     }
 
-    /// Whether one dataset's manifest answers faster than the index of all.
+    /// Whether, for a single dataset, walking its manifest is faster than a lookup in the index of all datasets.
     fn is_found_by_walking(&self) -> bool {
         self.path.is_some() || matches!(&self.key, Some(Key::Patterns(names)) if names[0].starts_with('%'))
     }
@@ -76,10 +76,10 @@ struct Frame {
     hash: BlockHash,
     node: Arc<Node>,
     next: usize,
-    /// Empty, or with a slash at the end.
+    /// The path of the block's directory: empty at the top, and otherwise ending with a slash.
     directory: String,
     is_indexed: bool,
-    /// The value of [`Search::leads`] when it was opened.
+    /// The value of [`Search::leads`] when the block was opened.
     leads_before: u64,
 }
 
@@ -88,13 +88,15 @@ pub(super) struct Search {
     scope: Scope,
     wanted: Wanted,
     candidates: Option<Arc<Candidates>>,
-    /// The versions of the present dataset that are still to be read, with their roots; the next is the last.
+    /// The versions of the current dataset that are still to be read, with their roots. They are taken from the end.
     versions: Vec<(Arc<VersionName>, String)>,
     version: Option<Arc<VersionName>>,
     stack: Vec<Frame>,
-    /// Counts the matches, and the directories that were skipped for their path alone.
+    /// Counts the matches, and the directories that were skipped only because of their path. If the count does not grow
+    /// while a block is read, the block has no match at any path.
     leads: u64,
-    /// Blocks without a match below them. Older versions are not indexed, but share most blocks with each other.
+    /// The blocks that have no match below them. This speeds up older versions, which are not indexed but share most
+    /// blocks with each other.
     fruitless: HashSet<BlockHash>,
 }
 
@@ -105,11 +107,13 @@ impl Scan for Search {
     fn start(reading: Arc<Reading>, conditions: Conditions) -> Result<Self, Failure> {
         let wanted = Wanted::new(&conditions);
         let is_one_dataset = conditions.value("dataset", Test::Equal).is_some();
-        let key = wanted.key.as_ref().filter(|_| !(is_one_dataset && wanted.is_found_by_walking()));
+        let key = if is_one_dataset && wanted.is_found_by_walking() { None } else { wanted.key.as_ref() };
         let candidates = key.and_then(|key| reading.candidates(key));
         let is_current = conditions.on("version").next().is_none();
-        let among =
-            candidates.as_ref().filter(|_| is_current && !is_one_dataset).and_then(|it| reading.datasets_with(it));
+        let among = match &candidates {
+            Some(candidates) if is_current && !is_one_dataset => reading.datasets_with(candidates),
+            _ => None,
+        };
         Ok(Self {
             scope: Scope::new(&reading, conditions, among)?,
             reading,
@@ -177,7 +181,7 @@ impl Search {
         Ok(())
     }
 
-    /// The next match in the present version.
+    /// The next match in the version that is being read.
     fn walk(&mut self) -> Result<Option<(String, Entry)>, ReadError> {
         while let Some(frame) = self.stack.last_mut() {
             let (at, is_indexed) = (frame.next, frame.is_indexed);

@@ -20,7 +20,7 @@ use super::plan::{self, Conditions};
 use super::reading::{FileAccess, Reading};
 use crate::catalog::query::{Failure, QueryError, lock};
 
-/// Produces a table's rows: at least those that meet the conditions.
+/// Produces a table's rows. A scan may return rows that do not meet the conditions, but must return all rows that do.
 pub(super) trait Scan: Sized + 'static {
     const TABLE: Table;
     type Row: ComputedRow + Hash;
@@ -32,7 +32,8 @@ pub(super) trait Scan: Sized + 'static {
 pub(super) fn register<S: Scan>(connection: &Connection, access: &Arc<FileAccess>) -> rusqlite::Result<()> {
     let module = const { &Module::<VirtualTable<S>>::eponymous_only_module() };
     connection.create_module(S::TABLE.name, module, Some(Arc::clone(access)))?;
-    // The first use declares the table, which the authorizer would take for a change of the schema.
+    // Use the table once now. Its first use declares it, which the authorizer would later refuse as a change of the
+    // schema.
     connection.prepare(&format!("SELECT 1 FROM {}", S::TABLE.name)).map(drop)
 }
 
@@ -57,7 +58,8 @@ unsafe impl<S: Scan> VTab<'_> for VirtualTable<S> {
         _arguments: &[&[u8]],
     ) -> rusqlite::Result<(Cow<'static, CStr>, Self)> {
         let declare = |Column { name, kind, .. }: &Column| {
-            // With the default collation, SQLite would conclude `v.version = 'tag'` from `f.version = 'tag'` in a join.
+            // Give version columns their own collation. With the default, SQLite would infer `v.version = 'tag'` from
+            // `f.version = 'tag'` in a join.
             let collation = match kind {
                 _ if plan::is_version(name) => "RTRIM",
                 ColumnType::Time => TIME_COLLATION,
@@ -133,7 +135,7 @@ unsafe impl<S: Scan> VTabCursor for Cursor<S> {
         }
     }
 
-    /// SQLite recognises by it a row that two branches of an `OR` have found.
+    /// A hash of the row. SQLite uses the rowid to drop a duplicate that two branches of an `OR` have both found.
     fn rowid(&self) -> rusqlite::Result<i64> {
         Ok(BuildHasherDefault::<DefaultHasher>::new().hash_one(&self.row).cast_signed())
     }

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use fluvial_certs::{Bundle, Identity, KeyPair};
-use fluvial_model::desired::{assignment_key, split_assignment_key};
 use fluvial_model::kinds::Cluster;
 use fluvial_model::manifest::BlockHash;
-use fluvial_model::report::{AgentReport, CachePhase, CacheReport, Report, StoredReport, report_key};
+use fluvial_model::protocol::desired::{assignment_key, split_assignment_key};
+use fluvial_model::protocol::report::{AgentReport, CachePhase, CacheReport, Report, StoredReport, report_key};
 use fluvial_proto::v1;
 use fluvial_proto::v1::agent_message::Message as FromAgent;
 use fluvial_proto::v1::agent_service_client::AgentServiceClient;

@@ -1,4 +1,4 @@
-//! The search for objects to evict, and what it remembers of a tier that has too few.
+//! Searches for objects to evict, and remembers when a tier has too few so that the search is not repeated.
 
 use std::ops::ControlFlow;
 
@@ -30,7 +30,8 @@ impl Index {
         self.memo.borrow().max_evictable.get(tier).copied()
     }
 
-    /// Remembers what a search of the whole tier found, and which objects it skipped because they are open.
+    /// Records how many bytes a search of the whole tier found evictable, and which objects it skipped because they are
+    /// open.
     pub(in super::super) fn set_max_evictable(&self, tier: String, bytes: u64, open: Vec<String>) {
         let mut memo = self.memo.borrow_mut();
         memo.max_evictable.insert(tier, bytes);
@@ -49,7 +50,7 @@ impl Index {
         self.memo.borrow_mut().max_evictable.clear();
     }
 
-    /// How often a tier was searched.
+    /// The number of eviction searches so far.
     #[cfg(test)]
     pub(in super::super) fn eviction_scans(&self) -> i32 {
         self.connection.prepare_cached(EVICTABLE).unwrap().get_status(rusqlite::StatementStatus::Run)

@@ -1,4 +1,4 @@
-//! Files below chosen paths of a prepared version, complete or not.
+//! Queries for the files, cached or not, that lie below given paths of a prepared version.
 
 use rusqlite::params;
 
@@ -17,7 +17,8 @@ impl Index {
         sums.map_err(failed("compute totals for files"))
     }
 
-    /// Files below the paths, in order, after the path `after`, each with the tier that has it, if one does.
+    /// Lists the files below `paths` in order, starting after the path `after`. Each comes with the tier that caches
+    /// it, if any.
     pub(in super::super) fn files_below(
         &self,
         key: &str,

@@ -49,7 +49,7 @@ impl Index {
         note().map_err(failed("checkpoint partial files"))
     }
 
-    /// Forgets a file; another file of the same object is left alone.
+    /// Deletes the checkpoint of a partial file. A checkpoint of another file for the same object is kept.
     pub(in super::super) fn forget_unfinished(&self, object: &str, file: &str) -> Result<(), EngineError> {
         let forgotten =
             self.connection.execute("DELETE FROM unfinished WHERE object = ?1 AND file = ?2", params![object, file]);

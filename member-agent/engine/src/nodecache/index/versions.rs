@@ -1,4 +1,5 @@
-//! Changes which versions of a dataset the index has. A new version takes over the objects of equal files from the others.
+//! Changes which versions of a dataset the index holds. A new version reuses the objects of identical files in the
+//! other versions.
 
 use std::collections::BTreeMap;
 
@@ -11,14 +12,14 @@ use super::{Index, Object, Prepared, failed, object_of, stored};
 use crate::engine::{CacheRequest, EngineError};
 
 const OP: &str = "prepare";
-/// The versions in which a new one looks for each of its files.
+/// The maximum number of other versions that are searched for files that a new version can reuse.
 const MAX_DONORS: usize = 8;
-/// Holds the uses of replaced versions for the length of a transaction.
+/// A temporary table that holds the rows of `uses` from replaced versions during a transaction.
 const PREVIOUS: &str = "CREATE TEMP TABLE IF NOT EXISTS previous(
   uid TEXT NOT NULL, path TEXT NOT NULL, object TEXT NOT NULL, bytes INTEGER NOT NULL, mtime INTEGER NOT NULL, digest TEXT,
   PRIMARY KEY(uid, path)) WITHOUT ROWID";
 
-/// What a version's uses depend on.
+/// The settings of a version that determine its rows in the table `uses`.
 #[derive(PartialEq)]
 struct Selected {
     root: String,
@@ -33,16 +34,16 @@ impl Selected {
     }
 }
 
-/// A version whose objects another may use.
+/// An existing version whose objects a new version may reuse.
 struct Donor {
     key: String,
     root: String,
-    /// Its uses are in the table `previous`.
+    /// Whether the version is being replaced, so that its rows are in the table `previous`.
     is_replaced: bool,
 }
 
 impl Index {
-    /// Finds a version. `path` is for the error.
+    /// Looks up a prepared version. `path` is used only in the error message.
     pub(in super::super) fn prepared(&self, uid: &str, root: Root, path: &str) -> Result<Prepared, EngineError> {
         let read = || {
             self.connection
@@ -64,8 +65,8 @@ impl Index {
         Ok(versions_of(&self.connection, uid).map_err(failed("look up dataset"))?.into_keys().collect())
     }
 
-    /// Makes the requests, the main one first, all that is held of a dataset. Returns the now unreferenced objects, whose
-    /// rows are already deleted.
+    /// Replaces the versions held for a dataset with the requested ones, of which the first is the main version.
+    /// Returns the objects that are now unreferenced; their rows are already deleted.
     pub(in super::super) fn set_versions(
         &mut self,
         uid: &str,
@@ -106,7 +107,7 @@ impl Index {
         for donor in donors.iter().filter(|donor| donor.is_replaced) {
             move_to_previous(&transaction, &donor.key).map_err(failed(OP))?;
         }
-        // The main version comes last, so that it shares its downloads with a predecessor that stays.
+        // Add the main version last, so that it can share downloads with an earlier version that is kept.
         for (key, request) in new.into_iter().rev() {
             let root = request.root.to_string();
             donors.sort_by_key(|donor| (donor.root != root, !donor.is_replaced));
@@ -178,9 +179,9 @@ fn add_version(
     connection.execute(sql, row).map(drop).map_err(failed(OP))
 }
 
-/// The object of the same file under this path in another version: by its digest, which every object knows once it was
-/// read, or, if the version gives none, by size and time. An object that is yet to be read is shared only with a version that
-/// stays, and would check it in the same way.
+/// Finds an object that another version has for the same file at this path. Files are matched by digest, which is known
+/// for every fetched object, or by size and time if the version has no digests. An object that is not fetched yet is
+/// shared only with a version that is kept and would verify it in the same way.
 fn shared_object(
     connection: &Connection,
     donors: &[Donor],

@@ -118,8 +118,8 @@ impl Store {
         Ok(true)
     }
 
-    /// False if a search of the tier has already shown that eviction cannot free that much. A dataset that is larger than
-    /// the cache would otherwise cause a search for each file that does not fit.
+    /// Returns false if an earlier search of the tier has shown that eviction cannot free `bytes`. Without this
+    /// shortcut, a dataset larger than the cache would cause a search for every file that does not fit.
     fn may_free(&self, inner: &Inner, tier: usize, bytes: u64) -> bool {
         inner.index.max_evictable(&key(&self.tiers[tier])).is_none_or(|max| bytes <= max)
     }
@@ -235,7 +235,7 @@ impl Reservation {
         self.store.tiers[self.tier].dir.join(UNFINISHED).join(&self.name)
     }
 
-    /// The tier, by its key, and the file's name there.
+    /// The key of the file's tier, and the file's name in that tier.
     pub(in crate::nodecache) fn place(&self) -> (String, String) {
         (key(&self.store.tiers[self.tier]), self.name.clone())
     }

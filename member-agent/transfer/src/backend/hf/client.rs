@@ -1,6 +1,7 @@
 //! Requests to the Hugging Face Hub: the token, redirects, rate limits and errors, as `huggingface_hub` handles them.
 //!
-//! Invariant: the token goes only to the scheme, host and port of the endpoint, and never on another server's word.
+//! Invariant: the token is sent only to the scheme, host and port of the endpoint, and not even there after a redirect
+//! through another server.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -13,10 +14,10 @@ use tokio::time::Instant;
 use url::Url;
 
 use crate::TransferError;
+use crate::access::location::Location;
 use crate::backend::advice;
 use crate::backend::exchange::{Connection, Reply};
 use crate::backend::http::{REQUEST_LIMIT, client_of};
-use crate::location::Location;
 
 const DEFAULT_ENDPOINT: &str = "https://huggingface.co";
 const MAX_REDIRECTS: usize = 10;
@@ -25,7 +26,7 @@ const MAX_WAIT: Duration = Duration::from_secs(300);
 /// The longest answer of the API, and the largest file from a server that ignores a range.
 const MAX_WHOLE: u64 = 64 << 20;
 
-/// What is asked of a URL.
+/// The kind of response that a request asks for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Want {
     Json,
@@ -38,7 +39,7 @@ pub(super) enum Want {
 pub(super) struct Answer {
     pub(super) reply: Reply,
     pub(super) url: Url,
-    /// The ETag by which the Hub names the file. That of a content server is another.
+    /// The ETag by which the Hub identifies the file. A content server's ETag is different.
     pub(super) etag: Option<String>,
     pub(super) linked_size: Option<u64>,
 }
@@ -70,7 +71,7 @@ impl Client {
         let authorization = token.map(|token| HeaderValue::from_str(&format!("Bearer {token}"))).transpose();
         let mut authorization = authorization.map_err(|_| location.bad("option `token` must be one line of text"))?;
         authorization.iter_mut().for_each(|value| value.set_sensitive(true));
-        let connection = Connection::new(client_of(location, Policy::none())?, location.redacted());
+        let connection = Connection::new(client_of(location, Policy::none())?, location.redacted(), &location.context);
         Ok(Self {
             endpoint,
             connection,
@@ -101,7 +102,7 @@ impl Client {
         for _ in 0..MAX_REDIRECTS {
             is_at_hub &= self.is_hub(&url);
             let reply = self.send(op, path, &url, want, is_at_hub).await?;
-            let own_etag = reply.header("etag").filter(|_| is_at_hub && reply.status.is_success());
+            let own_etag = if is_at_hub && reply.status.is_success() { reply.header("etag") } else { None };
             etag = etag.or_else(|| reply.header("x-linked-etag").or(own_etag).map(str::to_owned));
             linked_size = linked_size.or_else(|| reply.header("x-linked-size")?.parse().ok());
             let is_described = want == Want::Headers && etag.is_some() && linked_size.is_some();
@@ -136,7 +137,7 @@ impl Client {
             .uri(url.as_str())
             .header(ACCEPT_ENCODING, "identity")
             .header(USER_AGENT, concat!("fluvial/", env!("CARGO_PKG_VERSION")));
-        if let Some(authorization) = self.authorization.as_ref().filter(|_| is_at_hub) {
+        if is_at_hub && let Some(authorization) = &self.authorization {
             request = request.header(AUTHORIZATION, authorization);
         }
         let mut most = MAX_WHOLE;
@@ -198,9 +199,12 @@ fn is_http(url: &Url) -> bool {
 
 /// How long a busy server asks to wait: `RateLimit: "api";r=0;t=55` or `Retry-After: 55`.
 fn wait_of(reply: &Reply) -> Option<Duration> {
+    if !matches!(reply.status.as_u16(), 429 | 503) {
+        return None;
+    }
     let fields = || reply.header("ratelimit").unwrap_or_default().split([';', ',']).map(str::trim);
     let reset = fields().skip_while(|field| *field != "r=0").find_map(|field| field.strip_prefix("t="));
-    let seconds = reset.or(reply.header("retry-after")).filter(|_| matches!(reply.status.as_u16(), 429 | 503))?;
+    let seconds = reset.or(reply.header("retry-after"))?;
     Some(Duration::from_secs(seconds.parse().ok()?).min(MAX_WAIT))
 }
 

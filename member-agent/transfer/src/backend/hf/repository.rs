@@ -11,10 +11,10 @@ use url::Url;
 
 use super::client::{Answer, Client, Want};
 use crate::TransferError;
+use crate::access::location::Location;
 use crate::backend::exchange::Reply;
 use crate::backend::http::retried;
 use crate::backend::types::is_hex;
-use crate::location::Location;
 
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 /// Files whose signed links are remembered.
@@ -90,8 +90,8 @@ pub(super) struct Repository {
     /// The paths of its API and of its files, below the endpoint.
     api: String,
     files: String,
-    /// Signed links by [`link_key`], so that the parts of a large file count as one request to the Hub.
-    /// `None` where the server gives no link that works.
+    /// Signed links by [`link_key`]. They are cached so that all parts of a large file cost only one request to the
+    /// Hub. `None` if the server gives no working link.
     links: Cache<String, Option<Url>>,
 }
 
@@ -128,7 +128,8 @@ impl Repository {
     /// The commit that a revision names now.
     pub(super) async fn commit(&self, revision: &str) -> Result<Commit, TransferError> {
         let mut url = self.url(&self.api, "revision", revision, "");
-        // Otherwise the answer names every file. Spaces cannot be gated.
+        // Without `expand`, the answer would list every file. Spaces cannot be gated, so that field is not requested
+        // for them.
         url.set_query(Some(if self.api.starts_with("api/spaces/") { "expand=sha" } else { "expand=sha&expand=gated" }));
         Ok(self.json(&url).await?.0)
     }
@@ -145,7 +146,8 @@ impl Repository {
         self.blob_of(revision, path, &answer).await
     }
 
-    /// What an answer is about. A mirror may not pass on the Hub's headers; then the listing says it.
+    /// Identifies the file that an answer describes. A mirror may not pass on the Hub's headers, in which case the file
+    /// is looked up in a listing.
     async fn blob_of(&self, revision: &str, path: &str, answer: &Answer) -> Result<Blob, TransferError> {
         let id = answer.etag.as_deref().map(|etag| etag.trim_start_matches("W/").trim_matches('"'));
         let size = answer.linked_size.or_else(|| size_of_file(&answer.reply));
@@ -181,7 +183,8 @@ impl Repository {
         Ok((blob, data))
     }
 
-    /// Reads a part of a large file by its signed link. After `None`, [`Self::read`] gives the bytes or the reason.
+    /// Reads a part of a large file through its signed link. If this returns `None`, call [`Self::read`], which returns
+    /// the bytes or the error.
     pub(super) async fn read_part(
         &self,
         revision: &str,
@@ -206,7 +209,8 @@ impl Repository {
         None
     }
 
-    /// Asks without a range, because the link would be valid for that range alone.
+    /// Gets a signed link for a file. The request has no range, because the link would then be valid only for that
+    /// range.
     async fn link(&self, revision: &str, path: &str, blob: &Blob) -> Result<Option<Url>, TransferError> {
         let url = self.url(&self.files, "resolve", revision, path);
         let answer = self.client.ask("read", path, &url, Want::Headers).await?;
@@ -215,12 +219,13 @@ impl Repository {
         }
         let link =
             self.client.follow("read", path, &answer.url, answer.reply.header("location").unwrap_or_default())?;
-        // A link without a signature may be that of a branch at another Hub.
+        // A link without a signature is not used, because it may name a branch at another Hub, whose contents can
+        // change.
         Ok(Some(link).filter(|link| !self.client.is_hub(link) && link.query().is_some()))
     }
 }
 
-/// A link is for one version of a file, under its name.
+/// The cache key of a signed link, which is valid for one version of a file under one name.
 fn link_key(path: &str, blob: &Blob) -> String {
     format!("{}/{}", blob.id, path.rsplit('/').next().unwrap_or(path))
 }

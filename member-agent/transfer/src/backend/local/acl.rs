@@ -1,5 +1,5 @@
-//! POSIX access ACLs. With one, the group bits of a mode are the ACL's mask: the most that *any* named user or group may do.
-//! A copy has no ACL, so those bits would go to the owning group.
+//! Reads POSIX access ACLs. If a file has an ACL, the group bits of its mode are the ACL's mask: the most that *any*
+//! named user or group may do. A copy has no ACL, so it would give those rights to the owning group.
 
 use std::io;
 use std::path::Path;

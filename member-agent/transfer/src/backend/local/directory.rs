@@ -1,4 +1,4 @@
-//! Changes to a tree that others use meanwhile.
+//! Makes changes to a directory tree that other programs use at the same time.
 //!
 //! Every change goes through the descriptor of its directory, opened one component at a time without following links, so
 //! replacing a parent with a symlink cannot redirect it. Only the root may be a link.
@@ -19,7 +19,10 @@ use super::files::{mtime_of, tag_of, temporary_name};
 use super::write;
 use crate::backend::types::{Tag, Written, written_mode};
 
-/// Held while a directory's mode is changed, so that a temporary mode is never restored as the real one.
+/// Held while a directory's mode is changed, so that one thread never takes another's temporary mode for the real one.
+///
+/// The lock holds no data. It is a static because any two backends in the process may reach the same directory, whichever
+/// agent or context they belong to.
 static MODES: Mutex<()> = Mutex::new(());
 
 /// An open directory of a tree.
@@ -56,7 +59,8 @@ fn changing<T>(directories: &[&Directory], call: impl Fn() -> nix::Result<T>) ->
 }
 
 impl Directory {
-    /// Opens a directory of the tree at `root`. With `create`, missing ones are made; nothing is removed for them.
+    /// Opens a directory of the tree at `root`. With `create`, missing directories are made, but nothing in their way
+    /// is removed.
     pub(super) fn open(root: &Path, path: &RelativePath, create: bool) -> io::Result<Self> {
         let open_root = || open(root, OFlag::O_DIRECTORY | OFlag::O_CLOEXEC, Mode::empty());
         let top = match open_root() {
@@ -119,8 +123,8 @@ impl Directory {
         if_inside(changing(&[self], || unlinkat(&self.0, name, kind))).map(drop)
     }
 
-    /// Moves `old` of `from` here. If that replaces a file, the entry is made durable first: through `file`, or for a
-    /// link through its directory.
+    /// Moves the entry `old` of the directory `from` into this directory as `new`. If that replaces a file, the moved
+    /// entry is synced first: through `file`, or for a link through its directory.
     pub(super) fn move_in(&self, from: &Self, old: &str, new: &str, file: Option<&FsFile>) -> io::Result<()> {
         match self.metadata(new)? {
             Some(found) if found.is_dir() => self.remove(new)?,
@@ -147,13 +151,14 @@ fn has_mode_and_time(found: &Metadata, file: &File) -> bool {
     found.mode() & 0o7777 == written_mode(file.mode) && mtime_of(found) == file.mtime_ns
 }
 
-/// Whether this process can change a file, and would change no other name of it, which may be outside the tree.
+/// Whether this process may change a file's mode and time, and the file has no other hard link, which could be outside
+/// the tree.
 fn is_changeable(found: &Metadata) -> bool {
     found.nlink() == 1 && (geteuid().is_root() || geteuid().as_raw() == found.uid())
 }
 
 /// Gives the version `tag` of `path` the mode and time of `file`, if possible. `None` if that version is not there.
-pub(super) fn adopt(root: &Path, path: &RelativePath, tag: &Tag, file: &File) -> io::Result<Option<Tag>> {
+pub(super) fn set_mode_and_time(root: &Path, path: &RelativePath, tag: &Tag, file: &File) -> io::Result<Option<Tag>> {
     let Some((_, _, opened)) = open_version(root, path, tag)? else { return Ok(None) };
     let found = opened.metadata()?;
     if has_mode_and_time(&found, file) || !is_changeable(&found) {
@@ -180,13 +185,14 @@ pub(super) fn rename(
         return Ok(None);
     }
     let Some((target, new)) = if_inside(Directory::holding(root, to, true))? else { return Ok(None) };
-    // At neither name may the file allow more than it should there.
+    // Narrow the mode first, so that the file never allows more than it should under either name.
     let narrowed = found.mode() & written_mode(file.mode);
     if narrowed != found.mode() & 0o7777 {
         opened.set_permissions(Permissions::from_mode(narrowed))?;
     }
     if target.move_in(&source, old, new, Some(&opened)).is_err() {
-        // Another file system, or something in the way. Writing the file either works or gives the reason.
+        // The target is on another file system, or something is in the way. The caller writes the file instead, which
+        // either works or reports the cause.
         if narrowed != found.mode() & 0o7777 {
             opened.set_permissions(found.permissions())?;
         }
@@ -216,7 +222,7 @@ pub(super) fn hard_link(
     target.move_in(&target, &temporary, new, Some(&opened)).map(|()| true)
 }
 
-/// Compares all of a tag but the change time, which a new name changes.
+/// Compares everything in a tag except the change time, which a rename or a link updates.
 fn is_same_file(one: &Metadata, other: &Metadata) -> bool {
     (one.ino(), one.len(), mtime_of(one)) == (other.ino(), other.len(), mtime_of(other))
 }

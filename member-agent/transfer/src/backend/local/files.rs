@@ -11,11 +11,11 @@ use nix::errno::Errno;
 use nix::unistd::{Whence, lseek64};
 
 use crate::TransferError;
+use crate::access::protected::{self, Protected};
 use crate::backend::calls::Calls;
 use crate::backend::selector::Selector;
 use crate::backend::skipped::SkipLog;
 use crate::backend::types::{PROBE, Tag, is_hex};
-use crate::protected::{self, Protected};
 
 /// How the name of a file begins while it is written in place.
 const TEMPORARY: &str = ".fluvial-tmp-";
@@ -30,7 +30,7 @@ pub(super) struct Inner {
     pub(super) root: PathBuf,
     /// For a copy target: the final path after commit.
     pub(super) visible: Option<PathBuf>,
-    /// Blocking calls, which a dropped future cannot stop.
+    /// Tracks the blocking calls in progress, which continue even if their future is dropped.
     pub(super) calls: Calls,
     /// Whether listings leave out what a dataset cannot hold, instead of failing.
     pub(super) skips_unsupported: bool,
@@ -45,13 +45,14 @@ pub(super) struct View {
     pub(super) selector: Selector,
     /// Links are followed, as long as they lead to somewhere below this directory.
     pub(super) follows_links_within: Option<PathBuf>,
-    /// The receiver of a listing takes what is recorded as unreadable. Otherwise a closed directory fails the listing.
+    /// Whether unreadable entries are recorded for the listing's receiver. Otherwise an unreadable directory fails the
+    /// listing.
     pub(super) reports_unreadable: bool,
     /// Modes show the owning group's rights instead of an ACL's mask.
     pub(super) reads_acls: bool,
     /// The protected paths that a path of the tree could lead to.
     pub(super) protected: Protected,
-    /// The rights of whoever named the tree.
+    /// The access rights of the user who named the directory.
     pub(super) folder_access: FolderAccess,
 }
 
@@ -106,7 +107,7 @@ impl Inner {
         if self.view.protected.covers(&self.root.join(path.as_str())) { Err(self.reserved(path)) } else { Ok(()) }
     }
 
-    /// Refuses a path that is protected, or on the way to one that is.
+    /// Refuses a path that is protected, or that is a parent of a protected path.
     pub(super) fn check_replaceable(&self, path: &RelativePath) -> Result<(), TransferError> {
         self.view.protected.overlap(&self.root.join(path.as_str())).map_or(Ok(()), |_| Err(self.reserved(path)))
     }
@@ -150,7 +151,8 @@ pub(super) fn read_range(file: &FsFile, offset: u64, length: u64) -> io::Result<
     let end = metadata.len().min(offset.saturating_add(length));
     let Some(length) = end.checked_sub(offset).filter(|length| *length > 0) else { return Ok(Vec::new()) };
     let mut buffer = vec![0; usize::try_from(length).map_err(|_| io::ErrorKind::FileTooLarge)?];
-    // No search for the next hole: it would go through the whole rest of a dense file, for every range.
+    // Only the start of the data is searched, not the next hole. That search would go through the whole rest of a dense
+    // file for every range.
     let start = match is_sparse(&metadata).then(|| lseek64(file, offset.cast_signed(), Whence::SeekData)) {
         Some(Ok(data)) => data.cast_unsigned().clamp(offset, end),
         Some(Err(Errno::ENXIO)) => end,

@@ -1,7 +1,8 @@
 //! A directory that is updated while others read and write it.
 //!
-//! A file or link is written under a temporary name beside its own, then renamed. That name is also the id of a multipart
-//! upload. Nothing is replaced or removed except at the path that a call names, and never a protected one.
+//! A file or link is written under a temporary name in its final directory, and then renamed. The temporary name is
+//! also the id of a multipart upload. Nothing is replaced or removed except at the path that a call names, and never at
+//! a protected path.
 
 use std::any::Any;
 use std::collections::HashSet;
@@ -25,6 +26,8 @@ use super::threads::has_own_thread;
 use super::writers::{OpenDirectory, Writers};
 use super::{LocalBackend, write};
 use crate::TransferError;
+use crate::access::context::TransferContext;
+use crate::access::location::Access;
 use crate::backend::attributes::Attributes;
 use crate::backend::bucket::Bucket;
 use crate::backend::calls::Calls;
@@ -32,7 +35,6 @@ use crate::backend::relay::Relay;
 use crate::backend::temporaries::Temporaries;
 use crate::backend::types::{Detail, Found, PartLimits, Tag, TargetState, Written};
 use crate::backend::{Reader, StorageBackend, advice};
-use crate::location::Access;
 
 /// A directory as a target that is always visible.
 pub(crate) struct InPlace {
@@ -42,11 +44,11 @@ pub(crate) struct InPlace {
 }
 
 impl InPlace {
-    pub(crate) fn new(root: PathBuf, access: FolderAccess) -> Self {
+    pub(crate) fn new(root: PathBuf, access: FolderAccess, context: &TransferContext) -> Self {
         let mut tree = LocalBackend::new(root).skipping(true);
         tree.inner.view.folder_access = access;
         tree = tree.protecting();
-        tree.inner.calls = Calls::of(&tree.inner.name);
+        tree.inner.calls = Calls::of(&tree.inner.name, context);
         Self { tree, temporaries: Temporaries::default(), writers: Writers::default() }
     }
 
@@ -65,7 +67,7 @@ impl InPlace {
             .map_err(|error| self.refusal(op, path, error))
     }
 
-    /// An entry that is in the way is a refusal of this path only.
+    /// Turns the error for an entry that is in the way into a refusal of only this path.
     fn refusal(&self, op: &'static str, path: &RelativePath, error: TransferError) -> TransferError {
         let TransferError::Io { source, .. } = &error else { return error };
         let advice = match source.kind() {
@@ -77,7 +79,8 @@ impl InPlace {
         TransferError::Refused { op, backend, path: path.to_string(), code, advice }
     }
 
-    /// Removes the listed temporary files in `directory`, or all, unless somebody still writes them.
+    /// Removes the temporary files that listings have found in `directory`, or anywhere if it is `None`. Files that
+    /// somebody is still writing stay.
     async fn remove_temporaries(&self, directory: Option<&RelativePath>) -> Result<(), TransferError> {
         for (path, tag) in self.temporaries.take_abandoned(directory) {
             self.run("remove", &path, move |root, path| {
@@ -103,7 +106,7 @@ fn with_temporary<T>(
 
 fn with_temporary_in<T>(directory: &Directory, fill: impl FnOnce(&str) -> io::Result<T>) -> io::Result<T> {
     let temporary = temporary_name();
-    // If the removal fails too, the next pass finds a leftover.
+    // If the removal fails too, the next pass removes the leftover file.
     fill(&temporary).inspect_err(|_| drop(directory.remove(&temporary)))
 }
 
@@ -341,9 +344,9 @@ impl StorageBackend for InPlace {
         self.tree.rename(from, tag, to, file, attributes).await
     }
 
-    async fn adopt(&self, path: &RelativePath, tag: &Tag, file: &File) -> Result<Tag, TransferError> {
+    async fn set_mode_and_time(&self, path: &RelativePath, tag: &Tag, file: &File) -> Result<Tag, TransferError> {
         self.tree.inner.check_open(path)?;
-        self.tree.adopt(path, tag, file).await
+        self.tree.set_mode_and_time(path, tag, file).await
     }
 
     async fn begin(&self, path: &RelativePath, file: &File, _: &Attributes) -> Result<String, TransferError> {
@@ -440,7 +443,7 @@ impl StorageBackend for InPlace {
     }
 
     async fn remove(&self, path: &RelativePath) -> Result<(), TransferError> {
-        // What leads to a protected path stays, like a directory with other people's files.
+        // The parents of a protected path are not removed, just as a directory with other people's files is not.
         if path.is_root() || self.tree.inner.check_replaceable(path).is_err() {
             return Ok(());
         }

@@ -1,4 +1,5 @@
-//! Runs blocking calls off the runtime's workers: each on any thread, or a series of them on one.
+//! Runs blocking calls outside the runtime's worker threads: either each call on any blocking thread, or a series of
+//! calls on the same one.
 
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
@@ -29,7 +30,8 @@ pub(super) fn has_own_thread() -> bool {
     SERIES.try_with(|_| ()).is_ok()
 }
 
-/// Runs `series` on a blocking thread, which also makes its [`blocking`] calls. None begins once this future is dropped.
+/// Runs `series` on one blocking thread, which also executes the [`blocking`] calls that `series` makes. No further
+/// call begins once this future is dropped.
 pub(crate) async fn on_one_thread<T: Send + 'static>(
     series: impl Future<Output = Result<T, TransferError>> + Send + 'static,
 ) -> Result<T, TransferError> {

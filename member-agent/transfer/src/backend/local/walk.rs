@@ -11,7 +11,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::Path;
 
-use fluvial_base::file_report::{Reason, ReportedFile};
+use fluvial_base::file_report::{FileReason, ReportedFile};
 use fluvial_base::manifest::{Entry, File, RelativePath};
 use nix::fcntl::{AT_FDCWD, AtFlags};
 use nix::libc::ELOOP;
@@ -20,11 +20,13 @@ use tokio::sync::mpsc;
 
 use super::files::{Inner, OUTSIDE, is_temporary, mtime_of, tag_of};
 use super::{acl, write};
+use crate::TransferError;
+use crate::access::{data_dirs, protected};
 use crate::backend::selector::Pass;
 use crate::backend::types::{Found, Tag, check_link};
-use crate::{TransferError, data_dirs, protected};
 
-/// Ends a prefix that stands for one entry and what is below it. Any other is found by reading all names in its directory.
+/// The suffix of a prefix that stands for exactly one entry and everything below it. For any other prefix, all names in
+/// its directory must be read.
 pub(crate) const EXACT: &str = "/.";
 /// Entries that are sent together: waking the receiver costs more than listing a file.
 const BURST: usize = 512;
@@ -50,12 +52,12 @@ pub(super) fn walk_prefixes(
     prefixes: &[String],
     found: &mpsc::Sender<Found>,
 ) -> Result<bool, TransferError> {
-    // An empty root may be what an unmounted file system has left.
+    // An empty root may be the mount point of an unmounted file system, which only a full walk handles.
     let has_entries = inner.resolved(&inner.root, |_, root| enter(root)).is_ok_and(|mut it| it.next().is_some());
     if !has_entries || inner.view.selector.has_include() || inner.view.follows_links_within.is_some() {
         return Ok(false);
     }
-    // The whole names, and the beginnings of names, in each directory.
+    // For each directory, the exact names and the name prefixes that are wanted in it.
     let mut wanted = BTreeMap::<&str, (Vec<&str>, Vec<&str>)>::new();
     for prefix in prefixes {
         let exact = prefix.strip_suffix(EXACT);
@@ -73,7 +75,10 @@ pub(super) fn walk_prefixes(
                 continue 'directories;
             }
             let is_open = walk.open.len() > waiting && inner.resolved(&inner.full(&next), |_, it| enter(it)).is_ok();
-            let Some(entry) = walk.open.pop().filter(|_| is_open) else { return Ok(false) };
+            if !is_open {
+                return Ok(false);
+            }
+            let Some(entry) = walk.open.pop() else { return Ok(false) };
             walk.list(entry)?;
             directory = next;
         }
@@ -122,7 +127,9 @@ impl<'a> Walk<'a> {
     /// Walks the directories that have been found, and returns the temporary files.
     fn finish(mut self) -> Result<Vec<Found>, TransferError> {
         let inner = self.inner;
-        while let Some(directory) = self.open.pop().filter(|_| !self.found.is_closed()) {
+        while let Some(directory) = self.open.pop()
+            && !self.found.is_closed()
+        {
             let path = directory.path.clone();
             match inner.resolved(&inner.full(&path), |_, full| enter(full)) {
                 Ok(entries) => {
@@ -135,7 +142,8 @@ impl<'a> Walk<'a> {
             }
         }
         self.flush();
-        // A tree that was moved away as a whole is missing, not smaller.
+        // Check the root again, so that a tree that was moved away during the walk is reported as missing instead of as
+        // smaller.
         root_metadata(inner).map(|_| self.temporary)
     }
 
@@ -154,7 +162,10 @@ impl<'a> Walk<'a> {
     /// Visits the entries whose names begin with one of `starts`.
     fn read(&mut self, directory: &RelativePath, entries: ReadDir, starts: &[&str]) -> Result<(), TransferError> {
         let (inner, found) = (self.inner, self.found);
-        for entry in entries.take_while(|_| !found.is_closed()) {
+        for entry in entries {
+            if found.is_closed() {
+                break;
+            }
             match entry {
                 Ok(entry) => {
                     let name = entry.file_name();
@@ -204,7 +215,7 @@ impl<'a> Walk<'a> {
         let is_own = metadata.as_ref().is_ok_and(|metadata| self.reads_as_owner(metadata));
         let inspected = match metadata {
             Ok(metadata) => stat_entry("list", inner, &path, full, metadata),
-            // No file is lost with such a link.
+            // A dangling or looping link leads to no file, so nothing is lost by leaving it out.
             Err(error) if is_followed && (is_gone(&error) || error.raw_os_error() == Some(ELOOP)) => {
                 let why =
                     if is_gone(&error) { "the target of the link does not exist" } else { "the link forms a loop" };
@@ -218,7 +229,7 @@ impl<'a> Walk<'a> {
             Ok(found) => self.accept(found, full, is_own),
             Err(TransferError::NotFound { .. }) => Ok(()),
             Err(TransferError::BadEntry { name, why, .. }) => self.unsupported(&text, name, why),
-            // Only the name is known. It is listed all the same, so that nobody takes it for deleted.
+            // Only the name is known. The entry is listed anyway, so that it is not mistaken for deleted.
             Err(TransferError::Denied { .. }) => {
                 let file = File { size: 0, mtime_ns: 0, mode: 0, digest: None };
                 let entry = if is_directory { Entry::Directory { mode: 0o700 } } else { Entry::File(file) };
@@ -228,7 +239,8 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Describes the target of a link in `directory`. One that holds a directory on the way to the link is a loop.
+    /// Returns the metadata of the target of a link in `directory`. A link to one of its own parent directories is
+    /// reported as a loop.
     fn follow(&self, directory: &RelativePath, link: &Path) -> io::Result<Metadata> {
         self.inner.resolved(link, |boundary, target| {
             let metadata = write::stat_inside(boundary, target)?;
@@ -243,7 +255,8 @@ impl<'a> Walk<'a> {
         })
     }
 
-    /// Whether the mode alone shows that the agent may read a file. A file server may take root for anybody.
+    /// Whether the mode alone shows that the agent may read a file. A file server may treat root as an anonymous user,
+    /// so root needs the file to be readable by all.
     fn reads_as_owner(&self, metadata: &Metadata) -> bool {
         let needed = if self.user == 0 { 0o444 } else { 0o400 };
         metadata.uid() == self.user && metadata.mode() & needed == needed
@@ -263,7 +276,8 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Opening every file would be slow on network file systems, so it only confirms a refusal.
+    /// Whether the agent may not read a file. Opening every file would be slow on network file systems, so a file is
+    /// opened only to confirm that `faccessat` was right to refuse.
     fn is_denied(&self, file: &Path) -> bool {
         faccessat(AT_FDCWD, file, AccessFlags::R_OK, AtFlags::AT_EACCESS).is_err()
             && self
@@ -296,13 +310,13 @@ impl<'a> Walk<'a> {
     fn unreadable(&mut self, found: Found) -> Result<(), TransferError> {
         let (inner, is_directory) = (self.inner, found.entry.is_directory());
         let why = if is_directory { "the agent may not list it" } else { "the agent may not read it" };
-        // The top of a volume has this directory for `fsck`.
+        // `lost+found` is the directory that `fsck` keeps at the top of a volume.
         if is_directory && found.path.name() == Some("lost+found") {
             inner.skipped.record(found.path.as_str(), "only root can read it");
         } else if inner.skips_unsupported {
             inner.skipped.record(found.path.as_str(), why);
         } else if inner.view.reports_unreadable {
-            inner.skipped.extend([ReportedFile::new(found.path.as_str(), Reason::Unreadable, why)]);
+            inner.skipped.extend([ReportedFile::new(found.path.as_str(), FileReason::Unreadable, why)]);
             self.pass.keep(found).map(|entries| self.send(entries))?;
         } else {
             return Err(inner.failed("list", found.path.as_str(), ErrorKind::PermissionDenied.into()));
@@ -310,7 +324,7 @@ impl<'a> Walk<'a> {
         Ok(())
     }
 
-    /// Records `path`, or fails with its printable form `shown`.
+    /// Records an unsupported entry at `path` as skipped. If skipping is off, fails with the printable name `shown`.
     fn unsupported(&self, path: &str, shown: impl ToString, why: impl std::fmt::Display) -> Result<(), TransferError> {
         if self.inner.skips_unsupported {
             self.inner.skipped.record(path, why);

@@ -17,7 +17,8 @@ use crate::backend::types::{PROBE, Tag, written_mode};
 pub(super) const COMPARED: &str = "compared";
 /// Runs of zeros of this size are not written: one block of the common file systems.
 const ZERO_RUN: usize = 4096;
-/// For a write of megabytes the page cache takes huge pages, which a virtual machine may first have to get back from its host.
+/// The largest single write. For writes of megabytes the page cache uses huge pages, which a virtual machine may first
+/// have to reclaim from its host.
 const LONGEST_WRITE: usize = 256 << 10;
 /// Above this many files, one `syncfs` is cheaper than syncing each.
 const SYNC_EACH_LIMIT: usize = 4;
@@ -85,12 +86,12 @@ pub(super) fn make_directories(root: &Path, full: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Sets the mode of a directory, through no link.
+/// Sets the mode of a directory without following links.
 pub(super) fn set_directory_mode(root: &Path, full: &Path, mode: u32) -> io::Result<()> {
     open_inside(root, full)?.set_permissions(Permissions::from_mode(mode))
 }
 
-/// Lets the owner write every directory below `directory`: only root can empty a read-only one.
+/// Lets the owner write to every directory below `directory`, because only root can empty a read-only directory.
 pub(super) fn make_removable(directory: &Path) -> io::Result<()> {
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
@@ -148,7 +149,8 @@ pub(super) fn create(root: &Path, full: &Path, size: u64) -> io::Result<FsFile> 
     Ok(file)
 }
 
-/// The length to create a file of `size` bytes with: none if writing `data` takes it to its end.
+/// The length with which to create a file of `size` bytes. It is 0 if writing `data` will extend the file to its full
+/// size anyway.
 pub(super) fn initial_size(size: u64, data: &[u8]) -> u64 {
     let reaches_end = data.len() as u64 == size && data.last().is_some_and(|last| *last != 0);
     if reaches_end { 0 } else { size }
@@ -197,13 +199,13 @@ pub(super) fn write_sparse(file: &FsFile, offset: u64, data: &[u8]) -> io::Resul
     }
 }
 
-/// Compares with itself shifted by one byte, which becomes one fast comparison of memory.
+/// Compares the data with itself shifted by one byte, which compiles to one fast memory comparison.
 fn is_zero(run: &[u8]) -> bool {
     run.first().is_none_or(|first| *first == 0) && run[..run.len().saturating_sub(1)] == run[run.len().min(1)..]
 }
 
-/// Gives a written file its mode and time. A copy must keep both exactly, which is better found out at its first file
-/// than after its last.
+/// Gives a written file its mode and time. For a copy it also checks that the file system keeps both exactly, so that
+/// an unsuitable file system fails at the first file instead of after the last.
 pub(super) fn finish(out: &FsFile, file: &File, is_copy: bool) -> io::Result<Tag> {
     let file = File { mode: written_mode(file.mode), ..*file };
     out.set_permissions(Permissions::from_mode(file.mode))?;
@@ -226,7 +228,7 @@ pub(super) fn finish(out: &FsFile, file: &File, is_copy: bool) -> io::Result<Tag
     Ok(tag_of(&stored))
 }
 
-/// Makes files, or everything, durable.
+/// Makes the given files durable, or the whole file system if there are none or many.
 pub(super) fn sync(root: &Path, files: &[PathBuf]) -> io::Result<()> {
     if (1..=SYNC_EACH_LIMIT).contains(&files.len()) {
         for file in files {

@@ -1,7 +1,8 @@
 //! The threads that write whole files into one directory tree.
 //!
-//! Hundreds of files may arrive at once. A thread for each would spend its time on being woken and on the directory's lock, so a few
-//! take them in turn and keep the directory open. A slow file system, such as NFS, gets more.
+//! Hundreds of files may arrive at once. With a thread for each file, most time would go into wake-ups and the
+//! directory's lock. So a few threads take the files in turn and keep the directory open. A slow file system, such as
+//! NFS, gets more threads.
 
 use std::collections::VecDeque;
 use std::io;
@@ -16,7 +17,7 @@ use super::directory::Directory;
 
 const FEWEST_THREADS: usize = 2;
 const MOST_THREADS: usize = 64;
-/// There are enough threads to finish a file in this time.
+/// Threads are added until, together, they finish one file in this time.
 const PACE: Duration = Duration::from_micros(250);
 /// A directory is looked up again after this many files, since it may have been moved.
 const FILES_PER_LOOKUP: u32 = 32;
@@ -49,7 +50,7 @@ impl OpenDirectory {
 
 #[derive(Default)]
 struct State {
-    /// Bounded by the callers, which each wait for their file.
+    /// The waiting writes. The queue is bounded, because each caller waits for its file.
     queue: VecDeque<Write>,
     threads: usize,
     /// A moving average of the time for one file.

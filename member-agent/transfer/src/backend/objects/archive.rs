@@ -1,4 +1,4 @@
-//! Restores archived objects, and finds out what a bucket keeps and charges besides its objects' contents.
+//! Restores archived objects, and reads a bucket's settings and the size of its old versions.
 
 use std::sync::atomic::Ordering;
 
@@ -13,12 +13,12 @@ use crate::TransferError;
 use crate::backend::attributes::Attributes;
 use crate::backend::bucket::{Bucket, Restore};
 
-/// Old versions are counted on this many pages.
+/// The most listing pages on which old versions are counted.
 const COUNTED_PAGES: usize = 10;
 
 #[async_trait]
 impl Bucket for Objects {
-    /// It looks first, since each request for a restore is billed.
+    /// Checks the object's state first, because each restore request is billed.
     async fn restore(&self, path: &RelativePath, tier: RestoreTier, days: u32) -> Result<Restore, TransferError> {
         let object = self.object(path).await?;
         let Some(archive) = &object.archive else { return Ok(Restore::Readable) };
@@ -27,7 +27,7 @@ impl Bucket for Objects {
         }
         match self.service.restore(&object.key, archive, tier, days).await {
             Err(TransferError::Server { code, .. }) if code == "RestoreAlreadyInProgress" => Ok(Restore::InProgress),
-            // Somebody else may have been faster.
+            // Somebody else may have started or finished a restore meanwhile.
             Err(error) => match self.object(path).await? {
                 now if now.archive.is_none() => Ok(Restore::Readable),
                 now if now.is_restoring => Ok(Restore::InProgress),
@@ -37,7 +37,8 @@ impl Bucket for Objects {
         }
     }
 
-    /// Where a restore moves the object, a lifecycle rule moves it back, and each further restore would be billed.
+    /// If the store restores in place, no new restore is requested. A lifecycle rule would archive the object again,
+    /// and each further restore would be billed.
     async fn restore_again(&self, path: &RelativePath, tier: RestoreTier, days: u32) -> Result<Restore, TransferError> {
         if !self.dialect.store.restores_in_place {
             return self.restore(path, tier, days).await;

@@ -1,8 +1,9 @@
 //! The requests of Azure Blob Storage, with or without a hierarchical namespace.
 //!
-//! Azure has no uploads, only a blob's uncommitted blocks, which it drops after a week or when the blob is written. An
-//! upload here begins with a block of one byte that is never committed: as long as that one exists, so do the others.
-//! A block's id is made of its number and its MD5, so a block list can only commit the bytes that were meant.
+//! Azure has no multipart uploads, only the uncommitted blocks of a blob, which it drops after a week or when the blob
+//! is written. An upload here therefore begins with a marker block of one byte that is never committed: as long as the
+//! marker exists, so do the other blocks. A block's id consists of its number and its MD5, so a block list can commit
+//! only the intended bytes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +31,7 @@ use crate::backend::http::{COMPLETE_LIMIT, FIRST_PAUSE, MAX_PAUSE};
 use crate::backend::key_ranges::{self, KeyRange};
 use crate::backend::types::{if_possible, if_present};
 
-/// Metadata: `true` on an empty blob that stands for a directory.
+/// The metadata key that is `true` on an empty blob that stands for a directory.
 const IS_FOLDER: &str = "hdi_isfolder";
 /// The kind of the empty blob that replaces the blocks of an aborted upload, until it is deleted.
 const ABORTED: &str = "aborted";
@@ -97,7 +98,7 @@ impl From<Blob> for Object {
 struct Upload {
     /// The id of the block that is never committed.
     marker: String,
-    /// Azure takes them only with the block list.
+    /// The blob's attributes. They are kept here because Azure accepts them only with the final block list.
     attributes: Attributes,
 }
 
@@ -190,7 +191,7 @@ impl Azure {
         request.document(list).waiting(COMPLETE_LIMIT)
     }
 
-    /// Whether the list of uncommitted blocks has this text. Without the right to ask, it may.
+    /// Whether the list of uncommitted blocks contains this text. Returns true if the list may not be read.
     async fn has_uncommitted(&self, key: &str, text: &str) -> Result<bool, TransferError> {
         let request = self.request("list parts", Method::GET, key).flag("comp=blocklist&blocklisttype=uncommitted");
         match if_present(request.send().await) {
@@ -284,7 +285,7 @@ impl Service for Azure {
 
     async fn put(&self, key: &str, attributes: &Attributes, payload: &Payload) -> Result<Created, TransferError> {
         let request = self.request("write", Method::PUT, key).header("x-ms-blob-type", "BlockBlob");
-        Ok(created(&request.payload(payload).create(attributes).await?.0))
+        Ok(created(&request.payload(payload).create(attributes).await?.reply))
     }
 
     /// Copy Blob may finish after its response, keeps the source's content headers, and takes no customer's key.
@@ -302,7 +303,7 @@ impl Service for Azure {
         let request = (self.request("copy", Method::PUT, key).waiting(COMPLETE_LIMIT))
             .header("x-ms-copy-source", format!("{}/{}{token}", from.route.url, encoded_path(&source.key)))
             .header("x-ms-source-if-match", format!("\"{}\"", source.version));
-        let (accepted, _) = request.create(attributes).await?;
+        let accepted = request.create(attributes).await?.reply;
         let copy = self.copied(key, accepted.header("x-ms-copy-id").unwrap_or_default()).await?;
         let Some(copy) = copy.filter(|copy| copy.size == source.size) else { return Ok(None) };
         if copy.attributes.content_headers() == attributes.content_headers() {
@@ -342,11 +343,12 @@ impl Service for Azure {
         if has_code(&committed, "InvalidBlockList") {
             return Err(self.client.lost_upload(key));
         }
-        Ok(created(&committed?.0))
+        Ok(created(&committed?.reply))
     }
 
-    /// Only a write drops blocks, so those beside an existing blob are left to expire. The conditions spare a blob that
-    /// somebody writes meanwhile.
+    /// Azure drops uncommitted blocks only when the blob is written, so this writes an empty blob and deletes it. If a
+    /// real blob exists, the blocks are left to expire. The conditions on the requests protect a blob that somebody
+    /// writes meanwhile.
     async fn abort(&self, key: &str, _: &str) -> Result<(), TransferError> {
         if self.has_uncommitted(key, "<Block>").await? && if_possible(self.stat(key).await)?.is_none() {
             let empty = self.block_list("give up", key, &[]).header(format!("x-ms-meta-{}", AZURE.kind), ABORTED);
@@ -389,7 +391,7 @@ impl Service for Azure {
         let name = self.client.prefix.trim_end_matches('/');
         match self.request("stat", Method::HEAD, name).send().await {
             Err(error) if error.is_transient() => Err(error),
-            // A grant for the prefix need not cover this name.
+            // An error counts as "no", because a permission for the prefix may not cover the directory's own name.
             found => Ok(found.is_ok_and(|reply| object(name, &reply).is_directory)),
         }
     }

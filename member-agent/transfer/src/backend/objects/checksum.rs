@@ -1,7 +1,8 @@
 //! The checksums of uploads (`docs/decisions/0009`).
 //!
-//! S3 is sent a CRC-64/NVME and repeats it, which proves something only if it also rejects a wrong one. The other stores are
-//! sent an MD5. GCS and OSS report a CRC that was never sent, so they can only have computed it from the bytes that they hold.
+//! S3 is sent a CRC-64/NVME and echoes it, which proves something only if the store also rejects a wrong CRC. The other
+//! stores are sent an MD5. GCS and OSS report a CRC that they were never sent, so they must have computed it from the
+//! bytes that they hold.
 
 use std::sync::OnceLock;
 
@@ -78,9 +79,9 @@ impl Payload {
 /// and `CRC LENGTH NAME` for the others.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Receipt {
-    /// Its ETag or block id.
+    /// The part's ETag or block id.
     pub(super) name: String,
-    /// Its CRC, which is 0 on Azure, and its length. `None` if S3 was sent no CRC.
+    /// The part's CRC, which is 0 on Azure, and its length. `None` if S3 was sent no CRC.
     pub(super) sum: Option<(u64, u64)>,
     /// False if S3 has not confirmed the CRC.
     pub(super) is_confirmed: bool,

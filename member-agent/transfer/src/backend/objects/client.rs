@@ -21,10 +21,11 @@ use super::route::Route;
 use super::types::{MTIME, Object, is_archive, show_seconds};
 use crate::TransferError;
 use crate::backend::attributes::{AttributeSupport, Attributes};
+use crate::backend::checksum_probe::ChecksumProbes;
 use crate::backend::exchange::{Connection, MAX_BUFFERED, Reply, element, is_too_long};
 use crate::backend::http::{DOT_SEGMENT, REQUEST_LIMIT, body_limit, has_dot_segment, retried};
 
-/// How often one attempt changes its route: for the region, and for the style of the address.
+/// How often one attempt may change its route: once for the region, and once for the addressing style.
 const MAX_CORRECTIONS: u32 = 2;
 /// The longest listing: 5,000 blobs with 8 KiB of metadata each.
 const MAX_DOCUMENT: u64 = 64 << 20;
@@ -46,25 +47,28 @@ pub(super) struct Client {
     /// The display name.
     pub(super) name: String,
     pub(super) bucket: String,
-    /// As configured.
+    /// The route as it was configured.
     pub(super) route: Arc<Route>,
-    /// That route, or the one that the store asked for instead.
+    /// The route in use: the configured one, or the one that the store asked for instead.
     pub(super) current: Mutex<Arc<Route>>,
-    /// The endpoint stands for the bucket. Requests are signed with the bucket in the host name, and sent without.
+    /// Whether the endpoint is a custom domain of the bucket. Requests are then signed with the bucket in the host
+    /// name, but sent without it.
     pub(super) has_custom_domain: bool,
-    /// Empty, or with a `/` at its end.
+    /// The key prefix. It is empty or ends with `/`.
     pub(super) prefix: String,
     pub(super) options: Options,
     /// Whether uploads carry a CRC in place of an MD5: on S3, until the store refuses one.
     pub(super) sends_crc: AtomicBool,
-    /// Set once S3 has answered a listing in version 1.
+    /// Set once the store has answered a listing in the format of ListObjects version 1.
     pub(super) lists_by_markers: AtomicBool,
-    /// Whether listings ask for the objects' metadata, as MinIO allows: in a scan, until the store refuses that.
+    /// Whether listings ask for the objects' metadata, which MinIO supports. It is on during a scan, until the store
+    /// refuses it.
     pub(super) lists_metadata: AtomicBool,
     /// Set once the store has refused a write for the quotes in its condition.
     pub(super) refuses_quoted_etags: AtomicBool,
     pub(super) support: AttributeSupport,
     pub(super) connection: Connection,
+    pub(super) checksum_probes: Arc<ChecksumProbes>,
 }
 
 impl Client {
@@ -138,6 +142,13 @@ impl Client {
     }
 }
 
+/// The result of [`Request::create`].
+pub(super) struct Creation {
+    pub(super) reply: Reply,
+    /// Whether the request may have taken effect more than once.
+    pub(super) may_be_repeated: bool,
+}
+
 /// The description of a request, which is signed anew for every attempt.
 #[derive(Clone)]
 pub(super) struct Request<'a> {
@@ -146,17 +157,17 @@ pub(super) struct Request<'a> {
     /// The path for error messages.
     path: &'a str,
     method: Method,
-    /// Relative to the bucket's URL if it begins with a slash.
+    /// The URL, which is relative to the bucket's URL if it begins with a slash.
     url: String,
     headers: Vec<Header>,
-    /// Sent if [`Client::sends_crc()`].
+    /// The headers that are sent only if [`Client::sends_crc()`].
     crc_headers: Vec<Header>,
-    /// Its MD5 is sent otherwise: a bucket with Object Lock needs one or the other.
+    /// The payload, whose MD5 is sent if no CRC is. A bucket with Object Lock requires one of the two.
     payload: Option<&'a Payload>,
     body: Bytes,
-    /// How long it may go without progress.
+    /// How long the request may go without progress.
     limit: Duration,
-    /// The longest response.
+    /// The longest response that is accepted, in bytes.
     most: u64,
     expects_damage: bool,
     needs_result: bool,
@@ -209,8 +220,8 @@ impl<'a> Request<'a> {
         self.headers(&client.options.customer_key)
     }
 
-    /// Adds what the options say about new objects. Only the user's files go into an archive: links, directories, probes and
-    /// Fluvial's records must stay readable.
+    /// Adds the headers that the options ask for on new objects. Only the user's files go into an archive class,
+    /// because links, directories, probes and Fluvial's records must stay readable.
     pub(super) fn creating(mut self, is_file: bool) -> Self {
         let Client { options, dialect, prefix, .. } = self.client;
         if let Some(class) = &options.storage_class
@@ -248,7 +259,8 @@ impl<'a> Request<'a> {
         Self { limit, ..self }
     }
 
-    /// The store sends 200 before it has done the work, and may then be silent for `limit`: the body tells the outcome.
+    /// Marks a request to which the store answers 200 before it has done the work. The store may then be silent for
+    /// `limit`, and only the body tells the outcome.
     pub(super) fn working(self, limit: Duration) -> Self {
         Self { limit, needs_result: true, ..self }
     }
@@ -287,24 +299,27 @@ impl<'a> Request<'a> {
         Ok(reply)
     }
 
-    /// Sends a request that creates an object with `attributes`, and again without tags if the store may have refused
-    /// those. Also returns whether it may have taken effect more than once.
-    pub(super) async fn create(mut self, attributes: &Attributes) -> Result<(Reply, bool), TransferError> {
+    /// Sends a request that creates an object with `attributes`. If the store may have refused the tags, sends the request
+    /// again without them.
+    pub(super) async fn create(mut self, attributes: &Attributes) -> Result<Creation, TransferError> {
         let (support, is_unsure) = (&self.client.support, AtomicBool::new(false));
         self = self.creating(attributes.metadata.contains_key(MTIME));
         let described = attributes.to_headers(&support.limits.headers);
         self.headers.extend(described.into_iter().map(|(name, value)| (name.into(), value)));
         let first = self.send_noting(&is_unsure).await;
-        let refusal = first.as_ref().err().and_then(refusal_of_tags).filter(|_| !attributes.tags.is_empty());
-        let Some(code) = refusal else { return Ok((first?, is_unsure.into_inner())) };
+        let refusal = if attributes.tags.is_empty() { None } else { first.as_ref().err().and_then(refusal_of_tags) };
+        let Some(code) = refusal else {
+            return Ok(Creation { reply: first?, may_be_repeated: is_unsure.into_inner() });
+        };
         self.headers.retain(|(name, _)| name != support.limits.headers.tags);
         let second = self.send_noting(&is_unsure).await?;
         support.tags_refused(attributes, code);
-        Ok((second, is_unsure.into_inner()))
+        Ok(Creation { reply: second, may_be_repeated: is_unsure.into_inner() })
     }
 
-    /// Sends a GET or HEAD for an object as it is stored. Through S3, R2 and GCS unpack gzip unless the request accepts it, and
-    /// R2 compresses other objects if it does. So only a second request accepts it.
+    /// Sends a GET or HEAD for an object exactly as it is stored. Through the S3 API, R2 and GCS unpack a gzipped
+    /// object unless the request accepts gzip, and R2 compresses other objects if it does. So gzip is accepted only in
+    /// a second request, if the first answer looks unpacked.
     pub(super) async fn read(&self) -> Result<Reply, TransferError> {
         let first = match self.send().await {
             Ok(reply) if self.client.dialect.may_unpack && may_be_unpacked(&self.method, &reply) => Some(reply),
@@ -313,7 +328,7 @@ impl<'a> Request<'a> {
         };
         let why = "the store sends more bytes than were asked for; it may unpack the object";
         match self.clone().header("accept-encoding", "gzip").send().await {
-            // What is compressed on the way has no length.
+            // A response that the server compressed on the fly has no content length.
             Ok(reply) if reply.header("content-encoding").and(reply.header("content-length")).is_some() => Ok(reply),
             Err(error) if !is_too_long(&error) => Err(error),
             _ => first.ok_or_else(|| self.client.bad_entry(self.path, why)),
@@ -335,7 +350,8 @@ impl<'a> Request<'a> {
         }
     }
 
-    /// The response as a document with this root. Any other must not pass for an empty listing.
+    /// Parses the response as an XML document with this root element. Any other document is an error, so that it is not
+    /// mistaken for an empty listing.
     pub(super) async fn xml<T: DeserializeOwned>(&self, root: &str) -> Result<T, TransferError> {
         let reply = self.send().await?;
         let text = Some(reply.text()).filter(|text| text.contains(&format!("<{root}")));
@@ -351,7 +367,8 @@ impl<'a> Request<'a> {
         self.client.connection.malformed(self.op, self.path, what)
     }
 
-    /// One attempt. It is repeated at once on a corrected route, or with a renewed credential.
+    /// Makes one attempt. The request is repeated at once if the store asks for another route or refuses a renewable
+    /// credential.
     pub(super) async fn send_once(&self, with_crc: bool) -> Result<Reply, TransferError> {
         let Self { client, op, path, .. } = *self;
         let current = || client.current.lock().unwrap_or_else(PoisonError::into_inner);
@@ -394,16 +411,16 @@ impl<'a> Request<'a> {
         }
         let url = match &self.client.options.user_project {
             _ if self.url.starts_with('/') => [bucket_url, &self.url].concat(),
-            // The JSON API has a parameter for it.
+            // The JSON API of GCS takes the billing project as a query parameter.
             Some(project) => self.clone().query("userProject", project).url,
             None => self.url.clone(),
         };
         let mut builder = http::Request::builder().method(self.method.clone()).uri(url);
-        let crc_headers = self.crc_headers.iter().filter(|_| with_crc);
+        let crc_headers: &[Header] = if with_crc { &self.crc_headers } else { &[] };
         for (name, value) in self.headers.iter().chain(&self.client.options.always).chain(crc_headers) {
             builder = builder.header(&**name, value);
         }
-        if let Some(payload) = self.payload.filter(|_| !with_crc) {
+        if !with_crc && let Some(payload) = self.payload {
             builder = builder.header("content-md5", payload.content_md5());
         }
         if matches!(self.method, Method::PUT | Method::POST) {
@@ -414,7 +431,7 @@ impl<'a> Request<'a> {
     }
 }
 
-/// Whether the body after an early 200 reports success. That of S3 may be cut off, and Ceph's may lack the ETag.
+/// Whether the body that follows an early 200 reports success. S3's body may be cut off, and Ceph's may lack the ETag.
 fn is_finished(xml: &str, dialect: &Dialect) -> bool {
     element(xml, "ETag").is_some_and(|etag| !etag.is_empty())
         || (element(xml, "Code").is_none()

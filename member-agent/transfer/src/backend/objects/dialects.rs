@@ -6,20 +6,27 @@ use fluvial_base::backends::{self, Capabilities, Store};
 
 use super::checksum::Crc;
 use super::names::{refused_by_azure, refused_by_oss_and_gcs};
+use crate::access::credentials::Cloud;
 use crate::backend::attributes::{HEADER_PUNCTUATION, HeaderNames, Limits};
 use crate::backend::types::PartLimits;
 use crate::backend::uploads::MAX_COPY_WITHOUT_PARTS;
-use crate::credentials::Cloud;
 
 /// The largest object that one request copies (Amazon S3 API reference, CopyObject).
 pub const MAX_SERVER_SIDE_COPY_BYTES: u64 = 5 << 30;
-/// The attribute of the root of S3's documents.
+/// The namespace attribute of the root element of S3's XML documents.
 pub(super) const S3_NAMESPACE: &str = " xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"";
 
 /// A store's conventions.
 pub(super) struct Dialect {
+    /// Chooses the credentials and the signature of requests. Every other difference gets a field of its own.
     pub(super) cloud: Cloud,
-    /// How the store's own headers begin.
+    pub(super) addressing: Addressing,
+    /// The name and value of a header with the API's version, if every request needs one.
+    pub(super) api_version: Option<(&'static str, &'static str)>,
+    pub(super) customer_key: CustomerKey,
+    /// Whether a key with `.` or `..` as a component can be deleted, because the request has the key as one escaped segment.
+    pub(super) deletes_dot_segments: bool,
+    /// The prefix of the store's own headers.
     pub(super) vendor: &'static str,
     /// The header with an object's storage class.
     pub(super) class: &'static str,
@@ -29,9 +36,9 @@ pub(super) struct Dialect {
     pub(super) store: Store,
     /// The checksum that the store computes of whole objects.
     pub(super) crc: Option<Crc>,
-    /// Metadata: octal permission bits.
+    /// The metadata key that holds a file's permission bits in octal.
     pub(super) mode: &'static str,
-    /// Metadata: `symlink` on an object that holds the target of a link.
+    /// The metadata key that has the value `symlink` on an object that holds the target of a link.
     pub(super) kind: &'static str,
     pub(super) limits: Limits,
     pub(super) parts: PartLimits,
@@ -43,9 +50,11 @@ pub(super) struct Dialect {
     pub(super) refuses: fn(&str) -> Option<&'static str>,
     /// Whether a key may begin or end with white space.
     pub(super) has_padded_keys: bool,
-    /// Whether a directory's marker has its mode. Such a marker is any key with one `/` at its end.
+    /// Whether a directory's marker object stores the directory's mode. Any key that ends with exactly one `/` is then
+    /// a marker.
     pub(super) has_directory_modes: bool,
-    /// Whether a request chooses its CRC. A store may then refuse or ignore it, so only an echo and a probe prove a write.
+    /// Whether the request chooses the CRC algorithm. The store may then refuse or ignore the CRC, so a write is
+    /// verified only if the store echoes the CRC and has rejected a wrong one.
     pub(super) negotiates_crc: bool,
     /// Whether a store may unpack an object with `Content-Encoding: gzip` unless the request accepts that.
     pub(super) may_unpack: bool,
@@ -53,38 +62,61 @@ pub(super) struct Dialect {
     pub(super) strict_ranges: Option<(&'static str, &'static str)>,
     /// Whether a refusal can name the region or the style of address to use instead.
     pub(super) redirects: bool,
-    /// Whether refusals have S3's codes: one for a missing permission, and none in the answer to a HEAD.
+    /// Whether errors follow S3's conventions: a single code for a missing permission, and no code in the answer to a
+    /// HEAD.
     pub(super) has_s3_errors: bool,
     /// Whether the answer to a copy or to the completion of an upload may be cut off, or lack the ETag.
     pub(super) has_partial_results: bool,
-    /// Whether the probe for writing lists too, since a policy can allow one without the other.
+    /// Whether the check for write access also tries a listing, because a policy can allow one without the other.
     pub(super) probes_listing: bool,
-    /// Whether writable mounts and conditional writes are implemented for it.
+    /// Whether writable mounts and conditional writes are implemented for this store.
     pub(super) has_live_calls: bool,
     pub(super) uploads: Uploads,
     /// `None` unless the store has S3's API.
     pub(super) s3_api: Option<S3Api>,
 }
 
+/// What decides whether the bucket goes into the host name or into the path of a request.
+#[derive(Clone, Copy)]
+pub(super) enum Addressing {
+    /// The options `enable_virtual_host_style` and `force_path_style`, or else the endpoint's vendor.
+    ByS3Options,
+    /// The option `addressing_style`, which also allows a custom domain for the bucket.
+    ByStyleOption,
+    AlwaysPath,
+}
+
+/// How a request carries the key of the option `sse_customer_key`.
+#[derive(Clone, Copy)]
+pub(super) enum CustomerKey {
+    /// In the headers `server-side-encryption-customer-*`, with the key's MD5.
+    WithMd5,
+    /// In the headers `encryption-*`, with the key's SHA-256.
+    WithSha256,
+}
+
 /// How S3's multipart uploads differ between the stores that have them.
 pub(super) struct Uploads {
-    /// The attribute of the root of a document.
+    /// The namespace attribute of the root element of an XML request.
     pub(super) namespace: &'static str,
     /// Whether listing an upload's parts needs the customer's key.
     pub(super) lists_with_key: bool,
-    /// Whether that listing may be refused for an upload that can continue, and an unknown id gets status 400.
+    /// Whether the store may refuse to list the parts of an upload that can still continue, and answers an unknown
+    /// upload id with status 400.
     pub(super) has_unsure_listing: bool,
 }
 
 /// How the other calls of S3's API differ between the stores that have it.
 pub(super) struct S3Api {
-    /// Whether listings encode keys, and send an empty prefix for policies with a condition on it.
+    /// Whether listings ask for URL-encoded keys, and send the prefix even if it is empty, which policies with a
+    /// condition on the prefix require.
     pub(super) encodes_listings: bool,
     /// Whether a store may know only version 1 of ListObjects.
     pub(super) may_list_by_markers: bool,
-    /// Whether listings hide restores unless asked, and the tier within Intelligent-Tiering.
+    /// Whether listings omit the state of restores unless asked for it, and always omit the tier within
+    /// Intelligent-Tiering.
     pub(super) hides_restores: bool,
-    /// The query for the bucket's object lock, and the text in the answer that shows one.
+    /// The query that reads the bucket's object lock, and the text in the answer that shows that the lock is on.
     pub(super) lock: (&'static str, &'static str),
     /// The largest object that one request copies.
     pub(super) max_copy_bytes: u64,
@@ -95,7 +127,7 @@ pub(super) struct S3Api {
 }
 
 impl Dialect {
-    /// For the requests of [`super::s3`].
+    /// The details of the store's S3 API, for the requests of [`super::s3`].
     pub(super) fn s3_api(&self) -> &S3Api {
         self.s3_api.as_ref().expect("only a dialect with S3's API is opened with its service")
     }
@@ -103,6 +135,10 @@ impl Dialect {
 
 pub(super) static S3: Dialect = Dialect {
     cloud: Cloud::Aws,
+    addressing: Addressing::ByS3Options,
+    api_version: None,
+    customer_key: CustomerKey::WithMd5,
+    deletes_dot_segments: false,
     vendor: "x-amz-",
     class: "x-amz-storage-class",
     tagging: "tagging",
@@ -147,6 +183,10 @@ pub(super) static S3: Dialect = Dialect {
 
 pub(super) static OSS: Dialect = Dialect {
     cloud: Cloud::Alibaba,
+    addressing: Addressing::ByStyleOption,
+    api_version: None,
+    customer_key: CustomerKey::WithSha256,
+    deletes_dot_segments: false,
     vendor: "x-oss-",
     class: "x-oss-storage-class",
     tagging: "tagging",
@@ -191,6 +231,10 @@ pub(super) static OSS: Dialect = Dialect {
 
 pub(super) static GCS: Dialect = Dialect {
     cloud: Cloud::Google,
+    addressing: Addressing::AlwaysPath,
+    api_version: None,
+    customer_key: CustomerKey::WithSha256,
+    deletes_dot_segments: true,
     vendor: "x-goog-",
     class: "x-goog-storage-class",
     tagging: "",
@@ -228,6 +272,10 @@ pub(super) static GCS: Dialect = Dialect {
 /// Azure's ETag changes on every write, including metadata updates. Metadata names cannot contain `-`.
 pub(super) static AZURE: Dialect = Dialect {
     cloud: Cloud::Azure,
+    addressing: Addressing::AlwaysPath,
+    api_version: Some(("x-ms-version", "2022-11-02")),
+    customer_key: CustomerKey::WithSha256,
+    deletes_dot_segments: false,
     vendor: "x-ms-",
     class: "x-ms-access-tier",
     tagging: "comp=tags",

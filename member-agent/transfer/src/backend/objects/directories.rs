@@ -11,7 +11,8 @@ use super::types::Object;
 use crate::TransferError;
 use crate::backend::key_ranges::{CONCURRENCY, KeyRange};
 
-/// Directories are listed one by one if a page has keys of at most this many: smaller ones would multiply the requests.
+/// A directory is split into its subdirectories only if a page has keys of at most this many of them. Many small
+/// subdirectories would multiply the requests.
 const DIRECTORIES_PER_PAGE: usize = 8;
 
 impl Objects {
@@ -25,12 +26,16 @@ impl Objects {
         loop {
             let started = waiting.len().saturating_sub(CONCURRENCY - running.len());
             running.extend(waiting.drain(started..).map(|prefix| self.list_or_split(prefix, pages)));
-            let Some(directories) = running.try_next().await?.filter(|_| !pages.is_closed()) else { return Ok(()) };
+            let Some(directories) = running.try_next().await? else { return Ok(()) };
+            if pages.is_closed() {
+                return Ok(());
+            }
             waiting.extend(directories);
         }
     }
 
-    /// Lists a directory with everything in it, or returns its subdirectories and lists only the rest.
+    /// Lists a directory recursively, or else lists only its direct contents and returns its subdirectories to be
+    /// listed separately.
     async fn list_or_split(
         &self,
         prefix: String,

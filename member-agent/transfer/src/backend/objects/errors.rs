@@ -37,15 +37,15 @@ const THROTTLED: &[&str] = &[
     "DownloadTrafficRateLimitExceeded",
     "UploadTrafficRateLimitExceeded",
 ];
-/// Transient, although their status is 400 or 409.
+/// Error codes that are transient although their status is 400 or 409.
 const TRANSIENT: &[&str] =
     &["RequestTimeout", "IncompleteBody", "OperationAborted", "PendingCopyOperation", "ConditionalRequestConflict"];
 const DAMAGED: &[&str] = &["BadDigest", "Md5Mismatch", "XAmzContentChecksumMismatch", "ContentChecksumMismatch"];
 const FULL: &[&str] = &["XMinioStorageFull", "QuotaExceeded", "XMinioAdminBucketQuotaExceeded"];
-/// COS, OBS and OSS refuse a bucket in the path with these.
+/// The error codes with which COS, OBS and OSS refuse a request that has the bucket in its path.
 pub(super) const PATH_STYLE: &[&str] =
     &["PathStyleDomainForbidden", "VirtualHostDomainRequired", "SecondLevelDomainForbidden"];
-/// Refusals that no permission would lift.
+/// Error codes for refusals that granting a permission would not fix.
 const BLOCKED: &[&str] = &[
     "AccountIsDisabled",
     "accountDisabled",
@@ -120,7 +120,7 @@ impl Failed<'_> {
             (403, _) if has_s3_errors && !["", "AccessDenied"].contains(&given) => self.refused(given, POLICY),
             (403, _) => TransferError::Denied { op, backend, path },
             (405, _) if has_s3_errors => TransferError::ReadOnly { op, backend, path },
-            // The JSON API of GCS, and Azurite, have no code of their own for it.
+            // The JSON API of GCS and Azurite have no error code for a checksum mismatch, so their message is searched.
             (400, _)
                 if DAMAGED.contains(&given) || (!has_s3_errors && (given == "InvalidDigest" || says(&["md5"]))) =>
             {
@@ -141,7 +141,8 @@ impl Failed<'_> {
     }
 }
 
-/// The code of an error by which a store may mean that it has no tags, or none for these credentials.
+/// Returns the error's code if it may mean that the store does not support tags, or does not allow them for these
+/// credentials.
 pub(super) fn refusal_of_tags(error: &TransferError) -> Option<&str> {
     match error {
         TransferError::Denied { .. } => Some("AccessDenied"),
@@ -151,7 +152,7 @@ pub(super) fn refusal_of_tags(error: &TransferError) -> Option<&str> {
     }
 }
 
-/// Whether S3 may mean that it does not know the headers of a CRC.
+/// Whether an error from S3 may mean that the store does not know the CRC headers.
 pub(super) fn may_refuse_crc(error: &TransferError) -> bool {
     const WORDS: [&str; 6] = ["NotImplemented", "NotSupported", "Unsupported", "Checksum", "Header", "MD5"];
     let TransferError::Server { status: 400 | 501, code, .. } = error else { return false };

@@ -111,7 +111,7 @@ impl Service for Gcs {
         &self.client
     }
 
-    /// Objects of every class can be read at once.
+    /// Does nothing, because GCS can read objects of every storage class at once.
     async fn restore(&self, _: &str, _: &str, _: RestoreTier, _: u32) -> Result<(), TransferError> {
         Ok(())
     }
@@ -122,7 +122,8 @@ impl Service for Gcs {
         let Ok(bucket) = request.json::<serde_json::Value>().await else { return BucketSettings::default() };
         let retains = bucket["retentionPolicy"].is_object() || bucket["objectRetention"]["mode"] == "Enabled";
         BucketSettings {
-            // If it is turned off, only old versions show whether it was ever on.
+            // If versioning is turned off, the answer is unknown, because only old versions would show whether it was
+            // ever on.
             versioning: bucket["versioning"]["enabled"].as_bool().map_or(Some(false), |is_on| is_on.then_some(true)),
             object_lock: Some(retains || bucket["defaultEventBasedHold"].as_bool() == Some(true)),
             lifecycle_rules: Some(bucket["lifecycle"]["rule"].as_array().map_or(0, Vec::len) as u64),
@@ -188,7 +189,7 @@ impl Service for Gcs {
         request.probing(payload.is_probe).json().await.map(created)
     }
 
-    /// Between locations, storage classes or keys, a rewrite takes several calls.
+    /// Copies with GCS's rewrite call, which must be repeated if the location, the storage class or the key changes.
     async fn copy(
         &self,
         from: &Client,
@@ -230,7 +231,8 @@ impl Service for Gcs {
 
     /// The folders of a hierarchical namespace outlast their objects. GCS deletes only empty ones.
     async fn remove_unlisted_directories(&self) -> Result<(), TransferError> {
-        // Other buckets, and emulators, refuse the question in various ways. Empty folders hold no data.
+        // Errors are ignored: flat buckets and emulators refuse this request in various ways, and empty folders hold no
+        // data.
         let first = self.listing("folders", &self.client.prefix, "").send_once(false).await.ok();
         let mut page: Listing = first.and_then(|reply| serde_json::from_slice(&reply.body).ok()).unwrap_or_default();
         let mut folders = Vec::new();

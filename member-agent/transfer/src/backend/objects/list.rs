@@ -19,15 +19,15 @@ use crate::backend::Reader as _;
 use crate::backend::http::{DOT_SEGMENT, has_dot_segment};
 use crate::backend::key_ranges::{self, KeyRange, QUEUED_PAGES, forward};
 use crate::backend::types::{DEFAULT_MODE, Detail, Found, Tag, if_present, is_probe, listed_file};
-use crate::credentials::Cloud;
 
 /// The page size for finding out whether there is any object.
 const SHORT_PAGE: usize = 16;
-/// Prefixes that are listed together. Most are the keys of single objects.
+/// How many prefixes are listed at once. Most are the keys of single objects.
 const CONCURRENT_PREFIXES: usize = 16;
 
 impl Objects {
-    /// Lists with [`Detail::Tags`], but a file whose metadata the store lists too gets its whole entry, and its revision for a tag.
+    /// Lists with [`Detail::Tags`]. If the store also lists a file's metadata, the file gets its full entry, and its
+    /// revision as its tag.
     pub(crate) async fn list_described(&self, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
         let may_be_minio = self.dialect.negotiates_crc && !listing::shows_restores(&self.client);
         self.client.lists_metadata.store(may_be_minio, Ordering::Relaxed);
@@ -45,7 +45,8 @@ impl Objects {
         Ok(page)
     }
 
-    /// The page at `cursor`, which is moved on. It begins as an empty token, and is `None` after the last page.
+    /// Returns the page at `cursor` and advances the cursor. The cursor starts as an empty token, and is `None` after
+    /// the last page.
     async fn next_page(&self, cursor: &mut Option<String>, most: usize) -> Result<Option<Vec<Object>>, TransferError> {
         let Some(token) = cursor.take() else { return Ok(None) };
         let page = self.page(KeyRange { token, ..KeyRange::all(&self.client.prefix) }, most).await?;
@@ -53,7 +54,7 @@ impl Objects {
         Ok(Some(page.objects))
     }
 
-    /// Whether nothing is there but probes.
+    /// Whether the prefix has no objects other than probes.
     pub(super) async fn is_empty(&self) -> Result<bool, TransferError> {
         let mut cursor = Some(String::new());
         while let Some(page) = self.next_page(&mut cursor, SHORT_PAGE).await? {
@@ -86,7 +87,7 @@ impl Objects {
             }
             match self.service.stat(key).await {
                 Ok(_) => single.store(true, Ordering::Relaxed),
-                // A policy for the prefix does not cover the key beside it.
+                // A policy for the prefix `a/` may not cover the key `a`, so a denial counts as absent.
                 Err(TransferError::NotFound { .. } | TransferError::Denied { .. }) => return Ok(None),
                 Err(error) => return Err(error),
             }
@@ -141,7 +142,7 @@ impl Objects {
             if let Some(class) = &object.archive {
                 self.skipped.record_archived(&name, class);
             }
-            // A receiver that is gone wants nothing more.
+            // The error is ignored, because it only means that the receiver is gone.
             let _ = found.send(self.shown(&name, &object, None).await?).await;
         }
         Ok(())
@@ -170,7 +171,7 @@ impl Objects {
                 self.skipped.record(below, "its key ends in `/` but it holds data");
             }
             let mode = if wanted == Wanted::Only(Detail::Full) { self.directory_mode(&path).await? } else { None };
-            // On S3 and OSS, all markers have the ETag of no bytes.
+            // On S3 and OSS, all markers are empty and so have the same ETag. The time tells their versions apart.
             let tag = Tag(format!("{}@{}", object.version, object.modified_ns));
             return Ok(Some(Found { path, entry: Entry::Directory { mode: mode.unwrap_or(DIRECTORY_MODE) }, tag }));
         }
@@ -198,15 +199,15 @@ impl Objects {
         Ok(Some(Found { path, entry, tag: object.tag() }))
     }
 
-    /// A key that no request can name fails the call, after the others are gone.
+    /// Removes all objects below the prefix. A key that no request can name fails the call, but only after the other
+    /// objects are removed.
     pub(super) async fn remove_tree(&self) -> Result<(), TransferError> {
         let (mut cursor, mut directories, mut left) = (Some(String::new()), Vec::new(), None);
         let delete = |key: String| async move { self.service.delete(&key).await };
         while let Some(page) = self.next_page(&mut cursor, self.dialect.page).await? {
             let mut files = Vec::new();
             for Object { key, is_directory, .. } in page {
-                // The JSON API of GCS takes a key as one escaped segment.
-                if has_dot_segment(&key) && self.dialect.cloud != Cloud::Google {
+                if has_dot_segment(&key) && !self.dialect.deletes_dot_segments {
                     left.get_or_insert(key);
                 } else if is_directory || key.ends_with('/') {
                     directories.push(key)

@@ -1,4 +1,5 @@
-//! What only S3 is asked: the listings, markers and copies of writable mounts, and conditional writes.
+//! The calls that are implemented only for S3: the listings, markers and copies of writable mounts, and conditional
+//! writes.
 
 use std::sync::atomic::Ordering;
 
@@ -34,7 +35,7 @@ pub(crate) enum Precondition<'a> {
 pub struct Level {
     /// Whether it has a marker object, and so persists when empty.
     pub marked: bool,
-    /// Nothing is in it.
+    /// Whether the directory has no entries.
     pub empty: bool,
 }
 
@@ -64,7 +65,7 @@ impl Objects {
     /// [`TransferError::NotFound`] if the directory does not exist.
     pub async fn children(&self, directory: &RelativePath) -> Result<Vec<Found>, TransferError> {
         let prefix = self.marker(directory);
-        let (mut found, mut looks) = (Vec::new(), Vec::new());
+        let (mut found, mut to_stat) = (Vec::new(), Vec::new());
         let objects = self.first(&prefix, "/", usize::MAX).await?;
         if objects.is_empty() && !directory.is_root() {
             return Err(self.client.not_found("list", directory.as_str()));
@@ -72,11 +73,14 @@ impl Objects {
         for object in objects {
             let name = object.key.strip_prefix(&prefix).unwrap_or(&object.key).trim_end_matches('/');
             // A key that is no file name is not shown; a scan reports it.
-            let Some(path) = directory.join(name).ok().filter(|_| !name.is_empty()) else { continue };
+            let path = match directory.join(name) {
+                Ok(path) if !name.is_empty() => path,
+                _ => continue,
+            };
             if object.is_directory {
                 found.push(Found { path, entry: Entry::DIRECTORY, tag: Tag(String::new()) });
             } else if object.size <= LINK_LIMIT {
-                looks.push(path);
+                to_stat.push(path);
             } else {
                 found.push(Found {
                     path,
@@ -85,7 +89,7 @@ impl Objects {
                 });
             }
         }
-        let look = |path: RelativePath| async move {
+        let stat = |path: RelativePath| async move {
             match self.stat(&path).await {
                 Ok(found) => Ok(Some(found)),
                 // Removed since it was listed, or a link that a dataset cannot hold.
@@ -93,9 +97,9 @@ impl Objects {
                 Err(error) => Err(error),
             }
         };
-        let looked: Vec<Option<Found>> =
-            stream::iter(looks).map(look).buffer_unordered(CONCURRENCY).try_collect().await?;
-        found.extend(looked.into_iter().flatten());
+        let stats: Vec<Option<Found>> =
+            stream::iter(to_stat).map(stat).buffer_unordered(CONCURRENCY).try_collect().await?;
+        found.extend(stats.into_iter().flatten());
         Ok(found)
     }
 
@@ -158,8 +162,8 @@ impl Objects {
         request.header("x-amz-meta-fluvial-mode", format!("{mode:o}")).send().await.map(drop)
     }
 
-    /// Writes a small object of Fluvial's own. Fails with [`TransferError::Changed`] if the precondition does not hold. A store
-    /// that does not know it writes anyway.
+    /// Writes a small object of Fluvial's own. Fails with [`TransferError::Changed`] if the precondition does not hold.
+    /// If the store does not support preconditions, the object is written anyway.
     pub(crate) async fn put_if(
         &self,
         path: &RelativePath,
@@ -181,8 +185,9 @@ impl Objects {
         }
     }
 
-    /// Sends a write on the condition that the object still has `tag`. Ceph and its like refuse a quoted ETag there, and some stores
-    /// refuse any. A refusal is taken for a race only if the object has indeed changed.
+    /// Sends a write on the condition that the object still has `tag`. Ceph and similar stores refuse a quoted ETag in
+    /// the condition, and some stores refuse any ETag. A refusal therefore counts as a lost race only if the object has
+    /// really changed.
     async fn replace(&self, write: &Request<'_>, path: &RelativePath, tag: &Tag) -> Result<(), TransferError> {
         let (etag, refuses_quotes) = (self.version_in(path, tag)?.0, &self.client.refuses_quoted_etags);
         let spellings = [format!("\"{etag}\""), etag.to_owned()];

@@ -39,10 +39,10 @@ pub(super) async fn begin(
             .crc_header("x-amz-checksum-algorithm", "CRC64NVME")
             .crc_header("x-amz-checksum-type", "FULL_OBJECT");
     }
-    let (reply, was_repeated) = request.create(attributes).await?;
-    let upload = unescaped(&reply.text(), "UploadId").filter(|id| !id.is_empty());
+    let creation = request.create(attributes).await?;
+    let upload = unescaped(&creation.reply.text(), "UploadId").filter(|id| !id.is_empty());
     let upload = upload.ok_or_else(|| client.server_error("write", key, 200, "with no upload id"))?;
-    if was_repeated {
+    if creation.may_be_repeated {
         abort_unrecorded(client, key, UNRECORDED_UPLOAD, Some(&upload)).await?;
     }
     Ok(upload)
@@ -63,7 +63,8 @@ fn is_unknown(client: &Client, error: &TransferError) -> bool {
 pub(super) async fn exists(client: &Client, key: &str, upload: &str) -> Result<bool, TransferError> {
     match list_parts(client, key, upload).await {
         Err(error) if is_unknown(client, &error) => Ok(false),
-        // Without the right to ask, the next part will tell. On S3, the check of a Storage names the missing right.
+        // If parts may not be listed, assume that the upload exists; sending the next part will show whether it does.
+        // On S3, `storage check` names the missing permission instead.
         Err(TransferError::Denied { .. } | TransferError::Server { status: 501, .. })
             if client.dialect.uploads.has_unsure_listing =>
         {
@@ -131,8 +132,8 @@ async fn abort_upload(client: &Client, key: &str, upload: &str) -> Result<(), Tr
     }
 }
 
-/// Aborts the uploads of `key` that a placeholder stands for, except the one to `keep`. A store or a policy that does not
-/// allow the search fails no copy.
+/// Aborts the uploads of `key` that a placeholder stands for, except the upload `keep`. If the store or a policy does
+/// not allow searching for uploads, that is not an error.
 async fn abort_unrecorded(
     client: &Client,
     key: &str,

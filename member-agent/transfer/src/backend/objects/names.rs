@@ -29,7 +29,8 @@ pub(super) fn refused_by_azure(key: &str) -> Option<&'static str> {
     padded(key)
 }
 
-/// Agents of earlier releases cannot read such keys, so they are neither written nor listed.
+/// Refuses keys that begin or end with white space. Agents of earlier releases cannot read them, so they are neither
+/// written nor listed.
 pub(super) fn padded(key: &str) -> Option<&'static str> {
     (key.trim() != key).then_some("a name that begins or ends with white space is not allowed in this kind of store")
 }

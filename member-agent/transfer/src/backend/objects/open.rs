@@ -1,4 +1,4 @@
-//! Opens the locations of object stores. Endpoints and credentials are the business of [`Account`].
+//! Opens the locations of object stores. [`Account`] resolves their endpoints and credentials.
 
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex};
@@ -9,19 +9,19 @@ use tokio::sync::OnceCell;
 use super::Objects;
 use super::azblob::Azure;
 use super::client::Client;
-use super::dialects::{self, Dialect};
+use super::dialects::{self, Addressing, Dialect};
 use super::gcs::Gcs;
 use super::options::Options;
 use super::route::Route;
 use super::s3::S3;
 use super::service::Service;
 use crate::TransferError;
+use crate::access::credentials::{Account, s3_endpoints};
+use crate::access::location::Location;
 use crate::backend::attributes::AttributeSupport;
 use crate::backend::exchange::Connection;
 use crate::backend::selector::Selector;
 use crate::backend::skipped::SkipLog;
-use crate::credentials::{Account, Cloud, s3_endpoints};
-use crate::location::Location;
 
 /// The domains of Azure's clouds, the public one first.
 const AZURE_DOMAINS: [&str; 3] = ["core.windows.net", "core.chinacloudapi.cn", "core.usgovcloudapi.net"];
@@ -57,9 +57,11 @@ impl Objects {
     /// Opens `azblob://`, `abfs://` or `abfss://` followed by `rest`.
     pub(crate) fn azblob(location: &Location, rest: &str) -> Result<Self, TransferError> {
         let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
-        let (location, rest) = match authority.split_once('@').filter(|_| location.uri.starts_with("abfs")) {
-            Some((container, host)) => (with_account(location, host)?, format!("{container}/{path}")),
-            None => (location.clone(), rest.to_owned()),
+        let (location, rest) = match authority.split_once('@') {
+            Some((container, host)) if location.uri.starts_with("abfs") => {
+                (with_account(location, host)?, format!("{container}/{path}"))
+            }
+            _ => (location.clone(), rest.to_owned()),
         };
         Self::new(&location, client(&location, &rest, "azblob://container/prefix", &dialects::AZURE)?, Azure::new)
     }
@@ -86,19 +88,22 @@ impl Objects {
 }
 
 /// Whether the bucket goes into the host name.
-fn is_virtual(location: &Location, cloud: Cloud, endpoint: &str) -> Result<bool, &'static str> {
-    match (cloud, location.option("addressing_style").unwrap_or("virtual")) {
-        (Cloud::Aws, _) => {
+fn is_virtual(location: &Location, addressing: Addressing, endpoint: &str) -> Result<bool, &'static str> {
+    match addressing {
+        Addressing::ByS3Options => {
             let spellings = [("enable_virtual_host_style", "true"), ("force_path_style", "false")];
             let given = spellings.into_iter().find_map(|(option, yes)| Some(location.option(option)? == yes));
             Ok(given.unwrap_or(s3_endpoints::vendor_region(endpoint).is_some()))
         }
-        (Cloud::Google | Cloud::Azure, _) | (_, "path") => Ok(false),
-        (_, "cname") if location.option("endpoint").is_none() => {
-            Err("`addressing_style=cname` needs the bucket's domain in the option `endpoint`")
-        }
-        (_, "virtual" | "cname") => Ok(true),
-        _ => Err("option `addressing_style` must be `virtual`, `path` or `cname`"),
+        Addressing::ByStyleOption => match location.option("addressing_style").unwrap_or("virtual") {
+            "path" => Ok(false),
+            "cname" if location.option("endpoint").is_none() => {
+                Err("`addressing_style=cname` needs the bucket's domain in the option `endpoint`")
+            }
+            "virtual" | "cname" => Ok(true),
+            _ => Err("option `addressing_style` must be `virtual`, `path` or `cname`"),
+        },
+        Addressing::AlwaysPath => Ok(false),
     }
 }
 
@@ -141,13 +146,12 @@ fn client(
     if !prefix.is_empty() {
         RelativePath::parse(prefix).map_err(|error| location.bad(error.to_string()))?;
     }
-    let cloud = dialect.cloud;
     if !dialect.has_padded_keys && prefix.trim_start() != prefix {
         return Err(location.bad("the prefix must not begin with white space"));
     }
-    let (account, name) = (Account::open(location, cloud, bucket)?, location.redacted());
-    let is_virtual = is_virtual(location, cloud, &account.endpoint).map_err(|why| location.bad(why))?;
-    let route = Route::new(account, cloud, bucket, is_virtual).map(Arc::new);
+    let (account, name) = (Account::open(location, dialect.cloud, bucket)?, location.redacted());
+    let is_virtual = is_virtual(location, dialect.addressing, &account.endpoint).map_err(|why| location.bad(why))?;
+    let route = Route::new(account, dialect.addressing, bucket, is_virtual).map(Arc::new);
     let route = route.ok_or_else(|| location.bad("the bucket and the endpoint do not form a URL"))?;
     Ok(Arc::new(Client {
         dialect,
@@ -160,7 +164,8 @@ fn client(
         lists_by_markers: AtomicBool::new(false),
         lists_metadata: AtomicBool::new(false),
         support: AttributeSupport::new(&dialect.limits),
-        connection: Connection::new(route.account.http.clone(), name.clone()),
+        connection: Connection::new(route.account.http.clone(), name.clone(), &location.context),
+        checksum_probes: location.context.state(),
         current: Mutex::new(route.clone()),
         route,
         name,

@@ -8,13 +8,11 @@ use md5::Md5;
 use sha2::Sha256;
 use url::Url;
 
-use super::dialects::Dialect;
+use super::dialects::{CustomerKey, Dialect};
 use crate::TransferError;
-use crate::connect::is_loopback;
-use crate::credentials::Cloud;
-use crate::location::Location;
+use crate::access::connect::is_loopback;
+use crate::access::location::Location;
 
-const AZURE_API_VERSION: &str = "2022-11-02";
 /// S3's options for new objects. Each is named like its header.
 const ENCRYPTION: [&str; 2] = ["server_side_encryption", "server_side_encryption_aws_kms_key_id"];
 
@@ -22,13 +20,13 @@ pub(super) type Header = (Cow<'static, str>, String);
 
 #[derive(Default)]
 pub(super) struct Options {
-    /// For every request.
+    /// The headers for every request.
     pub(super) always: Vec<Header>,
-    /// For requests that create an object.
+    /// The headers for requests that create an object.
     pub(super) creating: Vec<Header>,
-    /// The key with which the store encrypts objects, and which it does not keep.
+    /// The headers with the customer's key, which the store uses for encryption but does not keep.
     pub(super) customer_key: Vec<Header>,
-    /// The same, for the source of a copy.
+    /// The headers with the customer's key for the source of a server-side copy.
     pub(super) source_key: Vec<Header>,
     pub(super) storage_class: Option<String>,
     /// The project of Google Cloud that pays for the requests.
@@ -45,11 +43,12 @@ impl Options {
         };
         let user_project = location.option("user_project").map(str::to_owned);
         let always = [
-            ("x-ms-version", (dialect.cloud == Cloud::Azure).then(|| AZURE_API_VERSION.to_owned())),
             ("x-amz-request-payer", location.flag("enable_request_payer")?.then(|| "requester".to_owned())),
             ("x-goog-user-project", user_project.clone()),
         ];
-        let always = always.into_iter().filter_map(|(name, value)| Some((name.into(), value?))).collect();
+        let version = dialect.api_version.map(|(name, value)| (name, Some(value.to_owned())));
+        let always =
+            version.into_iter().chain(always).filter_map(|(name, value)| Some((name.into(), value?))).collect();
         let mut options = Self { always, user_project, storage_class: word("storage_class")?, ..Self::default() };
         for option in ENCRYPTION {
             let name = format!("x-amz-{}", option.replace('_', "-"));
@@ -65,14 +64,20 @@ impl Options {
         let key = BASE64_STANDARD.decode(text).ok().filter(|key| key.len() == 32);
         let key =
             key.ok_or("option `sse_customer_key` must be 32 bytes in base64, as from `openssl rand -base64 32`")?;
-        let (stem, hash_name, hash) = if dialect.cloud != Cloud::Aws {
-            ("encryption", "key-sha256", BASE64_STANDARD.encode(<Sha256 as sha2::Digest>::digest(key)))
-        } else if !self.creating.is_empty() {
-            return Err("`sse_customer_key` and `server_side_encryption` are both set: set only one");
-        } else if Url::parse(endpoint).is_ok_and(|url| url.scheme() == "https" || is_loopback(&url)) {
-            ("server-side-encryption-customer", "key-md5", BASE64_STANDARD.encode(<Md5 as md5::Digest>::digest(key)))
-        } else {
-            return Err("`sse_customer_key` needs an https:// endpoint, because requests carry the key");
+        let (stem, hash_name, hash) = match dialect.customer_key {
+            CustomerKey::WithSha256 => {
+                ("encryption", "key-sha256", BASE64_STANDARD.encode(<Sha256 as sha2::Digest>::digest(key)))
+            }
+            CustomerKey::WithMd5 => {
+                if !self.creating.is_empty() {
+                    return Err("`sse_customer_key` and `server_side_encryption` are both set: set only one");
+                }
+                if !Url::parse(endpoint).is_ok_and(|url| url.scheme() == "https" || is_loopback(&url)) {
+                    return Err("`sse_customer_key` needs an https:// endpoint, because requests carry the key");
+                }
+                let hash = BASE64_STANDARD.encode(<Md5 as md5::Digest>::digest(key));
+                ("server-side-encryption-customer", "key-md5", hash)
+            }
         };
         for (name, value) in [("algorithm", "AES256"), ("key", text), (hash_name, hash.as_str())] {
             self.customer_key.push((format!("{}{stem}-{name}", dialect.vendor).into(), value.to_owned()));

@@ -1,4 +1,5 @@
-//! Copies that the store makes and proves, and the check of an object against the store's own checksum.
+//! Server-side copies that the store's checksums can verify, and the check of an object against the store's own
+//! checksum.
 //!
 //! The proof is a checksum of the whole object that is the same for the source and the copy: a CRC, or on S3 an ETag that is an MD5.
 //! The ETag of an object that was uploaded in parts depends on their size, so its copy is made in the same parts. Azure has no
@@ -30,13 +31,13 @@ const STEP: u64 = 4 << 20;
 #[derive(Clone, Copy)]
 enum Checksum {
     Crc(u64),
-    /// The ETag.
+    /// The ETag, which is the MD5 of the contents.
     Md5,
     /// The ETag of an upload whose parts had this size.
     Md5OfParts(u64),
 }
 
-/// One version of an object, of which the store can prove a copy.
+/// One version of an object, with a checksum that can verify a server-side copy of it.
 pub(crate) struct Provable {
     object: Object,
     checksum: Checksum,
@@ -58,7 +59,7 @@ impl Provable {
 }
 
 impl Objects {
-    /// Whether the store is expected to prove its copies from `from`. This makes no request.
+    /// Whether server-side copies from `from` are expected to be verifiable. This makes no request.
     pub(crate) fn proves_copies_from(&self, from: &Self) -> bool {
         self.dialect.store.proves_copies
             && self.reaches(from)
@@ -81,9 +82,13 @@ impl Objects {
         Ok(Some(Provable { attributes: self.client.attributes_of(&object).await?, object, checksum }))
     }
 
-    /// The size of the parts in which an object of S3 was uploaded, if that of the first fits their number.
+    /// The size of the parts in which an S3 object was uploaded. It is the size of the first part, if that is
+    /// consistent with the number of parts.
     async fn part_size(&self, key: &str, listed: &Tag) -> Result<Option<u64>, TransferError> {
-        let Some((version, size)) = listed.version_and_size().filter(|_| self.dialect.negotiates_crc) else {
+        if !self.dialect.negotiates_crc {
+            return Ok(None);
+        }
+        let Some((version, size)) = listed.version_and_size() else {
             return Ok(None);
         };
         let Some(count) = version.split_once('-').and_then(|(_, count)| count.parse::<u64>().ok()) else {
@@ -95,8 +100,8 @@ impl Objects {
         Ok(length.filter(|length| *length > 0 && size.div_ceil(*length) == count))
     }
 
-    /// Has the store copy an object of `from` to `to`, with the mode and time of `file`. Returns the tag of the copy if it is proven.
-    /// Otherwise `to` may have been replaced with an unproven one.
+    /// Copies an object of `from` to `to` server-side, with the mode and time of `file`. Returns the copy's tag if its
+    /// checksum matches the source's. Otherwise `to` may have been replaced with an unverified copy.
     pub(crate) async fn copy_proven(
         &self,
         (from, source): (&Self, &Provable),
@@ -115,7 +120,7 @@ impl Objects {
             Err(error) if error.lost_part() => None,
             copied => if_possible(copied)?.flatten(),
         };
-        // Stores differ in what their response says of a copy.
+        // Some stores' responses lack the copy's version or checksum, so the copy is then looked up.
         if copy.as_ref().is_some_and(|copy| copy.version.is_empty() || !source.is_proven_by(copy)) {
             let found = if_possible(self.service.stat_with_crc(key).await)?.filter(|it| it.size == source.object.size);
             copy =
@@ -132,7 +137,8 @@ impl Objects {
         Ok(copy.map(|copy| tag(&copy.version, source.object.size)))
     }
 
-    /// Reads the version `listed` of a file, and returns whether it has the store's checksum; `None`, without reading, if there is none.
+    /// Reads the version `listed` of a file, and returns whether the contents match the store's checksum. Returns
+    /// `None` without reading if the store has no checksum.
     pub(crate) async fn has_own_checksum(
         &self,
         path: &RelativePath,

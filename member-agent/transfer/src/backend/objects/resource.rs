@@ -18,7 +18,7 @@ pub(super) struct Resource {
     pub(super) updated: String,
     #[serde(skip_serializing)]
     pub(super) storage_class: String,
-    /// Only an old version has it.
+    /// Set only on an old version of an object.
     #[serde(skip_serializing)]
     pub(super) time_deleted: Option<String>,
     pub(super) crc32c: Option<String>,
@@ -58,13 +58,14 @@ pub(super) fn describing(attributes: &Attributes, class: Option<&str>) -> serde_
     resource
 }
 
-/// A download from GCS does not tell the object's own content headers and metadata, but a listing does. They are kept in
-/// a temporary database, which moves to disk beyond 2 MiB. Whatever it fails to keep only costs a request.
+/// Caches the object resources from listings. A download from GCS does not include the object's own content headers and
+/// metadata, but a listing does. The cache is a temporary database, which moves to disk beyond 2 MiB. A resource that
+/// is missing from it only costs a request.
 #[derive(Clone, Default)]
 pub(super) struct ResourceCache(Arc<Mutex<Option<Connection>>>);
 
 impl ResourceCache {
-    /// Blocks the thread.
+    /// Adds resources to the cache. It blocks the thread.
     pub(super) fn keep(&self, resources: &[Resource]) -> rusqlite::Result<()> {
         let mut slot = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let connection = slot.take().map_or_else(|| Connection::open(""), Ok)?;

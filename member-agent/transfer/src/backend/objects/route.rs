@@ -2,9 +2,10 @@
 
 use url::{Position, Url};
 
+use super::dialects::Addressing;
 use super::errors::PATH_STYLE;
+use crate::access::credentials::{Account, s3_endpoints};
 use crate::backend::exchange::{Reply, element};
-use crate::credentials::{Account, Cloud, s3_endpoints};
 
 pub(super) struct Route {
     pub(super) account: Account,
@@ -15,10 +16,10 @@ pub(super) struct Route {
 }
 
 impl Route {
-    pub(super) fn new(account: Account, cloud: Cloud, bucket: &str, is_virtual: bool) -> Option<Self> {
+    pub(super) fn new(account: Account, addressing: Addressing, bucket: &str, is_virtual: bool) -> Option<Self> {
         let url = Url::parse(&account.endpoint).ok()?;
-        // An IP address has no subdomains. A custom domain of OSS is only signed as if it had.
-        let is_virtual = is_virtual && (url.domain().is_some() || cloud == Cloud::Alibaba);
+        // An IP address has no subdomains. With a custom domain, though, the bucket is in the host name only for signing.
+        let is_virtual = is_virtual && (url.domain().is_some() || matches!(addressing, Addressing::ByStyleOption));
         let (scheme, server) = (url.scheme(), url[Position::BeforeHost..Position::AfterPath].trim_end_matches('/'));
         let url = if is_virtual {
             format!("{scheme}://{}.{server}", bucket.to_ascii_lowercase())
@@ -28,15 +29,15 @@ impl Route {
         Some(Self { account, url, is_virtual })
     }
 
-    /// The route that a refusal of S3 asks for, if it is another. A `Location` header is never followed: the host stays the
-    /// endpoint, its subdomain for the bucket, or AWS's own for a region.
+    /// The route that an error from S3 asks for, if it differs from this one. A `Location` header is never followed:
+    /// the new host is the endpoint, the bucket's subdomain of it, or AWS's own host for a region.
     pub(super) fn corrected(&self, bucket: &str, reply: &Reply) -> Option<Self> {
         let (text, region, mut account) = (reply.text(), self.account.region.as_deref()?, self.account.clone());
         if !self.is_virtual && element(&text, "Code").is_some_and(|code| PATH_STYLE.contains(&code)) {
-            return Self::new(account, Cloud::Aws, bucket, true).filter(|route| route.is_virtual);
+            return Self::new(account, Addressing::ByS3Options, bucket, true).filter(|route| route.is_virtual);
         }
         let named = reply.header("x-amz-bucket-region").or_else(|| element(&text, "Region"))?;
-        // It may become part of a host name.
+        // The region may become part of a host name, so it is checked.
         let is_label = (1..64).contains(&named.len()) && named.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
         if !is_label || named == region || !matches!(reply.status.as_u16(), 301 | 307 | 400) {
             return None;
@@ -45,6 +46,6 @@ impl Route {
             account.endpoint = s3_endpoints::of_aws("s3", named);
         }
         (account.signer, account.region) = (account.signer.in_s3_region(named), Some(named.to_owned()));
-        Self::new(account, Cloud::Aws, bucket, self.is_virtual)
+        Self::new(account, Addressing::ByS3Options, bucket, self.is_virtual)
     }
 }

@@ -60,7 +60,8 @@ impl S3 {
         Ok(object(&self.client, key, &reply))
     }
 
-    /// How often `text` occurs in a configuration of the bucket. A store that does not know the query may answer with a listing.
+    /// Counts how often `text` occurs in one of the bucket's configurations. A store that does not know the query may
+    /// answer with a listing instead, which gives `None`.
     async fn count_in(&self, query: &str, text: &str) -> Option<u64> {
         let reply = if_present(self.client.request("read settings", Method::GET, "").flag(query).send().await).ok()?;
         let Some(reply) = reply else { return Some(0) };
@@ -77,7 +78,7 @@ impl S3 {
     }
 }
 
-/// The body of RestoreObject. A tier that an archive lacks becomes the standard one.
+/// The body of a RestoreObject request. If the archive class does not offer the tier, the standard tier is used.
 fn restore_request(archive: &str, tier: RestoreTier, days: u32) -> String {
     let tier = match tier {
         RestoreTier::Bulk if archive != "DeepColdArchive" => "Bulk",
@@ -169,7 +170,7 @@ impl Service for S3 {
     }
 
     async fn put(&self, key: &str, attributes: &Attributes, payload: &Payload) -> Result<Created, TransferError> {
-        let (reply, _) = self.client.request("write", Method::PUT, key).payload(payload).create(attributes).await?;
+        let reply = self.client.request("write", Method::PUT, key).payload(payload).create(attributes).await?.reply;
         Ok(created(&self.client, &reply))
     }
 

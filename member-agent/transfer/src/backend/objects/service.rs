@@ -18,8 +18,8 @@ use crate::backend::key_ranges::{self, KeyRange};
 /// Concurrent deletes.
 pub(super) const CONCURRENCY: usize = 32;
 
-/// The requests of one kind of store. Keys are whole, and attributes include Fluvial's own metadata. The defaults
-/// are for a flat namespace with the [`multipart`] uploads of S3.
+/// The requests of one kind of store. Keys include the prefix, and attributes include Fluvial's own metadata. The
+/// default methods suit a flat namespace with the [`multipart`] uploads of S3.
 #[async_trait]
 pub(super) trait Service: Send + Sync {
     fn client(&self) -> &Client;
@@ -34,12 +34,12 @@ pub(super) trait Service: Send + Sync {
 
     async fn stat(&self, key: &str) -> Result<Object, TransferError>;
 
-    /// [`Service::stat`] with the CRC, where that takes further rights.
+    /// Like [`Service::stat`], but includes the CRC even if reading it needs further permissions.
     async fn stat_with_crc(&self, key: &str) -> Result<Object, TransferError> {
         self.stat(key).await
     }
 
-    /// [`Object::archive`] of a listed object, where a listing only suggests it.
+    /// Determines [`Object::archive`] for a listed object, in stores whose listings are not conclusive about it.
     async fn archive_of(&self, listed: &Object) -> Result<Option<String>, TransferError> {
         Ok(listed.archive.clone())
     }
@@ -61,7 +61,8 @@ pub(super) trait Service: Send + Sync {
 
     async fn put(&self, key: &str, attributes: &Attributes, payload: &Payload) -> Result<Created, TransferError>;
 
-    /// Has the store copy exactly `source`, of any size, from the bucket of `from`. `None` if it has no such copy.
+    /// Copies exactly the version `source`, of any size, server-side from the bucket of `from`. Returns `None` if the
+    /// store cannot make this copy.
     async fn copy(
         &self,
         from: &Client,

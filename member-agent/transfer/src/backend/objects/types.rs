@@ -11,7 +11,7 @@ use crate::backend::types::{DEFAULT_MODE, Detail, Tag};
 
 /// The kind of an object that holds the target of a link.
 pub(super) const SYMLINK: &str = "symlink";
-/// Metadata: decimal seconds since the epoch.
+/// The metadata key that holds a file's modification time, in decimal seconds since the epoch.
 pub(super) const MTIME: &str = "mtime";
 /// Headers that some stores keep with an object. Others accept and drop them, so a copy reports them and does not send them.
 const UNCOPIED_HEADERS: [&str; 2] = ["expires", "x-amz-website-redirect-location"];
@@ -23,19 +23,20 @@ pub(super) struct Object {
     /// The ETag without quotes, or the generation.
     pub(super) version: String,
     pub(super) size: u64,
-    /// When the store wrote it.
+    /// When the store wrote the object.
     pub(super) modified_ns: i64,
     /// The value of [`Dialect::crc`].
     pub(super) crc: Option<u64>,
     /// A directory of a hierarchical namespace, whose key has no final slash.
     pub(super) is_directory: bool,
-    /// The class or tier from which it has to be restored, unless it is known to be readable.
+    /// The archive class or tier from which the object must be restored; `None` if it is known to be readable.
     pub(super) archive: Option<String>,
     pub(super) is_restoring: bool,
     /// Whether its storage class has a fee for reading. Only listings say so.
     pub(super) has_retrieval_fee: bool,
     pub(super) has_tags: bool,
-    /// It is encrypted with a key of KMS or of the customer, so its ETag is no MD5 of its contents.
+    /// Whether the object is encrypted with a KMS key or a customer's key, so that its ETag is not the MD5 of its
+    /// contents.
     pub(super) has_opaque_etag: bool,
     /// Whether a listing has given Fluvial's own metadata, or shown that there is none.
     pub(super) is_described: bool,
@@ -43,7 +44,7 @@ pub(super) struct Object {
     pub(super) mtime: Option<String>,
     pub(super) mode: Option<String>,
     pub(super) kind: Option<String>,
-    /// Without tags.
+    /// The object's attributes, without its tags.
     pub(super) attributes: Attributes,
 }
 
@@ -72,7 +73,8 @@ impl Object {
         object.noting_foreign_mtime()
     }
 
-    /// Notes a value of `mtime` that another tool has written in another form, since a copy gets Fluvial's own.
+    /// Adds a note if another tool wrote `mtime` in a different format, because a copy replaces that value with
+    /// Fluvial's own.
     pub(super) fn noting_foreign_mtime(mut self) -> Self {
         if self.mtime.as_deref().is_some_and(|text| parse_seconds(text).is_none()) {
             self.attributes.note_unread("metadata \"mtime\" is replaced, because it is not a number of seconds");
@@ -169,7 +171,7 @@ pub(super) fn show_seconds(mtime_ns: i64) -> String {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Wanted {
     Only(Detail),
-    /// Its tag, and its whole entry if the store lists that too.
+    /// The object's tag, and its full entry if the store lists the metadata too.
     WhateverIsListed,
 }
 

@@ -11,11 +11,11 @@ use super::s3::copy::Copying;
 use super::types::{Created, Object, tag};
 use crate::TransferError;
 use crate::backend::attributes::Attributes;
-use crate::backend::checksum_probe::remembered;
 use crate::backend::types::{PROBE, Written, if_possible, if_present};
 
 impl Objects {
-    /// Writes and deletes an object below the prefix, which is all that a policy may allow. Listings leave it out.
+    /// Writes and deletes a probe object. It goes below the prefix, because a policy may allow nothing else, and
+    /// listings leave it out.
     pub(super) async fn write_probe(&self, payload: Payload) -> Result<(), TransferError> {
         let key = self.probe_key();
         self.service.put(&key, &Attributes::default(), &payload).await?;
@@ -35,8 +35,8 @@ impl Objects {
         format!("{}{PROBE}{:016x}", self.client.prefix, rand::random::<u64>())
     }
 
-    /// Whether the store rejects a body whose checksum is wrong. Some emulators and gateways do not, and a store that forbids
-    /// the probe is not known to.
+    /// Whether the store rejects a body whose checksum is wrong. Some emulators and gateways do not. If the store
+    /// forbids the probe, the answer is false.
     async fn rejects_wrong_sums(&self) -> Result<bool, TransferError> {
         let probe = async {
             match self.write_probe(Payload::with_wrong_sums(self.dialect.crc)).await {
@@ -46,11 +46,14 @@ impl Objects {
             }
         };
         let location = || format!("{}/{}", self.client.route.url, self.client.prefix);
-        self.compares.get_or_try_init(|| Box::pin(remembered(location(), probe))).await.copied()
+        self.compares
+            .get_or_try_init(|| Box::pin(self.client.checksum_probes.rejects(location(), probe)))
+            .await
+            .copied()
     }
 
-    /// Whether a write is verified, by the expected and the reported CRC or else, if it `has_md5`, by that. Different CRCs are
-    /// an error.
+    /// Whether a write is verified, either by equal expected and reported CRCs or, if `has_md5` is set, by the MD5 that
+    /// was sent. Different CRCs are an error.
     async fn is_verified(&self, key: &str, crcs: Option<(u64, u64)>, has_md5: bool) -> Result<bool, TransferError> {
         if crcs.is_some_and(|(expected, found)| expected != found) {
             let (backend, path) = (self.client.name.clone(), self.client.below(key).to_owned());
@@ -120,7 +123,10 @@ impl Objects {
         let (negotiates_crc, lost) = (self.dialect.negotiates_crc, || self.client.lost_upload(key));
         let parts: Option<Vec<_>> = receipts.iter().map(|receipt| Receipt::parse(receipt, negotiates_crc)).collect();
         let size: Option<u64> = parts.iter().flatten().map(|part| Some(part.sum?.1)).sum();
-        let parts = parts.filter(|_| size.is_none_or(|size| size == file.size)).ok_or_else(lost)?;
+        if size.is_some_and(|size| size != file.size) {
+            return Err(lost());
+        }
+        let parts = parts.ok_or_else(lost)?;
         let crc = combined(self.dialect.crc, &parts);
         let (created, has_md5) = match if_present(self.service.complete(key, upload, &parts).await)? {
             Some(created) if !self.dialect.has_partial_results || !created.version.is_empty() => (created, true),
@@ -149,7 +155,7 @@ impl Objects {
         let key = self.new_key(to)?;
         let copied = if_possible(self.service.copy(&from.client, source, &key, &stored).await)?;
         let Some(created) = copied.flatten() else { return Ok(None) };
-        // Azure computes no checksum of a copy. It confirms that it has copied all of exactly this version.
+        // Azure computes no checksum of a copy, but confirms that it has copied the whole of exactly this version.
         self.written(&key, created, source.size, source.crc, self.dialect.crc.is_none()).await.map(Some)
     }
 
@@ -162,7 +168,7 @@ impl Objects {
     ) -> Result<Option<Written>, TransferError> {
         if !self.dialect.s3_api.as_ref().is_some_and(|api| api.copies_attributes) {
             let attributes = from.client.attributes_of(source).await?;
-            // Only a transfer reports attributes that are dropped.
+            // Fall back to a transfer, because only a transfer reports the attributes that are dropped.
             if self.client.support.dropped(&attributes).is_some() {
                 return Ok(None);
             }

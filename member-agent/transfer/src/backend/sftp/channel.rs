@@ -1,6 +1,6 @@
 //! Carries any number of requests at once over one stream, and matches the responses to them.
 //!
-//! A server that has open requests and answers none for [`SILENCE`] is given up, which fails them all.
+//! If a server has open requests and answers none of them for [`SILENCE`], the channel is closed and they all fail.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -15,9 +15,9 @@ use super::wire::{Answer, Call, Request, Response, VERSION};
 use crate::backend::http::Watchdog;
 
 const SILENCE: Duration = Duration::from_secs(60);
-/// Requests that wait to be sent.
+/// How many requests may wait to be sent.
 const QUEUE: usize = 16;
-/// Four times the limit of OpenSSH.
+/// The largest packet that is accepted: four times the limit of OpenSSH.
 const MAX_PACKET: u32 = 1 << 20;
 
 type Queued = (Request, oneshot::Sender<Response>);
@@ -49,7 +49,7 @@ impl Channel {
             if let Err(error) = carry(stream, &mut queued, &waiting).await {
                 failure.get_or_init(|| error);
             }
-            // In this order, so that whoever tries again finds the channel closed.
+            // The queue is dropped first, so that a caller who retries finds the channel closed.
             drop((queued, waiting, transport));
         });
         Ok((channel, greeting))

@@ -1,8 +1,9 @@
 //! Makes times in whole seconds safe to compare.
 //!
-//! A file that is written twice within a second may keep its size and time, so contents that were read in between would
-//! pass for current for ever. But one second after a time was seen, the server's clock has left it behind, however that
-//! clock is set. What is read from then on is final, and any later write changes the tag.
+//! A file that is written twice within a second may keep its size and time, so contents that were read between the
+//! writes would count as current for ever. But one second after a modification time was seen, the server's clock has
+//! moved past it, however that clock is set. Contents that are read from then on are reliable, because any later write
+//! changes the tag.
 
 use std::time::Duration;
 
@@ -10,12 +11,12 @@ use fluvial_base::manifest::Entry;
 use jiff::Timestamp;
 use tokio::time::Instant;
 
-/// A second, and a tick of the clock that stamps files.
+/// One second, plus one tick of the clock that stamps files.
 const SETTLING_TIME: Duration = Duration::from_millis(1020);
-/// How far off the server's clock may be. A wrong time zone fits.
+/// How far the server's clock may be off. It is large enough for a wrong time zone.
 const MAX_SKEW: Duration = Duration::from_secs(24 * 3600);
 
-/// When the files that were seen can be read.
+/// The time from which the files that were seen can be read reliably.
 #[derive(Default)]
 pub(super) struct Settling(Option<Instant>);
 

@@ -3,7 +3,7 @@
 use russh::keys::ssh_key::Fingerprint;
 use russh::keys::{Algorithm, HashAlg, PublicKey, parse_public_key_base64};
 
-/// The longest key that an error quotes. The fingerprint stands for a longer one.
+/// The longest key that an error quotes. For a longer key, the error gives only its type and fingerprint.
 const MAX_QUOTED: usize = 200;
 
 #[derive(Clone, Default)]
@@ -46,7 +46,8 @@ impl HostKeys {
             || self.fingerprints.contains(&key.fingerprint(HashAlg::Sha256))
     }
 
-    /// Whether a trusted key may sign with this algorithm. A fingerprint does not tell.
+    /// Whether a trusted key may sign with this algorithm. A fingerprint does not reveal its key's type, so it allows
+    /// any.
     pub(super) fn may_use(&self, algorithm: &Algorithm) -> bool {
         !self.fingerprints.is_empty() || self.keys.iter().any(|key| signs_with(key, algorithm))
     }

@@ -19,11 +19,11 @@ use super::channel::Channel;
 use super::error::{Error, Result};
 use super::host_keys::{HostKeys, signs_with};
 use super::session::Session;
+use crate::access::location::Location;
 use crate::backend::calls::joined;
 use crate::backend::http::REQUEST_LIMIT;
-use crate::location::Location;
 
-/// What the server may send unacknowledged: 160 MB/s at a round trip of 100 ms.
+/// How many bytes the server may send without an acknowledgement. It allows 160 MB/s at a round trip of 100 ms.
 const WINDOW: u32 = 16 << 20;
 const KEEPALIVE: Duration = Duration::from_secs(30);
 /// The rounds of bcrypt that a key may ask for. `ssh-keygen` takes 16, and each costs about 10 ms.
@@ -74,8 +74,14 @@ impl Login {
             ("", Some(user)) => user.to_owned(),
             (user, _) => percent_decode_str(user).decode_utf8_lossy().into_owned(),
         };
-        let (host, port) = server.rsplit_once(':').filter(|_| !server.ends_with(']')).unwrap_or((server, "22"));
-        let port = port.parse().ok().filter(|_| !host.is_empty()).ok_or("it must be `sftp://USER@HOST:PORT/DIR`")?;
+        let (host, port) = match server.rsplit_once(':') {
+            Some(split) if !server.ends_with(']') => split,
+            _ => (server, "22"),
+        };
+        let port = match port.parse() {
+            Ok(port) if !host.is_empty() => port,
+            _ => return Err("it must be `sftp://USER@HOST:PORT/DIR`".to_owned()),
+        };
         let secret = |name| location.option(name).map(SecretString::from);
         let (password, private_key) = (secret("password"), secret("private_key"));
         if password.is_none() && private_key.is_none() {
@@ -116,10 +122,11 @@ impl Login {
         self.decoded_key.get_or_try_init(decode).await.cloned().map(Some)
     }
 
-    /// A server has keys of several types and shows one, so it is asked for each type that may be the trusted one.
+    /// Connects and checks the host key. A server has keys of several types but shows only one per connection, so each
+    /// type that may be the trusted one is tried.
     async fn handshake(&self) -> Result<Connection> {
         let mut algorithms = Preferred::DEFAULT.key.to_vec();
-        // That is RSA with SHA-1.
+        // RSA with SHA-1 is not offered.
         algorithms.retain(|algorithm| *algorithm != Algorithm::Rsa { hash: None });
         algorithms.sort_by_key(|algorithm| !self.host_keys.may_use(algorithm));
         let mut refusal = None;
@@ -188,7 +195,8 @@ impl Login {
     }
 }
 
-/// `None` after a login. The library reports a lost connection as a refusal that leaves no methods.
+/// The authentication methods that the server still accepts, or `None` if the login has succeeded. The library reports
+/// a lost connection as a refusal that leaves no methods.
 fn remaining_methods(result: AuthResult) -> Result<Option<Vec<MethodKind>>> {
     match result {
         AuthResult::Success => Ok(None),
@@ -206,7 +214,7 @@ fn decode_key(text: &str, passphrase: Option<&str>) -> Result<Arc<PrivateKey>> {
     if sealed.as_ref().is_some_and(|key| matches!(key.kdf(), Kdf::Bcrypt { rounds, .. } if *rounds > MAX_KDF_ROUNDS)) {
         return Err(unusable(&format!("is encrypted with more than {MAX_KDF_ROUNDS} rounds")));
     }
-    // The library's error may quote the key.
+    // The library's error is dropped, because it may quote the key.
     decode_secret_key(text.trim(), passphrase).map(Arc::new).map_err(|_| {
         if sealed.is_some() || text.contains("ENCRYPTED") {
             unusable("is encrypted, and the secret option `private_key_passphrase` is missing or wrong")

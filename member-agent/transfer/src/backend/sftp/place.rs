@@ -1,4 +1,4 @@
-//! The calls on one path over one connection. Each may be repeated after it was cut off at any point.
+//! The operations on one path over one connection. Each can be repeated safely after it was interrupted at any point.
 //!
 //! Invariant: a file or link is written under a temporary name beside its own, and then renamed.
 
@@ -14,7 +14,7 @@ use super::wire::Stat;
 use crate::backend::types::{Found, Tag, check_link, written_mode};
 
 const SECOND: i64 = 1_000_000_000;
-/// By how many seconds a file's time is advanced at most, to tell it from its predecessors.
+/// The most seconds by which a file's time is advanced, to distinguish it from the versions that it replaces.
 const MAX_ADVANCE: u32 = 2;
 /// The bytes of two files that are compared at a time.
 const COMPARED: u64 = 1 << 20;
@@ -33,7 +33,10 @@ pub(super) fn join(directory: &str, below: &str) -> String {
 
 /// `None` for `/` and for the home directory, `.`.
 pub(super) fn parent(path: &str) -> Option<&str> {
-    path.rsplit_once('/').filter(|_| path != "/").map(|(parent, _)| if parent.is_empty() { "/" } else { parent })
+    if path == "/" {
+        return None;
+    }
+    path.rsplit_once('/').map(|(parent, _)| if parent.is_empty() { "/" } else { parent })
 }
 
 /// The version of a file: all that the protocol shows of it.
@@ -45,7 +48,7 @@ fn seconds_of(file: &File) -> u32 {
     (SFTP.capabilities.stored_time(file.mtime_ns) / SECOND) as u32
 }
 
-/// The owner can always read a file, or it could not be verified.
+/// The mode to write. The owner always gets the right to read, because the file could not be verified otherwise.
 fn mode_of(file: &File) -> u32 {
     written_mode(file.mode) | 0o400
 }
@@ -97,7 +100,7 @@ impl Place {
     }
 
     pub(super) async fn read(&self, tag: Option<&Tag>, offset: u64, length: u64) -> Result<Bytes> {
-        // Opening would follow a link, and would block the server at a FIFO.
+        // Stat the file first, because opening it would follow a link, and would block the server if it is a FIFO.
         let stat = match tag {
             Some(tag) => self.require(tag).await?,
             None => Some(self.stat().await?).filter(|stat| stat.is_file()).ok_or(Error::NotFound)?,
@@ -126,7 +129,7 @@ impl Place {
         self.make_directories(&self.full, self.path.depth()).await
     }
 
-    /// Makes a request, and again after making the directory if that is missing.
+    /// Makes a request. If the file's directory is missing, creates it and repeats the request.
     async fn in_directory<T, F: Future<Output = Result<T>>>(&self, request: impl Fn() -> F) -> Result<T> {
         if let Some(done) = if_present(request().await)? {
             return Ok(done);
@@ -135,7 +138,8 @@ impl Place {
         request().await
     }
 
-    /// Removes the temporary file of a step that has failed. If that fails too, the next pass finds a leftover.
+    /// Removes the temporary file of a step that has failed. If that fails too, the next pass removes the leftover
+    /// file.
     async fn tidy<T>(&self, temporary: &str, result: Result<T>) -> Result<T> {
         if result.is_err() {
             let _ = self.session.remove_file(self.sibling(temporary).as_bytes()).await;
@@ -170,8 +174,9 @@ impl Place {
         if_present(self.stat().await)?.filter(|there| resembles(*there, file)).map(tag_of).ok_or(Error::NoSuchUpload)
     }
 
-    /// Gives the file at `from` its mode and time, and this path. Other contents of the same size and second get the next
-    /// second, or no reader could tell them from those that they replace.
+    /// Gives the file at `from` its mode and time, and renames it to this path. If it replaces different contents of
+    /// the same size and time, its time is advanced by a second, because readers could not tell the two apart
+    /// otherwise.
     async fn publish(&self, from: &str, file: &File) -> Result<Tag> {
         let (old, set) =
             futures::join!(self.stat(), self.session.set_stat(from, mode_of(file), Some(seconds_of(file))));
@@ -217,11 +222,11 @@ impl Place {
             self.session.rename(&at, &self.full).await
         };
         let linked = link.await;
-        // Renaming one name of a file to another leaves both.
+        // Remove the temporary name, because a rename between two hard links of one file leaves both in place.
         self.session.remove_file(at.as_bytes()).await.and(linked)
     }
 
-    pub(super) async fn adopt(&self, tag: &Tag, file: &File) -> Result<Tag> {
+    pub(super) async fn set_mode_and_time(&self, tag: &Tag, file: &File) -> Result<Tag> {
         let there = self.require(tag).await?;
         if (there.permissions(), there.mtime) == (mode_of(file), Some(seconds_of(file))) {
             return Ok(tag.clone());
@@ -241,7 +246,7 @@ impl Place {
         }
     }
 
-    /// Removes a file, a link or an empty directory. One with contents stays.
+    /// Removes a file, a link or an empty directory. A directory with contents stays.
     pub(super) async fn remove(&self) -> Result<()> {
         match if_present(self.stat().await)? {
             None => Ok(()),

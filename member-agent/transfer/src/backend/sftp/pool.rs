@@ -1,10 +1,11 @@
 //! The connections of one login, which all of its open backends share.
 //!
-//! One is made when it is needed, and more while those are busy: OpenSSH serves each by one thread, and takes only 2 MiB per
-//! round trip on it. They are made one at a time, since servers limit unfinished logins and count failed ones.
+//! The first connection is made when it is needed, and more are made while the existing ones are busy, because OpenSSH
+//! serves each connection with one thread and takes only 2 MiB per round trip on it. Connections are made one at a
+//! time, because servers limit unfinished logins and count failed ones.
 
 use std::collections::HashMap;
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use fluvial_base::backends::SFTP;
@@ -14,18 +15,19 @@ use tokio::time::Instant;
 use super::error::{Error, Result};
 use super::login::Login;
 use super::session::Session;
-use crate::location::Location;
+use crate::access::location::Location;
 
 const MAX_CONNECTIONS: usize = 4;
-/// The calls on a connection that make it busy.
+/// A connection with this many calls counts as busy.
 const BUSY: usize = 4;
-/// Calls at once. Each has a file open at the server.
+/// The most calls at once. Each keeps a file open at the server.
 const MAX_CALLS: usize = 256;
-/// How long no further connection is tried after a failure. The server may limit them.
+/// After a failed connection attempt, the pool does not grow for this long, because the server may limit connections.
 const GROWTH_PAUSE: Duration = Duration::from_secs(60);
 
-/// By a hash of the server, the user and all options.
-static POOLS: LazyLock<Mutex<HashMap<blake3::Hash, Weak<Pool>>>> = LazyLock::new(Mutex::default);
+/// The pools that open backends use, by a hash of the server, the user and all options.
+#[derive(Default)]
+struct Pools(Mutex<HashMap<blake3::Hash, Weak<Pool>>>);
 
 pub(super) struct Pool {
     login: Login,
@@ -39,7 +41,8 @@ impl Pool {
     pub(super) fn of(location: &Location, authority: &str) -> std::result::Result<Arc<Self>, String> {
         let options: Vec<_> = SFTP.options().map(|option| location.option(option.name)).collect();
         let key = blake3::hash(format!("{authority:?} {options:?}").as_bytes());
-        let mut pools = POOLS.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = location.context.state::<Pools>();
+        let mut pools = state.0.lock().unwrap_or_else(PoisonError::into_inner);
         pools.retain(|_, pool| pool.strong_count() > 0);
         if let Some(pool) = pools.get(&key).and_then(Weak::upgrade) {
             return Ok(pool);
@@ -67,7 +70,7 @@ impl Pool {
         let mut last_failure = self.last_failure.lock().await;
         match (self.least_busy(), &*last_failure) {
             (Some(session), _) => Ok((session, permit)),
-            // All who waited for an attempt share its outcome.
+            // All callers who waited for a connection attempt share its failure, instead of each trying again.
             (None, Some((at, error))) if *at > asked => Err(error.clone()),
             (None, _) => Ok((self.connect(&mut last_failure).await?, permit)),
         }

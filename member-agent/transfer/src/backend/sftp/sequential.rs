@@ -9,7 +9,8 @@ use super::error::{Error, Result, if_possible};
 use super::place::Place;
 use super::session::{Handle, Open};
 
-/// Whether the server needs this. It is tried on a temporary file, since some refuse a second write and others lose the first.
+/// Whether the server needs sequential uploads. It is tested by writing a temporary file out of order, because some
+/// servers refuse the second write and others lose the first.
 pub(super) async fn is_needed(at: &Place, temporary: &str) -> Result<bool> {
     at.create(temporary, b"1").await?;
     let file = at.sibling(temporary);
@@ -38,7 +39,8 @@ impl OpenUploads {
         Ok(open.ok_or(Error::NoSuchUpload)?.0)
     }
 
-    /// The first part creates the file, so that none is held open while it waits for its turn.
+    /// Appends a part. The file is created only with the first part, so that no file is held open while its upload
+    /// waits for its turn.
     pub(super) async fn append(&self, at: &Place, upload: &str, offset: u64, data: &[u8]) -> Result<()> {
         let out = if offset == 0 {
             // An attempt whose connection broke may have left the file, which cannot be opened again.

@@ -11,14 +11,14 @@ use super::channel::Channel;
 use super::error::{Error, Result, if_possible, if_present};
 use super::wire::{Answer, Call, Request, Response, Stat};
 
-/// The bytes in one request that every server takes.
+/// A request size that every server accepts.
 const MIN_CHUNK: u64 = 32 << 10;
 const MAX_CHUNK: u64 = 128 << 10;
-/// The bytes of one read or write that are requested before the first answer.
+/// How many bytes of one read or write may be requested before the first answer arrives.
 const IN_FLIGHT: u64 = 4 << 20;
 /// Pages of one directory that are requested together. OpenSSH has 100 names on each.
 const MAX_PAGES_IN_FLIGHT: usize = 32;
-/// A directory is held in memory, so that its listing can start over on a new connection.
+/// The most entries of one directory. They are held in memory, so that the listing can start over on a new connection.
 const MAX_NAMES: usize = 10_000_000;
 
 /// The flags with which a file is opened.
@@ -146,7 +146,7 @@ impl Session {
     }
 
     pub(super) async fn symlink(&self, path: &str, target: &str) -> Result<()> {
-        // OpenSSH reverses the draft's order, and other servers follow it.
+        // OpenSSH takes these two arguments in the reverse of the draft's order, and other servers follow OpenSSH.
         self.command(Request::new(Call::Symlink).string(target).string(path)).await
     }
 
@@ -168,7 +168,7 @@ impl Session {
         self.handle(Request::new(Call::OpenDirectory).string(path)).await
     }
 
-    /// Whether a path has anything but an empty directory.
+    /// Whether a path exists and is anything other than an empty directory.
     pub(super) async fn is_occupied(&self, path: &str) -> Result<bool> {
         let Some(there) = if_present(self.stat(path).await)? else { return Ok(false) };
         Ok(!there.is_directory() || !self.read_directory(path).await?.is_empty())
@@ -194,7 +194,7 @@ impl Session {
             }
             together = (together * 2).min(MAX_PAGES_IN_FLIGHT);
         }
-        // OpenSSH shows a directory that may be read but not searched as one that lacks even `.`.
+        // If a directory may be read but not searched, OpenSSH lists it as empty, without even `.`.
         if names.is_empty()
             && let Err(error @ (Error::Denied | Error::Lost(_))) = self.lstat(&format!("{path}/.")).await
         {

@@ -1,4 +1,5 @@
-//! A directory of a server, on whose paths calls are run, and repeated on a new connection if theirs is lost.
+//! A directory tree on a server. It runs calls on the tree's paths, and repeats a call on a new connection if its
+//! connection is lost.
 
 use std::sync::Arc;
 
@@ -13,15 +14,15 @@ use crate::TransferError;
 use crate::backend::calls::Calls;
 use crate::backend::http::retried;
 
-/// Directories that are worked on together.
+/// How many directories are processed at once.
 pub(super) const CONCURRENT_DIRECTORIES: usize = 32;
-/// Entries of one directory that are worked on together.
+/// How many entries of one directory are processed at once.
 pub(super) const CONCURRENT_ENTRIES: usize = 64;
 
 pub(super) struct Tree {
-    /// For messages.
+    /// The tree's name in messages.
     pub(super) name: String,
-    /// Absolute, or relative to the home directory and beginning with `.`.
+    /// The tree's path at the server. It is absolute, or begins with `.` and is relative to the home directory.
     pub(super) root: String,
     pub(super) pool: Arc<Pool>,
     pub(super) calls: Calls,
@@ -32,7 +33,8 @@ impl Tree {
         join(&self.root, path.as_str())
     }
 
-    /// An attempt runs to its end even if the caller is dropped, so it leaves no open handle.
+    /// Runs a call on a path, with retries. An attempt runs to its end even if the caller is dropped, so that it leaves
+    /// no open handle.
     pub(super) fn run<'a, T: Send + 'static, F: Future<Output = Result<T, Error>> + Send + 'static>(
         &'a self,
         op: &'static str,

@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use fluvial_base::file_report::{Reason, ReportedFile};
+use fluvial_base::file_report::{FileReason, ReportedFile};
 use fluvial_base::manifest::RelativePath;
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt as _, stream};
@@ -25,7 +25,8 @@ pub(super) struct View {
     pub(super) skips_unsupported: bool,
     /// A directory that cannot be read is recorded, instead of failing the listing.
     pub(super) reports_unreadable: bool,
-    /// Others write to the files, so a listing ends only when their tags can be relied on.
+    /// Whether other programs may write to the files. A listing then waits until the tags of recently written files are
+    /// reliable.
     pub(super) settles: bool,
     pub(super) skipped: SkipLog,
 }
@@ -83,7 +84,8 @@ impl View {
             }
         }
         drop(reading);
-        // A tree that was moved away as a whole is missing, not smaller.
+        // Check the root again, so that a tree that was moved away during the walk is reported as missing instead of as
+        // smaller.
         tree.run("list", &root, |at| async move { at.stat().await }).await?;
         if self.settles {
             settling.wait().await;
@@ -113,7 +115,7 @@ impl View {
                 },
             }
         }
-        // Links, and entries that the server lists without their attributes.
+        // Links, and entries that the server lists without their attributes, need a lookup each.
         let look_up =
             |path| async move { (tree.run("list", &path, |at| async move { at.describe().await }).await, path) };
         let mut others = stream::iter(others).map(look_up).buffer_unordered(CONCURRENT_ENTRIES);
@@ -128,10 +130,10 @@ impl View {
         Ok(contents)
     }
 
-    /// Returns whether the directory is listed all the same, so that nobody takes it for deleted.
+    /// Reports an unreadable directory. Returns whether it is listed anyway, so that it is not mistaken for deleted.
     fn record_unreadable(&self, directory: &RelativePath) -> bool {
         let is_listed = !self.skips_unsupported && directory.name() != Some("lost+found");
-        let reason = if is_listed { Reason::Unreadable } else { Reason::Unsupported };
+        let reason = if is_listed { FileReason::Unreadable } else { FileReason::Unsupported };
         self.skipped.extend([ReportedFile::new(directory, reason, "the user may not list it")]);
         is_listed
     }

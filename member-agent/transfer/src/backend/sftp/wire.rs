@@ -79,7 +79,7 @@ pub(super) struct Request(BytesMut);
 
 impl Request {
     pub(super) fn new(call: Call) -> Self {
-        // The length, the type and the id.
+        // The header has a length, a type and an id. Only the type is known yet.
         Self(BytesMut::from(&[0, 0, 0, 0, call as u8, 0, 0, 0, 0][..]))
     }
 

@@ -1,8 +1,8 @@
 //! Copies small new files between local directories in batches. Handing each read and write to a thread, and each file to
 //! the journal, would cost more than the system calls do.
 //!
-//! A file takes the same steps as on its own. One that fails to be read or written is handed back, so that errors and
-//! changing files are handled in one place.
+//! A file in a batch goes through the same steps as a single file. If reading or writing it fails, it is handed back to
+//! be copied alone, so that errors and changing files are handled in one place.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,17 +15,18 @@ use crate::backend::local::on_one_thread;
 use crate::copy::job::Mode;
 use crate::copy::shared::Shared;
 use crate::flow::{Load, Slot, Step};
-use crate::journal::{Done, DoneFile};
-use crate::listing::Listed;
+use crate::records::journal::{Done, DoneFile};
+use crate::records::listing::Listed;
 
-/// No part is smaller.
+/// The largest file in a batch. No part size is smaller, so such a file always has one part.
 const LARGEST_FILE: u64 = 64 << 10;
 const FEWEST_FILES: usize = 4;
 const MOST_FILES: usize = 16;
 /// A slow batch records what it has copied after this time.
 const RECORD_AFTER: Duration = Duration::from_millis(50);
 
-/// Divides files into batches and single ones. Batches form only where they leave work for every stream.
+/// Divides files into batches and single files. Batches are formed only if there are enough files to keep every stream
+/// busy.
 pub(super) async fn divide(shared: &Arc<Shared>, files: Vec<Listed>) -> Result<Vec<Vec<Listed>>, TransferError> {
     let length = (files.len() / shared.open_files()).min(MOST_FILES);
     if length < FEWEST_FILES || !shared.flow.is_local() || shared.job.mode == Mode::Check {

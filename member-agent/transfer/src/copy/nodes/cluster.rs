@@ -6,16 +6,17 @@ use tokio::sync::mpsc;
 
 use super::messages::{Order, Reply, Settings};
 
-/// What a node says, or why it can no longer be heard.
+/// The stream of a node's replies. An error says why the connection ended.
 pub type Replies = BoxStream<'static, Result<Reply, String>>;
 
 /// The nodes that may take part in one copy.
 #[async_trait]
 pub trait Cluster: Send + Sync + 'static {
-    /// The names of the other nodes that are there now.
+    /// The names of the cluster's other nodes that are connected now.
     fn nodes(&self) -> Vec<String>;
 
-    /// Has a node open the copy's ends and [`work`](crate::copy::work) on `orders`. The error says why it cannot.
+    /// Asks a node to open the copy's sources and target, and to [`work`](crate::copy::work) on `orders`. The error
+    /// says why the node cannot.
     async fn connect(&self, node: &str, settings: Settings, orders: mpsc::Receiver<Order>) -> Result<Replies, String>;
 
     /// Waits until the copy's bandwidth lease allows a node to read `bytes`.

@@ -7,9 +7,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::{mpsc, oneshot};
 
 use super::messages::{Order, Outcome, Task};
+use crate::access::context::TransferContext;
 use crate::backend::calls::{Call, Calls};
 
-/// The unanswered tasks by number. Each counts as a call on the target, so that no clean-up overtakes its write.
+/// The unanswered tasks by number. Each counts as an unfinished write to the target, so that a clean-up waits for it.
 type Waiting = HashMap<u64, (oneshot::Sender<Outcome>, Call)>;
 
 pub struct Connection {
@@ -22,15 +23,21 @@ pub struct Connection {
 
 impl Connection {
     /// `target` is the name of the copy's target.
-    pub(super) fn new(orders: mpsc::Sender<Order>, target: &str) -> Self {
-        Self { orders, calls: Calls::of(target), tasks: AtomicU64::new(0), waiting: Mutex::new(Some(Waiting::new())) }
+    pub(super) fn new(orders: mpsc::Sender<Order>, target: &str, context: &TransferContext) -> Self {
+        Self {
+            orders,
+            calls: Calls::of(target, context),
+            tasks: AtomicU64::new(0),
+            waiting: Mutex::new(Some(Waiting::new())),
+        }
     }
 
     fn waiting(&self) -> MutexGuard<'_, Option<Waiting>> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Has the node carry out a task. `None` if it was lost with it, and may or may not have written.
+    /// Sends a task to the node and waits for the outcome. `None` means that the node was lost, and the write may or
+    /// may not have happened.
     pub async fn ask(&self, task: Task) -> Option<Outcome> {
         let (number, (sender, answer)) = (self.tasks.fetch_add(1, Ordering::Relaxed), oneshot::channel());
         match &mut *self.waiting() {
@@ -49,7 +56,7 @@ impl Connection {
 
     pub(super) fn answer(&self, number: u64, outcome: Outcome) {
         if let Some((sender, _call)) = self.waiting().as_mut().and_then(|waiting| waiting.remove(&number)) {
-            // Nobody waits for the parts of a file that was given up.
+            // The receiver is gone if the task's file was given up.
             let _ = sender.send(outcome);
         }
     }

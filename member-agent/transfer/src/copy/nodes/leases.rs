@@ -1,8 +1,9 @@
 //! Decides which machine gets the next transfer of a copy. Pure.
 //!
-//! It goes to the machine that holds the least, among those within their allowance. What a machine holds must cross both of
-//! its lines at the start and at the end of a copy, while the other line or the other machines are idle. An allowance is
-//! therefore a small fraction of the machine's share, and grows only while its transfers are quick.
+//! A transfer goes to the machine with the least work in hand, among those that are within their allowance. A machine
+//! first reads and then writes each transfer, so at the start and the end of a copy, large amounts in hand would leave
+//! its other connection or the other machines idle. An allowance is therefore a small fraction of the machine's share,
+//! and grows only while its transfers are quick.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,22 +12,24 @@ use fluvial_base::transfer::Payload;
 
 use crate::flow::Load;
 
-/// The machine of the pass itself.
+/// The number of the machine that runs the pass.
 pub(super) const HERE: u64 = 0;
-/// The most transfers that a machine holds, half of them whole files: the largest concurrency limit that it can have.
+/// The most transfers that one machine may hold; at most half of them are whole files. It matches the largest
+/// concurrency limit that a machine can have.
 pub const MAX_LEASES: usize = 2048;
 /// A request counts as this many bytes.
 const REQUEST_COST: u64 = 16 << 10;
-/// A smaller copy is over before other machines would pay off.
+/// A copy of less than this runs on one machine, because it would finish before other machines could help.
 const SHARED_FROM: u64 = 64 << 20;
 /// The least work that another machine is asked for.
 const WORK_PER_MACHINE: u64 = 16 << 20;
-/// At first a machine holds one in this many bytes of its share.
+/// A machine's initial allowance is its share of the work divided by this number.
 const ROUNDS: u64 = 16;
 const MIN_ALLOWANCE: u64 = 4 << 20;
-/// One transfer for each of a machine's two lines.
+/// A machine may always hold two transfers, so that it can read one while it writes the other.
 const MIN_LEASES: usize = 2;
-/// A transfer that ends within this time raises the allowance by its size, and any other takes that back.
+/// A transfer that finishes within this time raises its machine's allowance by its size. A slower transfer lowers the
+/// allowance again.
 const QUICK: Duration = Duration::from_millis(750);
 
 fn cost(work: Payload) -> u64 {
@@ -50,7 +53,7 @@ struct Held {
 #[derive(Debug)]
 struct Machine {
     memory: u64,
-    /// By [`Load`].
+    /// The machine's leases, indexed by [`Load`].
     held: [Held; 2],
 }
 
@@ -63,9 +66,9 @@ impl Machine {
 #[derive(Debug, Default)]
 pub(super) struct Leases {
     work: u64,
-    /// The parts that one machine alone would begin with.
+    /// How many parts a single machine would copy at once at the start.
     streams: usize,
-    /// How many machines are about to be there. Work is left for them.
+    /// How many machines are expected to take part. Work is reserved for those that have not joined yet.
     pub(super) expected: usize,
     machines: BTreeMap<u64, Machine>,
 }
@@ -85,7 +88,7 @@ impl Leases {
         self.machines.remove(&machine);
     }
 
-    /// The machines that the work is divided by.
+    /// The number of machines among which the work is divided.
     pub(super) fn shares(&self) -> usize {
         self.machines.len().max(self.expected).max(1)
     }
@@ -104,8 +107,9 @@ impl Leases {
         is_allowed && held.count < MAX_LEASES / 2 && machine.cost() + cost <= machine.memory
     }
 
-    /// Leases a transfer, and returns the machine; `None` if all are busy. A machine that is alone holds up to
-    /// `most_alone`, as it would without a cluster. The rest waits for nodes that are late.
+    /// Leases a transfer to a machine and returns that machine, or `None` if all are busy. A machine that is still
+    /// alone takes up to `most_alone` transfers, as it would without a cluster, and the remaining transfers wait for
+    /// nodes that join late.
     pub(super) fn begin(&mut self, load: Load, bytes: u64, most_alone: usize) -> Option<u64> {
         let cost = cost(Payload { bytes, requests: 1 });
         let free = self.machines.iter().filter(|(_, machine)| self.has_room(machine, load, cost, most_alone));

@@ -6,16 +6,17 @@ use blake3::hazmat::ChainingValue;
 use fluvial_base::manifest::{Digest, File, RelativePath};
 use serde::{Deserialize, Serialize};
 
-/// How long after sending a [`Reply::Ping`] that was echoed a node may begin writes.
+/// A node may begin writes for this long after it sent a [`Reply::Ping`] that the pass has echoed.
 pub const LEASE: Duration = Duration::from_secs(10);
-/// Messages that may wait in each direction: twice a node's leases. A connection that has more is given up.
+/// How many messages may wait in each direction: twice the most leases of a node. A connection with more waiting
+/// messages is closed.
 pub const MESSAGE_QUEUE: usize = 4096;
 
 /// How a node is to run a copy's transfers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
     pub(crate) streams: usize,
-    /// How far `streams` may grow; `None` fixes it.
+    /// The limit to which `streams` may grow; `None` if the number is fixed.
     pub(crate) most_streams: Option<usize>,
     pub(crate) part_size: u64,
     /// Whether files are read back even if the target has checked them.
@@ -31,20 +32,21 @@ pub enum Order {
     Task(u64, Box<Task>),
     /// Echoes a [`Reply::Ping`], which renews the node's lease.
     Pong(u64),
-    /// Write what has been read, return the other tasks, and hang up once no write is under way.
+    /// Tells the node to write what it has read, return its other tasks, and hang up once no write is under way.
     Stop,
 }
 
 /// From a node to a pass.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Reply {
-    /// First: it reaches both ends, and has this many bytes of memory for the copy.
+    /// The first message of a node that can reach the sources and the target. It gives the node's memory for this copy
+    /// in bytes.
     Ready(u64),
-    /// First and last: why it cannot take part.
+    /// The only message of a node that cannot take part, with the reason.
     Unable(String),
-    /// Milliseconds on the node's own clock.
+    /// Asks to renew the lease. It carries the time on the node's own clock in milliseconds.
     Ping(u64),
-    /// What has become of the task with this number.
+    /// The outcome of the task with this number.
     Answer(u64, Outcome),
 }
 
@@ -108,10 +110,10 @@ impl From<Metadata> for File {
 /// A file that is at the target, verified.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct CopiedFile {
-    /// With its digest.
+    /// The file's metadata, including its digest.
     pub file: Metadata,
     pub target_tag: String,
-    /// A sentence on the attributes that the target did not take.
+    /// A message about the attributes that the target did not accept, if there were any.
     pub dropped: Option<String>,
 }
 
@@ -123,8 +125,9 @@ pub enum Outcome {
     Part(ChainingValue, String),
     /// Nothing was written, and any machine may try.
     Returned,
-    /// Nothing was written, and the pass must see to it: the file has changed or is a link, or its upload is gone.
+    /// Nothing was written, and the pass must handle the file itself: the file has changed or is a link, or its upload
+    /// is gone.
     Declined,
-    /// The error. The write may have taken effect.
+    /// The task failed with this error. Its write may still have taken effect.
     Failed(String),
 }

@@ -25,12 +25,12 @@ struct State {
 pub struct Pool {
     pub cluster: Arc<dyn Cluster>,
     state: Mutex<State>,
-    /// By [`Load`]. Held by the first in the queue.
+    /// One queue for each [`Load`]. The transfer at the head of a queue holds its lock.
     gates: [tokio::sync::Mutex<()>; 2],
     changed: Notify,
 }
 
-/// A transfer's place on a machine.
+/// Reserves capacity on one machine for one transfer.
 pub struct Lease {
     /// `None` for the machine of the pass.
     pub node: Option<Arc<Connection>>,
@@ -42,7 +42,7 @@ pub struct Lease {
 }
 
 impl Pool {
-    /// A pool of this machine alone, which has these `limits`.
+    /// Creates a pool that has only this machine, with these `limits`.
     pub(crate) fn new(cluster: Arc<dyn Cluster>, work: Payload, limits: Limits) -> Arc<Self> {
         let state =
             State { leases: Leases::new(work, limits.streams, limits.memory), joined: HERE, ..State::default() };
@@ -59,7 +59,7 @@ impl Pool {
         result
     }
 
-    /// Returns the number by which the node leaves.
+    /// Adds a node to the pool. Returns the number to pass to `leave`.
     pub(super) fn join(&self, node: Arc<Connection>, memory: u64) -> u64 {
         self.change(|state| {
             state.joined += 1;
@@ -81,17 +81,18 @@ impl Pool {
         self.change(|state| state.leases.expected = machines);
     }
 
-    /// The machines that take part, this one among them.
+    /// How many machines take part, including this one.
     pub fn machines(&self) -> usize {
         self.state().nodes.len() + 1
     }
 
-    /// The same, with those that are expected.
+    /// How many machines take part or are expected to.
     pub fn shares(&self) -> usize {
         self.state().leases.shares()
     }
 
-    /// Waits until a machine has room for a transfer. This one, which has this `flow`, does once its own transfers end.
+    /// Waits until some machine has room for a transfer. The local machine, whose flow control is `flow`, always gets
+    /// room once its own transfers end.
     pub(crate) async fn lease(self: &Arc<Self>, flow: &Flow, load: Load, bytes: u64) -> Lease {
         let _first = self.gates[load as usize].lock().await;
         loop {

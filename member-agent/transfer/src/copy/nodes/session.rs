@@ -1,6 +1,6 @@
-//! Keeps a session with each node for as long as a pass writes, and says in the log who takes part, and who does not and why.
+//! Keeps a session with each node while a pass writes. Logs which nodes take part, and why others do not.
 //!
-//! A session outlives its pass until the node has hung up, for only then have the node's writes ended.
+//! A session outlives its pass until the node has hung up, because only then have the node's writes ended.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,10 +18,12 @@ use super::cluster::Replies;
 use super::connection::Connection;
 use super::messages::{LEASE, MESSAGE_QUEUE, Order, Outcome, Reply, Settings};
 use super::pool::Pool;
+use crate::access::context::TransferContext;
 
-/// How long a node may take to reach both ends. A request that hangs fails after 30 s.
+/// How long a node may take to reach the sources and the target. It is longer than the 30 s after which a hanging
+/// request fails.
 const START_LIMIT: Duration = Duration::from_secs(40);
-/// After this silence a node's work goes to the others. Its lease has ended by then.
+/// If a node is silent for this long, its work goes to the other nodes. Its lease has ended by then.
 const SILENCE: Duration = LEASE.saturating_add(Duration::from_secs(2));
 /// How long a node that is told to stop may take to hang up.
 const HANG_UP_LIMIT: Duration = Duration::from_secs(45);
@@ -37,7 +39,9 @@ struct Context {
     settings: Settings,
     /// The name of the target.
     target: String,
-    /// One for each node that the copy has work for.
+    /// The context of the target, in which the nodes' unanswered tasks count as unfinished writes.
+    transfer: TransferContext,
+    /// Has one permit for each node that the copy has work for.
     seats: Semaphore,
     stop: CancellationToken,
 }
@@ -49,17 +53,17 @@ pub struct Sessions {
 }
 
 impl Sessions {
-    /// No sessions yet, and at most `seats` at a time.
-    pub fn new(pool: Arc<Pool>, settings: Settings, target: &str, seats: usize) -> Self {
+    /// Starts without sessions. At most `seats` sessions will run at a time.
+    pub fn new(pool: Arc<Pool>, settings: Settings, target: &str, transfer: TransferContext, seats: usize) -> Self {
         let (target, seats, stop) = (target.to_owned(), Semaphore::new(seats), CancellationToken::new());
-        Self { context: Arc::new(Context { pool, settings, target, seats, stop }), by_node: HashMap::new() }
+        Self { context: Arc::new(Context { pool, settings, target, transfer, seats, stop }), by_node: HashMap::new() }
     }
 
-    /// Asks the nodes that are new to take part. Returns how many nodes there are.
+    /// Asks newly appeared nodes to take part. Returns the number of nodes.
     pub fn invite(&mut self) -> usize {
         self.by_node.retain(|_, task| !task.is_finished());
         let mut nodes = self.context.pool.cluster.nodes();
-        // Copies that need only some nodes should not all take the same.
+        // Shuffle, so that copies which need only some of the nodes do not all choose the same ones.
         nodes.shuffle(&mut rand::rng());
         for node in nodes {
             let context = self.context.clone();
@@ -85,7 +89,7 @@ impl Context {
             let ended = match self.stop.run_until_cancelled(self.start(&node, receiver)).await {
                 Some(Ok((replies, memory))) => {
                     logged = None;
-                    self.take_part(&node, Connection::new(orders, &self.target), replies, memory).await
+                    self.take_part(&node, Connection::new(orders, &self.target, &self.transfer), replies, memory).await
                 }
                 Some(Err(why)) => Err(why),
                 None => Ok(()),
@@ -158,7 +162,7 @@ struct Tally {
 }
 
 impl Tally {
-    /// Passes on a node's answers, and renews its lease.
+    /// Forwards a node's answers to the waiting tasks, and renews the node's lease.
     async fn follow(&mut self, to: &Connection, replies: &mut Replies, stop: &CancellationToken) -> End {
         loop {
             let reply = tokio::select! {
@@ -186,7 +190,7 @@ impl Tally {
         }
     }
 
-    /// Returns why the node is to be left out, if it is.
+    /// Counts an outcome. Returns a reason if the node should now be left out of the copy.
     fn count(&mut self, outcome: &Outcome) -> Option<String> {
         match outcome {
             Outcome::File(_) => (self.files, self.failures_in_a_row) = (self.files + 1, 0),

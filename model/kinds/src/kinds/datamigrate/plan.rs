@@ -1,5 +1,7 @@
-//! ⑧ The plan of a pass: its route, what crosses which Link, and the cost. And the same for each of several targets.
+//! ⑧ The plan of a pass: its route, the bytes that cross each Link, and the cost. Also the status of each target of a
+//! migration with several targets.
 
+use fluvial_base::reason::Reason;
 use fluvial_base::transfer::Changes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -12,13 +14,14 @@ use crate::kinds::site::Site;
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct MigratePlan {
-    /// `pull` (the target's agent reads the source), `server-side` (source and target are one
-    /// store with the same keys, which copies by itself), `push` (the source's agent writes the target), `local`, or `relay`
-    /// (the target's agent reads through the source's). With several targets it is `fan-out`, and this is the sum of their plans.
+    /// `pull` (the target's agent reads the source), `server-side` (source and target are in one store with the same
+    /// keys, and the store copies by itself), `push` (the source's agent writes the target), `local`, or `relay` (the
+    /// target's agent reads through the source's agent). With several targets, the route is `fan-out` and this plan is
+    /// the sum of their plans.
     pub route: String,
     /// The cluster whose agent moves the bytes.
     pub executor: String,
-    /// With `relay`: the cluster through whose agent they are read.
+    /// With `relay`: the cluster through whose agent the bytes are read.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub through: String,
     pub from_uri: String,
@@ -33,7 +36,7 @@ pub struct MigratePlan {
     /// The estimated cost of the legs and the requests; absent if it is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cost: Option<f64>,
-    /// What has to be declared for the cost to be known.
+    /// If the cost is unknown: the information that is missing, such as a price.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unpriced: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -44,18 +47,19 @@ pub struct MigratePlan {
     pub idle_month: Option<IdleMonth>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub archived: Option<ArchivedObjects>,
-    /// In a dry run from a whole bucket: what it has that is not copied.
+    /// In a dry run from a whole bucket: what the bucket has that is not copied, such as old object versions.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub stays_behind: Vec<String>,
-    /// For a sync: how many bytes the store copies by itself and how many go through the agent, or that `serverSide` would apply.
+    /// For a sync: a note on how many bytes the store copies by itself and how many go through the agent, or on what
+    /// `serverSide` would save.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub server_side: String,
-    /// Why this route, and why not the others.
+    /// Why this route was chosen, and why the others were not.
     pub reasons: Vec<String>,
 }
 
 impl MigratePlan {
-    /// The ends of each leg. A plan from an earlier release has only its two clusters.
+    /// The two ends of each leg. A plan from an earlier release has no legs, so its two clusters are returned instead.
     #[must_use]
     pub fn hops(&self) -> Vec<(Site, Site)> {
         if self.legs.is_empty() {
@@ -65,20 +69,20 @@ impl MigratePlan {
     }
 }
 
-/// Which part of the way a leg is.
+/// Which part of the route a leg is.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum LegKind {
     /// From a source to an agent.
     #[default]
     Read,
-    /// From that agent to the one that writes.
+    /// From the reading agent to the writing agent.
     Relay,
     /// From the agent to the target.
     Write,
     /// From the target to the agent.
     ReadBack,
-    /// From the source to the target, by their store.
+    /// From the source to the target, copied by the store itself.
     ServerSide,
 }
 
@@ -106,20 +110,20 @@ pub struct Leg {
     pub bytes: u64,
     /// The Link whose price applies.
     pub link: Option<String>,
-    /// Absent if it is unknown, as is the cost.
+    /// The price per GB. It is absent if unknown, and then so is `cost`.
     #[serde(rename = "pricePerGB")]
     pub price_per_gb: Option<f64>,
     pub cost: Option<f64>,
 }
 
-/// What a follower asks of the stores in 30 days without a change.
+/// The requests that a follower sends to the stores in 30 days without any change.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct IdleMonth {
-    /// How often each end is listed.
+    /// How often each source and each target is listed.
     pub listings: u64,
     pub requests: Vec<Requests>,
-    /// To the SQS queues of the sources.
+    /// The number of requests to the sources' SQS queues.
     pub queue_requests: u64,
 }
 
@@ -130,9 +134,9 @@ pub struct IdleMonth {
 pub struct Requests {
     pub uri: String,
     pub reads: u64,
-    /// Copies and listings included.
+    /// The number of write requests, including copies and listings.
     pub writes: u64,
-    /// Absent if no Storage has prices for them.
+    /// The cost of the requests. Absent if no Storage has prices for them.
     pub cost: Option<f64>,
 }
 
@@ -143,7 +147,7 @@ pub struct Requests {
 pub struct ArchivedObjects {
     pub files: u64,
     pub bytes: u64,
-    /// Of restoring them; absent if it is unknown. With `restoreArchived` it is part of the plan's cost.
+    /// The cost of restoring the objects; absent if unknown. With `restoreArchived`, it is included in the plan's cost.
     pub cost: Option<f64>,
 }
 
@@ -159,24 +163,24 @@ impl std::ops::Add for ArchivedObjects {
     }
 }
 
-/// One of several targets.
+/// The status of one target of a migration with several targets.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct TargetStatus {
     pub storage: String,
-    /// The DataMigrate that copies to it, once that has been created.
+    /// The name of the DataMigrate that copies to this target, once it has been created.
     pub operation: Option<String>,
-    /// The target whose copy it waits for and reads, because that costs less.
+    /// Another target whose copy this target waits for and then reads, because that costs less.
     pub after: Option<String>,
     pub phase: OperationPhase,
-    pub reason: String,
+    pub reason: Reason,
     pub message: String,
-    /// Its share of `spec.maxCost`.
+    /// This target's share of `spec.maxCost`.
     pub max_cost: Option<f64>,
     pub plan: Option<MigratePlan>,
     pub changes: Option<Changes>,
     pub progress: Progress,
-    /// The manifest root of its copy.
+    /// The manifest root of this target's copy.
     pub root: Option<String>,
 }

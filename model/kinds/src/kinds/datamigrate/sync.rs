@@ -1,6 +1,7 @@
 //! ①⑧ The settings and the status of syncs, verifications and cutovers.
 
 use fluvial_base::file_report::Summary;
+use fluvial_base::reason::Reason;
 use fluvial_base::transfer::Traffic;
 use jiff::Timestamp;
 use schemars::JsonSchema;
@@ -12,8 +13,9 @@ use serde_with::skip_serializing_none;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Follow {
-    /// The pause between full passes. By default five times as long as the last one took, at least 10 s, and doubling
-    /// up to 10 min while they find nothing. A rescan ends it early. Notifications and watched folders cause passes in between.
+    /// The pause between full passes. By default it is five times the duration of the last pass and at least 10 s, and
+    /// it doubles up to 10 min while passes find no changes. A rescan ends the pause early. Notifications and watched
+    /// folders cause additional passes in between.
     pub interval_seconds: Option<u32>,
 }
 
@@ -22,76 +24,82 @@ pub struct Follow {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct FollowStatus {
-    /// When the last complete pass began: the mirror has every change from before.
+    /// When the last complete pass began. The mirror has every change that was made before that time.
     #[schemars(with = "Option<crate::schema::Time>")]
     pub synced_time: Option<Timestamp>,
-    /// The seconds since then, or since the operation was created, to within 10 s or a tenth. Watches and polls bound it.
+    /// How far the mirror may be behind: the seconds since `syncedTime`, or else since the operation was created,
+    /// accurate to 10 s or 10%. While watches or polls report no change, the lag does not grow.
     pub lag_seconds: u64,
-    /// The passes that have ended, and how many of the last ones have failed.
+    /// The number of passes that have ended. `failures` counts how many of the latest passes have failed in a row.
     pub passes: u64,
     pub failures: u32,
     /// Identifies the edits and rescans that the last pass covers.
     pub seen: String,
-    /// The dataset's `listedChanges` when that pass became due, and when the last complete one began.
+    /// The dataset's `listedChanges` when the last pass became due. `copiedChanges` is its value when the last complete
+    /// pass began.
     pub seen_changes: u64,
     pub copied_changes: Option<u64>,
-    /// Until then, a pass lists only what notifications have named.
+    /// When the next full pass is due. Until then, passes list only the paths that notifications have named.
     #[schemars(with = "Option<crate::schema::Time>")]
     pub full_pass_time: Option<Timestamp>,
-    /// For each target that has recently lost files.
+    /// The recent removals, for each target that has any.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub removals: Vec<RecentRemovals>,
-    /// Whether the folders among the sources are watched, or why not.
+    /// Whether the source folders are watched for changes, and if not, why.
     pub watch: Option<String>,
-    /// How far the reports of that watch have been read.
+    /// How far the reports of the folder watch have been read.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub watch_cursor: String,
-    /// What it has reported for the next pass.
+    /// The path prefixes that the folder watch has reported as changed, for the next pass.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub changed_prefixes: Vec<String>,
-    /// What it has reported for the pass that is due or running.
+    /// The path prefixes that the folder watch has reported as changed, for the pass that is due or running.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub pass_prefixes: Vec<String>,
-    /// Until then, its reports cause no full pass.
+    /// Until this time, reports of the folder watch do not start a full pass.
     #[schemars(with = "Option<crate::schema::Time>")]
     pub rested_time: Option<Timestamp>,
-    /// Full passes have found nothing since then.
+    /// The time since which full passes have found no changes.
     #[schemars(with = "Option<crate::schema::Time>")]
     pub quiet_time: Option<Timestamp>,
     /// Reported changes were copied since the last full pass.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub was_notified: bool,
     pub polls: Option<Polls>,
-    /// The lag for as long as a watch or polls report no change.
+    /// The lag that applies for as long as a watch or polls report no change.
     pub lag_bound_seconds: Option<u64>,
-    /// What the lag counts from since they have ceased to, if that is after `syncedTime`.
+    /// After watches or polls have stopped bounding the lag: the time from which the lag is counted, if it is later
+    /// than `syncedTime`.
     #[schemars(with = "Option<crate::schema::Time>")]
     pub lag_time: Option<Timestamp>,
 }
 
-/// The listings that agents make by themselves for a quiet follower. They report only when their hash changes.
+/// The periodic listings that agents make on their own while a follower's source does not change. An agent reports only
+/// when the hash of its listing changes.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Polls {
-    /// The pass after which they began, how long it took, and how long nothing had changed by then.
+    /// The number of the pass after which the polls began. `passSeconds` is the duration of that pass, and
+    /// `quietSeconds` is how long nothing had changed by then.
     pub after_pass: u64,
     pub pass_seconds: u64,
     pub quiet_seconds: u64,
-    /// Their hash when the last pass became due.
+    /// The hash of the polls' listings when the last pass became due.
     pub fingerprint: Option<String>,
-    /// A full pass has found the ends equal, and the hash is still the same.
+    /// Whether the polls replace passes, because a full pass found source and mirror equal and the hash has not changed
+    /// since.
     pub replace_passes: bool,
 }
 
-/// The files that a follower has recently removed from one mirror, less those that it has added since.
+/// The number of files that a follower has recently removed from one mirror, minus the files that it has added since.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct RecentRemovals {
     pub storage: String,
-    /// By the hour, oldest first.
+    /// The removals per hour, oldest first.
     pub hours: Vec<Removed>,
-    /// The limit has stopped the follower, so they count however old they become.
+    /// The limit on deletions has stopped the follower, so these removals keep counting however old they become.
     pub stopped: bool,
 }
 
@@ -112,12 +120,12 @@ pub struct CheckedCopy {
     pub storage: String,
     pub uri: String,
     pub result: CheckResult,
-    /// The files that were written again.
+    /// The number of files that were repaired.
     pub repaired: u64,
-    /// The sources that a repair was tried from.
+    /// The sources from which a repair was attempted.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub repaired_from: Vec<String>,
-    /// Why it could not be checked, or repaired.
+    /// Why the copy could not be checked or repaired.
     pub message: Option<String>,
     pub report: Option<Summary>,
 }
@@ -130,18 +138,31 @@ pub enum CheckResult {
     Damaged,
 }
 
+impl CheckResult {
+    /// The reason of an operation that ends with this result.
+    #[must_use]
+    pub const fn reason(self) -> Reason {
+        match self {
+            Self::NotChecked => Reason::NotChecked,
+            Self::Intact => Reason::Verified,
+            Self::Damaged => Reason::Damaged,
+        }
+    }
+}
+
 /// A table that names its files by absolute paths.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct RelocatedTable {
-    /// Its directory in the dataset; `.` is the top.
+    /// The table's directory in the dataset; `.` is the top directory.
     pub path: String,
-    /// The URI of the metadata file to register, once that is written.
+    /// The URI of the new metadata file, once it is written. Register it in the table's catalog.
     pub metadata: Option<String>,
-    /// The name of the metadata file that it is made from, which should be the one in the table's catalog.
+    /// The name of the metadata file from which the new file is made. It should be the file that the table's catalog
+    /// currently names.
     pub from: Option<String>,
-    /// Why it cannot be relocated.
+    /// Why the table cannot be relocated.
     pub problem: Option<String>,
 }
 
@@ -150,34 +171,35 @@ pub struct RelocatedTable {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct PassStatus {
-    /// The passes that have ended, estimates and checks included.
+    /// The number of passes that have ended, including estimates and checks.
     pub ended: u32,
     /// Whether `status.changes` is an estimate for the next pass.
     pub estimated: bool,
-    /// What that pass would move.
+    /// The data that the next pass would move, according to that estimate.
     pub traffic: Option<Traffic>,
     /// When the current round over several targets began.
     #[schemars(with = "Option<crate::schema::Time>")]
     pub round_time: Option<Timestamp>,
-    /// Why the sources could not be listed, so that the next pass reads a copy.
+    /// Why the sources could not be listed. While this is set, the next pass reads a copy if that is allowed.
     pub source_problem: Option<String>,
-    /// The places that a pass has given up reading. The next reads another, if there is one.
+    /// The places that earlier passes failed to read. The next pass reads another place, if there is one.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unreadable: Vec<String>,
     #[schemars(with = "Option<crate::schema::Time>")]
     pub next_time: Option<Timestamp>,
-    /// `takeOver` has been used, so it does not hold for later passes.
+    /// A pass has used `takeOver`, so the option does not apply to later passes.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub took_over: bool,
     /// When a cutover gives up.
     #[schemars(with = "Option<crate::schema::Time>")]
     pub deadline: Option<Timestamp>,
-    /// The result of a cutover that has switched, and waits for the scan of its new source.
+    /// The result message of a cutover that has switched the source. It is kept here until the new source has been
+    /// scanned.
     pub result: Option<String>,
-    /// What the result of an undo says of the place and the version that it has left.
+    /// For the result message of an undo: what happens to the mirror and the version that the dataset has left.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub remark: String,
-    /// It has relocated its tables since.
+    /// The cutover has relocated its tables after the switch.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub relocated: bool,
 }

@@ -14,8 +14,8 @@ pub const REQUESTED: &str = "fluvial.io/rescan-requested";
 pub const FREE_REQUESTED: &str = "fluvial.io/free-requested";
 /// The annotation with the interval for periodic scans, such as `10m` or `1h 30m`.
 pub const EVERY: &str = "fluvial.io/rescan-every";
-/// The annotation with the clusters that see the dataset's folders, joined by commas. Without it a folder stays with the cluster
-/// that first listed it.
+/// The annotation that lists the clusters which can see the dataset's folders, separated by commas. Without it, a
+/// folder is read only by the cluster that first listed it.
 pub const SOURCE_CLUSTERS: &str = "fluvial.io/source-clusters";
 /// The minimum interval between scans.
 pub const MIN_INTERVAL: SignedDuration = SignedDuration::from_secs(5);
@@ -46,7 +46,7 @@ pub fn source_clusters(metadata: &ObjectMeta) -> impl Iterator<Item = &str> {
 
 /// The annotation with the number of untagged versions that the history keeps.
 pub const KEEP_VERSIONS: &str = "fluvial.io/keep-versions";
-/// The annotation with how long it keeps them after they were replaced, such as `30d`.
+/// The annotation with how long the history keeps untagged versions after they were replaced, such as `30d`.
 pub const KEEP_VERSIONS_FOR: &str = "fluvial.io/keep-versions-for";
 
 /// The value of [`KEEP_VERSIONS`], if set and valid.
@@ -66,13 +66,14 @@ pub(crate) fn validate_history(metadata: &ObjectMeta, errors: &mut FieldErrors) 
         (KEEP_VERSIONS, keep_versions(metadata).is_some(), "must be a number from 1 to 1000"),
         (KEEP_VERSIONS_FOR, keep_versions_for(metadata).is_some(), "must be a duration, such as 12h or 30d"),
     ] {
-        if let Some(text) = metadata.annotations.get(key).filter(|_| !is_valid) {
+        if !is_valid && let Some(text) = metadata.annotations.get(key) {
             errors.invalid(&Path::root("metadata").key("annotations").key(key), text, expected);
         }
     }
 }
 
-/// The Dataset label that prefetches it before its pods start: `disk`, or `page-cache` to also load it into the node's memory.
+/// The label that prefetches a Dataset before its pods start: `disk`, or `page-cache` to also load the data into the
+/// node's memory.
 pub const LOAD_FIRST: &str = "fluvial.io/load-first";
 
 /// The tier that the dataset must be loaded into before its pods start, if any.
@@ -87,7 +88,9 @@ pub fn load_first(metadata: &ObjectMeta) -> Option<LoadTier> {
 
 /// Rejects an unknown label value.
 pub(crate) fn validate_load_first(metadata: &ObjectMeta, errors: &mut FieldErrors) {
-    if let Some(value) = metadata.labels.get(LOAD_FIRST).filter(|_| load_first(metadata).is_none()) {
+    if let Some(value) = metadata.labels.get(LOAD_FIRST)
+        && load_first(metadata).is_none()
+    {
         errors.invalid(&Path::root("metadata").key("labels").key(LOAD_FIRST), value, "must be disk or page-cache");
     }
 }

@@ -3,13 +3,13 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The notifications that count as one value of `sourceChanges`.
+/// The change notifications that were counted together as one step of `sourceChanges`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ReportedChange {
     pub number: u64,
-    /// Each changed path of the dataset begins with one of these.
+    /// Every changed path in the dataset begins with one of these prefixes.
     pub prefixes: Vec<String>,
-    /// How often they were added to. The more often, the shorter new ones are.
+    /// How often `prefixes` was extended. The more often that happens, the shorter the new prefixes are.
     pub updates: u32,
 }

@@ -1,4 +1,4 @@
-//! ⑧ Which files of its mirror a dataset has after a cutover, and what is remembered of the sources that it has left.
+//! ⑧ The record of a cutover: which of the mirror's files belong to the dataset, and what its previous sources were.
 
 use fluvial_base::source_filter::{SourceFilter, literal_path, literal_pattern};
 use jiff::Timestamp;
@@ -9,17 +9,18 @@ use crate::kinds::source::Mount;
 
 /// A mirror that has become the dataset's source.
 ///
-/// It is in the status, which only the hub writes: it refers to the Storage's Secrets, and a manifest that is applied again
-/// must not undo it.
+/// The cutover is recorded in the status, which only the hub writes, for two reasons: it refers to the Storage's
+/// Secrets, and applying the Dataset's manifest again must not undo it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Cutover {
     pub storage: String,
-    /// The mirror, with the options and Secrets of its Storage. Each pattern in `exclude` is one path that is not the dataset's.
+    /// The mirror, with the options and Secrets of its Storage. Each pattern in `exclude` is one path that does not
+    /// belong to the dataset.
     pub source: Mount,
-    /// The sources of the spec at the time, each as `URI=PATH`.
+    /// The sources in the spec at the time of the cutover, each as `URI=PATH`.
     pub replaces: Vec<String>,
-    /// The cluster that read them.
+    /// The cluster that read those sources.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous_cluster: Option<String>,
     #[schemars(with = "crate::schema::Time")]
@@ -28,11 +29,11 @@ pub struct Cutover {
     pub old_sources: Option<OldSources>,
 }
 
-/// The sources of the spec as they were when the dataset left them.
+/// The state of the spec's sources at the time of the cutover.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct OldSources {
-    /// The manifest of the files that were cut over, and their number.
+    /// The manifest root of the files that were cut over. `files` is their number.
     pub root: String,
     pub files: u64,
     /// The cluster whose agent made the last pass.
@@ -52,13 +53,14 @@ pub struct Patterns {
 }
 
 impl Cutover {
-    /// The paths in the mirror that are not the dataset's, whatever its spec says.
+    /// The paths in the mirror that do not belong to the dataset, whatever its spec says.
     pub fn excluded_paths(&self) -> impl Iterator<Item = String> {
         self.source.exclude.iter().map(|pattern| literal_path(pattern))
     }
 
-    /// The mirror with the patterns of these sources. The cutover's own come last, so that no exception overrides them.
-    /// `followLinks` is not taken over: the mirror has the files that the links led to, and a new link could lead anywhere.
+    /// The mirror as a source, with the include and exclude patterns of `mounts`. The cutover's own exclusions come
+    /// last, so that no `!` pattern overrides them. `followLinks` is dropped, because the mirror already has the files
+    /// that the links led to, and a new link could lead anywhere.
     #[must_use]
     pub fn filtered_source(&self, mounts: &[Mount]) -> Mount {
         let SourceFilter { include, mut exclude, .. } = merged_filter(mounts);
@@ -67,7 +69,8 @@ impl Cutover {
     }
 }
 
-/// One filter for a tree that has each source's files at its path.
+/// Merges the filters of several sources into one filter for the mirror, in which each source's files are at that
+/// source's path.
 fn merged_filter(mounts: &[Mount]) -> SourceFilter {
     let (top, below): (Vec<&Mount>, Vec<&Mount>) = mounts.iter().partition(|mount| mount.tree_path().is_empty());
     let mut filter = top.first().map(|top| top.filter()).unwrap_or_default();
@@ -78,14 +81,17 @@ fn merged_filter(mounts: &[Mount]) -> SourceFilter {
     for mount in below {
         let (path, directory) = (mount.tree_path(), literal_pattern(mount.tree_path()));
         if top_excludes {
-            // The patterns of a source at the top say nothing about the sources inside it.
+            // The exclusions of the source at `/` must not apply to the other sources mounted inside it, so add
+            // exceptions for those.
             let above = path.match_indices('/').map(|(end, _)| literal_pattern(&path[..end]));
             filter.exclude.extend(above.chain([directory.clone()]).map(|it| format!("!{it}/")));
             filter.exclude.push(format!("!{directory}/**"));
         }
         filter.exclude.extend(mount.exclude.iter().map(|pattern| moved(pattern, &directory)));
         if !mount.include.is_empty() {
-            filter.include.extend((!top.is_empty()).then(|| format!("!{directory}/")));
+            if !top.is_empty() {
+                filter.include.push(format!("!{directory}/"));
+            }
             filter.include.extend(mount.include.iter().map(|pattern| moved(pattern, &directory)));
         } else if any_includes {
             filter.include.extend([format!("{directory}/"), format!("{directory}/**")]);
@@ -94,7 +100,7 @@ fn merged_filter(mounts: &[Mount]) -> SourceFilter {
     filter
 }
 
-/// The pattern that matches below `directory` what `pattern` matches at the top.
+/// Rewrites a pattern for the top of a source, so that it matches the same files below `directory`.
 fn moved(pattern: &str, directory: &str) -> String {
     let (negation, glob) = pattern.strip_prefix('!').map_or(("", pattern), |glob| ("!", glob));
     let depth = if glob.trim_end().trim_end_matches('/').contains('/') { "" } else { "**/" };

@@ -1,20 +1,21 @@
-//! ⑧ What the hub knows of a copy's description, the record in its Storage from which a fleet can adopt it.
+//! ⑧ The hub's state for a copy's description. The description is a record in the Storage from which a fleet can adopt
+//! the copy.
 
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
-/// The state of a copy's description.
+/// The state of a copy's description, which is the record in its Storage from which a fleet can adopt the copy.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DescriptionStatus {
-    /// The last entry that was written, if the next can follow it.
+    /// The last entry that was written, if the next entry can continue its series.
     pub written: Option<DescriptionEntry>,
     pub writing: Option<DescriptionWrite>,
     pub failure: Option<DescriptionFailure>,
-    /// The highest series that was begun.
+    /// The number of the latest series of entries that was begun.
     pub series: u64,
     /// For an adopted copy: the time of the description that it was adopted from.
     #[schemars(with = "Option<crate::schema::Time>")]
@@ -22,23 +23,24 @@ pub struct DescriptionStatus {
 }
 
 impl DescriptionStatus {
-    /// When a write is given up, or a failed one is tried again.
+    /// When the current write times out, or when a failed write is retried.
     #[must_use]
     pub fn due(&self) -> Option<Timestamp> {
         self.writing.as_ref().map(|write| write.deadline).or(self.failure.as_ref().and_then(|it| it.retry_time))
     }
 }
 
-/// One entry of a series. Entry 0 has all manifest blocks, and each later one those that are new.
+/// One entry of a description. Entries form a series: entry 0 has all manifest blocks, and each later entry has only
+/// the new blocks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct DescriptionEntry {
-    /// A hash of what it says.
+    /// A hash of the entry's contents.
     pub hash: String,
-    /// A hash of what all entries of its series have in common.
+    /// A hash of the contents that all entries of the series have in common.
     pub basis: String,
     pub number: u32,
-    /// The manifests that it describes, the copy's own first.
+    /// The roots of the manifests that the entry describes, starting with the copy's own.
     pub roots: Vec<String>,
     #[schemars(with = "crate::schema::Time")]
     pub time: Timestamp,
@@ -62,11 +64,11 @@ pub struct DescriptionWrite {
 #[serde(rename_all = "camelCase", default)]
 pub struct DescriptionFailure {
     pub message: String,
-    /// Failures since the last success.
+    /// The number of failures since the last success.
     pub count: u32,
-    /// A hash of its circumstances. When they change, the write is tried again at once.
+    /// A hash of the circumstances of the failed write. When they change, the write is retried at once.
     pub attempt: String,
-    /// Unset once that time has passed.
+    /// When the write is retried. Unset once that time has passed.
     #[schemars(with = "Option<crate::schema::Time>")]
     pub retry_time: Option<Timestamp>,
 }

@@ -4,48 +4,49 @@ use jiff::{SignedDuration, Timestamp};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// One content that a dataset has had.
+/// One version of a dataset's contents.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Version {
-    /// Counts from 1, and is never given to another content.
+    /// The version's number, counted from 1. A number is never reused for different contents.
     pub number: u64,
-    /// When it was first seen.
+    /// When the version was first seen.
     #[schemars(with = "crate::schema::Time")]
     pub time: Timestamp,
-    /// When it last stopped being the current version.
+    /// When the version last stopped being current.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::schema::Time>")]
     pub replaced_time: Option<Timestamp>,
-    /// The manifest that is read. The first copy replaces it by one with digests.
+    /// The root of the version's manifest. The first copy of the version replaces it by the root of a manifest with
+    /// digests.
     pub root: String,
-    /// The roots of its other manifests, which know more or fewer digests.
+    /// The roots of the version's other manifests, which differ only in the digests that they include.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub aliases: Vec<String>,
-    /// A short hash of its paths, sizes, times and modes.
+    /// A short hash of the paths, sizes, times and modes of the version's files.
     pub listing: String,
     /// Whether `root` has every file's digest.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub digested: bool,
-    /// It was adopted from a Storage that does not keep it, so its files are not known.
+    /// The version was adopted from a Storage that does not keep it, so its list of files is unknown.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub lacks_manifest: bool,
     pub files: u64,
     pub directories: u64,
     pub bytes: u64,
     pub cause: Cause,
-    /// Part of its files' ETags: see `status.rewrites`.
+    /// The value of `status.rewrites` for this version. It is part of the files' ETags.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rewrites: Option<u32>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub tags: Vec<String>,
-    /// A mount, Placement or job has pinned it.
+    /// A mount, Placement or job has pinned the version.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub in_use: bool,
-    /// Set while the copies of a CopyRule keep its bytes.
+    /// Set while the copies of a CopyRule keep the version's files.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restore_point: Option<RestorePoint>,
-    /// The jobs that wrote it.
+    /// The jobs that wrote the version.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub made_by: Vec<Producer>,
 }
@@ -54,19 +55,19 @@ pub struct Version {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct RestorePoint {
-    /// When the first copy had it.
+    /// When the first copy had the version.
     #[schemars(with = "crate::schema::Time")]
     pub protected_time: Timestamp,
-    /// When the copies moved on to another version.
+    /// When the copies were updated to another version.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::schema::Time>")]
     pub superseded_time: Option<Timestamp>,
-    /// The rule's `keep`, which counts from then.
+    /// The rule's `keep` in seconds, counted from `supersededTime`.
     pub keep_seconds: u32,
 }
 
 impl RestorePoint {
-    /// When its time is over. That of the version which the copies have now has not begun.
+    /// When the restore point expires. `None` while the copies still have this version as their current one.
     #[must_use]
     pub fn expiry(&self) -> Option<Timestamp> {
         let keep = SignedDuration::from_secs(self.keep_seconds.into());
@@ -81,7 +82,7 @@ pub fn listing_hash(root: &str) -> String {
 }
 
 impl Version {
-    /// Its root, then its aliases.
+    /// The version's root, followed by its aliases.
     pub fn roots(&self) -> impl Iterator<Item = &str> {
         std::iter::once(&self.root).chain(&self.aliases).map(String::as_str)
     }
@@ -96,13 +97,13 @@ impl Version {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct UnscannedBackup {
-    /// The `listing` of the version that they will be.
+    /// The `listing` of the version that these files will become when a scan finds them.
     pub listing: String,
     /// The snapshot's root, which becomes an alias of that version.
     pub alias: String,
 }
 
-/// What first saw a version.
+/// The kind of event that first revealed a version.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Cause {
@@ -133,7 +134,7 @@ impl Cause {
     }
 }
 
-/// A DataProcess that wrote a version. The record outlives it.
+/// A DataProcess that wrote a version. This record stays after the DataProcess is deleted.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Producer {
@@ -141,7 +142,7 @@ pub struct Producer {
     pub uid: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub creator: String,
-    /// When it ended.
+    /// When the process ended.
     #[schemars(with = "crate::schema::Time")]
     pub time: Timestamp,
     pub inputs: Vec<VersionId>,
@@ -152,7 +153,7 @@ pub struct Producer {
 #[serde(default)]
 pub struct VersionId {
     pub dataset: String,
-    /// The dataset's uid: a later one of the same name has other versions.
+    /// The dataset's uid, which distinguishes it from a later dataset of the same name.
     pub uid: String,
     pub version: u64,
     pub root: String,
@@ -164,30 +165,32 @@ impl std::fmt::Display for VersionId {
     }
 }
 
-/// A version as the route `versions` answers.
+/// A version, as the API route `versions` returns it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct VersionInfo {
     #[serde(flatten)]
     pub version: Version,
     pub current: bool,
-    /// It is current because of a rollback.
+    /// The version is current because of a rollback.
     pub held: bool,
-    /// The Storages that have its bytes.
+    /// The Storages that have the version's files.
     pub kept_in: Vec<String>,
-    /// For a restore point: when its time is over.
+    /// For a restore point: when it expires.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::schema::Time>")]
     pub kept_until: Option<Timestamp>,
-    /// By the catalog, a copy or the sources have its bytes.
+    /// According to the catalog, a copy or the sources have the version's files.
     pub readable: bool,
-    /// Why its tags do not keep its bytes, or are not yet known to; or that its files may have been corrupted since.
+    /// A warning if the version's files are not kept despite its tags, are not yet known to be kept, or may have been
+    /// corrupted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
-    /// The warning will be settled by an operation that is running.
+    /// A running operation will resolve the warning.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub pending: bool,
-    /// The Storages whose claims lack its tags so far. A hub that is restored to an earlier time would not spare its bytes there.
+    /// The Storages whose claims do not record the version's tags yet. A hub that is restored from an earlier snapshot
+    /// would not protect the version's files there.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unclaimed_in: Vec<String>,
 }
@@ -200,16 +203,16 @@ pub struct Run {
     pub outputs: Vec<VersionId>,
 }
 
-/// The answer of the route `lineage`. The nearest jobs come first.
+/// The response of the API route `lineage`. The jobs closest to the version come first.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lineage {
-    /// The version that was asked for; without one, the answer is for all.
+    /// The requested version. If it is absent, the response covers all versions.
     pub version: Option<u64>,
     pub upstream: Vec<Run>,
     pub downstream: Vec<Run>,
 }
 
-/// Keeps a version current, whatever the sources have.
+/// A rollback, which keeps a version current regardless of what the sources contain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Rollback {
     pub version: u64,

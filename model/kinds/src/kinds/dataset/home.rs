@@ -1,4 +1,4 @@
-//! ⑧ A dataset's copies in Storages, and the requests that concern them.
+//! ⑧ The status of a dataset's copies in Storages, and of requests to maintain or remove them or to pause writers.
 
 use std::collections::BTreeMap;
 
@@ -10,27 +10,23 @@ use serde_with::skip_serializing_none;
 
 use super::description::DescriptionStatus;
 use super::history::Version;
-use crate::kinds::absence::Absence;
+use crate::kinds::outage::Outage;
 use crate::kinds::storage::Storage;
 use crate::uri::Uri;
 
-/// The condition of a Dataset that lists the copies whose files stayed when they left the catalog.
-pub const UNTRACKED: &str = "UntrackedCopies";
-/// Its reason if the last of them was not removed because the place is somebody else's.
-pub const IN_USE: &str = "InUse";
 /// The condition of a Dataset whose source lies in another dataset's mirror.
 pub const SOURCE_IS_MIRROR: &str = "SourceIsMirror";
 
-/// Whether a home may be read.
+/// Whether a copy may be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum HomeState {
     /// Complete and verified.
     Ready,
-    /// Some files were not copied. The next migration or sync to its Storage continues it.
+    /// Some files were not copied. The next migration or sync to the same Storage continues the copy.
     Incomplete,
     /// A check found files missing or different.
     Damaged,
-    /// Being removed: no longer read from.
+    /// The copy is being removed, and is no longer read.
     Removing,
 }
 
@@ -46,46 +42,47 @@ impl HomeState {
     }
 }
 
-/// A copy of record in a Storage.
+/// A copy of the dataset in a Storage.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Home {
     pub storage: String,
-    /// The uid of the Storage that it was made in.
+    /// The uid of the Storage that the copy was made in.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub storage_uid: String,
     pub cluster: String,
     pub uri: String,
-    /// The server of its bucket, as its Storage names it.
+    /// The server of the copy's bucket, as its Storage names it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub server: String,
-    /// The manifest root that was verified there; empty until one is.
+    /// The manifest root that was verified in the copy; empty until the first verification.
     pub root: String,
     pub bytes: u64,
     pub files: u64,
     pub state: HomeState,
     #[schemars(with = "crate::schema::Time")]
     pub verified_time: Timestamp,
-    /// When an agent last found that it is there, if that was after `verifiedTime`.
+    /// When an agent last confirmed that the copy exists, if that was after `verifiedTime`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::schema::Time>")]
     pub seen_time: Option<Timestamp>,
-    /// Why it cannot be read at present. It does not count then, whatever its state.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub absence: Option<Box<Absence>>,
-    /// The CopyRule that made it, and may remove it.
+    /// Why the copy cannot be read at present. While this is set, the copy does not count, whatever its state.
+    #[serde(rename = "absence", default, skip_serializing_if = "Option::is_none")]
+    pub outage: Option<Box<Outage>>,
+    /// The CopyRule that made the copy. That rule may also remove it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub rule: String,
-    /// The uid of the operation that made it.
+    /// The uid of the operation that made the copy.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub operation: String,
-    /// Whether it is updated in place, and may share its directory with other files.
+    /// Whether the copy is a mirror, which is updated in place and may share its directory with other files.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub mirror: bool,
-    /// The roots of the versions that it keeps, which are read from it together with the files that were set aside.
+    /// The roots of the versions that the copy keeps. Such a version is read from the copy's own files together with
+    /// the files that were set aside.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub kept: Vec<String>,
-    /// The size of those files.
+    /// The size of the files that were set aside for the kept versions.
     #[serde(default)]
     pub kept_bytes: u64,
     #[serde(default, skip_serializing_if = "KeepStatus::is_default")]
@@ -95,7 +92,7 @@ pub struct Home {
 }
 
 impl Home {
-    /// A copy at `uri` that the operation with this uid begins.
+    /// A new, incomplete copy at `uri`. `operation` is the uid of the operation that starts it.
     #[must_use]
     pub fn new(storage: &Storage, uri: &Uri, operation: &str, mirror: bool, now: Timestamp) -> Self {
         Self {
@@ -110,7 +107,7 @@ impl Home {
             state: HomeState::Incomplete,
             verified_time: now,
             seen_time: None,
-            absence: None,
+            outage: None,
             rule: String::new(),
             operation: operation.to_owned(),
             mirror,
@@ -121,60 +118,64 @@ impl Home {
         }
     }
 
-    /// Where it is. The server of a folder is its cluster.
+    /// The copy's place, for overlap checks. For a folder, the cluster takes the role of the server.
     #[must_use]
     pub fn place(&self) -> Option<Place> {
         Place::new(&self.uri, if self.uri.starts_with("file://") { &self.cluster } else { &self.server })
     }
 
-    /// Its state as people are shown it: the reason of its absence comes first.
+    /// The state that users see. If the copy has an outage and is not being removed, this is the reason of the outage.
     #[must_use]
     pub fn state_name(&self) -> &str {
-        let absence = self.absence.as_ref().filter(|_| self.state != HomeState::Removing);
-        absence.map_or(self.state.as_str(), |absence| &absence.reason)
+        match &self.outage {
+            Some(outage) if self.state != HomeState::Removing => outage.reason.as_str(),
+            _ => self.state.as_str(),
+        }
     }
 
-    /// Whether the version with this root can be read from it.
+    /// Whether the version with this root can be read from the copy.
     #[must_use]
     pub fn holds(&self, root: &str) -> bool {
-        // An unfinished pass has set aside whatever it has replaced.
+        // An incomplete copy still has its kept versions, because an unfinished pass has set aside every file that it
+        // replaced.
         let is_sound = matches!(self.state, HomeState::Ready | HomeState::Incomplete);
         self.is_ready_with(root) || (is_sound && self.kept.iter().any(|kept| kept == root))
     }
 
-    /// [`Self::holds`], and no file of it is known to be lost.
+    /// Like [`Self::holds`], but also requires that no file of the version is known to be lost.
     #[must_use]
     pub fn holds_whole(&self, root: &str) -> bool {
         self.holds(root) && !self.keeping.damaged.contains_key(root)
     }
 
-    /// Whether it has or keeps a version, in whatever state. Some of its files may be lost or cannot be reached.
+    /// Whether the copy has a version as its own or keeps it, even if some files are lost or unreachable. A copy that
+    /// is being removed does not count.
     #[must_use]
     pub fn has_files_of(&self, version: &Version) -> bool {
         let has = |root: &str| self.root == root || self.kept.iter().any(|kept| kept == root);
         self.state != HomeState::Removing && version.roots().any(has)
     }
 
-    /// Whether all of a version can be read from it now.
+    /// Whether all files of a version can be read from the copy now.
     #[must_use]
     pub fn supplies(&self, version: &Version) -> bool {
-        self.absence.is_none() && version.roots().any(|root| self.holds_whole(root))
+        self.outage.is_none() && version.roots().any(|root| self.holds_whole(root))
     }
 
-    /// Whether its own files are this version.
+    /// Whether the copy is Ready, and its own files are the version with this root.
     #[must_use]
     pub fn is_ready_with(&self, root: &str) -> bool {
         self.state == HomeState::Ready && self.root == root
     }
 
-    /// `STORAGE=URI`, which tells a dataset's homes apart.
+    /// Identifies the copy among the dataset's copies, as `STORAGE=URI`.
     #[must_use]
     pub fn id(&self) -> String {
         format!("{}={}", self.storage, self.uri)
     }
 
-    /// Whether this copy was made in `storage`. Earlier versions recorded no uid: their copies are matched by location.
-    /// Only the cluster of a folder says where it is.
+    /// Whether this copy was made in `storage`. Copies from earlier releases have no Storage uid, and are matched by
+    /// cluster and URI. For a folder the cluster must always match, because the URI does not identify the machine.
     #[must_use]
     pub fn is_in(&self, storage: &Storage) -> bool {
         self.storage == storage.metadata.name
@@ -184,21 +185,22 @@ impl Home {
     }
 }
 
-/// The work on the versions that a home keeps.
+/// The state of the earlier versions that a copy keeps, and of the work on them.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct KeepStatus {
-    /// For an adopted copy: the name of the directory that has the files which are set aside.
+    /// For an adopted copy: the name of the directory that holds its set-aside files.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub area: String,
-    /// The roots for which files may have been set aside.
+    /// The roots of the versions for which files may have been set aside.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub written_for: Vec<String>,
-    /// The kept roots that lack files, each with the path of one.
+    /// The roots of the kept versions that have lost files, each with the path of one lost file.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub damaged: BTreeMap<String, String>,
-    /// The tagged versions of which it was found to lack files, each with the roots that it had then.
+    /// The tagged versions whose files the copy was found not to have, each with the roots that the copy had at that
+    /// time.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub lacking: BTreeMap<String, Vec<String>>,
     /// The mirror is the whole Storage, so nothing can be set aside.
@@ -206,49 +208,54 @@ pub struct KeepStatus {
     pub fills_storage: bool,
     /// The DataMigrate whose pass is updating the mirror.
     pub pass: Option<String>,
-    /// The home, as `STORAGE=URI`, that is to take over its kept versions. It is removed afterwards.
+    /// The copy, as `STORAGE=URI`, that will take over this copy's kept versions. This copy is removed afterwards.
     pub replaced_by: Option<String>,
     pub maintenance: Option<Maintenance>,
     pub failure: Option<MaintenanceFailure>,
-    /// Set for a mirror that has been the source: the paths that were not the dataset's then. The files that Fluvial did not
-    /// write at other paths are the dataset's again after the next cutover.
+    /// Set for a mirror that was once the dataset's source: the paths that did not belong to the dataset then. At the
+    /// next cutover, files at other paths become part of the dataset again, even if Fluvial did not write them.
     pub excluded_as_source: Option<Vec<String>>,
-    /// When it first had all that a CopyRule asks for. Its first verification is counted from then.
+    /// When the copy first had everything that a CopyRule requires. The time until its first verification counts from
+    /// then.
     #[schemars(with = "Option<crate::schema::Time>")]
     pub protected_time: Option<Timestamp>,
-    /// Since when a rule or a drain wants to remove it. Only a later verification of its replacement allows that.
+    /// Since when a rule or a drain has wanted to remove the copy. It is removed only after its replacement has been
+    /// verified later than this time.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::schema::Time>")]
     pub surplus_time: Option<Timestamp>,
-    /// When its files and those of its kept versions were last read.
+    /// When the copy's files and those of its kept versions were last read and verified.
     #[schemars(with = "Option<crate::schema::Time>")]
     pub verified_time: Option<Timestamp>,
 }
 
-/// What the hub knows of the record in the Storage that says whose a copy is.
+/// What the hub knows about a copy's claim, which is the record in the Storage that says who owns the copy.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ClaimStatus {
-    /// Rises with each pass, and each change of the copy's role or tags. The record's is never higher.
+    /// Increases with each pass, and with each change of the copy's role or tags. The counter in the stored claim is
+    /// never higher.
     pub counter: u64,
-    /// A hash of the role and tags in the record; empty for a copy without tags.
+    /// A hash of the role and tags in the stored claim; empty for a copy without tags.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub recorded: String,
-    /// The hash that an agent is recording, and the id of that request.
+    /// The update of the claim that an agent is currently writing.
     pub writing: Option<ClaimWrite>,
-    /// The hub was restored, and has not compared the record yet. Nothing is written to the copy until then.
+    /// The hub was restored, and has not checked the stored claim yet. Nothing is written to the copy until it has.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub unconfirmed: bool,
-    /// Why the copy is no longer this dataset's. Nothing is written to it until it is taken over.
+    /// Why the dataset no longer owns the copy. Nothing is written to the copy until it is taken over.
     pub conflict: Option<String>,
-    /// The conflict is that the copy was ahead of a restored hub, which has taken its newer description since.
+    /// The conflict arose because the copy was ahead of a restored hub, and the hub has since read the copy's newer
+    /// description.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub caught_up: bool,
-    /// Its Storage has been away, and may have come back with older contents. The record is yet to be compared.
+    /// The copy's Storage had an outage, and may have come back with older contents. The stored claim must still be
+    /// checked.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_returned: bool,
-    /// A user has taken it over, which the record does not say yet.
+    /// A user has taken over the copy, and the stored claim has not been updated yet.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub taken_over: bool,
     /// The counter of the last pass that is known to have had files to write or to compare.
@@ -262,12 +269,12 @@ impl ClaimStatus {
     }
 }
 
-/// A record that is being written.
+/// An update of a claim that is being written.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ClaimWrite {
     pub hash: String,
-    /// Never used again, so that an old report counts for nothing.
+    /// The id of this request. It is never reused, so reports on earlier requests are ignored.
     pub id: String,
 }
 
@@ -277,19 +284,20 @@ impl KeepStatus {
     }
 }
 
-/// An agent is removing or adding files that are set aside. Passes wait for it.
+/// A task in which an agent removes or adds a copy's set-aside files. Passes over the copy wait for it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Maintenance {
-    /// Never used again, so that an old report counts for nothing.
+    /// The id of this task. It is never reused, so reports on earlier tasks are ignored.
     pub id: String,
     pub cluster: String,
-    /// The versions whose files stay.
+    /// The roots of the versions whose files stay.
     pub roots: Vec<String>,
-    /// The home, as `STORAGE=URI`, from which the versions in `imports` are taken over.
+    /// The copy, as `STORAGE=URI`, from which the versions in `imports` are taken over.
     pub from: String,
     pub imports: Vec<String>,
-    /// In place of all that: the versions to compare with the home's manifest, to see whether it has their files.
+    /// If set, the task changes no files. It only compares these versions with the copy's manifest, to see whether the
+    /// copy has their files.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub candidates: Vec<String>,
 }
@@ -298,24 +306,24 @@ pub struct Maintenance {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct MaintenanceFailure {
-    /// A hash of its circumstances. It is not repeated while they last.
+    /// A hash of the circumstances of the failure. The maintenance is not retried until they change.
     pub attempt: String,
     pub message: String,
 }
 
-/// A cutover's request that Fluvial's writers stand still, and their answer.
+/// A cutover's request that Fluvial's writers pause, and their confirmations.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct WriteHold {
     /// The uid of the DataMigrate.
     pub operation: String,
-    /// Never used again, so that an old confirmation counts for nothing.
+    /// The id of this request. It is never reused, so confirmations of earlier requests are ignored.
     pub id: String,
     pub has_writers: bool,
     /// The first few writers that have not confirmed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub waiting_for: Vec<String>,
-    /// Since when all have.
+    /// The time since which all writers have confirmed.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::schema::Time>")]
     pub confirmed_time: Option<Timestamp>,
@@ -327,7 +335,7 @@ pub struct WriteHold {
 pub struct Removal {
     /// Each copy as `STORAGE=URI`.
     pub copies: Vec<String>,
-    /// The value of `scansAnswered` that it waits for.
+    /// The request waits until the dataset's `scansAnswered` reaches this value.
     pub scan: u64,
     #[schemars(with = "crate::schema::Time")]
     pub requested_time: Timestamp,
@@ -337,13 +345,13 @@ pub struct Removal {
     /// With a refusal: the Storages whose copies must be verified before the request is repeated.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub verify: Vec<String>,
-    /// The dataset gives up its files, so nothing has to stay.
+    /// The request removes all of the dataset's files on purpose, so no other copy has to remain.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_all: bool,
     /// The copies that stay and were verified for this request.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub verified: Vec<String>,
-    /// Nothing is removed until the request is repeated.
+    /// Only check the request. Nothing is removed until the request is repeated.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub check_only: bool,
     /// With `checkOnly`: when all checks had passed.

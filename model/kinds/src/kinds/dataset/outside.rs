@@ -14,7 +14,7 @@ pub struct OutsidePlace {
     pub storage: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub uri: String,
-    /// The space that a copy takes.
+    /// For a copy: the space that it takes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bytes: Option<u64>,
     /// Which grant is missing.

@@ -1,33 +1,35 @@
 //! ⑧ What the CopyRules of a dataset, and the drains of its Storages, have decided and are doing.
 
+use fluvial_base::reason::Reason;
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
-/// The copies that the hub keeps by itself.
+/// The state of the copies that the hub maintains automatically, for CopyRules and drains.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Protection {
     pub rules: Vec<RuleState>,
-    /// The version that all copies are brought to. A later one is taken on once one of them has it.
+    /// The version to which all copies are updated. A later version is accepted once one of the copies has it.
     pub version: u64,
-    /// The version before it, unless a user has accepted this one with a sync or a cutover.
+    /// The version before `version`, unless a user has accepted `version` with a sync or a cutover.
     pub previous: u64,
-    /// The number of its files.
+    /// The number of files in `version`.
     pub files: u64,
     pub peak: Option<Peak>,
-    /// Set while the copies do not follow a change that looks like damage: what it is, and how to accept it or to go back.
+    /// Set while the copies do not follow a change at the source because it looks like damage. It describes the change,
+    /// and how to accept it or go back.
     pub alarm: Option<String>,
-    /// The value of `scansAnswered` from which a new rule can be met.
+    /// A new rule can be met only after the dataset's `scansAnswered` has reached this value.
     pub awaited_scan: u64,
     /// The latest operation for each Storage.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub tasks: Vec<CopyTask>,
-    /// Why a copy in a Storage that is being drained has not left yet.
+    /// Why a copy has not yet been moved out of a Storage that is being drained.
     pub drain_problem: Option<String>,
-    /// That will not change without a user.
+    /// The drain cannot continue until a user acts.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub drain_stalled: bool,
     /// When the sources are listed next.
@@ -38,7 +40,7 @@ pub struct Protection {
     pub next_time: Option<Timestamp>,
 }
 
-/// The most files that the copies have had lately, and since when they have fewer.
+/// The highest number of files that the copies have had recently, and the time since which they have had fewer.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Peak {
@@ -47,21 +49,21 @@ pub struct Peak {
     pub time: Timestamp,
 }
 
-/// One rule's part.
+/// The state of one CopyRule for this dataset.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct RuleState {
-    /// The name of the CopyRule; empty for a drain of a dataset without one.
+    /// The name of the CopyRule; empty for a drain of a dataset that has no rule.
     pub rule: String,
     /// The rule's uid and generation, as `UID/GENERATION`.
     pub observed: String,
     pub wanted: u32,
-    /// The Storages that have its copies, or are to get them.
+    /// The Storages that the rule has chosen for its copies.
     pub storages: Vec<String>,
-    /// Why it is not met.
+    /// Why the rule is not met.
     pub problem: Option<String>,
-    /// That will not change without a user.
+    /// The rule cannot be met until a user acts.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub stalled: bool,
 }
@@ -72,22 +74,22 @@ pub struct RuleState {
 #[serde(rename_all = "camelCase", default)]
 pub struct CopyTask {
     pub storage: String,
-    /// The name of its latest DataMigrate.
+    /// The name of the latest DataMigrate for this copy.
     pub operation: String,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub running: bool,
-    /// It syncs from the sources, or has failed to. No other copy does so meanwhile.
+    /// This copy is syncing from the sources, or has failed to. Meanwhile no other copy syncs from the sources.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub reads_source: bool,
-    /// The operations since the copy was last complete, without retries.
+    /// The number of operations since the copy was last complete, not counting retries.
     pub runs: u32,
-    /// How many operations in a row have failed, and the reason and message of the last.
+    /// How many operations in a row have failed. `reason` and `message` describe the last failure.
     pub failures: u32,
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub reason: String,
+    #[serde(skip_serializing_if = "Reason::is_unset")]
+    pub reason: Reason,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
-    /// The dataset's version then. Another ends the back-off.
+    /// The dataset's version at the last failure. A new version ends the back-off.
     pub failed_version: u64,
     #[schemars(with = "Option<crate::schema::Time>")]
     pub retry_time: Option<Timestamp>,

@@ -9,7 +9,7 @@ use crate::display::parse_duration;
 use crate::field::{FieldErrors, Path};
 use crate::names::printable;
 
-/// The fewest digits that are taken for the beginning of a root.
+/// The minimum number of digits that a reference needs to count as the prefix of a root.
 pub const MIN_ROOT_PREFIX: usize = 6;
 const MAX_REFERENCE_BYTES: usize = 128;
 
@@ -28,10 +28,10 @@ pub enum UnknownVersion {
     TooEarly { asked: Timestamp, oldest: Timestamp },
 }
 
-/// The version with this number or tag, or with a root that begins so.
+/// The version that `reference` names by its number, a tag, or a prefix of its root.
 pub(super) fn by_name<'a>(versions: &'a [Version], reference: &str) -> Result<&'a Version, UnknownVersion> {
-    // A root may begin with zeros, and a number does not.
-    let number = reference.parse::<u64>().ok().filter(|_| !reference.starts_with(['0', '+']));
+    // A reference with a leading zero is not a version number, because it may be the prefix of a root.
+    let number = if reference.starts_with(['0', '+']) { None } else { reference.parse::<u64>().ok() };
     let is_named = |it: &&Version| Some(it.number) == number || it.tags.iter().any(|tag| tag == reference);
     if let Some(version) = versions.iter().find(is_named) {
         return Ok(version);
@@ -50,13 +50,15 @@ pub(super) fn by_name<'a>(versions: &'a [Version], reference: &str) -> Result<&'
     }
 }
 
-/// The newest version from `time` or before whose bytes are stored. If there is none, it is the one that was current then.
+/// The newest version from `time` or earlier whose files are still stored. If there is none, returns the version that
+/// was current at `time`.
 pub(super) fn by_time(
     versions: &[Version],
     time: Timestamp,
     is_stored: impl Fn(&Version) -> bool,
 ) -> Result<&Version, UnknownVersion> {
-    // Lists show whole seconds, and a time that is taken from one must name its version.
+    // Version lists show whole seconds. Compare whole seconds too, so that a time copied from a list selects that
+    // version.
     let existed = |it: &&Version| match time.subsec_nanosecond() {
         0 => it.time.as_second() <= time.as_second(),
         _ => it.time <= time,
@@ -73,7 +75,7 @@ pub(super) fn by_time(
 
 /// The time that `2026-12-30`, `2026-12-30T08:00` or `2026-12-30T08:00:00+01:00` names. Without an offset it is in UTC.
 fn absolute_time(reference: &str) -> Option<Timestamp> {
-    // A date without dashes would be a version's number.
+    // Require the dashes, because a date without them would be read as a version number.
     if reference.as_bytes().get(4) != Some(&b'-') {
         return None;
     }
@@ -109,7 +111,7 @@ pub fn split_path(text: &str) -> (&str, &str) {
     (&text[..end], text.get(end + 1..).unwrap_or_default())
 }
 
-/// Why no version can have this tag.
+/// Why `tag` is not a valid tag; `None` if it is valid.
 #[must_use]
 pub fn tag_problem(tag: &str) -> Option<&'static str> {
     let is_valid = tag.len() <= MAX_REFERENCE_BYTES
@@ -118,7 +120,7 @@ pub fn tag_problem(tag: &str) -> Option<&'static str> {
     (!is_valid).then_some("must be up to 128 letters, digits, '.', '_' and '-', and begin with a letter or digit")
 }
 
-/// Why this text can name no version.
+/// Why `reference` is not a valid version reference; `None` if it is valid.
 #[must_use]
 pub fn reference_problem(reference: &str) -> Option<&'static str> {
     if absolute_time(reference).is_some() {
@@ -132,7 +134,9 @@ pub fn reference_problem(reference: &str) -> Option<&'static str> {
 
 /// Checks a spec's `version`, which may be empty.
 pub fn validate_reference(reference: &str, at: &Path, errors: &mut FieldErrors) {
-    if let Some(problem) = reference_problem(reference).filter(|_| !reference.is_empty()) {
+    if !reference.is_empty()
+        && let Some(problem) = reference_problem(reference)
+    {
         errors.invalid(at, reference, format!("a version's number, tag or root {problem}"));
     }
 }

@@ -8,5 +8,5 @@ pub const UNSUPPORTED: &str = "Unsupported";
 pub const NO_MOUNTS: &str = "NoMounts";
 /// The scan failed in every cluster that tried it.
 pub const SOURCE_UNREADABLE: &str = "SourceUnreadable";
-/// The first scan has listed a bucket, and a sync is to bring the metadata of its objects.
+/// The first scan has listed a bucket, and waits for a sync to read the metadata of its objects.
 pub const READING_METADATA: &str = "ReadingMetadata";

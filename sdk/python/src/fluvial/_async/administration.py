@@ -18,22 +18,22 @@ from .transport import AsyncTransport
 
 
 class AsyncAdministration:
-    """A part of the client. Lifetimes and timeouts are in seconds."""
+    """The client's methods for administrators. Lifetimes and timeouts are in seconds."""
 
     _hub: AsyncTransport
     namespace: str
 
     async def status(self, *, wait: bool = False, hubs: int | None = None, timeout: float = 120) -> Json:
-        """The first rows of `hubs`, `clusters`, `datasets`, `running`, `failed` and more. Runs the program.
+        """The fleet's status: the first rows of `hubs`, `clusters`, `datasets`, `running` and more. Runs the CLI.
 
-        With `wait` or `hubs`, it first waits until all hubs, and at least that many, answer and have a vote.
+        With `wait` or `hubs`, it first waits until every hub answers and has a vote, and there are at least `hubs`.
         """
         return dict(
             await self._hub.command("status", wait=wait or bool(hubs), hubs=hubs, timeout=timeout, output="json")
         )
 
     async def doctor(self, *, clusters: Names = (), bundle: StrPath | None = None) -> list[Json]:
-        """Checks the fleet, or the hubs and `clusters`, and writes a `bundle` for support. Runs the program.
+        """Checks the whole fleet, or only the hubs and `clusters`. `bundle` writes a support archive. Runs the CLI.
 
         Returns the findings, each with `severity`, `subject`, `problem` and `advice`.
         """
@@ -52,9 +52,9 @@ class AsyncAdministration:
         dry_run: bool = False,
         timeout: float = 86400,
     ) -> list[Json]:
-        """Makes a copy the source of each dataset that has lost its own with a cluster or cloud. Runs the program.
+        """For each dataset whose source was in a lost cluster or cloud, makes a copy the new source. Runs the CLI.
 
-        Returns the plan: each `dataset` with the `storage` and `version` of its latest copy, or of that in `to`.
+        Returns the plan: each `dataset` with the `storage` and `version` of its latest copy, or of its copy in `to`.
         """
         if (cluster is None) == (cloud is None):
             raise TypeError("give either cluster or cloud")
@@ -80,13 +80,13 @@ class AsyncAdministration:
 
         Args:
             cluster: The cluster that may join.
-            hub: It is for a hub instead.
-            reusable: It is for many clusters instead, which register themselves.
-            names: Patterns of the names that they may take, such as `edge-*`. Default: any.
-            labels: The labels that they get.
-            max_clusters: How many may register. Default: 100.
+            hub: Create a token for a hub instead.
+            reusable: Create a token with which many clusters register themselves.
+            names: Patterns of the names that these clusters may take, such as `edge-*`. Default: any.
+            labels: The labels that these clusters get.
+            max_clusters: How many clusters may register. Default: 100.
             approve: Patterns of the names that need no `Cluster.approve`.
-            ttl: Default: 15 minutes, or a day if it is reusable.
+            ttl: The token's lifetime. Default: 15 minutes, or a day if it is reusable.
 
         """
         policy = compact(
@@ -107,7 +107,7 @@ class AsyncAdministration:
         ttl: int | None = None,
         namespace: str | None = None,
     ) -> Path:
-        """Creates a user without rights, and writes a kubeconfig as `issue_kubeconfig` does. Runs the program."""
+        """Creates a user without rights, and writes a kubeconfig as `issue_kubeconfig` does. Runs the CLI."""
         flags: Json = {"group": as_list(groups), "token": token, "ttl": ttl, "namespace": namespace}
         await self._hub.command("user create", name, file=_file(file), **flags)
         return Path(file).expanduser()
@@ -115,7 +115,7 @@ class AsyncAdministration:
     async def issue_kubeconfig(
         self, user: str, file: StrPath, *, token: bool = False, ttl: int | None = None, namespace: str | None = None
     ) -> Path:
-        """Writes a private kubeconfig with a new certificate or `token`, by default for 90 days. Runs the program.
+        """Writes a private kubeconfig with a new certificate or `token`, by default for 90 days. Runs the CLI.
 
         `namespace` is where the user works by default.
         """
@@ -127,7 +127,7 @@ class AsyncAdministration:
         await self._hub.send("DELETE", f"{kinds.USER.path('', name)}/credentials")
 
     async def create_namespace(self, name: str, *, exist_ok: bool = False) -> AsyncResource:
-        """Creates a namespace. `allow` grants it places."""
+        """Creates a namespace. Use `allow` to grant it clusters, storages and folders."""
         return await AsyncResource._create(
             self._hub, kinds.NAMESPACE, kinds.NAMESPACE.manifest("", name), exist_ok=exist_ok
         )
@@ -142,7 +142,7 @@ class AsyncAdministration:
         folders: str | Iterable[str] = (),
         undo: bool = False,
     ) -> None:
-        """Grants a namespace more places, by name, by a dict of labels, or all with `*`. Runs the program.
+        """Grants a namespace more places, by name, by a dict of labels, or all with `*`. Runs the CLI.
 
         A folder is `CLUSTER:PATH`. A storage as `NAME:PATH` includes that path, beyond the namespace's own prefix.
         With `undo`, the places are taken back.
@@ -170,11 +170,11 @@ class AsyncAdministration:
 
         Args:
             name: Unique in the fleet.
-            clusters: Those whose agents lend their identity; `*` for all.
+            clusters: The clusters whose agents lend their identity; `*` for all.
             uris: Buckets or prefixes.
-            namespaces: Those that may use it; `*` for all.
+            namespaces: The namespaces that may use the identity; `*` for all.
             write: Also allow writing and deleting.
-            options: Those that users must give too, such as `endpoint`.
+            options: The options that users must give too, such as `endpoint`.
             programs: Let the namespaces run jobs and engines there, although those may reach the whole identity.
             storages: Instead of `uris`: storages with `credentials=agent` that these clusters may open too.
             exist_ok: Return the grant if it exists with these settings.
@@ -211,15 +211,19 @@ class AsyncAdministration:
         return {"url": f"{url}/notifications", "events": f"{url}/events", **backend.credentials}
 
     async def audit(self, *, since: str | int | None = None, user: str | None = None, limit: int = 1000) -> list[Json]:
-        """The newest records of the audit log, oldest first. `since` is a period such as `7d`. Runs the program."""
+        """The newest records of the audit log, oldest first. `since` is a period such as `7d`. Runs the CLI."""
         return list(await self._hub.command("audit", since=since, user=user, limit=limit, output="json"))
 
     async def audit_head(self) -> str:
-        """The number and hash of the last record, to be stored away from the hubs. Runs the program."""
+        """The number and hash of the last audit record. Store them away from the hubs. Runs the CLI."""
         return str(await self._hub.command("audit head")).strip()
 
     async def verify_audit(self, head: str | None = None) -> None:
-        """Raises `CommandFailed` if a record was changed, or if an earlier `head` is missing. Runs the program."""
+        """Verifies the audit log. Runs the CLI.
+
+        Raises `CommandFailed` if a record was changed, or if `head`, an earlier result of `audit_head`, is not in the
+        log.
+        """
         await self._hub.command("audit verify", head=head)
 
     async def list_hubs(self) -> list[Json]:
@@ -243,18 +247,21 @@ class AsyncAdministration:
         undo: bool = False,
         timeout: float = 120,
     ) -> None:
-        """Rotates the certificate authority, or the key that encrypts Secrets. Runs the program.
+        """Rotates the certificate authority, or the key that encrypts Secrets. Runs the CLI.
 
         `finish` retires the old authority once its certificates have expired, or `now`. `undo` returns to the old key.
         """
         await self._hub.command("hub rotate", key, finish=finish, now=now, undo=undo, timeout=timeout)
 
     async def remove_hub(self, name: str, *, timeout: float = 60) -> None:
-        """Removes a hub permanently and revokes its certificates. Runs the program."""
+        """Removes a hub permanently and revokes its certificates. Runs the CLI."""
         await self._hub.command("hub remove", name, timeout=timeout)
 
     async def save_snapshot(self, file: StrPath, *, password: str, keep: int | None = None) -> None:
-        """Saves the hubs' state, encrypted. With `keep`, `file` is a directory for that many. Runs the program."""
+        """Saves the hubs' state to an encrypted file. Runs the CLI.
+
+        With `keep`, `file` is a directory, in which only the newest `keep` snapshots are kept.
+        """
         await self._hub.command("hub snapshot save", os.path.expanduser(file), password=Secret(password), keep=keep)
 
 

@@ -120,11 +120,11 @@ class AsyncClient(AsyncAdministration):
         await self.close()
 
     async def close(self) -> None:
-        """Closes its connections."""
+        """Closes the client's connections."""
         await self._hub.close()
 
     async def get_dataset(self, name: str, namespace: str | None = None) -> AsyncDataset:
-        """Raises `NotFound` if there is none. `NAME@REF` gives one version, as `Dataset.at` does."""
+        """Gets a dataset, or raises `NotFound`. `NAME@REF` gives one version, as `Dataset.at` does."""
         name, ref = split_reference(name) if isinstance(name, str) else (name, None)
         dataset = await AsyncDataset._get(self._hub, kinds.DATASET, namespace or self.namespace, name)
         return await dataset.at(ref) if ref else dataset
@@ -132,7 +132,7 @@ class AsyncClient(AsyncAdministration):
     async def list_datasets(
         self, namespace: str | None = None, *, labels: Selector | None = None
     ) -> list[AsyncDataset]:
-        """The datasets, by name."""
+        """Lists the datasets, ordered by name."""
         return await AsyncDataset._list(self._hub, kinds.DATASET, namespace or self.namespace, labels)
 
     async def create_dataset(
@@ -167,13 +167,13 @@ class AsyncClient(AsyncAdministration):
             include: Take only files that match one of these patterns, as in `.gitignore`, such as `*.parquet`.
             exclude: Leave out the files and directories that match, such as `.git`.
             follow_links: In directories, take what symbolic links point to, as a Hugging Face snapshot needs.
-            clusters: Those that have its directories. Default: the first that finds them.
+            clusters: The clusters that have the source's directories. Default: the first that finds them.
             cloud: The cloud that it is in, for links and their prices.
             region: Its region in that cloud.
             writable: Programs, mounts and processes may write to the source. A missing directory is created, if a
                 member runs on this machine.
-            description: What it holds, for the catalog and its search.
-            labels: For selectors.
+            description: What the dataset holds, for the catalog and its search.
+            labels: Labels by which placements and rules can select the dataset.
             rescan_every: An interval such as `10m`.
             spec: More fields of the spec, as in YAML.
             namespace: Default: the client's.
@@ -204,7 +204,7 @@ class AsyncClient(AsyncAdministration):
         given = source.values() if isinstance(source, Mapping) else [source]
         folders = [Path(one).expanduser() for one in given if one and not is_uri(one)]
         if writable and (missing := [folder for folder in folders if not folder.exists()]):
-            # Otherwise the scan reports what is missing.
+            # Create the missing folders if a member runs on this machine. If that fails, the scan reports them.
             with suppress(Forbidden, OSError):
                 for folder in (
                     missing if await AsyncDataset(self._hub, kinds.DATASET, manifest)._local_clusters() else []
@@ -215,19 +215,19 @@ class AsyncClient(AsyncAdministration):
         )
 
     async def get_cluster(self, name: str) -> AsyncCluster:
-        """Raises `NotFound` if there is none."""
+        """Gets a cluster, or raises `NotFound`."""
         return await AsyncCluster._get(self._hub, kinds.CLUSTER, "", name)
 
     async def list_clusters(self, *, labels: Selector | None = None) -> list[AsyncCluster]:
-        """The members of the fleet."""
+        """Lists the member clusters of the fleet."""
         return await AsyncCluster._list(self._hub, kinds.CLUSTER, "", labels)
 
     async def get_storage(self, name: str) -> AsyncStorage:
-        """Raises `NotFound` if there is none."""
+        """Gets a storage, or raises `NotFound`."""
         return await AsyncStorage._get(self._hub, kinds.STORAGE, "", name)
 
     async def list_storages(self, *, labels: Selector | None = None) -> list[AsyncStorage]:
-        """The places for copies."""
+        """Lists the storages, which hold the copies of datasets."""
         return await AsyncStorage._list(self._hub, kinds.STORAGE, "", labels)
 
     async def create_storage(
@@ -263,8 +263,8 @@ class AsyncClient(AsyncAdministration):
             price_per_thousand_reads: The price of 1,000 requests that read.
             price_per_thousand_writes: The price of 1,000 requests that write, copy or list.
             price_per_gb_restored: The price of restoring a GB of archived objects.
-            price_per_thousand_restores: The price of 1,000 requests for that.
-            check_every: The pause between two checks that it answers and has its copies, such as `1m`.
+            price_per_thousand_restores: The price of 1,000 requests that restore an archived object.
+            check_every: The pause between two checks that the storage answers and has its copies, such as `1m`.
             check: Write a test file. If that fails, `NotReady` is raised and the storage is removed again.
             exist_ok: Return the storage if it exists with these settings.
 
@@ -282,11 +282,11 @@ class AsyncClient(AsyncAdministration):
         )
 
     async def get_repository(self, name: str) -> AsyncRepository:
-        """Raises `NotFound` if there is none."""
+        """Gets a backup repository, or raises `NotFound`."""
         return await AsyncRepository._get(self._hub, kinds.REPOSITORY, "", name)
 
     async def list_repositories(self, *, labels: Selector | None = None) -> list[AsyncRepository]:
-        """The targets for backups."""
+        """Lists the backup repositories."""
         return await AsyncRepository._list(self._hub, kinds.REPOSITORY, "", labels)
 
     async def create_repository(
@@ -311,12 +311,12 @@ class AsyncClient(AsyncAdministration):
             location: A directory, or a URI such as `s3://bucket/prefix`.
             password: Encrypts the backups. They are lost without it.
             password_file: Instead of `password`: a file, which is read as restic reads it.
-            cluster: The cluster that reaches it. A directory needs one, unless there is only one.
+            cluster: The cluster that accesses the repository. A directory needs one, unless the fleet has only one.
             options: As for `create_dataset`.
             keep: The snapshots to keep per dataset, such as `{"daily": 7}`. Default: all.
-            keep_within: Also keep all within this time of the newest, such as `30d`.
+            keep_within: Also keep all snapshots within this time of the newest, such as `30d`.
             exist_ok: Return the repository if it exists with these settings.
-            wait: Wait until it is open. If it cannot be, `NotReady` is raised and it is removed again.
+            wait: Wait until the repository is open. If that fails, `NotReady` is raised and it is removed again.
             timeout: Seconds to wait.
 
         """
@@ -339,13 +339,13 @@ class AsyncClient(AsyncAdministration):
         )
 
     async def get_placement(self, name: str, namespace: str | None = None) -> AsyncPlacement:
-        """Raises `NotFound` if there is none."""
+        """Gets a placement, or raises `NotFound`."""
         return await AsyncPlacement._get(self._hub, kinds.PLACEMENT, namespace or self.namespace, name)
 
     async def list_placements(
         self, namespace: str | None = None, *, labels: Selector | None = None
     ) -> list[AsyncPlacement]:
-        """The rules for where datasets are cached."""
+        """Lists the placements, which say where datasets are cached."""
         return await AsyncPlacement._list(self._hub, kinds.PLACEMENT, namespace or self.namespace, labels)
 
     async def create_placement(
@@ -373,14 +373,14 @@ class AsyncClient(AsyncAdministration):
             datasets: Names, or a dict of labels to match.
             clusters: Names, or a dict of labels to match. Default: all.
             count: How many of those clusters to use. Default: all.
-            spread_by: `cloud`, `region`, `zone` or a label, over whose values to spread them.
+            spread_by: `cloud`, `region`, `zone` or a label, over whose values to spread the caches.
             paths: The parts to cache. Default: everything.
             pinned: Never evict.
             failover_after: How long a cluster may be unreachable before another replaces it, such as `5m`.
-            tolerate: The taints of clusters that do not rule them out.
+            tolerate: The cluster taints to tolerate.
             on_demand: Fetch nothing ahead: cache files when they are read or loaded.
             expires_at: When to release the caches.
-            expire_after_idle: Release them once they have been unused for this long, such as `30d`.
+            expire_after_idle: Release the caches once they have been unused for this long, such as `30d`.
             namespace: Default: the client's.
             exist_ok: Return the placement if it exists with these settings.
 
@@ -409,13 +409,13 @@ class AsyncClient(AsyncAdministration):
         return await AsyncPlacement._create(self._hub, kinds.PLACEMENT, manifest, exist_ok=exist_ok)
 
     async def get_copy_rule(self, name: str, namespace: str | None = None) -> AsyncCopyRule:
-        """Raises `NotFound` if there is none."""
+        """Gets a copy rule, or raises `NotFound`."""
         return await AsyncCopyRule._get(self._hub, kinds.COPY_RULE, namespace or self.namespace, name)
 
     async def list_copy_rules(
         self, namespace: str | None = None, *, labels: Selector | None = None
     ) -> list[AsyncCopyRule]:
-        """The rules for how many copies datasets have."""
+        """Lists the copy rules, which say how many copies datasets have."""
         return await AsyncCopyRule._list(self._hub, kinds.COPY_RULE, namespace or self.namespace, labels)
 
     @overload
@@ -457,8 +457,8 @@ class AsyncClient(AsyncAdministration):
         Args:
             name: Unique in the namespace.
             datasets: Names, directories and URIs, or a dict of labels to match, which also takes in later datasets.
-                With a directory or a URI here or in `storages`, it runs the program and waits for the copies.
-            copies: How many to keep of each, beside its source.
+                With a directory or a URI here or in `storages`, it runs the CLI and waits for the copies.
+            copies: How many copies to keep of each dataset, besides its source.
             namespace: Default: the client's.
             dry_run: Change nothing, and return the storages that it would choose and their cost.
             options: See `RuleOptions`.
@@ -480,7 +480,7 @@ class AsyncClient(AsyncAdministration):
         timeout: float = 86400,
         **settings: Any,
     ) -> Json:
-        """Makes or updates a verified copy, and waits for it. Runs the program.
+        """Makes or updates a verified copy, and waits for it. Runs the CLI.
 
         A directory or a URI is registered as a dataset or a storage, unless it is known already. The files land exactly
         there. The result is the sync's status, or with `dry_run` its plan.
@@ -546,7 +546,10 @@ class AsyncClient(AsyncAdministration):
         namespace: str = "*",
         limit: int = 50,
     ) -> dict[str, list[Json]]:
-        """Finds up to `limit` `datasets` and `files` by words in any order and case, or by digest. Runs the program."""
+        """Finds `datasets` and `files`, up to `limit` of each, by words or by a file's digest. Runs the CLI.
+
+        The order and case of the words do not matter.
+        """
         flags: Json = {"namespace": None if namespace == "*" else namespace, **({only: True} if only else {})}
         return dict(
             await self._hub.command("search", text, all_versions=all_versions, limit=limit, output="json", **flags)
@@ -577,7 +580,7 @@ class AsyncClient(AsyncAdministration):
     ) -> list[AsyncResource]:
         """Creates objects from dicts, YAML text or a `Path`, and merges them into those that exist.
 
-        With `dry_run`, each is only validated, by itself.
+        With `dry_run`, each object is only validated, independently of the others.
         """
         if isinstance(manifests, os.PathLike):
             manifests = Path(manifests).read_text(encoding="utf-8")
@@ -635,7 +638,7 @@ def _class(kind: kinds.Kind) -> type[AsyncResource]:
 
 
 class _Loader(yaml.SafeLoader):
-    """Keeps timestamps as text, as Kubernetes does."""
+    """A YAML loader that keeps timestamps as text, as Kubernetes does."""
 
 
 _Loader.add_constructor("tag:yaml.org,2002:timestamp", lambda _, node: node.value)

@@ -45,7 +45,7 @@ from .shares import change_shares, subjects
 if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
 
-# Other clusters get this long to try a source that one could not read.
+# How long a source may stay unreadable before a wait fails. Other clusters may still read it meanwhile.
 UNREADABLE_SECONDS = 5.0
 DESCRIPTION = "fluvial.io/description"
 
@@ -54,7 +54,7 @@ class AsyncDataset(AsyncResource, AsyncSteps):
     """A versioned tree of files. `migrate`, `preload`, `process`, `backup` and `restore` begin a flow.
 
     Attributes:
-        pinned: The version that `at` has chosen. Without one, it follows the current version.
+        pinned: The version that `at` has chosen. Without one, the dataset follows its current version.
 
     """
 
@@ -68,17 +68,17 @@ class AsyncDataset(AsyncResource, AsyncSteps):
 
     @property
     def version(self) -> str | None:
-        """The root hash of its version, once the sources are scanned."""
+        """The root hash of the dataset's version; `None` until the sources are scanned."""
         return self.pinned.root if self.pinned else self.status.get("root")
 
     @property
     def version_number(self) -> int | None:
-        """The number of that version. Unlike the hash, it stays the same when the dataset is copied."""
+        """The number of the dataset's version. Unlike the root hash, it stays the same when the dataset is copied."""
         return self.pinned.number if self.pinned else self.status.get("version") or None
 
     @property
     def description(self) -> str:
-        """What it holds. Change it with `describe`."""
+        """The dataset's description. Change it with `describe`."""
         return str(self.manifest["metadata"].get("annotations", {}).get(DESCRIPTION, ""))
 
     @property
@@ -93,12 +93,12 @@ class AsyncDataset(AsyncResource, AsyncSteps):
 
     @property
     def copies(self) -> list[Json]:
-        """Its verified copies, each with `storage`, `cluster`, `uri` and `root`, and `absence` while it is away."""
+        """The verified copies, each with `storage`, `cluster`, `uri` and `root`, and `absence` during an outage."""
         return list(self.status.get("homes", []))
 
     @property
     def storage_options(self) -> Json:
-        """Makes pandas, Dask or `datasets` open a `url` as this client's user."""
+        """The options with which pandas, Dask or `datasets` open a `url` as this client's user."""
         return compact(**asdict(self._hub.config.options))
 
     @cached_property
@@ -108,16 +108,17 @@ class AsyncDataset(AsyncResource, AsyncSteps):
 
     @property
     def objects(self) -> AsyncObjects:
-        """The objects of a dataset that has a VineyardRuntime and is mounted here."""
+        """The Vineyard objects of the dataset. It must have a VineyardRuntime and be mounted on this machine."""
         return AsyncDatasetObjects(self.uid)
 
     def url(self, path: str = "", *, version: Ref | None = None) -> str:
-        """`fluvial://NAMESPACE/NAME/PATH` for all that use fsspec, with `@VERSION` if one is given or pinned."""
+        """The fsspec URL `fluvial://NAMESPACE/NAME/PATH`, with `@VERSION` if a version is given or pinned."""
         return f"fluvial://{self.fs_path(path, version=version)}"
 
     def fs_path(self, path: str = "", *, version: Ref | None = None) -> str:
         """The `url` without `fluvial://`, as PyArrow wants it beside `filesystem=dataset.fs`."""
-        # Libraries cache by URL, and a dataset that is created again has the same numbers for other files.
+        # Use the root hash of a pinned version, not its number: libraries cache by URL, and a dataset that is deleted
+        # and created again reuses the numbers for other files.
         ref = self.pinned.root if self.pinned and version is None else self._ref(version)
         return f"{self.namespace}/{self.name}{f'@{ref}' if ref else ''}/{os.fspath(path).lstrip('/')}".rstrip("/")
 
@@ -138,7 +139,7 @@ class AsyncDataset(AsyncResource, AsyncSteps):
         await async_call(self.fs.pipe_file, self.url(path), data)
 
     async def flush(self, *, timeout: float = 600) -> Self:
-        """Waits until the current version has everything that was written without a mount, by any process."""
+        """Waits until the current version includes all writes that any process has made without a mount."""
         await async_call(wait_for_scan, self.fs._session.hub, self._path, None, timeout)
         return await self._changed()
 
@@ -174,7 +175,7 @@ class AsyncDataset(AsyncResource, AsyncSteps):
         return self
 
     async def report(self) -> list[dict[str, str]]:
-        """What the last scan or a cutover left out or found unreadable, each with `path`, `reason` and `message`."""
+        """The files that the last scan or a cutover left out or could not read, with `path`, `reason` and `message`."""
         return await self._hub.rows(f"{self._path}/report")
 
     async def set_source(
@@ -192,9 +193,10 @@ class AsyncDataset(AsyncResource, AsyncSteps):
         wait: bool = True,
         timeout: float = 600,
     ) -> Self:
-        """Replaces the settings of `Client.create_dataset` that are given, and keeps the others. Runs the program.
+        """Changes the given settings of `Client.create_dataset`, and keeps the others. Runs the CLI.
 
-        `clear_filters` removes the earlier patterns. A source that cannot be read raises `NotReady`, and stays.
+        `clear_filters` removes the earlier patterns. If the new source cannot be read, `NotReady` is raised, and
+        the change stays.
         """
         self._require_whole("set_source")
         await self._command(
@@ -215,7 +217,7 @@ class AsyncDataset(AsyncResource, AsyncSteps):
         return self
 
     async def rename(self, name: str) -> Self:
-        """Gives it another name, with its copies, versions, placements, shares and keys. Runs the program."""
+        """Renames the dataset. Its copies, versions, placements, shares and keys move with it. Runs the CLI."""
         self._require_whole("rename")
         await self._flush_own_writes()
         await self._command("dataset rename", name)
@@ -224,13 +226,16 @@ class AsyncDataset(AsyncResource, AsyncSteps):
         return self
 
     async def free(self) -> None:
-        """Empties the caches of its external engines. They restart, and Vineyard loses its objects."""
+        """Empties the caches of the dataset's external engines. The engines restart, and Vineyard loses its objects."""
         if not (await self.refresh()).status.get("engines"):
             raise ValueError(f"no external engine serves {self.name!r}: to free its caches, delete its placements")
         await self._request_work("free-requested")
 
     async def rank_clusters(self, *, labels: Selector | None = None, tolerate: str | Iterable[str] = ()) -> list[Json]:
-        """The clusters for a job on it, best first, with their `reasons`. `tolerate` names taints. Runs the program."""
+        """Ranks the clusters for a job that reads the dataset, best first, each with its `reasons`. Runs the CLI.
+
+        `tolerate` names the cluster taints that the job accepts.
+        """
         flags = {"cluster_selector": selector_text(labels), "tolerate": as_list(tolerate)}
         return list(await self._command("schedule explain", output="json", **flags))
 
@@ -245,7 +250,7 @@ class AsyncDataset(AsyncResource, AsyncSteps):
     async def at(self, version: Ref) -> Self:
         """The dataset at one version: a number, a tag, or a root hash or its start. Raises `NoSuchVersion`.
 
-        Its reads, URLs, mounts, placements and flows keep that version, also if the tag is moved.
+        Reads, URLs, mounts, placements and flows of the result keep that version, even if the tag is moved.
         """
         found = await self._call("GET", "versions", version=reference(version))
         dataset = type(self)(self._hub, self._kind, self.manifest)
@@ -253,13 +258,13 @@ class AsyncDataset(AsyncResource, AsyncSteps):
         return dataset
 
     async def versions(self) -> list[Version]:
-        """Its history, oldest first."""
+        """The dataset's versions, oldest first."""
         return [Version._parse(item) for item in (await self._call("GET", "versions"))["items"]]
 
     async def tag(self, name: str, version: Ref | None = None, *, force: bool = False) -> Version:
-        """Names a version, by default the sources as they are now, and keeps its files.
+        """Tags a version, so that its files are kept. By default, the sources are scanned and tagged as they are now.
 
-        It warns if no storage can keep them. With `force`, a tag of that name is moved.
+        It warns if no storage can keep the files. With `force`, an existing tag of that name is moved.
         """
         if version is None:
             await self._scan_now()
@@ -270,7 +275,7 @@ class AsyncDataset(AsyncResource, AsyncSteps):
         return Version._parse(answer)
 
     async def untag(self, name: str) -> Self:
-        """Removes a tag. The files that only its version has may then be deleted."""
+        """Removes a tag. Files that were kept only for the tagged version may then be deleted."""
         await self._call("DELETE", "tags", tag=name)
         return await self._changed()
 
@@ -294,21 +299,21 @@ class AsyncDataset(AsyncResource, AsyncSteps):
         return await self.patch({"metadata": {"annotations": {DESCRIPTION: description}}})
 
     async def share(self, *users: str, groups: str | Iterable[str] = ()) -> list[str]:
-        """Lets users and groups read and mount it. Returns all with whom it is shared."""
+        """Lets users and groups read and mount the dataset. Returns everybody with whom it is shared."""
         self._require_whole("share")
         return await change_shares(self, subjects(users, groups), [])
 
     async def unshare(self, *users: str, groups: str | Iterable[str] = ()) -> list[str]:
-        """Undoes `share`. Their mounts end."""
+        """Revokes what `share` granted. The mounts of these users and groups end."""
         return await change_shares(self, [], subjects(users, groups))
 
     async def delete(self, *, wait: bool = True, timeout: float = 600, remove_copies: bool = False) -> None:
-        """Deletes the dataset, if it still exists. Its sources stay, and without `remove_copies` its copies too."""
+        """Deletes the dataset, if it still exists. Its sources stay, and so do its copies unless `remove_copies`."""
         self._require_whole("delete")
         await super().delete(wait=wait, timeout=timeout, remove_copies=remove_copies)
 
     async def remove_copy(self, storage: str | Named, *, timeout: float = 600) -> Self:
-        """Removes its copy from one storage, once the source or another copy has the files. Runs the program."""
+        """Removes the dataset's copy from a storage, once the source or another copy has the files. Runs the CLI."""
         self._require_whole("remove_copy")
         await self._command("dataset remove-copy", timeout=timeout, **{"from": name_of(storage)})
         return await self._changed()
@@ -352,7 +357,7 @@ class AsyncDataset(AsyncResource, AsyncSteps):
         The rule has the dataset's name, and a later call replaces it. `Client.protect` can choose datasets by label.
 
         Args:
-            copies: How many, each in another storage.
+            copies: How many copies to keep, each in another storage.
             dry_run: Change nothing, and return the storages that it would choose and their cost.
             options: See `RuleOptions`.
 
@@ -365,7 +370,7 @@ class AsyncDataset(AsyncResource, AsyncSteps):
         return await apply_rule(self._hub, self.namespace, self.name, spec, dry_run=dry_run, may_reselect=False)
 
     async def caches(self) -> dict[str, Mapping[str, Any]]:
-        """The state of its cache in each cluster, with `phase`, `cachedBytes` and `cachedFraction`."""
+        """The state of the dataset's cache in each cluster, with `phase`, `cachedBytes` and `cachedFraction`."""
         found = await AsyncResource._list(self._hub, kinds.CACHE, self.namespace)
         caches = {cache.spec["cluster"]: cache.status for cache in found if cache.spec["dataset"] == self.name}
         if not self.pinned:
@@ -421,7 +426,7 @@ class AsyncDataset(AsyncResource, AsyncSteps):
             directory: A new or empty directory.
             cluster: Default: a member on this machine, preferably one that has the dataset cached.
             node: A node of `cluster`. Default: the machine of its agent.
-            read_only: Even if the dataset is writable.
+            read_only: Mount read-only even if the dataset is writable.
             timeout: Seconds to wait.
 
         """
@@ -444,7 +449,7 @@ class AsyncDataset(AsyncResource, AsyncSteps):
         except Forbidden:
             if read_only:
                 raise
-            # A share allows only this.
+            # A user with whom the dataset is only shared may not write to it, so try again read-only.
             return await self.mount(path, cluster=member, node=node, read_only=True, timeout=timeout)
         expire_views()
         return mount
@@ -472,7 +477,7 @@ class AsyncDataset(AsyncResource, AsyncSteps):
         await async_call(flush, self._hub.config.server, self._path)
 
     async def _scan_now(self) -> None:
-        """Makes the current version that of the sources as they are now, or warns that the last scan counts."""
+        """Scans the sources so that the current version matches them. Warns if the last scan must be used instead."""
         await self._flush_own_writes()
         if self.pinned or (await self.refresh()).status.get("rollback") or not self.version:
             return
@@ -507,7 +512,7 @@ class AsyncDataset(AsyncResource, AsyncSteps):
             caches = await self.caches()
         engines = {engine["cluster"] for engine in (await self.refresh()).status.get("engines", [])}
         if self.pinned:
-            # A copy in a directory is reached only by its own cluster.
+            # Prefer the clusters that keep this version: a copy in a directory can be read only by its own cluster.
             kept_in = (await self._call("GET", "versions", version=self._ref()))["items"][0]["keptIn"]
             keepers = {copy["cluster"] for copy in self.copies if copy["storage"] in kept_in}
             clusters = [name for name in clusters if name in keepers or name in caches] or clusters
@@ -546,7 +551,7 @@ class AsyncDataset(AsyncResource, AsyncSteps):
 
 
 class AsyncDatasetObjects(AsyncObjects):
-    """Finds the socket in a mount of one dataset."""
+    """The objects of one dataset, whose Vineyard socket is found in a local mount of that dataset."""
 
     def __init__(self, uid: str) -> None:
         super().__init__()

@@ -100,7 +100,7 @@ class AsyncSteps(ABC):
 
         Args:
             to: A storage or its name, or a list of them.
-            path: The directory in it. Default: that of the last sync, or the dataset's name.
+            path: The directory in the storage. Default: that of the last sync, or the dataset's name.
             follow: Keep going until cancelled, so that no later step ever starts.
             interval: The seconds between the full listings of `follow`. Default: from 10, up to 600 while idle.
             max_delete: Stop if more files would be removed. Default: half.
@@ -115,7 +115,7 @@ class AsyncSteps(ABC):
             parallelism: A fixed number of streams. Default: as many as the line and the stores take.
             max_cost: Fail without copying if the changes cost more, or if the cost is unknown.
             dry_run: Write nothing; the run's `report()` lists what would change.
-            storage_class: That of the objects that it writes, such as `STANDARD_IA`. Default: the storage's.
+            storage_class: The class of the objects that are written, such as `STANDARD_IA`. Default: the storage's.
             restore_archived: Restore archived objects and wait for them, which can take days. `True` is `bulk`.
             options: See `StepOptions`.
 
@@ -151,9 +151,9 @@ class AsyncSteps(ABC):
         """Reads the dataset's copies again, and fails if one differs. The run's `report()` names the files.
 
         Args:
-            storage: Only the copies in this one.
+            storage: Verify only the copies in this storage.
             repair: Write missing and damaged files again, from another copy or the source.
-            take_over: Make the copies a restored hub's again that have changed since its snapshot.
+            take_over: After a hub was restored, take back the copies that have changed since its snapshot.
             old_source: After a cutover, check instead that nobody has written to the old source since.
             read_source: With `old_source`, read every file, even if its size, time and ETag are unchanged.
             options: See `StepOptions`.
@@ -296,7 +296,7 @@ class AsyncSteps(ABC):
 
         """
         flow = self._flow()
-        # A function receives the path as an argument, so its mount need not hide what is in /data.
+        # A function receives the path as an argument, so mount the dataset where it does not hide the files in /data.
         mount_path = mount_path or ("/run/dataset" if callable(work) else "/data")
         variables = {"FLUVIAL_DATA": os.fspath(mount_path), **(env or {})}
         claims = [(f"volume-{n}", path, flow._local(data)) for n, (path, data) in enumerate((volumes or {}).items())]
@@ -383,7 +383,7 @@ class AsyncFlow(AsyncSteps):
     def to_manifest(self, name: str | None = None, *, parameters: Mapping[str, object] | None = None) -> Json:
         """The object that `run` creates: the operation itself for one plain step, otherwise a DataFlow."""
         kind, spec = assemble(self._steps, parameters or {})
-        # Short enough for the suffixes of runs, steps and attempts.
+        # Keep the name short, to leave room for the suffixes of runs, steps and attempts.
         stem = re.sub(r"[^a-z0-9]", "-", self._steps[0].dataset)[:16].lstrip("0123456789-").rstrip("-") or "run"
         return kind.manifest(self._namespace, name, dict(spec), generateName=None if name else f"{stem}-")
 
@@ -400,10 +400,10 @@ class AsyncFlow(AsyncSteps):
         """Hands the steps to the hub, and returns without waiting for them.
 
         Args:
-            name: Default: one is generated.
+            name: The run's name. Default: a generated one.
             trigger: Run on a schedule or on events, instead of once.
             parameters: Values for `${parameters.NAME}` in the steps.
-            priority: Queued operations with a higher one start first.
+            priority: Queued operations with a higher priority start first.
             ttl: Seconds to keep the run, with its log and result, after it ends. Default: until it is deleted.
             dry_run: Only plan. The plan appears in the run's status.
 
@@ -425,7 +425,8 @@ class AsyncFlow(AsyncSteps):
             await self._check_volumes()
             await self._check_paths()
         for step, nearby in [] if dry_run else loads:
-            # Without these rights, or before a restore has made the dataset, the load's status says what it lacks.
+            # The user may lack the rights for this, or a restore may not have created the dataset yet. The load's
+            # status then says what is missing.
             with suppress(Forbidden, NotFound):
                 await self._ensure_cache(step, nearby)
         run = await AsyncRun._create(self._hub, kind, manifest)
@@ -453,7 +454,10 @@ class AsyncFlow(AsyncSteps):
         return AsyncFlow(self._hub, self._namespace, self._named, steps)
 
     async def _check_names(self) -> list[tuple[Step, str | None]]:
-        """Finds a typo now instead of hours into the flow. Returns each load, and where its data will be by then."""
+        """Checks that the named clusters, storages and repositories exist, so that a typo fails at once.
+
+        Returns each load step, with the cluster to which earlier steps will have copied its dataset.
+        """
         loads, homes = [], dict[str, str]()
         for step in self._steps:
             storage = step.spec.get("storage") or step.spec.get("to", {}).get("storage", {}).get("name")
@@ -470,23 +474,23 @@ class AsyncFlow(AsyncSteps):
         return loads
 
     async def _check_volumes(self) -> None:
-        """The hub lets a process wait for a dataset that does not exist."""
+        """Fails if a process mounts a dataset that does not exist. The hub would let the process wait for it."""
         restored = {step.dataset for step in self._steps if step.kind == kinds.RESTORE}
         for name in {name for step in self._steps for name in step.datasets()[1:] if "${" not in name} - restored:
             with suppress(Forbidden):
                 try:
                     await AsyncResource._get(self._hub, kinds.DATASET, self._namespace, name)
                 except NotFound:
-                    # On Kubernetes it may be an ordinary claim.
+                    # On Kubernetes, the name may be that of an ordinary PersistentVolumeClaim.
                     clusters = await AsyncResource._list(self._hub, kinds.CLUSTER, "")
                     if all(cluster.status.get("platform") != "kubernetes" for cluster in clusters):
                         raise
 
     async def _check_paths(self) -> None:
-        """Finds a misspelled path before the steps ahead of its load have run."""
+        """Fails if a load names a path that the dataset lacks, so that the mistake shows before any step has run."""
         for step in self._steps:
             if step.kind in (kinds.PROCESS, kinds.RESTORE) or step.spec.get("loadMetadata"):
-                return  # From here on there may be new files.
+                return  # This step may add files, so later paths cannot be checked.
             for target in step.spec.get("target", [])[:CHECKED_PATHS]:
                 if target["path"] != "/" and "${" not in target["path"]:
                     tree = f"{kinds.DATASET.path(self._namespace, step.dataset)}/tree"
@@ -501,7 +505,7 @@ class AsyncFlow(AsyncSteps):
                         raise NotFound(message, error.reason, error.code) from None
 
     async def _ensure_cache(self, load: Step, nearby: str | None) -> None:
-        """The hub lets a load wait until somebody places or mounts the dataset."""
+        """Creates a placement if nothing caches the dataset. The hub would otherwise let the load wait for a cache."""
         hub, namespace, wanted = self._hub, self._namespace, load.spec.get("cluster")
         dataset = await AsyncResource._get(hub, kinds.DATASET, namespace, load.dataset)
         holders = [cluster] if (cluster := dataset.labels.get("fluvial.io/cluster")) else []

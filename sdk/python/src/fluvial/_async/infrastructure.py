@@ -25,7 +25,7 @@ from .resource import AsyncResource
 if TYPE_CHECKING:
     from typing_extensions import Self
 
-# Those that are getting on come first, so the first row tells whether any is.
+# The copies that are still in a storage. Those that are moving sort first, so if the first row is stalled, all are.
 _COPIES_LEFT = """select h.namespace || '/' || h.dataset, d.drain_problem, d.drain_stalled from homes h
     join datasets d on d.namespace = h.namespace and d.name = h.dataset where h.storage = ? order by 3, 1 limit 3"""
 
@@ -41,19 +41,19 @@ class AsyncCluster(AsyncResource):
         return str(self.status.get("state", "Pending"))
 
     async def approve(self) -> Self:
-        """Admits a cluster that has registered itself. To deny it, delete it."""
+        """Admits a cluster that has registered itself. To deny the request, delete the cluster."""
         return await self.patch({"spec": {"approval": "Approved"}})
 
     async def nodes(self) -> list[Json]:
-        """Its nodes that cache data, as it last reported them. Runs the program."""
+        """The cluster's nodes that cache data, as of its last report. Runs the CLI."""
         return list(await self._command("node list", output="json"))
 
     async def remove_node(self, name: str) -> None:
-        """Removes a node and revokes its certificates. Runs the program."""
+        """Removes a node and revokes its certificates. Runs the CLI."""
         await self._command("node remove", name)
 
     async def drain(self, drained: bool = True) -> Self:
-        """Stops new work here and moves caches elsewhere. `False` undoes it."""
+        """Stops assigning work to the cluster, and moves its caches to other clusters. `False` undoes that."""
         return await self.patch({"spec": {"drain": drained}})
 
 
@@ -65,16 +65,16 @@ class AsyncStorage(AsyncResource):
 
     @property
     def uri(self) -> str:
-        """Its location."""
+        """The storage's location."""
         return str(self.spec["uri"])
 
     @property
     def cluster(self) -> str:
-        """The cluster that it belongs to."""
+        """The cluster that the storage belongs to."""
         return str(self.spec["cluster"])
 
     async def check(self) -> None:
-        """Has its cluster write and delete a test file. Raises `NotReady` if that fails."""
+        """Asks the storage's cluster to write and delete a test file. Raises `NotReady` if that fails."""
         answer = await self._hub.request("POST", f"{self._path}/check")
         if answer.get("writable") is None:
             raise Unavailable(f"Storage {self.name!r} was not checked: {answer['message']}")
@@ -82,19 +82,19 @@ class AsyncStorage(AsyncResource):
             raise self._not_ready(answer["message"], "NotWritable")
 
     async def diagnose(self, *, clusters: Names = ()) -> Json:
-        """Has `clusters`, or those that use it, try every call that Fluvial needs. Runs the program.
+        """Asks `clusters`, by default those that use the storage, to try every call that Fluvial needs. Runs the CLI.
 
         Returns `ok`, and `clusters` with the outcome of their `calls` and the permissions that are missing.
         """
         return dict(await self._command("storage check", check=False, cluster=names_of(clusters), output="json"))
 
     async def set(self, *, cluster: str | Named | None = None, options: BackendOptions | None = None) -> Self:
-        """Gives a bucket another cluster, or replaces the given options and keys. Runs the program."""
+        """Gives a bucket another cluster, or replaces the given options and keys. Runs the CLI."""
         await self._command("storage set", cluster=cluster and name_of(cluster), **option_flags(options))
         return await self.refresh()
 
     async def drain(self, drained: bool = True, *, wait: bool = True, timeout: float = 86400) -> Self:
-        """Moves its copies, with the versions that they keep, to other storages. It then takes no more.
+        """Moves all copies, with their kept versions, to other storages. This storage then accepts no new copies.
 
         `False` lets it take copies again. With `wait`, it returns when the storage can be deleted, or raises
         `NotReady` if the copies that are left cannot move. The drain then stays in force.
@@ -118,7 +118,7 @@ class AsyncStorage(AsyncResource):
                     raise NotReady(f"Storage {self.name!r} cannot be drained: {self._waiting_for()}", "Stalled")
 
     async def adopt(self, *, dry_run: bool = False) -> list[Json]:
-        """Takes the copies that another fleet has left in it into the catalog, with their datasets, versions and tags.
+        """Takes the copies that another fleet has left in the storage into the catalog, with their history.
 
         Returns each copy with `path`, `namespace`, `dataset`, `version`, `tags`, `notes` and `outcome`: `Adopted`,
         `Known` or `Skipped`. It warns of those that are skipped.
@@ -156,12 +156,12 @@ class AsyncRepository(AsyncResource):
         try:
             await self._maintain("list", timeout)
         except Forbidden:
-            # A team sees its own snapshots, as of the listing that follows each backup.
+            # A team may not request a listing. It gets its own snapshots, as of the listing that follows each backup.
             return list(await self._hub.command("repository snapshots", self.name, output="json"))
         return list(self.status.get("snapshots", []))
 
     async def check(self, *, read_data: bool = False, timeout: float = 86400) -> list[str]:
-        """Checks its structure, and all contents with `read_data`. Returns the problems."""
+        """Checks the repository's structure and, with `read_data`, all its contents. Returns the problems found."""
         await self._maintain("check", timeout, "data " if read_data else "")
         return list(self.status["lastCheck"].get("problems", []))
 
@@ -200,7 +200,7 @@ class AsyncPlacement(AsyncResource):
         return list(self.status.get("clusters", []))
 
     async def wait(self, *, timeout: float = 86400) -> Self:
-        """Waits until every chosen cluster has cached the data. Raises `NotReady` if it does not fit."""
+        """Waits until every chosen cluster has cached the data. Raises `NotReady` if the data does not fit."""
         async for _ in self._poll("filled", timeout):
             try:
                 self._missing = await self._first_missing()
@@ -262,7 +262,7 @@ class AsyncMount(AsyncResource):
         await self.delete()
 
     async def delete(self, *, wait: bool = True, timeout: float = 60, remove_copies: bool = False) -> None:
-        """Unmounts the dataset. Open files stay usable. It waits until what was written can be read."""
+        """Unmounts the dataset, and waits until the writes can be read as a version. Open files stay usable."""
         deadline = time.monotonic() + timeout
         await super().delete(wait=wait, timeout=timeout, remove_copies=remove_copies)
         while wait and self._is_mounted_here():
@@ -276,12 +276,13 @@ class AsyncMount(AsyncResource):
 
     async def _scan_writes(self) -> None:
         dataset = await AsyncResource._get(self._hub, kinds.DATASET, self.namespace, self.spec["dataset"])
-        # An engine stops with its last mount, and a restored version is not replaced without cause.
+        # Skip the scan if an engine serves the dataset, since the engine stops with its last mount. Skip it too if the
+        # version does not come from a scan, as after a restore, because a scan would replace that version.
         if dataset.status.get("engines") or not dataset.status.get("scannedRoot"):
             return
         request = await dataset._request_work("rescan-requested")
         async for _ in dataset._poll("scanned", SCAN_SECONDS):
-            # A later request covers this one.
+            # If a later request has replaced ours, the scan for that request answers ours too.
             latest = dataset.manifest["metadata"].get("annotations", {}).get("fluvial.io/rescan-requested")
             if dataset.status.get("rescanHandled") in (request, latest):
                 return
@@ -302,5 +303,6 @@ class AsyncMount(AsyncResource):
                     raise self._not_ready(self._waiting_for(), "Failed")
                 self._require_mount_privileges()
         except Timeout as error:
-            # An agent retries forever, and the caller has no handle to stop it with.
+            # Raise NotReady, so that the mount is deleted again: the agent would retry forever, and the caller has no
+            # object with which to stop it.
             raise self._not_ready(self._waiting_for() or str(error), "Timeout") from None

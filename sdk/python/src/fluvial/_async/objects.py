@@ -25,14 +25,14 @@ class AsyncObjects:
 
     """
 
-    # One per process and server. They stay open, because values point into their memory.
+    # One Vineyard client for each process and server. They are never closed, because values point into their memory.
     _clients: ClassVar[dict[tuple[int, ...], Any]] = {}
 
     def __init__(self, socket: StrPath | None = None) -> None:
         self._socket = socket
 
     async def put(self, name: str, value: object) -> None:
-        """Stores a value for all nodes of the runtime. An earlier one of that name is deleted."""
+        """Stores a value for all nodes of the runtime. An earlier value of that name is deleted."""
         await async_call(_put, await self._client(), _checked(name), value)
 
     async def get(self, name: str) -> Any:
@@ -72,7 +72,7 @@ class AsyncObjects:
 
 def _connect(path: Path) -> Any:
     vineyard = require("vineyard", "vineyard")
-    # Vineyard's client retries a dead socket for a long time.
+    # Probe the socket first, because Vineyard's client retries a dead socket for a long time.
     with sockets.socket(sockets.AF_UNIX) as probe:
         probe.settimeout(10)
         probe.connect(str(path))
@@ -93,7 +93,10 @@ def _lookup(client: Any, name: str) -> Any:
 
 
 def _put_natively(client: Any, value: Any) -> Any:
-    """Uses Vineyard's own formats where they give the value back. They garble some, such as pandas 3's strings."""
+    """Stores a value in one of Vineyard's own formats. Returns `None` if it does not read back unchanged.
+
+    Those formats garble some values, such as the strings of pandas 3.
+    """
     numpy, stored = require("numpy", "vineyard"), None
     is_array = type(value) is numpy.ndarray and value.dtype.kind in "biuf"
     if not (is_array or hasattr(value, "equals")):
@@ -113,14 +116,14 @@ def _put_natively(client: Any, value: Any) -> Any:
 
 
 def _labels(value: Any) -> list[object]:
-    """What `equals` of pandas does not compare."""
+    """The parts of a pandas object that its `equals` does not compare: axis names and types, attributes and name."""
     axes = [(axis.names, axis.dtype) for axis in getattr(value, "axes", [])]
     return [axes, getattr(value, "attrs", None), value.name if len(axes) == 1 else None]
 
 
 def _put(client: Any, name: str, value: object) -> None:
     vineyard = require("vineyard", "vineyard")
-    # The old value goes only once the new one is known to fit.
+    # Store the new value first, so that the old one is deleted only if the new one fits.
     try:
         stored = _put_natively(client, value) or client.put(value, builder=vineyard.data.default.default_builder)
     except vineyard.NotEnoughMemoryException:

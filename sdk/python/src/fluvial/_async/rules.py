@@ -18,22 +18,25 @@ if TYPE_CHECKING:
 
 
 class AsyncCopyRule(AsyncResource):
-    """Keeps verified, current copies of datasets, with their tagged versions. The copies stay if it is deleted."""
+    """A rule that keeps verified, current copies of datasets, with their tagged versions.
+
+    The copies stay if the rule is deleted.
+    """
 
     _shown = ("datasets", "protected")
 
     @property
     def datasets(self) -> int:
-        """How many datasets it selects."""
+        """How many datasets the rule selects."""
         return int(self.status.get("datasets", 0))
 
     @property
     def protected(self) -> int:
-        """How many of them have all their copies."""
+        """How many of the selected datasets have all their copies."""
         return int(self.status.get("protected", 0))
 
     async def wait(self, *, timeout: float = 86400) -> Self:
-        """Waits until each dataset has its copies. Raises `NotReady` if that needs a user; the rule stays."""
+        """Waits until each dataset has its copies. Raises `NotReady` if a user must act first; the rule stays."""
         stall = Stall()
         async for _ in self._poll("met", timeout):
             if not (self._observed and (ready := self._condition("Ready"))):
@@ -51,7 +54,7 @@ class AsyncCopyRule(AsyncResource):
 async def apply_rule(
     hub: AsyncTransport, namespace: str, name: str, spec: Json, *, dry_run: bool, may_reselect: bool
 ) -> AsyncCopyRule | RulePlan:
-    """Creates a rule or replaces its spec. Only with `may_reselect` can that change which datasets it selects."""
+    """Creates a rule or replaces its spec. Changing an existing rule's choice of datasets needs `may_reselect`."""
     manifest = kinds.COPY_RULE.manifest(namespace, name, spec)
     if dry_run:
         return RulePlan._parse(await hub.request("POST", f"{kinds.COPY_RULE.path(namespace, name)}/plan", manifest))
@@ -68,7 +71,7 @@ async def apply_rule(
 async def protect_locations(
     hub: AsyncTransport, namespace: str, name: str, datasets: Any, copies: int, options: RuleOptions, dry_run: bool
 ) -> AsyncCopyRule | RulePlan:
-    """Has the program register the directories and URIs of a rule, and waits for its copies."""
+    """Runs `fluvial protect`, which registers the directories and URIs of a rule and waits for its copies."""
     flags: Json = {**options, "copies": copies, "name": name, "namespace": namespace, "dry_run": dry_run}
     storages = flags.pop("storages", None) or ()
     flags |= {"storage_selector": selector_text(storages)} if isinstance(storages, Mapping) else {}

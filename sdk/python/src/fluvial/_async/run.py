@@ -27,7 +27,7 @@ class AsyncRun(AsyncResource):
     """An operation or a flow on the hub. It goes on when this program ends or a wait is interrupted."""
 
     _shown = ("phase",)
-    # Unpickling runs code, so results of other people's functions are not loaded unasked.
+    # Whether this process started the run. Unpickling runs code, so the results of other runs need `allow_pickle`.
     _started_here = False
 
     @property
@@ -37,15 +37,15 @@ class AsyncRun(AsyncResource):
 
     @property
     def done(self) -> bool:
-        """Whether it has ended, in any way."""
+        """Whether the run has ended, successfully or not."""
         retrying = self.spec.get("attempt", 0) > self.status.get("attempt", 0)
-        # A phase of a newer hub is final if the operation has a finish time.
+        # A phase that only a newer hub knows counts as final if the operation has a finish time.
         finished = "finishedTime" in self.status and self.phase not in ("Pending", "Executing", "Paused")
         return (self.phase in ("Complete", "Failed", "Cancelled") or finished) and not retrying
 
     @property
     def problem(self) -> str | None:
-        """What holds it up at present, if anything does."""
+        """The problem that currently holds the run up, if there is one."""
         problem = self.status.get("problem")
         return f"{problem['reason']}: {problem['message']}" if problem else None
 
@@ -56,7 +56,7 @@ class AsyncRun(AsyncResource):
 
     @property
     def progress(self) -> Progress:
-        """How far it is."""
+        """The run's progress."""
         counts = self.status.get("progress", {})
         return Progress(
             phase=self.phase,
@@ -72,16 +72,16 @@ class AsyncRun(AsyncResource):
         )
 
     async def wait(self, *, progress: bool | Callable[[Progress], object] = False, timeout: float = DAY) -> Self:
-        """Waits until it has completed, also while the hub is down.
+        """Waits until the run has completed. The wait continues through outages of the hub.
 
         Args:
             progress: Shows a bar, or is called with each `Progress`.
             timeout: Seconds to wait.
 
         Raises:
-            OperationFailed: It failed or was cancelled.
+            OperationFailed: The run failed or was cancelled.
             NotReady: The agent lacks the privileges to mount the dataset. The run stays until it is cancelled.
-            Timeout: It is still going on.
+            Timeout: The run has not ended in time. It continues.
 
         """
         self._require_single_run()
@@ -138,7 +138,7 @@ class AsyncRun(AsyncResource):
                 if process.done:
                     return
                 continue
-            # After an outage the log starts over.
+            # After an outage the hub sends the log from its start, so skip the lines that were already yielded.
             with suppress(Unavailable):
                 async with aclosing(self._hub.lines(f"{process._path}/log", timeout, follow=True)) as lines:
                     number = 0
@@ -166,15 +166,15 @@ class AsyncRun(AsyncResource):
             raise ValueError(f"{self.kind} {self.name!r} has no step {name!r}; its steps are {list(known)}")
         if not (operation := self._operations().get(name)):
             raise NotFound(f"step {name!r} has not run: it is {self.steps.get(name, 'Pending')}", "NotFound", 404)
-        return self._adopt(await AsyncRun._get(self._hub, kinds.OPERATIONS[known[name]], self.namespace, operation))
+        return self._as_step(await AsyncRun._get(self._hub, kinds.OPERATIONS[known[name]], self.namespace, operation))
 
     async def runs(self) -> list[AsyncRun]:
-        """The runs that its trigger has started, oldest first."""
+        """The runs that this operation's trigger has started, oldest first."""
         runs = await AsyncRun._list(self._hub, self._kind, self.namespace, {"fluvial.io/run-of": self.name})
         return sorted(runs, key=lambda run: run.manifest["metadata"]["creationTimestamp"])
 
     async def pause(self) -> Self:
-        """Pauses it and keeps its progress."""
+        """Pauses the run and keeps its progress."""
         return await self.patch({"spec": {"pause": True}})
 
     async def resume(self) -> Self:
@@ -182,7 +182,7 @@ class AsyncRun(AsyncResource):
         return await self.patch({"spec": {"pause": False}})
 
     async def cancel(self) -> Self:
-        """Stops it. A partial copy is removed; loaded files stay cached."""
+        """Cancels the run. A partial copy is removed; loaded files stay cached."""
         return await self.patch({"spec": {"cancel": True}})
 
     async def retry(self) -> Self:
@@ -196,7 +196,7 @@ class AsyncRun(AsyncResource):
         if self.spec.get("policy") in ("Cron", "OnEvent"):
             raise ValueError(f"{self.name!r} has a trigger and never ends: use one of its runs()")
 
-    def _adopt(self, step: AsyncRun) -> AsyncRun:
+    def _as_step(self, step: AsyncRun) -> AsyncRun:
         step._started_here = self._started_here
         return step
 
@@ -231,7 +231,7 @@ class AsyncRun(AsyncResource):
         reason, message = self.status.get("reason", ""), self.status.get("message", "")
         if self.phase == "Cancelled":
             return OperationCancelled(f"{self.kind} {self.name!r} was cancelled: {message}", reason)
-        # The details are a courtesy: the step may be gone, or its log forbidden.
+        # Add the details if possible: the failed step may be gone, or the user may not read its log.
         with suppress(ApiError):
             if failed := [name for name, phase in self.steps.items() if phase == "Failed"]:
                 step = await self.step(failed[0])

@@ -62,7 +62,7 @@ async def changes(
                         known[item["metadata"]["uid"]] = item
                     yield event["type"], item
         except ApiError as error:
-            # The revision is compacted, or is ahead of a restored hub.
+            # The hub no longer has this revision, or was restored to an earlier one, so list the objects again.
             if error.code in (410, 504):
                 revision = None
             elif not (started and isinstance(error, Unavailable)):

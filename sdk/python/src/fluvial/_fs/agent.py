@@ -29,9 +29,9 @@ CONNECT_SECONDS = 2
 SILENCE_SECONDS = 3
 READ_SECONDS = 60
 FETCH_SECONDS = 3600
-# How long an unreachable agent is left alone. A laptop may never reach one.
+# The longest time for which an unreachable agent is not tried again. A laptop may never reach any agent.
 AVOID_SECONDS = 300
-# The least for one that does not answer, since finding that out takes seconds.
+# The shortest such time for an agent that timed out, because each further timeout would cost seconds.
 AVOID_SILENT_SECONDS = 8
 MAX_IDLE = 32
 
@@ -84,7 +84,7 @@ class Pool(Generic[Connection]):
         _close_all(self._idle)
 
     def avoid(self, error: Exception) -> None:
-        """Leaves the address alone for a while, longer after each failure."""
+        """Stops using the address for a while. The pause grows with each failure."""
         if isinstance(error, TimeoutError):
             self._avoid_for = max(self._avoid_for, AVOID_SILENT_SECONDS)
             self.disconnect()
@@ -107,7 +107,8 @@ class Pool(Generic[Connection]):
                 self._avoid_for = 1.0
                 return result
             except (OSError, http.client.HTTPException) as error:
-                # The agent closes idle connections, so only the failure of a new one says something.
+                # The agent closes idle connections, so the failure of a reused connection proves nothing, unless it is
+                # a timeout.
                 if not reused or isinstance(error, TimeoutError):
                     self.avoid(error)
             finally:
@@ -123,7 +124,7 @@ def _close_all(connections: list[Connection]) -> None:
 
 
 def _wait(receive: Callable[[], T], seconds: float, ping: Callable[[], None]) -> T:
-    """Repeats a call that times out for up to `seconds`, or until `ping` raises."""
+    """Retries `receive` after each timeout, for up to `seconds`. In between, `ping` raises if the agent is dead."""
     deadline = time.monotonic() + seconds
     while True:
         try:
@@ -154,24 +155,24 @@ def _ping_socket(name: str) -> None:
 
 
 def _dial(endpoint: str) -> http.client.HTTPConnection:
-    # The standard library's client costs much less per request and per byte than the one for the hub.
+    # The standard library's client costs much less per request and per byte than httpx, which is used for the hub.
     url = urlsplit(endpoint)
     kind = http.client.HTTPSConnection if url.scheme == "https" else http.client.HTTPConnection
     return kind(url.netloc, timeout=CONNECT_SECONDS)
 
 
 def _ping_http(endpoint: str) -> None:
-    """Any answer will do, also a refusal."""
+    """Checks that the agent is alive. Any response counts, even an error."""
     with closing(_dial(endpoint)) as connection:
         connection.request("HEAD", "/")
         connection.getresponse().close()
 
 
 class _Incoming(io.RawIOBase):
-    """The bytes of a response, which are waited for only while the agent is alive."""
+    """The raw bytes of a response. A read keeps waiting only while the agent answers pings."""
 
     def __init__(self, endpoint: str, connection: socket.socket, file: io.BufferedReader) -> None:
-        # The file keeps the socket open after its connection has let go of it.
+        # Hold the file, because it keeps the socket open after the HTTP connection has released it.
         self._ping, self._connection, self._file = partial(_ping_http, endpoint), connection, file
 
     def readable(self) -> bool:
@@ -199,7 +200,7 @@ def _connect_http(endpoint: str) -> http.client.HTTPConnection:
 
 
 class Pools:
-    """A process's connections. They outlast the keys, which are renewed often."""
+    """The connection pools of a process. They are kept apart from the access keys, which are renewed often."""
 
     def __init__(self) -> None:
         self.sockets: dict[str, Pool[socket.socket]] = {}
@@ -226,11 +227,11 @@ class Agent:
             "namespace": answer["bucket"],
             "dataset": answer["prefix"].rstrip("/"),
         }
-        # Encoded once, since this is paid for every small file.
+        # Encode the constant part of a request once, because a request is sent for every small file.
         self._request_start = json.dumps(identity).removesuffix("}")
 
     def open(self, root: str, path: str, fetch: bool) -> tuple[int, int | None] | None:
-        """A file's size, and a descriptor if the agent has all of it. With `fetch`, the agent caches it first."""
+        """Returns a file's size, and a descriptor if the agent has the whole file. `fetch` makes it cache the file."""
         fields = f'"root":"{root}","path":{json.dumps(path)},"fetch":{"true" if fetch else "false"}'
         reply, descriptor = self._request(fields, FETCH_SECONDS if fetch else READ_SECONDS)
         return (reply["size"], descriptor) if "size" in reply else None
@@ -259,7 +260,7 @@ class Agent:
         try:
             _ping_socket(self._socket_name)
         except TimeoutError as error:
-            # Its S3 endpoint is the same process.
+            # The same process serves the S3 endpoint, so avoid that too.
             self._http.avoid(error)
             raise
 

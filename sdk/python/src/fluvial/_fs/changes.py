@@ -1,6 +1,6 @@
-"""What this process has written through the hub, until a version has it.
+"""Tracks what this process has written through the hub, until those writes are part of a version.
 
-The hub numbers the changes of a dataset's sources, and the dataset's status says up to which they are scanned.
+The hub numbers the changes of a dataset's sources, and the dataset's status has the number of the last scanned one.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from ..errors import FluvialError, NotFound, Timeout, Unavailable
 SCAN_SECONDS = 600
 
 log = logging.getLogger("fluvial")
-# By the dataset's uid, so that all clients and file systems of the process see the same files.
+# The changes by dataset uid. They are global, so that all clients and file systems of the process see the same files.
 _changes: dict[str, Changes] = {}
 
 
@@ -29,7 +29,7 @@ def _and_parents(path: str) -> Iterator[str]:
 
 
 class Changes:
-    """The number of the last change at each path, and of the last at or below it."""
+    """The changes to one dataset: the number of the last change `at` each path, and at or `below` each path."""
 
     def __init__(self, hub: Transport, api: str) -> None:
         self.hub, self.api, self.last, self.scanned = hub, api, 0, 0
@@ -38,7 +38,7 @@ class Changes:
 
 
 def record(uid: str, hub: Transport, api: str, number: int, path: str, *, subtree: bool) -> None:
-    """With `subtree`, what is below the path has changed too."""
+    """Records a change at `path`. With `subtree`, everything below the path has changed too."""
     changes = _changes.setdefault(uid, Changes(hub, api))
     changes.hub, changes.last = hub, max(changes.last, number)
     if subtree:
@@ -48,11 +48,11 @@ def record(uid: str, hub: Transport, api: str, number: int, path: str, *, subtre
 
 
 def affect(uid: str, path: str, scanned: int) -> bool:
-    """Whether a version with the changes up to `scanned` is out of date at this path."""
+    """Whether this process has changed `path` since the version that includes the changes up to `scanned`."""
     if not (changes := _changes.get(uid)) or changes.last <= scanned:
         return False
     if scanned < changes.scanned:
-        return True  # The paths in between may be forgotten.
+        return True  # The paths of the changes in between may have been forgotten already.
     return changes.below.get(path, 0) > scanned or any(changes.at.get(one, 0) > scanned for one in _and_parents(path))
 
 
@@ -66,7 +66,7 @@ def forget(uid: str, scanned: int) -> None:
 
 
 def wait_for_scan(hub: Transport, api: str, change: int | None, timeout: float, retry: bool = True) -> int:
-    """Waits for a version that has a change, by default the last of any writer. Returns that change."""
+    """Waits for a version that includes `change`, by default the last change of any writer. Returns its number."""
     deadline = time.monotonic() + timeout
     while not (answer := hub.send("POST", f"{api}/source/scan", query={"change": change}, retry=retry).json())["done"]:
         change = answer["change"]
@@ -95,6 +95,6 @@ def _flush_at_exit() -> None:
         try:
             _flush(changes, retry=False)
         except (FluvialError, OSError) as error:
-            # A local fleet has stopped by now.
+            # At exit, a local fleet has already stopped, so an unavailable hub is not worth a warning.
             level = logging.INFO if isinstance(error, Unavailable) else logging.WARNING
             log.log(level, "other programs may not see the written files yet: %s", error)

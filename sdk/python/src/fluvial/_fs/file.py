@@ -19,7 +19,7 @@ MIN_UNBUFFERED = 1 << 20
 
 
 def _allocate(size: int) -> Any:
-    """PyArrow's pool reuses memory, where new `bytes` fault in every page."""
+    """Allocates a buffer from PyArrow's pool, which reuses memory. New `bytes` would cause a fault on every page."""
     return require("pyarrow", "arrow").allocate_buffer(size)
 
 
@@ -29,7 +29,7 @@ def _reopen(open_again: Callable[[], io.IOBase], position: int) -> io.IOBase:
 
 
 class Unchanged(io.FileIO):
-    """A descriptor from an agent. It may be the source's own file, which others can write to."""
+    """A file that an agent has opened. It may be the source's own file, so each read checks that it is unchanged."""
 
     def __init__(self, descriptor: int, url: str) -> None:
         super().__init__(descriptor)
@@ -59,7 +59,7 @@ class LocalFile(io.BufferedReader):
     """
 
     open_again: Callable[[], io.IOBase]
-    # The root of its version, unless it is in a mount.
+    # The root hash of the file's version; `None` for a file in a mount.
     root: str | None = None
 
     def __reduce_ex__(self, _: object) -> tuple[Any, ...]:
@@ -70,7 +70,7 @@ class LocalFile(io.BufferedReader):
         return os.fstat(self.fileno()).st_size
 
     def read_buffer(self, size: int) -> Any:
-        """PyArrow prefers this method to `read`."""
+        """Reads into a PyArrow buffer. PyArrow calls this method instead of `read` if it exists."""
         if size < MIN_UNBUFFERED:
             return self.read(size)
         buffer = _allocate(min(size, self.size))
@@ -129,14 +129,14 @@ class RemoteFile(io.BufferedIOBase):
         return len(view)
 
     def read_buffer(self, size: int) -> Any:
-        """PyArrow prefers this method to `read`."""
+        """Reads into a PyArrow buffer. PyArrow calls this method instead of `read` if it exists."""
         start, end = self._position, min(self._position + size, self.size)
         is_sequential = 0 <= start - self._buffer_start <= len(self._buffer) and size < MIN_UNBUFFERED
         if end - start < MIN_READAHEAD or is_sequential or self.closed:
             return self.read(size)
         self._columns = self._columns or ColumnPrefetcher(self.size)
         data = self._columns.read((start, end), self._fetch_buffer)
-        # A small read that follows is sequential, and starts the readahead.
+        # Move the empty buffer here, so that a small read that follows counts as sequential and starts the readahead.
         self._buffer, self._buffer_start, self._position = b"", end, end
         return data
 
@@ -152,7 +152,7 @@ class RemoteFile(io.BufferedIOBase):
         return data
 
     def peek(self, size: int = 0) -> bytes:
-        """Keeps `readline` from reading byte by byte."""
+        """Returns buffered bytes without consuming them. Without this method, `readline` would read byte by byte."""
         offset = self._fill(1)
         return self._buffer[offset : offset + max(size, 1024)]
 
@@ -177,7 +177,7 @@ class RemoteFile(io.BufferedIOBase):
 
 
 class BlockFile(AbstractBufferedFile):  # type: ignore[misc]
-    """An open file in the form to which `blockcache::` attaches its cache."""
+    """Wraps an open file in the class that fsspec's `blockcache::` needs to attach its cache."""
 
     def __init__(self, fs: Any, path: str, file: LocalFile | RemoteFile, block_size: int | None) -> None:
         self._file = file

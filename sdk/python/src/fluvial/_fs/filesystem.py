@@ -33,7 +33,7 @@ from .view import HostMount, Mounted, Version, as_os_errors, os_error
 from .writing import MountWriter, StagedFile
 
 PARALLEL_READS = 16
-# Well below the usual limit of open files.
+# How many files `as_file` keeps open at most: well below the usual limit of a process.
 MAX_HELD_FILES = 256
 MISSING = (FileNotFoundError, NotADirectoryError)
 
@@ -46,7 +46,8 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
     """
 
     protocol = "fluvial"
-    # Instances are cheap, and a cached one would miss a change of $FLUVIAL_KUBECONFIG.
+    # Turn off fsspec's instance cache: instances are cheap, and a cached one would miss a change of
+    # $FLUVIAL_KUBECONFIG.
     cachable = False
 
     def __init__(
@@ -104,15 +105,15 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
         return {"name": "/".join(parts), **view.stat(inner)}
 
     def exists(self, path: str, **kwargs: Any) -> bool:
-        """Unlike fsspec's default, this does not pass off a refusal or an outage as a missing file."""
+        """Whether a path exists. Unlike in fsspec's default, a refusal or an outage raises instead of giving False."""
         return self._type(path, **kwargs) is not None
 
     def isdir(self, path: str) -> bool:
-        """Whether it is a directory. Errors are raised as by `exists`."""
+        """Whether a path is a directory. Errors are raised as by `exists`."""
         return self._type(path) == "directory"
 
     def isfile(self, path: str) -> bool:
-        """Whether it is a file. Errors are raised as by `exists`."""
+        """Whether a path is a file. Errors are raised as by `exists`."""
         return self._type(path) == "file"
 
     def _type(self, path: str, **kwargs: Any) -> str | None:
@@ -124,7 +125,10 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
     def walk(
         self, path: str, maxdepth: int | None = None, topdown: bool = True, on_error: Any = None, **kwargs: Any
     ) -> Iterator[tuple[str, Any, Any]]:
-        """A directory that cannot be listed is an error, also for `glob` and `find`, unless `on_error="omit"`."""
+        """Walks a directory tree.
+
+        A directory that cannot be listed raises an error, also in `glob` and `find`, unless `on_error="omit"`.
+        """
         # One level at a time: fsspec drops `on_error` when it descends.
         level = 1 if maxdepth is None else min(maxdepth, 1)
         for top, directories, files in super().walk(path, level, on_error=on_error or _raise_unless_missing, **kwargs):
@@ -185,7 +189,7 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
             return list(threads.map(read, zip(paths, starts, ends, strict=True)))
 
     def cat(self, path: str | list[str], recursive: bool = False, on_error: str = "raise", **kwargs: Any) -> Any:
-        """The contents of a file, or by path those of a list or pattern, which are read in parallel."""
+        """The contents of a file. For a list or a pattern, a dict of contents by path, which are read in parallel."""
         start, end = kwargs.pop("start", None), kwargs.pop("end", None)
         if version := version_in(kwargs):
             return _rebuild(self._options, version).cat(path, recursive, on_error, start=start, end=end)
@@ -199,7 +203,7 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
 
     def get(self, rpath: Any, lpath: Any, *args: Any, **kwargs: Any) -> None:
         """Copies files to this machine."""
-        # fsspec would list the current version.
+        # Use a file system that is pinned to the version, because fsspec would otherwise list the current one.
         fs = _rebuild(self._options, version) if (version := version_in(kwargs)) else self
         fsspec.AbstractFileSystem.get(fs, rpath, lpath, *args, **kwargs)
 
@@ -229,7 +233,7 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
                 if isinstance(view, Mounted):
                     view.stat(inner)
                     return view.directory / inner
-                # It keeps its name, because loaders go by the extension.
+                # Keep the file's name, because loaders choose the format by the extension.
                 local = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="fluvial-")), self._split(path)[-1])
                 held: list[LocalFile | RemoteFile] = []
                 stack.callback(lambda: [file.close() for file in held])
@@ -261,7 +265,8 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
             raise os_error(errno.EEXIST, path)
 
         def store(contents: IO[bytes]) -> None:
-            # A mount may have ended since, and its directory would swallow the file.
+            # Choose the writer again: the mount may have ended meanwhile, and the file would land in its bare
+            # directory.
             self._writer(path)[0].put(inner, contents, "x" in mode)
 
         with ExitStack() as unless_complete:
@@ -356,12 +361,12 @@ def _may_write(mount: Path, path: str) -> bool:
 def _materialize(
     view: Version | Source, path: str, local: Path, held: list[LocalFile | RemoteFile], above: tuple[str, ...]
 ) -> None:
-    """Puts a file or a directory at `local`. Files that are on this machine are linked to, and `held` open."""
+    """Recreates a file or directory at `local`. Files on this machine are linked instead of copied, and `held` open."""
     try:
         held.append(file := view.open(path, fetch=True) if isinstance(view, Version) else view.open(path))
     except IsADirectoryError:
         local.mkdir()
-        # A link to a directory above it stays empty.
+        # A link to one of its own ancestors becomes an empty directory, which avoids a loop.
         if (path := view._resolve(path)[0]) not in above:
             for name, entry in view.entries(path).items():
                 with suppress(*MISSING if entry["type"] == "link" else ()):
@@ -391,5 +396,5 @@ def _rebuild(options: Options, version: str | None = None) -> FluvialFileSystem:
     return FluvialFileSystem(**compact(**asdict(options), version=version))
 
 
-# The entry point does the same for programs that do not import this package.
+# The package's entry point registers the same for programs that do not import this package.
 fsspec.register_implementation("fluvial", FluvialFileSystem, clobber=True)

@@ -1,4 +1,4 @@
-"""A dataset that is named without a version."""
+"""The view of a dataset that is named without a version."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ OUTDATED = (NoSuchVersion, SourceChanged, VersionGone)
 
 
 class Latest:
-    """Its current version or a mount of it, and the `source` for what has been written since that version."""
+    """Reads the current version or a mount of it, and reads the `source` for paths written since that version."""
 
     def __init__(self, base: HostMount | Version, source: Source, dataset: Json, reload: Callable[[], object]) -> None:
         self.base, self.source, self._reload = base, source, reload
@@ -27,7 +27,7 @@ class Latest:
         is_writable = not status.get("rollback") and any("Write" in mode for mode in spec.get("accessModes", []))
         is_live = isinstance(base, HostMount) and base.is_live
         self._overlays = is_writable and not is_live
-        # A mount of a bucket asks the store about each entry.
+        # List a bucket through the hub, because a mount would ask the store about each entry.
         in_buckets = all(mount["mountPoint"].startswith("s3:") for mount in spec.get("mounts", []))
         self._lists_source = is_writable and is_live and in_buckets and not status.get("engines")
 
@@ -38,7 +38,7 @@ class Latest:
         try:
             return call(self.base)
         except (*OUTDATED, FileNotFoundError) as error:
-            # Another process may have written it a moment ago.
+            # Another process may have written the path a moment ago, so reload the dataset and try again.
             if (self._overlays or isinstance(error, OUTDATED)) and isinstance(now := self._reload(), Latest):
                 if now._overlays and now._is_behind:
                     with suppress(OSError):

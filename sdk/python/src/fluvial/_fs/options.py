@@ -1,4 +1,7 @@
-"""The keyword arguments of the file system and its calls. A misspelt `version` must not give the newest data."""
+"""The keyword arguments of the file system and its calls.
+
+Unknown arguments are refused, because a misspelt `version` must not silently give the newest data.
+"""
 
 from collections.abc import Mapping
 from typing import Any
@@ -8,7 +11,8 @@ import fsspec
 from .._versions import reference
 
 VERSION_OPTIONS = ("version", "root", "version_id")
-# What fsspec and its users pass to any file system. None of it changes which bytes are read.
+# The arguments that fsspec and its users pass to any file system. They are accepted, since none changes which bytes are
+# read.
 HINTS = frozenset(
     {"asynchronous", "loop", "batch_size", "max_concurrency", "callback", "auto_mkdir", "version_aware"}
     | {"use_listings_cache", "listings_expiry_time", "max_paths", "skip_instance_cache", "refresh"}
@@ -19,7 +23,7 @@ HINTS = frozenset(
 
 
 def version_in(options: Mapping[str, Any]) -> str | None:
-    """The version that the options name. Raises `TypeError` for one that is not understood."""
+    """The version that the options name, if any. Raises `TypeError` for an unknown option."""
     versions = set()
     for name, value in options.items():
         if name in VERSION_OPTIONS and value is not None:

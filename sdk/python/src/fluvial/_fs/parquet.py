@@ -18,13 +18,15 @@ from .._util import require
 
 ROW_GROUPS_AHEAD = 2
 THREADS = 4
-# Prefetched bytes that wait for the reader. Wrong guesses are kept, so this also limits what they waste.
+# The limit for prefetched bytes that have not been read yet. Wrong guesses are never dropped, so it also limits the
+# bytes that they waste.
 MAX_PENDING_BYTES = 64 << 20
-# The footer and two chunks. A reader that needs no more does not pay for reading the footer again.
+# Prefetching starts at this read: after the footer and one chunk. A reader that stops earlier is spared the cost of
+# reading the footer again.
 MIN_READS = 3
 TAIL_BYTES = 64 << 10
 
-# The start and the end of some bytes.
+# A byte range: its start and its end.
 Range = tuple[int, int]
 
 
@@ -37,7 +39,7 @@ class Layout:
 
     @classmethod
     def read(cls, size: int, fetch: Callable[[int, int], Any]) -> Layout | None:
-        """`None` unless the file is Parquet with a readable footer."""
+        """Reads the layout from the file's footer. `None` unless the file is Parquet with a readable footer."""
         footer = bytes(fetch(max(0, size - TAIL_BYTES), size))
         if not footer.endswith(b"PAR1") or (length := int.from_bytes(footer[-8:-4], "little") + 8) > size:
             return None
@@ -56,7 +58,10 @@ class Layout:
         return [self._chunk(group, column) for column in range(self._metadata.num_columns)]
 
     def neighbours(self, wanted: Range) -> tuple[Range, list[Range]] | None:
-        """The same columns in the previous row group and in the next ones, if `wanted` is whole chunks of one."""
+        """The ranges of the same columns as `wanted` in the previous row group, and in the following ones.
+
+        `None` unless `wanted` consists of whole column chunks of one row group other than the first.
+        """
         if (group := bisect_right(self._starts, wanted[0]) - 1) < 1:
             return None
         starts, ends = zip(*self._chunks(group), strict=True)
@@ -80,7 +85,7 @@ class ColumnPrefetcher:
         self._threads = ThreadPoolExecutor(THREADS, "fluvial-prefetch")
 
     def read(self, wanted: Range, fetch: Callable[[int, int], Any]) -> Any:
-        # A forked child has none of the threads.
+        # A forked child does not inherit the prefetching threads, so it reads directly.
         if self._process != os.getpid():
             return fetch(*wanted)
         self._reads += 1
@@ -98,7 +103,7 @@ class ColumnPrefetcher:
         for start, end in ranges:
             if (start, end) not in self._seen and (start, end) not in self._pending and 0 < end - start <= room:
                 room -= end - start
-                # No thread starts while the interpreter shuts down.
+                # Threads cannot be started while the interpreter shuts down.
                 with suppress(RuntimeError):
                     self._pending[start, end] = self._threads.submit(fetch, start, end)
 

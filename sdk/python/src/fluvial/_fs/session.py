@@ -1,7 +1,7 @@
 """What a process knows about the datasets that it reads: their versions, mounts and agents.
 
-All file systems of a process with the same options share a session. A forked child keeps the knowledge, so that
-the workers of each epoch start at once, but none of the connections and locks.
+All file systems of a process with the same options share a session. A forked child keeps the session's cached
+information, so that a data loader's workers start at once in each epoch, but none of its connections and locks.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from .view import HostMount, Mounted, Version, as_os_errors
 
 VIEW_SECONDS = 5
 AGENTS_SECONDS = 60
-# How long readers are held up by a hub that is down, and then left in peace.
+# When the hub is down: how long a renewal may hold readers up, and how long the old value is then used.
 RENEWAL_TIMEOUT, OUTAGE_SECONDS = 5, 30
 MAX_AGENTS = 3
 MAX_DATASETS = 256
@@ -54,7 +54,7 @@ def session(options: Options) -> Session:
 
 
 def expire_views() -> None:
-    """Lets this process see a change that it has made at once."""
+    """Expires the cached views of all datasets, so that this process sees its own change at once."""
     for known in list(_sessions.values()):
         known.expire()
 
@@ -66,7 +66,7 @@ def _version_of(view: View | None) -> Version | None:
 
 
 class _Renewed(Generic[T]):
-    """A value for each dataset that is loaded again when it is old, and kept while the hub is unavailable."""
+    """Caches a value for each dataset. An expired value is loaded again, but kept while the hub is unavailable."""
 
     def __init__(self, seconds: float, load: Callable[[str, str, T | None], T]) -> None:
         self._seconds, self._load = seconds, load
@@ -103,7 +103,7 @@ class Session:
 
     @cached_property
     def hub(self) -> Transport:
-        """Made on first use: reading a pod's volume needs no credentials."""
+        """The connection to the hub. It is made on first use, because reading a pod's volume needs no credentials."""
         return Transport(self._options)
 
     def expire(self) -> None:
@@ -126,7 +126,7 @@ class Session:
         return _version_of(self._reload(namespace, name))
 
     def _load_view(self, namespace: str, named: str, old: View | None) -> View:
-        """`named` is `NAME` or `NAME@REF`."""
+        """Chooses how to read the dataset `named`, which is `NAME` or `NAME@REF`."""
         name, ref = split_reference(named)
         if volume := _host.volume(namespace, name, ref):
             return Mounted(volume)
@@ -156,7 +156,7 @@ class Session:
         return Version(self.hub, partial(self.agents, namespace, named), namespace, named, root)
 
     def _mount(self, namespace: str, name: str, version: Version, pinned: bool) -> HostMount | None:
-        """A mount that belongs to this fleet and shows the version. A writable one comes first.
+        """Finds a local mount that belongs to this fleet and shows the version. A writable mount is preferred.
 
         A mount that follows the dataset may switch at any time, so it serves no `pinned` read.
         """
@@ -179,6 +179,6 @@ class Session:
             answer = self._ask("POST", path, old is not None, machine=_host.machine() or None, version=ref)
         except NotFound:
             return []
-        # Each read names its root.
+        # Drop any version from the prefix, because each read names its root hash itself.
         answer["prefix"] = f"{name}/"
         return [Agent(answer, item, self._pools) for item in answer["items"][:MAX_AGENTS]]

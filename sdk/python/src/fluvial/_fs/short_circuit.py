@@ -16,16 +16,17 @@ from contextlib import suppress
 from .._util import at_exit
 from .agent import Agent
 
-# A table lists the whole dataset, which does not pay for a few files.
+# The location table is fetched only after this many reads. It lists the whole dataset, which is not worth it for a few
+# files.
 MIN_READS = 16
-# Each renewal checks the user's rights again.
+# How often the table is requested again. Each renewal checks the user's rights again.
 RENEW_SECONDS = 5
 INDEX_STRIDE = 1024
-# One system call reads less than 2 GiB.
+# Larger files are not read this way, because one `read` system call returns less than 2 GiB.
 MAX_FILE_BYTES = 1 << 30
 SEPARATOR = b"\0\0"
 
-# The opens and bytes that no agent has counted yet.
+# For each cache, the number of opens and the bytes read that have not been reported to an agent yet.
 _unreported: dict[ShortCircuit, list[int]] = {}
 
 if hasattr(os, "register_at_fork"):
@@ -80,7 +81,7 @@ class ShortCircuit:
         return data if len(data) == size else None
 
     def open(self, path: str) -> tuple[int, int] | None:
-        """A file's size and descriptor."""
+        """Opens a cached file, and returns its size and descriptor; `None` if it must be read another way."""
         try:
             table = self._table if time.monotonic() < self._renew_at else self._renew()
             if table and (found := table.find(path.encode())) and found[0] <= MAX_FILE_BYTES:
@@ -98,7 +99,7 @@ class ShortCircuit:
         at_exit(_report_all)
         timer = threading.Timer(RENEW_SECONDS, self.report)
         timer.daemon = True
-        # No thread starts while the interpreter ends.
+        # Threads cannot be started while the interpreter shuts down.
         with suppress(RuntimeError):
             timer.start()
         return usage

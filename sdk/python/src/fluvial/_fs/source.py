@@ -1,4 +1,4 @@
-"""The sources of a writable dataset as they are now, through the hub: no mount and no root are needed."""
+"""Reads and writes the live sources of a writable dataset through the hub, without a mount or root privileges."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ from . import changes
 from .file import RemoteFile
 from .view import Tree, as_os_errors, read_slice
 
-# The most that one request carries.
+# The maximum size of one request.
 PIECE_BYTES = 8 << 20
-# How long a write waits for a cutover, as in a mount.
+# How long a write waits while a cutover holds it back. Mounts wait equally long.
 HOLD_SECONDS = 300
-# How often a file is sent, if its agent restarts or the dataset's source is switched meanwhile.
+# How many times a file is sent at most, if the agent restarts or a cutover switches the dataset's source meanwhile.
 ATTEMPTS = 3
 
 
@@ -38,7 +38,7 @@ class Source(Tree):
         return read_slice(self.open(path), start, end)
 
     def check_writable(self) -> None:
-        """Raises before the first file is written what would otherwise be raised when it is closed."""
+        """Checks access before the first file is written, so that an error is raised on opening and not on closing."""
         if not self._has_written:
             self.stat("")
 
@@ -51,7 +51,7 @@ class Source(Tree):
                 except Conflict as error:
                     if attempt == ATTEMPTS or error.reason not in ("UploadLost", "SourceSwitched"):
                         raise
-                    # The cutover may have copied this very file.
+                    # The cutover may have copied this file to the new source already, so allow overwriting it.
                     exclusive &= error.reason != "SourceSwitched"
 
     def make_directory(self, path: str) -> None:
@@ -77,7 +77,7 @@ class Source(Tree):
                     raise
         with suppress(FileNotFoundError), as_os_errors(f"{self._url}/{path}"):
             return self._send(method, part, None, {"path": path, **query})
-        # The cutover has copied the change.
+        # The path is gone from the new source: the cutover has already copied the result of the first attempt.
         return {"change": 0}
 
     def _upload(self, path: str, file: IO[bytes], exclusive: bool) -> Json:
@@ -122,7 +122,7 @@ class Source(Tree):
             return self._hub.request("GET", f"{self._api}/source/tree", path=path, **query)
 
     def _resolve(self, path: str) -> tuple[str, Json]:
-        # The agent says if a link is in the way, so a missing file takes one request.
+        # The agent reports a link in the path as NotADirectoryError, so a missing file needs only this one request.
         with suppress(NotADirectoryError):
             if (entry := self._lstat(path))["type"] != "link":
                 return path, entry

@@ -45,7 +45,7 @@ def os_error(number: int, path: str) -> OSError:
 
 @contextmanager
 def as_os_errors(path: str) -> Iterator[None]:
-    """Libraries that read files expect `FileNotFoundError` and its siblings."""
+    """Converts API errors to `OSError`s such as `FileNotFoundError`, which libraries that read files expect."""
     try:
         yield
     except ApiError as error:
@@ -63,7 +63,7 @@ def read_slice(file: LocalFile | RemoteFile, start: int | None, end: int | None)
 
 
 def _named(descriptor: int, name: str) -> io.FileIO:
-    """`tarfile` and others expect a name to be text."""
+    """Wraps a descriptor in a file with a `name`, which `tarfile` and others expect to be text."""
     file = io.FileIO(descriptor)
     file.name = name
     return file
@@ -108,7 +108,7 @@ class Mounted:
 
 
 class Tree(ABC):
-    """Files that the hub lists."""
+    """A file tree whose directories are listed through the hub."""
 
     def __init__(self, hub: Transport, namespace: str, name: str) -> None:
         self._hub, self._url = hub, f"fluvial://{namespace}/{name}"
@@ -181,9 +181,9 @@ class Version(Tree):
         self, hub: Transport, agents: Callable[[], Sequence[Agent]], namespace: str, name: str, root: str
     ) -> None:
         super().__init__(hub, namespace, name)
-        # Agents are looked up for each read, since an open file may outlive their keys.
+        # A function, because agents are looked up for each read: an open file may outlive their access keys.
         self._agents, self.root = agents, root
-        # Finds the dataset's current version, unless this one was asked for.
+        # Returns the dataset's current version, or `None` if the user asked for this particular version.
         self.successor: Callable[[], Version | None] = lambda: None
         self._entries: dict[str, Json] = {}
         self.cache = ShortCircuit(agents, root)
@@ -210,7 +210,7 @@ class Version(Tree):
         if start is None and end is None:
             if (data := self.cache.read(path)) is not None:
                 return data
-            # One round trip for each file, which is what a training loop needs.
+            # Try to read the whole file in one round trip, which matters for a training loop.
             _, descriptor = self._descriptor(path, False) or (0, None)
             if descriptor is not None:
                 with Unchanged(descriptor, f"{self._url}/{path}") as file:
@@ -218,7 +218,7 @@ class Version(Tree):
             try:
                 return self._get(path, {})
             except OSError as error:
-                # A link, a directory or nothing: the slow way tells which.
+                # The path may be a link, a directory or missing. Opening it below finds out which.
                 if error.errno not in (errno.ENOENT, errno.EINVAL):
                     raise
         return read_slice(self.open(path), start, end)
@@ -241,7 +241,7 @@ class Version(Tree):
         try:
             data = self._get(path, {"Range": f"bytes={start}-{end - 1}"})
         except VersionGone:
-            # An open file outlives its version if only other files have changed.
+            # The version is gone. Read on from the current version if this file is unchanged there.
             if (newer := self.successor()) and newer.root != self.root and newer.stat(path) == self.stat(path):
                 return newer._range(path, start, end)
             raise
@@ -292,7 +292,7 @@ class HostMount:
         return self._either(lambda view: view.stat(path))
 
     def entries(self, path: str) -> dict[str, Json]:
-        # Listing the bare directory succeeds.
+        # Listing the bare directory of an ended mount would succeed, so confirm that it is still mounted.
         return self._either(lambda view: view.entries(path), confirm=True)
 
     def open(self, path: str) -> LocalFile | RemoteFile:

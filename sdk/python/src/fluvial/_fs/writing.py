@@ -51,7 +51,7 @@ class StagedFile(io.BufferedIOBase):
         try:
             return self._file.write(data)
         except OSError as error:
-            # What fitted must not be stored as if it were the file.
+            # Discard the file, so that its incomplete contents are never stored.
             self.discard()
             raise OSError(error.errno, f"{error.strerror} in {tempfile.gettempdir()} ($TMPDIR)", self.path) from error
 
@@ -60,7 +60,7 @@ class StagedFile(io.BufferedIOBase):
 
     def truncate(self, size: int | None = None) -> int:
         size = self.tell() if size is None else size
-        # A file in memory cannot grow this way.
+        # Move the file to disk, because `truncate` cannot extend a file in memory.
         self._file.rollover()
         self._file.truncate(size)
         return size
@@ -72,7 +72,7 @@ class StagedFile(io.BufferedIOBase):
 
     def commit(self) -> None:
         super().close()
-        # A forked child closes its copy too.
+        # Only the process that opened the file stores it: a forked child closes its own copy too.
         if not self._file.closed and os.getpid() == self._pid:
             with self._file:
                 self._store(self._file)
@@ -83,7 +83,7 @@ class StagedFile(io.BufferedIOBase):
 
 
 class MountWriter:
-    """The calls of `Source` on a writable mount."""
+    """Writes through a writable mount, with the same methods as `Source`."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
@@ -93,12 +93,12 @@ class MountWriter:
         try:
             return local.open(mode)
         except FileNotFoundError:
-            # Writers that are used to object stores create no directories.
+            # Create the parents, because libraries that are used to object stores do not create directories.
             local.parent.mkdir(parents=True, exist_ok=True)
             return local.open(mode)
 
     def put(self, path: str, file: IO[bytes], exclusive: bool) -> None:
-        # Scans of a directory leave out such a name.
+        # Write under a temporary name, which scans of the directory leave out.
         temporary = os.path.join(os.path.dirname(path), f".fluvial-tmp-{uuid.uuid4().hex}")
         file.seek(0)
         try:

@@ -30,7 +30,7 @@ from .transport import Transport
 if TYPE_CHECKING:
     from typing_extensions import Self
 
-# The command line finds an object's credentials by the same label.
+# The label that names the owner of a Secret with credentials. The CLI uses the same label.
 OPTIONS_OF = "fluvial.io/options-of"
 _MOUNT_DENIED = re.compile(r"\bMount: .*\(os error (1|13)\)")
 
@@ -54,27 +54,27 @@ class Resource:
 
     @property
     def kind(self) -> str:
-        """Such as `Dataset`."""
+        """The object's kind, such as `Dataset`."""
         return self._kind.name
 
     @property
     def name(self) -> str:
-        """Unique within its kind and namespace."""
+        """The object's name, which is unique within its kind and namespace."""
         return str(self.manifest["metadata"]["name"])
 
     @property
     def namespace(self) -> str:
-        """Empty for clusters, storages and repositories."""
+        """The object's namespace; empty for clusters, storages and repositories."""
         return str(self.manifest["metadata"].get("namespace", ""))
 
     @property
     def uid(self) -> str:
-        """Tells this object from earlier and later ones of the same name."""
+        """The unique ID that distinguishes this object from earlier and later objects of the same name."""
         return str(self.manifest["metadata"]["uid"])
 
     @property
     def labels(self) -> Mapping[str, str]:
-        """Change them with `label`."""
+        """The object's labels. Change them with `label`."""
         return self.manifest["metadata"].get("labels") or {}
 
     @property
@@ -101,18 +101,18 @@ class Resource:
         return self.patch({"metadata": {"labels": dict(labels)}})
 
     def events(self) -> list[Json]:
-        """What has happened to it lately, each with `type`, `reason` and `message`."""
+        """The object's recent events, each with `type`, `reason` and `message`."""
         about = f"involvedObject.name={self.name},involvedObject.uid={self.uid}"
         return (self._hub.collect(EVENT.collection(self.namespace or "*"), fieldSelector=about))[0]
 
     def plan_delete(self) -> str:
-        """Says what `delete` would do, such as what would stop without an AccessGrant. Runs the program."""
+        """Says what `delete` would do, such as what would stop without an AccessGrant. Runs the CLI."""
         return str(self._command(f"delete {self._kind.plural}", dry_run=True))
 
     def delete(self, *, wait: bool = True, timeout: float = 600, remove_copies: bool = False) -> None:
         """Deletes the object, if it still exists. A dataset's sources stay.
 
-        The copies of a dataset, storage, cluster or namespace stay too, without `remove_copies`. That runs the program.
+        The copies of a dataset, storage, cluster or namespace stay too, unless `remove_copies`, which runs the CLI.
         """
         with suppress(NotFound):
             if remove_copies:
@@ -138,7 +138,10 @@ class Resource:
         return [{"apiVersion": self._kind.api_version, "kind": self.kind, "name": self.name, "uid": self.uid}]
 
     def _is_left_by_predecessor_of(self, other: Resource) -> bool:
-        """Whether a deleted object of the same name owns this one. The hub takes some seconds to collect those."""
+        """Whether this object's owner is a deleted object with the same kind and name as `other`.
+
+        The hub takes some seconds to garbage-collect such objects.
+        """
         owners = self.manifest["metadata"].get("ownerReferences", [])
         return any((one["kind"], one["name"]) == (other.kind, other.name) and one["uid"] != other.uid for one in owners)
 
@@ -153,7 +156,7 @@ class Resource:
         return NotReady(f"{self.kind} {self.name!r} cannot be used: {message}", reason)
 
     def _require_mount_privileges(self) -> None:
-        """An agent without them retries forever, which a silent wait would hide."""
+        """Raises `NotReady` if the agent lacks the privileges to mount. It would otherwise retry forever, unnoticed."""
         if _MOUNT_DENIED.search(message := self._waiting_for()):
             raise self._not_ready(f"{message}; its agent must run as root to mount datasets", "MountDenied")
 
@@ -164,18 +167,21 @@ class Resource:
         return self
 
     def _command(self, command: str, /, *names: str, **flags: Any) -> Any:
-        """Runs a command of the program on this object, unless another has taken its name."""
+        """Runs a CLI command on this object. Raises `NotFound` if another object has taken its name."""
         self.refresh()
         return self._hub.command(command, self.name, *names, namespace=self.namespace or None, **flags)
 
     def _request_work(self, annotation: str, prefix: str = "") -> str:
-        """Sets an annotation that controllers act on. They echo the returned ID in the status."""
+        """Requests work from a controller by setting an annotation. Returns an ID, which the status repeats later."""
         request = f"{prefix}{uuid.uuid4()}"
         self.patch({"metadata": {"annotations": {f"fluvial.io/{annotation}": request}}})
         return request
 
     def _poll(self, goal: str, timeout: float) -> Iterator[None]:
-        """Yields after each refresh, through outages, until it raises `Timeout`. Needs only the right to `get`."""
+        """Refreshes the object repeatedly and yields each time, until it raises `Timeout`.
+
+        It tolerates outages of the hub, and needs only the right to `get` the object.
+        """
         deadline = time.monotonic() + timeout
         for pause in backoff(0.02, 1.0):
             try:
@@ -210,7 +216,10 @@ class Resource:
         exist_ok: bool = False,
         wait: float | None = None,
     ) -> Self:
-        """Creates an object and waits until it is usable. If it is not, nothing stays, so the call can be corrected."""
+        """Creates an object and, with `wait`, waits that many seconds until it is usable.
+
+        A new object that turns out to be unusable is deleted again, so that the corrected call can be repeated.
+        """
         namespace, name = manifest["metadata"].get("namespace", "default"), manifest["metadata"].get("name")
         try:
             resource, is_new = cls._post(hub, kind, namespace, manifest, backend), True
@@ -232,13 +241,13 @@ class Resource:
         return resource
 
     def _until_usable(self, timeout: float) -> None:
-        """Overridden by the kinds that can tell. Raises `NotReady` if waiting will not help."""
+        """Waits until the object is usable; subclasses override this. Raises `NotReady` if waiting will not help."""
 
     @classmethod
     def _post(cls, hub: Transport, kind: Kind, namespace: str, manifest: Json, backend: Backend | None) -> Self:
         """Stores an object, and its credentials in a Secret that is deleted with it."""
         collection = kind.collection(namespace)
-        # Otherwise a Storage with a misspelt cluster would wait for it.
+        # Make the hub refuse a Storage with a misspelt cluster. The Storage would otherwise wait for that cluster.
         strict = True if kind.name == "Storage" else None
         if not backend or not backend.credentials:
             return cls(hub, kind, hub.request("POST", collection, manifest, requireReferences=strict))
@@ -249,7 +258,7 @@ class Resource:
                 hub.request("POST", SECRET.collection(backend.namespace), trial, dryRun="All")
                 namespace = backend.namespace
             except (Forbidden, NotFound) as error:
-                # A hub of an earlier release does not have that namespace.
+                # An older hub has no system namespace, and the user's role may not cover it.
                 message = f"using namespace default for the keys, where its editors can read them: {error}"
                 warnings.warn(message, FluvialWarning, stacklevel=4)
                 manifest = with_keys_in_default(manifest)
@@ -264,7 +273,7 @@ class Resource:
         try:
             resource = cls(hub, kind, hub.request("POST", collection, manifest))
         except ApiError as error:
-            # After these two, an object that needs the Secret may exist.
+            # Keep the Secret after these two errors, because an object that needs it may exist.
             if not isinstance(error, Unavailable | AlreadyExists):
                 secret.delete()
             raise

@@ -28,7 +28,7 @@ class Run(Resource):
     """An operation or a flow on the hub. It goes on when this program ends or a wait is interrupted."""
 
     _shown = ("phase",)
-    # Unpickling runs code, so results of other people's functions are not loaded unasked.
+    # Whether this process started the run. Unpickling runs code, so the results of other runs need `allow_pickle`.
     _started_here = False
 
     @property
@@ -38,15 +38,15 @@ class Run(Resource):
 
     @property
     def done(self) -> bool:
-        """Whether it has ended, in any way."""
+        """Whether the run has ended, successfully or not."""
         retrying = self.spec.get("attempt", 0) > self.status.get("attempt", 0)
-        # A phase of a newer hub is final if the operation has a finish time.
+        # A phase that only a newer hub knows counts as final if the operation has a finish time.
         finished = "finishedTime" in self.status and self.phase not in ("Pending", "Executing", "Paused")
         return (self.phase in ("Complete", "Failed", "Cancelled") or finished) and not retrying
 
     @property
     def problem(self) -> str | None:
-        """What holds it up at present, if anything does."""
+        """The problem that currently holds the run up, if there is one."""
         problem = self.status.get("problem")
         return f"{problem['reason']}: {problem['message']}" if problem else None
 
@@ -57,7 +57,7 @@ class Run(Resource):
 
     @property
     def progress(self) -> Progress:
-        """How far it is."""
+        """The run's progress."""
         counts = self.status.get("progress", {})
         return Progress(
             phase=self.phase,
@@ -73,16 +73,16 @@ class Run(Resource):
         )
 
     def wait(self, *, progress: bool | Callable[[Progress], object] = False, timeout: float = DAY) -> Self:
-        """Waits until it has completed, also while the hub is down.
+        """Waits until the run has completed. The wait continues through outages of the hub.
 
         Args:
             progress: Shows a bar, or is called with each `Progress`.
             timeout: Seconds to wait.
 
         Raises:
-            OperationFailed: It failed or was cancelled.
+            OperationFailed: The run failed or was cancelled.
             NotReady: The agent lacks the privileges to mount the dataset. The run stays until it is cancelled.
-            Timeout: It is still going on.
+            Timeout: The run has not ended in time. It continues.
 
         """
         self._require_single_run()
@@ -139,7 +139,7 @@ class Run(Resource):
                 if process.done:
                     return
                 continue
-            # After an outage the log starts over.
+            # After an outage the hub sends the log from its start, so skip the lines that were already yielded.
             with suppress(Unavailable):
                 with closing(self._hub.lines(f"{process._path}/log", timeout, follow=True)) as lines:
                     number = 0
@@ -167,15 +167,15 @@ class Run(Resource):
             raise ValueError(f"{self.kind} {self.name!r} has no step {name!r}; its steps are {list(known)}")
         if not (operation := self._operations().get(name)):
             raise NotFound(f"step {name!r} has not run: it is {self.steps.get(name, 'Pending')}", "NotFound", 404)
-        return self._adopt(Run._get(self._hub, kinds.OPERATIONS[known[name]], self.namespace, operation))
+        return self._as_step(Run._get(self._hub, kinds.OPERATIONS[known[name]], self.namespace, operation))
 
     def runs(self) -> list[Run]:
-        """The runs that its trigger has started, oldest first."""
+        """The runs that this operation's trigger has started, oldest first."""
         runs = Run._list(self._hub, self._kind, self.namespace, {"fluvial.io/run-of": self.name})
         return sorted(runs, key=lambda run: run.manifest["metadata"]["creationTimestamp"])
 
     def pause(self) -> Self:
-        """Pauses it and keeps its progress."""
+        """Pauses the run and keeps its progress."""
         return self.patch({"spec": {"pause": True}})
 
     def resume(self) -> Self:
@@ -183,7 +183,7 @@ class Run(Resource):
         return self.patch({"spec": {"pause": False}})
 
     def cancel(self) -> Self:
-        """Stops it. A partial copy is removed; loaded files stay cached."""
+        """Cancels the run. A partial copy is removed; loaded files stay cached."""
         return self.patch({"spec": {"cancel": True}})
 
     def retry(self) -> Self:
@@ -197,7 +197,7 @@ class Run(Resource):
         if self.spec.get("policy") in ("Cron", "OnEvent"):
             raise ValueError(f"{self.name!r} has a trigger and never ends: use one of its runs()")
 
-    def _adopt(self, step: Run) -> Run:
+    def _as_step(self, step: Run) -> Run:
         step._started_here = self._started_here
         return step
 
@@ -232,7 +232,7 @@ class Run(Resource):
         reason, message = self.status.get("reason", ""), self.status.get("message", "")
         if self.phase == "Cancelled":
             return OperationCancelled(f"{self.kind} {self.name!r} was cancelled: {message}", reason)
-        # The details are a courtesy: the step may be gone, or its log forbidden.
+        # Add the details if possible: the failed step may be gone, or the user may not read its log.
         with suppress(ApiError):
             if failed := [name for name, phase in self.steps.items() if phase == "Failed"]:
                 step = self.step(failed[0])

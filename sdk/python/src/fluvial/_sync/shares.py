@@ -19,7 +19,7 @@ def subjects(users: Iterable[str], groups: str | Iterable[str]) -> list[Json]:
 
 
 def change_shares(dataset: Resource, added: list[Json], removed: list[Json]) -> list[str]:
-    """Returns the names of all with whom it is shared afterwards."""
+    """Adds and removes subjects of a dataset's share. Returns the names of all its subjects afterwards."""
     name = f"fluvial:share:{dataset.name}"
     binding = _find(dataset, kinds.ROLE_BINDING, name)
     before = binding.manifest.get("subjects", []) if binding and not binding._is_left_by_predecessor_of(dataset) else []
@@ -47,7 +47,7 @@ def _find(dataset: Resource, kind: kinds.Kind, name: str) -> Resource | None:
 
 
 def _save(dataset: Resource, kind: kinds.Kind, name: str, old: Resource | None, fields: Json) -> None:
-    """A change since `old` was read is a `Conflict`."""
+    """Creates or replaces the Role or RoleBinding. Raises `Conflict` if it has changed since `old` was read."""
     manifest = (old.manifest if old else kind.manifest(dataset.namespace, name)) | fields
     manifest["metadata"]["ownerReferences"] = dataset._as_owner
     method, path = ("PUT", old._path) if old else ("POST", kind.collection(dataset.namespace))

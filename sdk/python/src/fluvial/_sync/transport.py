@@ -26,12 +26,12 @@ from .._util import Json, backoff, call, compact, sleep
 from .._version import __version__
 from ..errors import ApiError, ConfigError, FluvialError, FluvialWarning, Invalid, NotFound, Unavailable, from_response
 
-# Long enough for a few elections.
+# How long a request is retried: long enough for a few leader elections.
 RETRY_SECONDS = 15.0
 PAGE_SIZE = 500
-# The hub stops reading a larger body of JSON, which looks like a broken connection.
+# The hub's limit for a JSON body. It stops reading a larger one, which would look like a broken connection.
 MAX_BODY = 3 * 512 * 1024
-# How long to wait for a connection: to the only hub, and while there is another to try.
+# The connect timeouts: for the last hub that can be tried, and while there is another hub to try.
 CONNECT_SECONDS, CONNECT_SECONDS_OF_MANY = 10, 3
 
 
@@ -64,7 +64,7 @@ class Transport:
                 pool.close()
 
     def _verify(self) -> None:
-        """A Kubernetes API server would accept most of our calls, deletions included."""
+        """Checks that the server is a Fluvial hub. A Kubernetes API server would accept most calls, even deletions."""
         try:
             version = (self.send("GET", "/version")).text
         except NotFound:
@@ -88,7 +88,7 @@ class Transport:
         timeout: float | None = None,
         retry: bool = True,
     ) -> httpx2.Response:
-        """Returns a successful response, or raises."""
+        """Sends a request, with retries and failover. Returns a successful response, or raises an `ApiError`."""
         if not self._verified and path != "/version":
             self._verify()
         timeout = timeout or self.timeout
@@ -138,7 +138,7 @@ class Transport:
                 unsent = isinstance(cause, httpx2.ConnectError | httpx2.ConnectTimeout)
                 if untried and (unsent or method == "GET"):
                     continue
-                # A hub that never answered is more likely a wrong address than a restart.
+                # Retry only if a hub has answered before. Otherwise a wrong address is more likely than a restart.
                 safe = self._verified and (unsent or method == "GET")
             pause = next(pauses)
             if not (retry and safe) or time.monotonic() + pause > deadline:
@@ -156,7 +156,10 @@ class Transport:
         return answer
 
     def lines(self, path: str, timeout: float, **query: Any) -> Generator[str, None, None]:
-        """Streams lines with their ends. Only a line feed ends one: JSON strings may hold other separators."""
+        """Streams the lines of a response, with their line feeds.
+
+        Only a line feed ends a line, because JSON strings may contain other line separators.
+        """
         response = self.send("GET", path, query=query, stream=True, timeout=timeout, retry=False)
         pending: list[str] = []
         try:
@@ -173,7 +176,7 @@ class Transport:
             yield "".join(pending)
 
     def rows(self, path: str, **query: Any) -> list[Json]:
-        """A response with an object on each line. The hub reports a failure midway in the last."""
+        """Reads a response with one JSON object on each line. If the hub fails midway, the last line has the error."""
         rows = [json.loads(line) for line in (self.send("GET", path, query=query)).content.splitlines()]
         if rows and "error" in rows[-1]:
             *_, name, what = path.split("/")
@@ -181,7 +184,7 @@ class Transport:
         return rows
 
     def command(self, command: str, /, *names: str, check: bool = True, **flags: Any) -> Any:
-        """Runs a command of the program as this user. Gives its text, or its value with `output="json"`."""
+        """Runs a CLI command as this user. Returns its output as text, or parsed if `output="json"` is given."""
         if not self._verified:
             self._verify()
         text = call(_program.run, self.config, command, names, flags, check)

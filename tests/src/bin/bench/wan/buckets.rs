@@ -1,4 +1,5 @@
-//! Copies between a directory and a far bucket. Small files are copied again after one has changed.
+//! Benchmarks copies between a directory and a distant bucket. The small files are copied a second time after one of
+//! them has changed.
 
 use std::cell::Cell;
 
@@ -14,16 +15,16 @@ use super::workload::{Place, Workload};
 use crate::footprint::cpu_seconds;
 use crate::measured::Usage;
 
-/// From this size on, a copy should use 0.95 of the line.
+/// A copy of at least this size should use 95% of the line's bandwidth.
 const LONG_COPY_MIB: f64 = 2048.0;
 
-/// From or to the bucket.
+/// Whether a copy goes from the bucket or to it.
 pub(super) enum Direction {
     From,
     To,
 }
 
-/// With the test bed's own store, which counts requests.
+/// Measures a copy with the in-memory S3 server, which counts requests.
 pub(super) fn copy(run: &mut Run<'_>, direction: Direction, workload: Workload) -> Result<()> {
     let store = run.settings.store();
     let line = Line::start(&store.endpoint(), run.settings.shape(FAR));
@@ -31,13 +32,13 @@ pub(super) fn copy(run: &mut Run<'_>, direction: Direction, workload: Workload) 
     compare(run, direction, workload, Place::Prefix(&store, &line, "tree"), &served)
 }
 
-/// With MinIO, whose data are where the local files are.
+/// Measures a copy with MinIO, which keeps its data on the same file system as the local files.
 pub(super) fn copy_with_minio(run: &mut Run<'_>, direction: Direction, workload: Workload) -> Result<()> {
     let folder = run.settings.folder()?;
     let (minio, used) = (Minio::start_in(folder.path()), Cell::new(0.0));
     minio.create_bucket(BUCKET);
     let line = Line::start(&minio.endpoint, run.settings.shape(FAR));
-    // Otherwise the first program alone would pay for the growth of MinIO's heap.
+    // Warm MinIO up. Otherwise only the first program would pay for the growth of MinIO's heap.
     Workload::small(1000, run.scale.min(1.0)).write(&Place::Minio(&minio, &line, "warm-up"))?;
     let served = || {
         let (connections, now) = (line.take_traffic().connections, cpu_seconds(minio.process_id())?);
@@ -46,7 +47,7 @@ pub(super) fn copy_with_minio(run: &mut Run<'_>, direction: Direction, workload:
     compare(run, direction, workload, Place::Minio(&minio, &line, "tree"), &served)
 }
 
-/// Between two prefixes of one MinIO, which every program leaves to the store if it can.
+/// Measures a copy between two prefixes of one MinIO. Every program uses server-side copies if it can.
 pub(super) fn copy_inside_minio(run: &mut Run<'_>, workload: Workload) -> Result<()> {
     let (settings, folder) = (run.settings, run.settings.folder()?);
     let (minio, shape) = (Minio::start_in(folder.path()), settings.shape(FAR));
@@ -78,7 +79,8 @@ pub(super) fn copy_inside_minio(run: &mut Run<'_>, workload: Workload) -> Result
     results.print(run, Some(0.9))
 }
 
-/// `served` returns what the store has done since its last call.
+/// Measures Fluvial and the peer programs on one copy. `served` returns the work that the store has done since the
+/// previous call.
 fn compare(
     run: &mut Run<'_>,
     direction: Direction,

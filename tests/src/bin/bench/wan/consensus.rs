@@ -1,4 +1,5 @@
-//! Three hubs with a line between each two, against three etcd members. Each client is next to its server.
+//! Compares three hubs with three etcd members, with simulated long-distance lines between the servers. Each client is
+//! next to its server.
 
 use std::time::Duration;
 

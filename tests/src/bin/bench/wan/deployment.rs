@@ -1,4 +1,4 @@
-//! Fluvial's side: a hub and agents as processes, and the commands of a user.
+//! Fluvial's side of the `wan` benchmark: a hub and agents as processes, driven by the commands that a user would run.
 
 use std::process::Command;
 
@@ -100,7 +100,7 @@ impl<'a> Deployment<'a> {
         self.measure(|| self.create_dataset(source, flags).and_then(|()| self.sync()))
     }
 
-    /// Counts the hub, the agents, their mount processes and the commands.
+    /// Measures the resources that `act` costs in the hub, the agents, their mount processes and the commands.
     pub(super) fn measure(&self, act: impl FnOnce() -> Result<()>) -> Result<Usage> {
         let mut processes = mount_processes(self.federation.folder());
         processes.extend(self.agents.iter().map(Process::id).chain([self.federation.hub_process(1)]));

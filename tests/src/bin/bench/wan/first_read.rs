@@ -54,7 +54,7 @@ pub(super) fn read(run: &mut Run<'_>, workload: Workload) -> Result<()> {
             let process = Process::start(command.arg(&directory), &log);
             let mounted = Mounted { directory: directory.clone() };
             wait_for(DEADLINE, name, || mounted.is_mounted().then_some(()).ok_or_else(|| fs::read_to_string(&log)));
-            // Waits until the program has connected.
+            // This call waits until the mount program has connected to the store.
             fs::metadata(directory.join(Workload::path(0))).with_context(|| format!("asking {name} for the file"))?;
             results.add(name, measured::during(&[process.id()], read)?, store.take_requests());
         }

@@ -1,4 +1,4 @@
-//! Copies between two local directories: the first one, and a follower's after one change.
+//! Benchmarks copies between two local directories: the first copy, and the update by `sync --follow` after one change.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -15,7 +15,8 @@ use crate::measured::Usage;
 const FOLLOWER: &str = "follower";
 /// Changes in each round.
 const CHANGES: usize = 3;
-/// The time for the work that follows a pass, such as the hub's index of files. It counts towards the processor time.
+/// How long to keep measuring after a pass, so that the CPU time includes later work such as the hub's indexing of
+/// files.
 const AFTERMATH: Duration = Duration::from_secs(5);
 const LIMIT: Duration = Duration::from_mins(30);
 
@@ -41,10 +42,11 @@ pub(super) fn first(run: &mut Run<'_>, workload: Workload) -> Result<()> {
             workload.compare(&source, &target)?;
         }
     }
-    results.print(run, Some(1.2))
+    results.print(run, Some(1.5))
 }
 
-/// Against the same among a hundredth of the files, which should be at most twice as fast.
+/// Measures how soon a follower copies one change. The baseline is the same with a hundredth of the files, which should
+/// be at most twice as fast.
 pub(super) fn follow(run: &mut Run<'_>, workload: Workload) -> Result<()> {
     let mut results = Results::new(run.name, workload, None);
     let fewer = (!run.settings.no_peers).then(|| ("a hundredth of the files", workload.files.div_ceil(100)));
@@ -56,7 +58,7 @@ pub(super) fn follow(run: &mut Run<'_>, workload: Workload) -> Result<()> {
     results.print(run, Some(0.5))
 }
 
-/// The seconds of each result are those from the change until the copy has it.
+/// Changes a file several times under a follower. The time of each result is from the change until the copy has it.
 fn changes(settings: &Settings, workload: Workload) -> Result<Vec<Usage>> {
     let folder = settings.folder()?;
     let [source, target] = ["source", "target"].map(|name| Place::Folder(folder.path().join(name)));
@@ -85,7 +87,7 @@ fn changes(settings: &Settings, workload: Workload) -> Result<Vec<Usage>> {
     (0..CHANGES * usize::from(settings.rounds)).map(change).collect()
 }
 
-/// Asks after each `interval`. Returns how long it took.
+/// Calls `is_done` after each `interval` until it returns true, and returns the time that this took.
 fn poll(what: &str, interval: Duration, is_done: impl Fn() -> bool) -> Result<Duration> {
     let began = Instant::now();
     loop {

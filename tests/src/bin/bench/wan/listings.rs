@@ -1,4 +1,5 @@
-//! The cases that are all listing: a bucket of generated objects, and a local mirror in which one file is out of date.
+//! The cases whose time is spent listing: a bucket of generated objects, and a local copy in which one file is out of
+//! date.
 
 use anyhow::{Result, ensure};
 use fluvial_tests::line::{Line, Shape};
@@ -14,12 +15,13 @@ use crate::figures::{DESIGN, Unit};
 const SAME_REGION: Shape = Shape::new(20, 10_000);
 const OBJECTS_PER_SECOND: f64 = 100_000.0;
 
-/// Directories of 10,000 objects, which rclone lists in parallel.
+/// Lists a bucket with directories of 10,000 objects each, which rclone lists in parallel.
 pub(super) fn in_directories(run: &mut Run<'_>, files: usize) -> Result<()> {
     list(run, files, |number| format!("tree/d{:05}/f{number:09}", number / 10_000), !run.settings.no_peers)
 }
 
-/// One directory. A peer would take a round trip for every 1,000 objects.
+/// Lists a bucket with a single directory. No peer program runs, since it would need a round trip for every 1,000
+/// objects.
 pub(super) fn flat(run: &mut Run<'_>, files: usize) -> Result<()> {
     list(run, files, |number| format!("tree/f{number:09}"), false)
 }
@@ -50,7 +52,7 @@ fn list(run: &mut Run<'_>, files: usize, key: fn(u64) -> String, has_peer: bool)
     results.print_rate(run, (files as f64, Unit::FilesPerSecond), (OBJECTS_PER_SECOND, DESIGN), Some(1.0))
 }
 
-/// Fluvial and rclone take turns at one mirror, whose first copy is not measured.
+/// Fluvial and rclone take turns updating the same local copy. Making that copy is not part of the result.
 pub(super) fn local_again(run: &mut Run<'_>, workload: Workload) -> Result<()> {
     let folder = run.settings.folder()?;
     let [source, target] = ["source", "target"].map(|name| Place::Folder(folder.path().join(name)));

@@ -1,4 +1,5 @@
-//! One copy between two stores by a cluster of four machines, each with its own lines, against a cluster of one. Needs root.
+//! Compares a cluster of four machines, each with its own network lines, with a cluster of one machine, on a copy
+//! between two stores. Needs root.
 
 use anyhow::Result;
 use fluvial_tests::bed::fluvial_bin;
@@ -16,7 +17,7 @@ const EACH: Shape = Shape::new(20, 100);
 pub(super) fn copy(run: &mut Run<'_>, workload: Workload) -> Result<()> {
     let (network, store, shape) = (Network::new(MACHINES), run.settings.store(), run.settings.shape(EACH));
     let host = network.address(0);
-    // Two endpoints are two stores to an agent.
+    // Two lines give the store two endpoints, so that the agent treats it as two stores.
     let lines = [(); 2].map(|()| Line::start_at(&host, &store.endpoint(), shape));
     let (source, target) = (Place::Prefix(&store, &lines[0], "source"), Place::Prefix(&store, &lines[1], "target"));
     workload.write(&source)?;

@@ -11,7 +11,7 @@ use super::workload::{Place, Workload};
 use crate::measured::{self, Usage};
 use crate::programs;
 
-/// One request for each object, and one listing for all directories.
+/// Flags that limit rclone to one request for each object, and one listing for all directories.
 const RCLONE_FLAGS: &str = "--size-only --fast-list --ignore-checksum --use-server-modtime --s3-disable-checksum \
     --s3-no-head --s3-no-check-bucket --s3-upload-cutoff=16M --s3-chunk-size=8M --s3-upload-concurrency=8 \
     --multi-thread-cutoff=16M --multi-thread-streams=8";
@@ -44,7 +44,7 @@ impl Peer {
         measure(command)
     }
 
-    /// A command that knows nothing of the user's configuration.
+    /// A command for this program that ignores the user's configuration.
     pub(super) fn command(self, verb: &str, places: &[&Place<'_>]) -> Result<Command> {
         let (program, flag) = match self {
             Self::Rclone => ("rclone", "--config="),

@@ -1,4 +1,4 @@
-//! The samples of a case, and the lines that compare Fluvial's with those of the fastest peer.
+//! Collects the samples of a case, and prints how Fluvial's compare with those of the fastest peer program.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ pub(super) const OURS: &str = "fluvial";
 
 type Sample = (Usage, Served);
 
-/// What a run has cost the store. What was not measured is zero.
+/// The load that a run has put on the store. A quantity that was not measured is zero.
 #[derive(Debug, Default)]
 pub(super) struct Served {
     pub(super) requests: Requests,
@@ -32,7 +32,7 @@ impl From<Requests> for Served {
 pub(super) struct Results {
     case: String,
     note: String,
-    /// By program.
+    /// The samples of each program.
     samples: BTreeMap<&'static str, Vec<Sample>>,
 }
 
@@ -88,7 +88,7 @@ impl Results {
         run.report.add(Case { area: AREA, case, unit, ours, peer: &[limit], peer_name, bar, note })
     }
 
-    /// Prints how much of the line Fluvial has used.
+    /// Prints the share of the line's bandwidth that Fluvial has used.
     pub(super) fn print_share(&self, run: &mut Run<'_>, moved: Workload, shape: Shape, bar: Option<f64>) -> Result<()> {
         let line = shape.bytes_per_second as f64 / f64::from(1 << 20);
         self.print_rate(run, (moved.mib(), Unit::MibPerSecond), (line, "the line"), bar)

@@ -1,4 +1,4 @@
-//! What all cases share.
+//! The settings that all cases of the `wan` benchmark share.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::figures::Report;
 
 pub(super) const AREA: &str = "wan";
 pub(super) const BUCKET: &str = "bench";
-/// The line between two clouds.
+/// The network line between two clouds: a round trip of 100 ms, and 400 Mbit/s.
 pub(super) const FAR: Shape = Shape::new(100, 400);
 
 #[derive(Debug, Args)]

@@ -19,14 +19,14 @@ const SMALL: usize = 16 << 10;
 /// One end of a copy.
 pub(super) enum Place<'a> {
     Folder(PathBuf),
-    /// A prefix in a store behind a line.
+    /// A prefix in the in-memory S3 server, reached through a simulated line.
     Prefix(&'a MemoryS3, &'a Line, &'a str),
-    /// The same in MinIO.
+    /// A prefix in MinIO, reached through a simulated line.
     Minio(&'a Minio, &'a Line, &'a str),
 }
 
 impl Place<'_> {
-    /// Its URI, followed by the options for `fluvial`.
+    /// The place's URI, followed by the options that `fluvial` needs for it.
     pub(super) fn arguments(&self) -> Vec<String> {
         match self {
             Self::Folder(folder) => vec![file_uri(folder)],
@@ -61,7 +61,7 @@ impl Place<'_> {
         .with_context(|| format!("{} lacks {path}", self.arguments()[0]))
     }
 
-    /// Makes it exist, and empty.
+    /// Creates the place if necessary, and empties it.
     pub(super) fn clear(&self) -> Result<()> {
         match self {
             Self::Folder(folder) if folder.exists() => {
@@ -69,7 +69,7 @@ impl Place<'_> {
             }
             Self::Folder(folder) => fs::create_dir(folder)?,
             Self::Prefix(store, _, prefix) => store.remove(BUCKET, prefix),
-            // MinIO has no index beside its directories.
+            // MinIO has no index besides its directories, so deleting the directory is enough.
             Self::Minio(minio, _, prefix) => {
                 let folder = minio.dir().join(BUCKET).join(prefix);
                 if folder.exists() {
@@ -80,7 +80,7 @@ impl Place<'_> {
         Ok(())
     }
 
-    /// Appends to the first file, which tools that compare only sizes notice too.
+    /// Appends a byte to the first file, so that even tools that compare only sizes notice the change.
     pub(super) fn change_one(&self) -> Result<()> {
         let path = Workload::path(0);
         self.write(&path, &[&self.read(&path)?[..], b"+"].concat())
@@ -122,7 +122,7 @@ impl Workload {
     pub(super) fn compare(self, source: &Place<'_>, copy: &Place<'_>) -> Result<()> {
         for path in (0..self.files).map(Self::path) {
             let is_same = match (source, copy) {
-                // Two large files may not fit into memory.
+                // Use `cmp`, because two large files may not fit into memory.
                 (Place::Folder(source), Place::Folder(copy)) if !self.is_small() => {
                     Command::new("cmp").args([source.join(&path), copy.join(&path)]).status()?.success()
                 }

@@ -1,7 +1,7 @@
 //! Copies a file or a directory of a dataset to this machine.
 //!
-//! Invariants: everything comes from one version; no link below the destination is followed; a link of the dataset that
-//! points out of the copy is replaced by what it points to.
+//! Invariants: all files come from one version; no symbolic link below the destination is followed; a link in the
+//! dataset that points outside the copied tree is replaced by its target.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, PermissionsExt as _};
@@ -13,14 +13,17 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use kube::Client;
 use serde_json::Value;
 
+use super::copied::Copied;
 use crate::client::{self, JSON};
 use crate::commands::dataset::tree::{PAGE, joined, open, text};
 use crate::lines::chunk;
 
 /// Files fetched at once. An agent serves only a few reads from the hub at a time.
 const PARALLEL_FILES: usize = 4;
-/// As in Linux.
+/// The maximum number of symbolic links that are followed in one path, as in Linux.
 const MAX_LINKS: usize = 40;
+/// The extended attribute of a directory that was created as the copy of a whole dataset. Its value is the dataset's API path.
+const COPY_OF: &str = "user.fluvial.copy-of";
 
 pub(super) struct Download<'a> {
     client: &'a Client,
@@ -30,14 +33,27 @@ pub(super) struct Download<'a> {
     force: bool,
 }
 
-/// An entry of the dataset, and where it goes.
+/// An entry of the dataset that is to be copied, with its local destination.
 struct Item {
     source: String,
     entry: Value,
     target: PathBuf,
-    /// Its depth below the top of the copy, or below the last of the links that were `followed` to reach it.
+    /// The entry's depth below the top of the copy or, if links were `followed` to reach it, below the last such link.
     depth: usize,
     followed: Vec<String>,
+}
+
+/// One page of a directory listing.
+struct Page {
+    entries: Vec<Value>,
+    /// The name after which the next page begins; `None` on the last page.
+    next: Option<String>,
+}
+
+/// An entry of the dataset, with its path there.
+struct Found {
+    source: String,
+    entry: Value,
 }
 
 fn inside(directory: &Path, name: &str) -> Result<PathBuf> {
@@ -45,7 +61,7 @@ fn inside(directory: &Path, name: &str) -> Result<PathBuf> {
     Ok(directory.join(name))
 }
 
-/// Writes into a new file, and leaves holes where its blocks would hold only zeros.
+/// Writes `data` into a new file at `offset`. Blocks of zeros are skipped, so that they become holes.
 fn write_sparse(file: &fs::File, offset: u64, data: &[u8]) -> std::io::Result<()> {
     const ZEROS: [u8; 4096] = [0; 4096];
     let to_boundary = usize::try_from(offset.next_multiple_of(ZEROS.len() as u64) - offset).unwrap_or_default();
@@ -76,46 +92,51 @@ fn stays_inside(target: &str, depth: usize) -> bool {
 }
 
 impl<'a> Download<'a> {
-    /// `version` is empty for the current one.
+    /// Starts a download of one version of a dataset. An empty `version` means the current one.
     pub(super) async fn open(client: &'a Client, dataset: String, version: &str, force: bool) -> Result<Self> {
         let url = client::with_query(&format!("{dataset}/tree"), [("root", version), ("stat", "true")]);
         let root = text(&client::get(client, &url, JSON).await?, "root").to_owned();
         Ok(Self { client, dataset, root, force })
     }
 
-    /// Returns the number of files and bytes, and the path of the copy.
-    pub(super) async fn copy(&self, name: &str, path: &str, mut target: PathBuf) -> Result<(u64, u64, PathBuf)> {
+    /// Downloads the file or directory at `path` in the dataset `name` to `target`.
+    pub(super) async fn copy(&self, name: &str, path: &str, mut target: PathBuf) -> Result<Copied> {
         let found = match self.stat(path).await? {
-            Some(entry) => Some((path.to_owned(), entry)),
+            Some(entry) => Some(Found { source: path.to_owned(), entry }),
             None => self.resolve("", path).await?,
         };
-        let (source, entry) =
+        let Found { source, entry } =
             found.with_context(|| format!("the dataset has no \"{path}\": see `fluvial dataset ls`"))?;
-        // A repeated copy of a whole dataset belongs where the first one went.
-        let is_repeat =
-            path.is_empty() && self.force && !target.join(name).is_dir() && self.has_copy_in(&target).await?;
+        // With --force, a whole dataset replaces its earlier copy in the target, instead of going inside that copy.
+        let is_repeat = path.is_empty() && self.force && self.has_copy_in(&target);
         if target.is_dir() && !is_repeat {
             target = inside(&target, path.rsplit('/').next().filter(|last| !last.is_empty()).unwrap_or(name))?;
         }
         let top = Item { source, entry, target: target.clone(), depth: 0, followed: Vec::new() };
-        self.tree(top).await.map(|(files, bytes)| (files, bytes, target))
+        let is_new = !target.exists();
+        let copied = self.tree(top).await;
+        if path.is_empty() && is_new {
+            // Some file systems cannot store the attribute. A repeated copy then goes inside this one, and overwrites
+            // nothing.
+            let _ = xattr::set(&target, COPY_OF, self.dataset.as_bytes());
+        }
+        copied
     }
 
-    /// Whether a directory has any of the dataset's first entries.
-    async fn has_copy_in(&self, directory: &Path) -> Result<bool> {
-        let (entries, _) = self.page("", "").await?;
-        Ok(entries.iter().any(|entry| inside(directory, text(entry, "name")).is_ok_and(|path| path.exists())))
+    /// Whether an earlier copy of the whole dataset has created this directory.
+    fn has_copy_in(&self, directory: &Path) -> bool {
+        xattr::get_deref(directory, COPY_OF).is_ok_and(|mark| mark.as_deref() == Some(self.dataset.as_bytes()))
     }
 
-    /// The entries of a directory after a name, and where the next page begins.
-    async fn page(&self, directory: &str, after: &str) -> Result<(Vec<Value>, Option<String>)> {
+    /// Lists one page of a directory, beginning after the name `after`.
+    async fn page(&self, directory: &str, after: &str) -> Result<Page> {
         let query = [("path", directory), ("root", self.root.as_str()), ("limit", PAGE), ("after", after)];
         let mut page =
             client::get(self.client, &client::with_query(&format!("{}/tree", self.dataset), query), JSON).await?;
         let Some(Value::Array(items)) = page.get_mut("items").map(Value::take) else {
             bail!("the hub's response has no items")
         };
-        Ok((items, page["next"].as_str().map(str::to_owned)))
+        Ok(Page { entries: items, next: page["next"].as_str().map(str::to_owned) })
     }
 
     async fn stat(&self, path: &str) -> Result<Option<Value>> {
@@ -126,8 +147,8 @@ impl<'a> Download<'a> {
         }
     }
 
-    /// The file or directory that `path` leads to from a directory, through any links.
-    async fn resolve(&self, directory: &str, path: &str) -> Result<Option<(String, Value)>> {
+    /// Resolves `path` relative to `directory`, following symbolic links. `None` if it leads to nothing in the dataset.
+    async fn resolve(&self, directory: &str, path: &str) -> Result<Option<Found>> {
         let names = |path: &str| path.rsplit('/').map(str::to_owned).collect::<Vec<_>>();
         let (mut at, mut pending, mut links) = (directory.to_owned(), names(path), 0);
         while let Some(name) = pending.pop() {
@@ -137,13 +158,15 @@ impl<'a> Download<'a> {
                 ".." => parent(&at).to_owned(),
                 name => joined(&at, name),
             };
-            // The directories above are known to be no links.
+            // `.` and `..` lead to a directory that is already resolved, so no request is needed.
             if next.len() <= at.len() && !pending.is_empty() {
                 at = next;
                 continue;
             }
             match self.stat(&next).await? {
-                Some(entry) if entry["type"] != "symlink" && pending.is_empty() => return Ok(Some((next, entry))),
+                Some(entry) if entry["type"] != "symlink" && pending.is_empty() => {
+                    return Ok(Some(Found { source: next, entry }));
+                }
                 Some(entry) if entry["type"] != "symlink" => at = next,
                 Some(link) if links < MAX_LINKS => {
                     links += 1;
@@ -155,7 +178,7 @@ impl<'a> Download<'a> {
         Ok(None)
     }
 
-    /// Puts what a link points to in its place, if the link would not work in the copy.
+    /// Replaces a symbolic link by its target, if the link points outside the copy and so would not work there.
     async fn follow(&self, mut item: Item) -> Result<Item> {
         let target = text(&item.entry, "target");
         if item.entry["type"] != "symlink" || stays_inside(target, item.depth) {
@@ -163,18 +186,19 @@ impl<'a> Download<'a> {
         }
         item.followed.push(item.source.clone());
         let why = match self.resolve(parent(&item.source), target).await? {
-            Some((source, _)) if item.followed.iter().any(|link| Path::new(link).starts_with(&source)) => {
+            Some(Found { source, .. }) if item.followed.iter().any(|link| Path::new(link).starts_with(&source)) => {
                 "a directory above it"
             }
-            Some((source, entry)) => return Ok(Item { source, entry, depth: 0, ..item }),
+            Some(Found { source, entry }) => return Ok(Item { source, entry, depth: 0, ..item }),
             None => "nothing in the dataset",
         };
         eprintln!("warning: the link {:?} points to {why}, and will not work in the copy", item.source);
         Ok(item)
     }
 
-    /// Copies an entry and everything below it. Returns the number of files and bytes.
-    async fn tree(&self, top: Item) -> Result<(u64, u64)> {
+    /// Copies an entry and everything below it.
+    async fn tree(&self, top: Item) -> Result<Copied> {
+        let top_target = top.target.display().to_string();
         let (mut files, mut bytes, mut batch) = (0, 0, vec![top]);
         // Directories that are left to list, each with the name after which its next page begins.
         let mut pending = Vec::new();
@@ -191,8 +215,10 @@ impl<'a> Download<'a> {
                     (files, bytes) = (files + 1, bytes + size);
                 }
             }
-            let Some((directory, after)) = pending.pop() else { return Ok((files, bytes)) };
-            let (entries, next) = self.page(&directory.source, &after).await?;
+            let Some((directory, after)) = pending.pop() else {
+                return Ok(Copied { files, bytes, target: top_target });
+            };
+            let Page { entries, next } = self.page(&directory.source, &after).await?;
             for entry in entries {
                 let name = text(&entry, "name");
                 let (source, target) = (joined(&directory.source, name), inside(&directory.target, name)?);

@@ -1,5 +1,6 @@
 //! Copies local files into a writable dataset. Symbolic links are followed.
 
+use std::ffi::OsStr;
 use std::fs::{self, File, Metadata};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
@@ -13,16 +14,17 @@ use kube::Client;
 use serde_json::Value;
 use tokio::time::Instant;
 
+use super::copied::Copied;
 use crate::client::{self, Call, Failure, JSON};
 use crate::commands::dataset::tree::joined;
 use crate::wait::WaitReason;
 
 const PARALLEL_FILES: usize = 4;
-/// The most that one request carries, and so that has to be sent again.
+/// The maximum size of one upload request, and so the most that a retry sends again.
 const PIECE_BYTES: u64 = 8 << 20;
-/// How often a file is sent, if its agent restarts or the dataset's source is switched meanwhile.
+/// How many times a file is sent at most, if the agent restarts or a cutover switches the dataset's source meanwhile.
 const ATTEMPTS: usize = 3;
-/// How long a write waits for a cutover, as in a mount.
+/// How long a write waits while a cutover holds it back. Mounts wait equally long.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(300);
 const SCAN_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -33,7 +35,7 @@ pub(super) struct Upload<'a> {
     pub force: bool,
 }
 
-/// A directory that is being read.
+/// A local directory that is being listed: one level of the walk through the tree.
 struct Level {
     identity: (u64, u64),
     entries: fs::ReadDir,
@@ -44,9 +46,10 @@ fn reason(error: &anyhow::Error) -> &str {
     if let Some(Failure::Refused(status)) = error.downcast_ref() { &status.reason } else { "" }
 }
 
-/// Where `local` goes in a directory of the dataset. `DIR/.` stands for its contents.
+/// The path that `local` gets inside `directory` of the dataset. `DIR/.` stands for the contents of `DIR`.
 fn inside(directory: &str, local: &Path) -> Result<String> {
-    let name = local.file_name().filter(|_| !local.as_os_str().as_encoded_bytes().ends_with(b"/.")).unwrap_or_default();
+    let means_contents = local.as_os_str().as_encoded_bytes().ends_with(b"/.");
+    let name = if means_contents { OsStr::new("") } else { local.file_name().unwrap_or_default() };
     Ok(joined(directory, name.to_str().with_context(|| format!("the name of {local:?} is not UTF-8"))?))
 }
 
@@ -63,8 +66,8 @@ impl Upload<'_> {
         }
     }
 
-    /// Returns the number of files and bytes, and the path of the copy.
-    pub(super) async fn copy(&self, local: &Path, destination: &str) -> Result<(u64, u64, String)> {
+    /// Uploads the file or directory `local` to the path `destination` in the dataset.
+    pub(super) async fn copy(&self, local: &Path, destination: &str) -> Result<Copied> {
         let path = destination.split('/').filter(|name| !matches!(*name, "" | ".")).collect::<Vec<_>>().join("/");
         let is_directory = match self.call(Method::GET, "tree", &[("path", &path), ("stat", "true")], Vec::new()).await
         {
@@ -90,7 +93,9 @@ impl Upload<'_> {
             if running.len() == PARALLEL_FILES {
                 running.try_next().await?;
             }
-            while let Some(level) = levels.last_mut().filter(|_| next.is_none()) {
+            while next.is_none()
+                && let Some(level) = levels.last_mut()
+            {
                 match level.entries.next().transpose().with_context(|| format!("listing for {:?}", level.target))? {
                     Some(entry) => next = Some((entry.path(), inside(&level.target, &entry.path())?)),
                     None => drop(levels.pop()),
@@ -98,7 +103,7 @@ impl Upload<'_> {
             }
         }
         running.try_collect::<()>().await?;
-        Ok((files, bytes, top))
+        Ok(Copied { files, bytes, target: top })
     }
 
     async fn entry(&self, local: PathBuf, found: Metadata, target: String) -> Result<()> {
@@ -112,7 +117,7 @@ impl Upload<'_> {
             let Err(error) = done else { return Ok(()) };
             match reason(&error) {
                 "UploadLost" if attempt < ATTEMPTS => {}
-                // The cutover may have copied this very file.
+                // The cutover may have copied this file to the new source already, so allow overwriting it.
                 "SourceSwitched" if attempt < ATTEMPTS => exclusive = false,
                 "AlreadyExists" if found.is_file() => bail!("{target:?} exists: overwrite it with --force"),
                 _ => return Err(error.context(format!("copying {}", local.display()))),
@@ -139,7 +144,7 @@ impl Upload<'_> {
                 Err(anyhow!("it changed while it was read"))
             };
             if sent.is_err() && offset > 0 {
-                // If this fails too, the agent discards the upload when it has been idle.
+                // If this request fails too, the agent discards the upload after it has been idle for a while.
                 let _ = self.call(Method::DELETE, "upload", &upload, Vec::new()).await;
             }
             sent?;

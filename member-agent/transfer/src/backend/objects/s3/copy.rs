@@ -18,18 +18,18 @@ use crate::backend::objects::multipart;
 use crate::backend::objects::types::{Created, Object};
 use crate::backend::types::if_present;
 
-/// Parts of one object that the store copies at a time.
+/// How many parts of one object the store copies at once.
 const CONCURRENT_PARTS: usize = 8;
-/// The same for small parts, which wait for round trips.
+/// How many parts are copied at once if they are small, and so mostly wait for round trips.
 const MOST_CONCURRENT_PARTS: u64 = 32;
 /// The size of a copied part, unless the object needs larger ones or has too few.
 const PART_BYTES: u64 = 256 << 20;
 
-/// The upload of a copy in parts. No journal knows it, so it is aborted when the copy is dropped.
+/// The multipart upload of a server-side copy. No journal records it, so it is aborted when the copy is dropped.
 struct Upload {
     client: Arc<Client>,
     key: String,
-    /// `None` once it has ended.
+    /// The upload's id; `None` once the upload has ended.
     id: Option<String>,
 }
 
@@ -48,7 +48,7 @@ impl Drop for Upload {
 pub(in crate::backend::objects) struct Copying<'a> {
     pub client: &'a Arc<Client>,
     pub from: &'a Client,
-    /// An empty version stands for any.
+    /// The object to copy. If its version is empty, any version is copied.
     pub source: &'a Object,
     pub key: &'a str,
 }
@@ -58,7 +58,7 @@ impl Copying<'_> {
     pub async fn run(&self, attributes: Option<&Attributes>) -> Result<Created, TransferError> {
         let Self { client, from, source, .. } = *self;
         let most = client.dialect.s3_api().max_copy_bytes;
-        // Stores that speak S3 differ in what they say of a copy, so the caller is left to ask.
+        // S3-compatible stores differ in what their response says about a copy, so the caller must look the copy up.
         let outcome = |reply: Reply| {
             if client.dialect.has_partial_results { Created::default() } else { created(client, &reply) }
         };
@@ -81,7 +81,8 @@ impl Copying<'_> {
         }
     }
 
-    /// Names the source. The store may be silent while it copies, at 1 MiB/s or more.
+    /// Adds the headers that name the copy's source, and a timeout. The store may be silent while it copies, which is
+    /// assumed to take at most a second per MiB.
     fn sourced<'r>(&self, mut request: Request<'r>, bytes: u64) -> Request<'r> {
         let (vendor, slash) = (self.client.dialect.vendor, self.client.dialect.s3_api().copy_source_prefix);
         if !self.source.version.is_empty() {
@@ -106,7 +107,7 @@ impl Copying<'_> {
             request = request.header("x-amz-tagging-directive", "REPLACE");
         }
         let request = request.header(format!("{}metadata-directive", client.dialect.vendor), "REPLACE");
-        Ok(request.create(attributes).await?.0)
+        Ok(request.create(attributes).await?.reply)
     }
 
     async fn in_parts(&self, attributes: &Attributes, with_crc: bool) -> Result<Reply, TransferError> {
@@ -121,7 +122,8 @@ impl Copying<'_> {
         Ok(created(self.client, &self.whole(Some(attributes)).await?))
     }
 
-    /// Copies in parts of the size in which the source was uploaded. Nothing is replaced unless their MD5s make its ETag.
+    /// Copies in parts of the same size as the source's upload. The copy is completed only if the parts' MD5s produce
+    /// the source's ETag.
     pub async fn in_same_parts(&self, attributes: &Attributes, size: u64) -> Result<Option<Created>, TransferError> {
         let makes_etag = |parts: &[Receipt]| {
             let sums: Option<Vec<_>> = parts.iter().map(|part| hex::decode(part.name.trim_matches('"')).ok()).collect();

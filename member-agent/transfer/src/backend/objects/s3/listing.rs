@@ -17,7 +17,8 @@ use crate::backend::objects::types::{
     Object, Page, has_retrieval_fee, is_archive, nanoseconds, parse_seconds, unquoted,
 };
 
-/// Begins a token that is a marker of version 1, and joins the two markers of versions. XML cannot carry it.
+/// A character that XML cannot carry. It marks a token as a marker of ListObjects version 1, and separates the two
+/// markers of a listing of versions.
 const MARKER: char = '\0';
 const OPTIONAL_ATTRIBUTES: &str = "x-amz-optional-object-attributes";
 
@@ -29,7 +30,7 @@ pub(in crate::backend::objects) fn shows_restores(client: &Client) -> bool {
 
 #[derive(Default)]
 struct Listing {
-    /// A common prefix is a directory.
+    /// The listed objects. A common prefix appears as a directory.
     objects: Vec<Object>,
     is_truncated: Option<bool>,
     token: String,
@@ -37,8 +38,8 @@ struct Listing {
     version_marker: String,
 }
 
-/// `None` unless the whole document is there. Of versions it takes only the old ones. Scans spend their time here, and keys
-/// must keep their white space, so this does not use serde.
+/// Parses a listing, or returns `None` if the document is incomplete. From a listing of versions it takes only the old
+/// versions. It does not use serde, because scans spend most of their time here and keys must keep their white space.
 fn parse(xml: &str, root: &str) -> Option<Listing> {
     let xml = xml.trim_start_matches('\u{feff}');
     let (mut reader, mut listing) = (quick_xml::Reader::from_str(xml), Listing::default());
@@ -50,8 +51,13 @@ fn parse(xml: &str, root: &str) -> Option<Listing> {
             Event::Empty(empty) if empty.local_name().into_inner() == root => break,
             Event::End(_) if object.key.is_empty() => return None,
             Event::End(_) => {
-                object.archive.take_if(|_| is_restored);
-                listing.objects.extend(Some(std::mem::take(&mut object)).filter(|_| !is_left_out));
+                if is_restored {
+                    object.archive = None;
+                }
+                let finished = std::mem::take(&mut object);
+                if !is_left_out {
+                    listing.objects.push(finished);
+                }
                 continue;
             }
             Event::Eof => return None,
@@ -98,7 +104,8 @@ fn parse(xml: &str, root: &str) -> Option<Listing> {
     Some(listing)
 }
 
-/// Reads MinIO's `UserMetadata`, which has an element for each header. Only a request shows whether a customer's key fits.
+/// Reads MinIO's `UserMetadata`, which has an element for each header. Objects with a customer's key are skipped,
+/// because only a request shows whether the key fits.
 fn describe(object: &mut Object, elements: &str) {
     let lowercase = elements.to_ascii_lowercase();
     if lowercase.contains("<x-amz-server-side-encryption-customer") {
@@ -130,10 +137,10 @@ pub(in crate::backend::objects) async fn page(
     let api = client.dialect.s3_api();
     let marker = if token.is_empty() { Some(after.as_str()) } else { token.strip_prefix(MARKER) };
     loop {
-        let marker = marker.filter(|_| client.lists_by_markers.load(Ordering::Relaxed));
+        let marker = if client.lists_by_markers.load(Ordering::Relaxed) { marker } else { None };
         let request = client.request("list", Method::GET, "");
         let request = match marker {
-            // OBS ignores a marker beside an encoding.
+            // No encoding is requested here, because OBS would then ignore the marker.
             Some(marker) => request.query("marker", marker),
             None => request
                 .query("continuation-token", token)

@@ -7,7 +7,7 @@ use crate::backend::objects::types::{Created, Object, unquoted};
 
 /// The storage class whose objects may or may not be archived.
 pub(super) const TIERING: &str = "INTELLIGENT_TIERING";
-/// In the state of a restore that has ended.
+/// The text in the restore header of an object whose restore has finished.
 pub(super) const RESTORED: &str = "ongoing-request=\"false\"";
 
 fn crc_of(client: &Client, reply: &Reply) -> Option<u64> {
@@ -28,7 +28,7 @@ pub(super) fn object(client: &Client, key: &str, reply: &Reply) -> Object {
         has_tags: header("tagging-count").is_some_and(|count| count != "0"),
         has_opaque_etag: header("server-side-encryption").is_some_and(|kind| kind.contains("kms"))
             || header("server-side-encryption-customer-algorithm").is_some(),
-        archive: archive.filter(|_| !is_restored),
+        archive: if is_restored { None } else { archive },
         is_restoring: restore.is_some() && !is_restored,
         ..object
     }

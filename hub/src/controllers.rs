@@ -1,0 +1,29 @@
+//! ⑧ The leader's controllers that send requests to agents. All other controllers are in the planner, which meets
+//! agents only in the store.
+//!
+//! [`write_check`] finds out whether a Storage can be written to. [`health_check`] finds out whether a Storage still
+//! answers and still has its copies, and runs [`catch_up`] for copies that are newer than a restored hub. Both
+//! controllers run in the loop of [`storage_loop`].
+
+mod catch_up;
+mod health_check;
+mod storage_cache;
+mod storage_loop;
+mod store;
+mod write_check;
+
+use futures::future::BoxFuture;
+
+use self::health_check::HealthCheck;
+use self::write_check::WriteCheck;
+use crate::views::ViewsState;
+
+/// Runs the write checks of Storages whenever this hub leads.
+pub(crate) fn run_write_checks(state: ViewsState) -> BoxFuture<'static, ()> {
+    storage_loop::run::<WriteCheck>(state)
+}
+
+/// Runs the health checks of Storages whenever this hub leads.
+pub(crate) fn run_health_checks(state: ViewsState) -> BoxFuture<'static, ()> {
+    storage_loop::run::<HealthCheck>(state)
+}

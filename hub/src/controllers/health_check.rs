@@ -1,0 +1,284 @@
+//! ⑧ Detects the outages of Storages and copies that have gone missing. Every few seconds, the leader asks an agent to
+//! check each Storage and the next batch of its copies.
+//!
+//! Invariants: a health check that finds nothing new writes nothing to the store; a single failed check does not start
+//! an outage; a failure to reach the agent does not count as a failure of the Storage.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::time::Duration;
+
+use fluvial_model::grants::Need;
+use fluvial_model::kinds::{Cluster, ClusterState, Dataset, Outage, Storage};
+use fluvial_model::meta::ConditionStatus;
+use fluvial_model::readiness::{Health, READY, Readiness};
+use fluvial_model::reason::Reason;
+use fluvial_model::routing::availability::{self, HealthChecker};
+use fluvial_model::routing::route;
+use fluvial_model::storage_check::CheckedCopy;
+use fluvial_model::tenancy::lending;
+use fluvial_model::tenancy::residency::caretakers;
+use fluvial_model::uri::Uri;
+use fluvial_proto::v1::CheckStorage;
+use fluvial_proto::v1::ask::Question;
+use fluvial_raft::Consistency;
+use futures::future::BoxFuture;
+use jiff::Timestamp;
+use serde::Deserialize;
+use serde_json::json;
+use tokio::time::Instant;
+use tracing::{debug, warn};
+
+use super::catch_up;
+use super::storage_loop::StorageController;
+use super::store::{query, update};
+use crate::reads::{clusters, lend, secrets};
+use crate::status::ApiError;
+use crate::views::ViewsState;
+use crate::views::agents::{AgentRequestError, ask};
+
+const FOLDER_PACE: Pace = Pace { pause: Duration::from_secs(5), copies: 64 };
+/// Slower than the pace for a folder, because requests to a server cost money.
+const SERVER_PACE: Pace = Pace { pause: Duration::from_secs(10), copies: 4 };
+/// The pause between checks during an outage, or after an agent has not answered.
+const OUTAGE_PAUSE: Duration = Duration::from_secs(3);
+/// The timeout of one health check, so that an agent that hangs does not keep another agent from taking over.
+const TIMEOUT: Duration = Duration::from_secs(15);
+/// The number of entries in [`HealthCheck::files`] above which the map is cleared.
+const MAX_FILES: usize = 4096;
+/// How many unchanged copies get a new `seenTime` in one check. Each costs a write to the store.
+const MAX_DATES: usize = 8;
+
+/// How often a Storage is checked, and how many of its copies each check covers.
+struct Pace {
+    pause: Duration,
+    copies: usize,
+}
+
+/// What the leader remembers between the health checks of one Storage.
+#[derive(Default)]
+pub(super) struct HealthCheck {
+    /// The time of the next check. `None` means at the next tick.
+    next: Option<Instant>,
+    /// The namespace, dataset and URI of the last copy that was checked.
+    cursor: [String; 3],
+    /// When the checks began to fail.
+    failing_since: Option<Timestamp>,
+    /// The last check found that a copy has disappeared or returned, so other copies may have done the same.
+    found_change: bool,
+    /// A file that an earlier check found in each copy, by the copy's path. The agent tries that file first.
+    files: HashMap<String, String>,
+    /// The URIs of the conflicting copies whose descriptions [`catch_up`] has already read.
+    inventoried: BTreeSet<String>,
+}
+
+/// A row of the table `homes`.
+#[derive(Deserialize)]
+struct Row {
+    namespace: String,
+    dataset: String,
+    uri: String,
+    state: String,
+    seen_at: Timestamp,
+}
+
+impl StorageController for HealthCheck {
+    /// The Storage's uid.
+    type Key = String;
+
+    const CONCURRENCY: usize = 32;
+
+    /// Selects the Storages that are ready, have copies or have an outage. Any other Storage has yet to pass its write
+    /// check, and its condition `Ready` says why.
+    fn selects(storage: &Storage) -> bool {
+        storage.status.as_ref().is_some_and(|status| {
+            let is_ready = status.conditions.iter().any(|it| it.kind == READY && it.status == ConditionStatus::True);
+            is_ready || status.homes > 0 || status.outage.is_some()
+        })
+    }
+
+    fn key(storage: &Storage) -> Self::Key {
+        storage.metadata.uid.clone()
+    }
+
+    /// The first check waits for one pause, because a newly selected Storage has usually just been written to.
+    fn new(storage: &Storage, now: Instant) -> Self {
+        Self { next: Some(now + pace(storage).pause), ..Self::default() }
+    }
+
+    fn due_time(&mut self, storage: &Storage, now: Instant) -> Instant {
+        // The Storage's pause may have become shorter since the check was scheduled.
+        self.next = self.next.map(|next| next.min(now + pace(storage).pause));
+        self.next.unwrap_or(now)
+    }
+
+    fn check<'a>(&'a mut self, state: &'a ViewsState, storage: &'a Storage) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            self.next = Some(Instant::now() + pace(storage).pause);
+            if let Err(error) = Box::pin(check_once(state, storage, self)).await {
+                debug!(storage = storage.metadata.name, %error, "the health check of a Storage failed");
+            }
+        })
+    }
+}
+
+fn pace(storage: &Storage) -> Pace {
+    let usual = if storage.is_local() { FOLDER_PACE } else { SERVER_PACE };
+    let pause =
+        if storage.outage().is_some() { OUTAGE_PAUSE } else { storage.spec.check_every().unwrap_or(usual.pause) };
+    Pace { pause, ..usual }
+}
+
+/// The Storage's own cluster and, if another cluster may have to run the check, the clusters that are allowed to.
+async fn relevant_clusters(state: &ViewsState, storage: &Storage) -> Result<BTreeMap<String, Cluster>, ApiError> {
+    let own = state.objects.get::<Cluster>("", &storage.spec.cluster, Consistency::Stale).await?.map(|it| it.object);
+    let needs_identity = storage.spec.options.contains_key(lending::OPTION);
+    let is_enough =
+        !needs_identity && (storage.is_local() || own.as_ref().is_none_or(|it| it.state() == ClusterState::Ready));
+    let found = if is_enough { Vec::from_iter(own) } else { clusters(&state.objects, needs_identity).await? };
+    let mut found: BTreeMap<_, _> = found.into_iter().map(|cluster| (cluster.metadata.name.clone(), cluster)).collect();
+    if !is_enough {
+        let grants = fluvial_hub_core::grants::load(&state.objects).await?;
+        let able = caretakers(&grants, &Need::Storage(storage.metadata.name.clone()), &found);
+        found.retain(|name, _| *name == storage.spec.cluster || able.contains(name));
+    }
+    Ok(found)
+}
+
+/// Asks an agent to check the Storage and the next batch of its copies, and stores what has changed.
+async fn check_once(state: &ViewsState, storage: &Storage, check: &mut HealthCheck) -> Result<(), ApiError> {
+    let (began, clusters) = (state.issuer.clock.now(), relevant_clusters(state, storage).await?);
+    let is_empty = storage.status.as_ref().is_none_or(|status| status.homes == 0 && status.outage.is_none());
+    let cluster = match availability::choose_checker(storage, &clusters) {
+        HealthChecker::Agent(cluster) if is_empty && cluster == storage.spec.cluster => return Ok(()),
+        HealthChecker::Agent(cluster) => cluster,
+        HealthChecker::Unable => return record_outage(state, storage, None).await,
+        HealthChecker::Nobody(reason, message) => {
+            return record_outage(state, storage, Some(Outage { reason: reason.to_owned(), message, since: began }))
+                .await;
+        }
+    };
+    let batch =
+        if check.found_change || storage.outage().is_some() { FOLDER_PACE.copies } else { pace(storage).copies };
+    let rows = next_copies(state, storage, check, batch).await?;
+    let base = Uri::parse(&storage.spec.uri).map_err(|error| ApiError::Internal { message: error.to_string() })?;
+    let path =
+        |row: &Row| Some(Uri::parse(&row.uri).ok()?.path().strip_prefix(base.path())?.trim_matches('/').to_owned());
+    let (rows, copies): (Vec<Row>, Vec<CheckedCopy>) = rows
+        .into_iter()
+        .filter_map(|row| path(&row).map(|path| (row, CheckedCopy { file: check.files.get(&path).cloned(), path })))
+        .unzip();
+    let endpoints = lend(&state.objects, cluster, &[route::storage_endpoint(storage, base)]).await?;
+    let question = CheckStorage {
+        endpoint: json!(endpoints[0]).to_string().into(),
+        secrets: secrets(&state.objects, &endpoints).await?,
+        copies: json!(copies).to_string().into(),
+        ..CheckStorage::default()
+    };
+    let answer = tokio::time::timeout(TIMEOUT, ask(state, cluster, Question::CheckStorage(question))).await;
+    let found: Vec<CheckedCopy> = match answer.unwrap_or(Err(AgentRequestError::NoAgent)) {
+        Ok(data) => serde_json::from_slice(&data).map_err(|error| ApiError::Internal { message: error.to_string() })?,
+        Err(AgentRequestError::Problem { problem, .. }) => {
+            let Some(since) = check.failing_since else {
+                (check.failing_since, check.next) = (Some(began), None);
+                return Ok(());
+            };
+            return record_outage(
+                state,
+                storage,
+                Some(Outage { reason: problem.reason, message: problem.message, since }),
+            )
+            .await;
+        }
+        Err(error) => {
+            check.next = Some(Instant::now() + OUTAGE_PAUSE);
+            return Err(ApiError::NotNow { message: error.to_string() });
+        }
+    };
+    (check.failing_since, check.found_change) = (None, false);
+    if check.files.len() > MAX_FILES {
+        check.files.clear();
+    }
+    let mut dates = 0..MAX_DATES;
+    for (row, CheckedCopy { path, file }) in rows.iter().zip(found) {
+        let is_there = file.is_some();
+        let has_changed = is_there == (row.state == Reason::Missing.as_str());
+        if has_changed || (is_there && availability::is_stale(row.seen_at, began) && dates.next().is_some()) {
+            let record = |dataset: &mut Dataset| {
+                availability::record_health_check(dataset, &storage.metadata.name, &row.uri, is_there, began)
+            };
+            check.found_change |= update(state, (&row.namespace, &row.dataset), record).await? && has_changed;
+        }
+        check.files.extend(file.map(|file| (path, file)));
+    }
+    // Do not end an outage while checks still find changed copies: a Storage may have come back empty, and its copies
+    // must not count as available again.
+    if check.found_change {
+        check.next = None;
+        return Ok(());
+    }
+    record_outage(state, storage, None).await?;
+    Box::pin(catch_up::run(state, storage, &clusters, &mut check.inventoried)).await
+}
+
+/// The next `limit` copies after the cursor. After the last copy, the cursor starts again from the first.
+async fn next_copies(
+    state: &ViewsState,
+    storage: &Storage,
+    check: &mut HealthCheck,
+    limit: usize,
+) -> Result<Vec<Row>, ApiError> {
+    let quoted = |text: &String| format!("'{}'", text.replace('\'', "''"));
+    loop {
+        let sql = format!(
+            "select namespace, dataset, uri, state, seen_at from homes where storage = {} and (namespace, dataset, uri) > ({}) \
+             and bytes > 0 and state in ('Ready', 'Missing', 'Unreachable') order by namespace, dataset, uri limit {limit}",
+            quoted(&storage.metadata.name),
+            check.cursor.each_ref().map(quoted).join(", "),
+        );
+        let rows: Vec<Row> = query(state, &sql).await?;
+        let next = match rows.last() {
+            Some(row) if rows.len() == limit => [&row.namespace, &row.dataset, &row.uri].map(String::clone),
+            _ => Default::default(),
+        };
+        if std::mem::replace(&mut check.cursor, next)[0].is_empty() || !rows.is_empty() {
+            return Ok(rows);
+        }
+    }
+}
+
+/// Stores the beginning or the end of an outage. Nothing is written while the reason stays the same, because the
+/// message may differ with every failure.
+async fn record_outage(state: &ViewsState, checked: &Storage, outage: Option<Outage>) -> Result<(), ApiError> {
+    let reason = |outage: Option<&Outage>| outage.map(|it| it.reason.clone());
+    if reason(checked.outage()) == reason(outage.as_ref()) {
+        return Ok(());
+    }
+    let (meta, now) = (&checked.metadata, state.issuer.clock.now());
+    let record = |storage: &mut Storage| {
+        if (&storage.metadata.uid, storage.metadata.generation) != (&meta.uid, meta.generation) {
+            return false;
+        }
+        let status = storage.status.get_or_insert_default();
+        let since = status.outage.as_ref().map(|earlier| earlier.since);
+        status.outage = outage.clone().map(|outage| Outage { since: since.unwrap_or(outage.since), ..outage });
+        let readiness = match &outage {
+            Some(outage) => Readiness::new(Health::Reconciling, Reason::Unreachable.as_str(), &outage.message),
+            None => Readiness::new(Health::Reconciling, "NotChecked", "it answers again, and is yet to be written to"),
+        };
+        readiness.record(&mut status.conditions, meta.generation, now);
+        if outage.is_none() {
+            status.recovered_time = status.recovered_time.max(Some(now));
+        }
+        true
+    };
+    if update(state, ("", &meta.name), record).await? {
+        match outage {
+            Some(outage) => {
+                warn!(storage = meta.name, why = outage.message, "a Storage is unreachable, so its copies do not count")
+            }
+            // Also a warning, so that a log that shows the start of an outage shows its end.
+            None => warn!(storage = meta.name, "a Storage is reachable again"),
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,40 @@
+//! ⑧ How the controllers query the catalog and update objects.
+
+use fluvial_model::resource::Resource;
+use fluvial_model::store::{Txn, TxnOutcome};
+use fluvial_raft::Consistency;
+use serde::de::DeserializeOwned;
+
+use crate::catalog::{Format, RowFilter};
+use crate::status::ApiError;
+use crate::views::ViewsState;
+
+/// Runs a query on the connection that serves metrics, so that controllers and users' queries do not wait for each
+/// other.
+pub(super) async fn query<R: DeserializeOwned>(state: &ViewsState, sql: &str) -> Result<Vec<R>, ApiError> {
+    let failed = |error: &dyn std::error::Error| ApiError::Internal { message: error.to_string() };
+    let answer = state.metrics.catalog.query(sql, Format::Json, &RowFilter::All).await.map_err(|it| failed(&it))?;
+    serde_json::from_slice(&answer.bytes).map_err(|it| failed(&it))
+}
+
+/// Applies `change` to a stored object, and retries a few times on a conflict. `change` returns whether it modified the
+/// object. Returns whether a modification was stored.
+pub(super) async fn update<R: Resource>(
+    state: &ViewsState,
+    (namespace, name): (&str, &str),
+    change: impl Fn(&mut R) -> bool,
+) -> Result<bool, ApiError> {
+    const ATTEMPTS: usize = 4;
+    for _ in 0..ATTEMPTS {
+        let Some(held) = state.objects.get::<R>(namespace, name, Consistency::Linearizable).await? else { break };
+        let mut object = Box::new(held.object);
+        if !change(&mut object) {
+            break;
+        }
+        let txn = Txn::replace(object.key(), held.revision, state.objects.encode(&*object)?);
+        if let TxnOutcome::Committed { .. } = state.objects.txn(txn).await? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}

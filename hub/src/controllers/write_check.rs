@@ -1,0 +1,67 @@
+//! ⑧ Maintains the condition `Ready` of Storages: the leader asks each Storage's agent to write and delete a file.
+//!
+//! Requests cost money, so a Storage that passed is checked again only when its spec changes, an outage ends or a user
+//! asks. A Storage that failed is retried with a back-off, unless each attempt would leave a file behind.
+
+use std::time::Duration;
+
+use fluvial_model::backoff::Backoff;
+use fluvial_model::kinds::Storage;
+use fluvial_model::meta::ConditionStatus;
+use fluvial_model::readiness::READY;
+use futures::future::BoxFuture;
+use tokio::time::Instant;
+
+use super::storage_loop::StorageController;
+use crate::views::ViewsState;
+use crate::views::storage::{CANNOT_DELETE, check_own};
+
+/// The pauses between the checks of a Storage that its agent cannot write to.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(120));
+/// The pause after a check that no agent could run. Such a check sends no request to the Storage, so it needs no
+/// back-off.
+const PAUSE_WITHOUT_AGENT: Duration = Duration::from_secs(3);
+
+/// The schedule of the write checks for one generation of one Storage.
+pub(super) struct WriteCheck {
+    backoff: Backoff,
+    next: Instant,
+}
+
+impl StorageController for WriteCheck {
+    /// The Storage's uid and generation, so that a changed spec is checked at once.
+    type Key = (String, i64);
+
+    const CONCURRENCY: usize = 16;
+
+    /// Selects the Storages that have no outage and no final result for their current generation.
+    fn selects(storage: &Storage) -> bool {
+        let mut conditions = storage.status.iter().flat_map(|status| &status.conditions);
+        let generation = storage.metadata.generation;
+        storage.outage().is_none()
+            && !conditions.any(|it| {
+                let is_final = it.status == ConditionStatus::True || it.reason == CANNOT_DELETE;
+                it.kind == READY && it.observed_generation == generation && is_final
+            })
+    }
+
+    fn key(storage: &Storage) -> Self::Key {
+        (storage.metadata.uid.clone(), storage.metadata.generation)
+    }
+
+    fn new(_: &Storage, now: Instant) -> Self {
+        Self { backoff: BACKOFF, next: now }
+    }
+
+    fn due_time(&mut self, _: &Storage, _: Instant) -> Instant {
+        self.next
+    }
+
+    fn check<'a>(&'a mut self, state: &'a ViewsState, storage: &'a Storage) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let was_tried = check_own(state, storage).await;
+            let pause = if was_tried { self.backoff.next_delay() } else { PAUSE_WITHOUT_AGENT };
+            self.next = Instant::now() + pause;
+        })
+    }
+}

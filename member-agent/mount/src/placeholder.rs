@@ -1,0 +1,61 @@
+//! Placeholder mounts: what programs find at a mount point while its mount is away.
+//!
+//! A placeholder is a FUSE mount without a process, beneath the real one. Every call that reaches it fails with
+//! ENOTCONN, so nobody writes to the bare directory or mistakes it for an empty dataset. It needs no agent, and leaves
+//! nothing on disk.
+
+use std::io;
+use std::path::Path;
+
+use crate::device::{self, Access, MountLine};
+
+/// The file system type of a placeholder. In the mount table, a placeholder has the same source as the mount above it.
+pub const PLACEHOLDER_TYPE: &str = "fuse.guard-fluvial";
+
+/// Puts a placeholder on a directory, unless it has files or something is mounted there.
+///
+/// # Errors
+/// If the directory cannot be created, read or mounted on.
+pub fn place(directory: &Path, source: &str) -> io::Result<()> {
+    if device::mounted_at(directory)?.is_some() {
+        return Ok(());
+    }
+    std::fs::create_dir_all(directory)?;
+    if directory.read_dir()?.next().is_none() {
+        // Closing the device aborts the connection.
+        drop(device::mount_fuse(directory, source, PLACEHOLDER_TYPE, Access::Read)?);
+    }
+    Ok(())
+}
+
+/// Like [`place`], but first removes a placeholder that another mount left behind. That mount is no longer served, so
+/// it has no claim to the directory.
+///
+/// # Errors
+/// As [`place`].
+pub fn take_over(directory: &Path, source: &str) -> io::Result<()> {
+    let is_foreign = |line: &MountLine| is_placeholder(line) && line.source != source;
+    if !device::mounted_at(directory)?.as_ref().is_some_and(is_foreign) {
+        return Ok(());
+    }
+    device::unmount_if(directory, is_foreign)?;
+    place(directory, source)
+}
+
+/// Removes the placeholder of `source`, and an engine's socket directory that is bound over it.
+///
+/// # Errors
+/// If unmounting fails.
+pub fn remove(directory: &Path, source: &str) -> io::Result<()> {
+    let is_own = |line: &MountLine| is_placeholder(line) && line.source == source;
+    if device::mounted_below(directory)?.iter().any(is_own) {
+        device::unmount_if(directory, |line| line.root != "/")?;
+    }
+    device::unmount_if(directory, is_own)
+}
+
+/// Whether a line of the mount table is a placeholder.
+#[must_use]
+pub fn is_placeholder(line: &MountLine) -> bool {
+    line.fs_type == PLACEHOLDER_TYPE
+}

@@ -1,0 +1,35 @@
+//! Tests that a mount's version numbers survive a restart of the agent.
+
+use super::*;
+
+fn version(number: u32, text: &str) -> NumberedVersion {
+    NumberedVersion { number, shown: ShownVersion { root: Root::of(text.as_bytes()), top_mode: None, owner: None } }
+}
+
+#[test]
+fn version_numbers_survive_agent_restart() {
+    let mut versions = vec![version(1, "c")];
+    assert!(!merge_versions(&mut versions, &[]));
+    assert!(merge_versions(&mut versions, &[version(1, "a"), version(2, "b")]));
+    assert_eq!(versions, [version(1, "a"), version(2, "b"), version(3, "c")]);
+    assert!(!merge_versions(&mut versions, &[version(1, "a"), version(2, "b")]));
+    let mut same = vec![version(1, "b")];
+    assert!(merge_versions(&mut same, &[version(1, "a"), version(2, "b")]));
+    assert_eq!(same, [version(1, "a"), version(2, "b")]);
+}
+
+#[tokio::test]
+async fn process_reconnects_after_a_thousand_versions() {
+    let mut seen: Vec<_> = (1..=1000).map(|number| version(number, &number.to_string())).collect();
+    // A volume has an owner, and other mounts a top mode, which is shorter.
+    seen.iter_mut().for_each(|it| it.shown.owner = Some(fluvial_base::owner::Owner { uid: u32::MAX, gid: u32::MAX }));
+    let (process, agent) = UnixSeqpacket::pair().unwrap();
+    let hello = FromMount::Hello { mount: "m".repeat(2048), pid: 1, serving: true, versions: wire::newest(&seen) };
+    wire::send(&process, &hello, None::<&File>).await.unwrap();
+    let received = wire::receive::<FromMount>(&agent).await.unwrap().unwrap();
+    let FromMount::Hello { versions: known, .. } = received.message else { unreachable!() };
+
+    let mut restarted = vec![version(1, "new")];
+    merge_versions(&mut restarted, &known);
+    assert_eq!(restarted[restarted.len() - 2..], [seen[999], version(1001, "new")]);
+}

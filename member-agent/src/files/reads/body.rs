@@ -1,0 +1,134 @@
+//! Streams a range of a file, reading ahead in parallel.
+//!
+//! All streams share one memory budget. When the budget is used up, a stream continues in small chunks, so stalled
+//! clients slow others down but cannot stop them. The last chunk of a whole file is sent only if the contents match the
+//! version's digest.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use fluvial_engine::PART_BYTES;
+use fluvial_model::manifest::Digest;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::error::ReadError;
+use super::files::Reader;
+
+/// Bytes that all streams together may read ahead.
+pub(super) const BUDGET: usize = 64 << 20;
+/// Chunk size and chunks in flight, for a cached file and for one that has to be fetched.
+const CACHED: (u64, usize) = (1 << 20, 2);
+const FETCHED: (u64, usize) = (4 << 20, 8);
+/// Chunk size when the budget is used up.
+const SMALL_CHUNK: u64 = 128 << 10;
+/// How long a chunk may take.
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// A chunk, which counts against the budget until it has been sent.
+struct Chunk {
+    data: Bytes,
+    _permit: Option<OwnedSemaphorePermit>,
+}
+
+impl AsRef<[u8]> for Chunk {
+    fn as_ref(&self) -> &[u8] {
+        &self.data
+    }
+}
+
+/// The length of the next chunk: about `size`, and ending at a part boundary. If less than one part would remain, the
+/// chunk includes that too.
+fn chunk_length(rest: &Range<u64>, size: u64) -> u64 {
+    let end = (rest.start + size.max(PART_BYTES) + PART_BYTES / 2) / PART_BYTES * PART_BYTES;
+    (if end + PART_BYTES > rest.end { rest.end } else { end }) - rest.start
+}
+
+/// The chunks of a range, in order. Dropping it cancels its reads.
+pub(super) struct Chunks {
+    reader: Arc<Reader>,
+    budget: Arc<Semaphore>,
+    /// The length of the whole range. A short range is read in two halves, so that fetching and sending overlap.
+    length: u64,
+    unstarted: Range<u64>,
+    started: VecDeque<AbortOnDropHandle<Result<Bytes, ReadError>>>,
+    check: Option<(Digest, Box<blake3::Hasher>)>,
+}
+
+impl Chunks {
+    pub(super) fn new(reader: Reader, range: Range<u64>, budget: Arc<Semaphore>) -> Self {
+        let needs_check = range == (0..reader.file.size) && !reader.is_complete();
+        let digest = if needs_check { reader.file.digest } else { None };
+        let check = digest.map(|digest| (digest, Box::default()));
+        Self {
+            reader: Arc::new(reader),
+            budget,
+            length: range.end.saturating_sub(range.start),
+            unstarted: range,
+            started: VecDeque::new(),
+            check,
+        }
+    }
+
+    fn read_ahead(&mut self) {
+        let (size, depth) = if self.reader.is_complete() { CACHED } else { FETCHED };
+        while !self.unstarted.is_empty() && self.started.len() < depth {
+            let start = self.unstarted.start;
+            let length = chunk_length(&self.unstarted, size.min(self.length / 2));
+            let permit = self.budget.clone().try_acquire_many_owned(u32::try_from(length).unwrap_or(u32::MAX)).ok();
+            let end = match permit {
+                Some(_) => start + length,
+                None if self.started.is_empty() => start + length.min(SMALL_CHUNK),
+                None => return,
+            };
+            self.unstarted.start = end;
+            let reader = self.reader.clone();
+            let read =
+                async move { Ok(Bytes::from_owner(Chunk { data: reader.read(start..end).await?, _permit: permit })) };
+            self.started.push_back(AbortOnDropHandle::new(fluvial_runtime::spawn(read)));
+        }
+    }
+
+    /// The next chunk; `None` at the end.
+    pub(super) async fn next(&mut self) -> Result<Option<Bytes>, ReadError> {
+        self.read_ahead();
+        let Some(read) = self.started.pop_front() else { return Ok(None) };
+        let Ok(Ok(data)) = tokio::time::timeout(CHUNK_TIMEOUT, read).await else {
+            return Err(ReadError::unavailable(format!(
+                "read {:?}: no data within {CHUNK_TIMEOUT:?}",
+                self.reader.path.as_str()
+            )));
+        };
+        let data = data?;
+        if let Some((digest, hasher)) = &mut self.check {
+            hasher.update(&data);
+            let is_last = self.started.is_empty() && self.unstarted.is_empty();
+            if is_last && *digest != Digest::from_bytes(*hasher.finalize().as_bytes()) {
+                return Err(ReadError::changed(&self.reader.path));
+            }
+        }
+        Ok(Some(data))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn chunks_end_at_part_boundaries_and_leave_no_small_rest() {
+        const MIB: u64 = PART_BYTES;
+        for (rest, size, length) in [
+            (0..1, 0, 1),
+            (MIB - 9..MIB + 9, 9, 18),
+            (9..4 * MIB + 9, 2 * MIB, 2 * MIB - 9),
+            (2 * MIB..4 * MIB + 9, 2 * MIB, 2 * MIB + 9),
+            (MIB - 9..99 * MIB, 4 * MIB, 4 * MIB + 9),
+        ] {
+            assert_eq!(chunk_length(&rest, size), length, "{rest:?}");
+        }
+    }
+}

@@ -1,0 +1,434 @@
+//! Opens files of a version and reads them from the nearest place: this machine's cache, the cluster's nodes, the
+//! source, or a fallback.
+
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::fs;
+use std::ops::Range;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use fluvial_engine::{Contents, EngineError, OpenFile, PART_BYTES, Peers as _, SharedRange};
+use fluvial_model::manifest::{Digest, File, RelativePath};
+use fluvial_model::protocol::desired::{DatasetKey, Endpoint, Fallback};
+use fluvial_model::protocol::report::Problem;
+use fluvial_model::reason::Reason;
+use fluvial_model::routing::reads::{DatasetVersion, ReadEndpoint};
+use fluvial_model::usage::Consumer;
+use fluvial_mount::usage::Counter;
+use fluvial_proto::v1::{CheckStorage, ReadFile};
+use fluvial_runtime::failover::{Health, PATIENCE, first_success};
+use fluvial_transfer::BlockStore;
+use fluvial_transfer::records::table_formats::metadata::is_hint;
+use quick_cache::sync::Cache;
+use serde::de::DeserializeOwned;
+use tokio::sync::OnceCell;
+
+use super::error::ReadError;
+use super::locations::LocationTables;
+use super::source::Sources;
+use super::tree::Trees;
+use crate::files::writes::Writes;
+use crate::peers::peer_cache::Sharing;
+use crate::reconciler::work::{CachedAt, Requests};
+use crate::state::blocks::HubLink;
+use crate::state::ledger::Secrets;
+use crate::state::locate;
+use crate::state::usage::Meter;
+
+/// How many sources and copies stay open, with their connections.
+const OPEN_PLACES: usize = 128;
+/// How many sources and copies have their recent failures remembered.
+const KNOWN_PLACES: usize = 4096;
+/// Shorter than the hub's timeout, so that an unresponsive store is reported as the cause.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Access to the files of all datasets. Callers have checked the reader's rights.
+pub struct Files {
+    /// Where this agent serves reads directly, if it does.
+    pub(crate) endpoint: Option<ReadEndpoint>,
+    pub(crate) writes: Writes,
+    pub(crate) requests: Arc<Requests>,
+    trees: Trees,
+    meter: Arc<Meter>,
+    locations: LocationTables,
+    /// The open sources, by the hash of dataset, endpoints and secrets.
+    sources: Cache<blake3::Hash, Arc<Sources>>,
+    /// The recent failures of each source or copy, by the hash of its endpoints.
+    health: Cache<blake3::Hash, Arc<Health>>,
+    cache_bytes: AtomicU64,
+    peer_bytes: AtomicU64,
+    source_bytes: AtomicU64,
+}
+
+/// One version of a dataset.
+pub(super) struct View {
+    pub version: DatasetVersion,
+    pub usage: Arc<Counter>,
+    files: Arc<Files>,
+    /// The nearest source, then its fallbacks.
+    places: Vec<Place>,
+    secrets: Secrets,
+}
+
+/// A source or copy that has the version.
+struct Place {
+    endpoints: Vec<Endpoint>,
+    /// The version, with the rules by which files are checked at this place. A copy's modification times are not
+    /// checked.
+    version: DatasetVersion,
+    health: Arc<Health>,
+    /// Opened on first use, so that cached files can be read even if the sources cannot be opened.
+    sources: OnceCell<Arc<Sources>>,
+}
+
+/// An open file.
+pub(super) struct Reader {
+    pub path: RelativePath,
+    pub file: File,
+    view: Arc<View>,
+    cached: Option<OpenFile>,
+    nodes: Option<Arc<Sharing>>,
+    /// Whether this open has been counted in the dataset's usage. The first successful read counts it.
+    is_counted: AtomicBool,
+}
+
+fn parse<T: DeserializeOwned>(what: &str, json: &[u8]) -> Result<T, ReadError> {
+    serde_json::from_slice(json).map_err(|error| ReadError::Invalid(format!("invalid {what} from the hub: {error}")))
+}
+
+impl Files {
+    pub(crate) fn new(
+        requests: Arc<Requests>,
+        link: HubLink,
+        blocks: BlockStore,
+        endpoint: Option<ReadEndpoint>,
+        meter: Arc<Meter>,
+    ) -> Self {
+        let (trees, sources) = (Trees::new(link, blocks), Cache::new(OPEN_PLACES));
+        let (cache_bytes, peer_bytes, source_bytes) = Default::default();
+        Self {
+            endpoint,
+            writes: Writes::new(requests.clone()),
+            requests,
+            trees,
+            meter,
+            locations: LocationTables::new(),
+            sources,
+            health: Cache::new(KNOWN_PLACES),
+            cache_bytes,
+            peer_bytes,
+            source_bytes,
+        }
+    }
+
+    /// Bytes served since startup, by where they came from.
+    pub(crate) fn served_bytes(&self) -> [(&'static str, u64); 3] {
+        [("cache", &self.cache_bytes), ("peer", &self.peer_bytes), ("source", &self.source_bytes)]
+            .map(|(from, bytes)| (from, bytes.load(Ordering::Relaxed)))
+    }
+
+    /// Builds the view of a version from the JSON that the hub has sent.
+    pub(super) fn view(
+        self: &Arc<Self>,
+        version: &[u8],
+        sources: &[u8],
+        fallbacks: &[u8],
+        secrets: HashMap<String, String>,
+    ) -> Result<Arc<View>, ReadError> {
+        let version: DatasetVersion = parse("version", version)?;
+        let mut places = vec![self.place(parse("sources", sources)?, version.clone())];
+        // Fallbacks that cannot be parsed are ignored: an older hub sends none, and a newer one may name a kind of
+        // store that this agent does not know.
+        for Fallback { sources, is_copy, .. } in serde_json::from_slice::<Vec<Fallback>>(fallbacks).unwrap_or_default()
+        {
+            places.push(self.place(sources, DatasetVersion { check_mtime: !is_copy, ..version.clone() }));
+        }
+        Ok(Arc::new(View {
+            usage: self.meter.counter(Consumer::new(&version.dataset, &version.reader)),
+            version,
+            files: self.clone(),
+            places,
+            secrets: Secrets(secrets.into_iter().collect()),
+        }))
+    }
+
+    fn place(&self, endpoints: Vec<Endpoint>, version: DatasetVersion) -> Place {
+        let key = blake3::hash(serde_json::json!(endpoints).to_string().as_bytes());
+        let Ok(health) = self.health.get_or_insert_with(&key, || Ok::<_, Infallible>(Arc::default()));
+        Place { endpoints, version, health, sources: OnceCell::new() }
+    }
+
+    async fn open_sources(
+        &self,
+        dataset: &DatasetKey,
+        endpoints: &[Endpoint],
+        mut secrets: Secrets,
+    ) -> Result<Arc<Sources>, ReadError> {
+        Box::pin(self.requests.admit_sources(dataset, endpoints, &mut secrets)).await?;
+        let key = blake3::hash(serde_json::json!([dataset, endpoints, secrets]).to_string().as_bytes());
+        let open = async { Ok(Arc::new(Sources::new(self.requests.open_admitted(dataset, endpoints, &secrets)?))) };
+        self.sources.get_or_insert_async(&key, open).await
+    }
+
+    /// Answers the hub's request for a range.
+    pub(crate) async fn read_file(self: &Arc<Self>, request: ReadFile) -> Result<Bytes, Problem> {
+        let ReadFile { sources, secrets, path, offset, length, version, continued, fallbacks } = request;
+        let read = async {
+            let path = locate::path(&path)?;
+            if version.is_empty() {
+                let endpoints: Vec<Endpoint> = parse("sources", &sources)?;
+                let secrets = Secrets(secrets.into_iter().collect());
+                let sources = self.open_sources(&DatasetKey::default(), &endpoints, secrets).await?;
+                let (backend, below) = sources.locate(&path)?;
+                return Ok(backend.read(&below, None, offset, length.into()).await?);
+            }
+            let view = self.view(&version, &sources, &fallbacks, secrets)?;
+            let (path, file) = view.stat(path.as_str()).await?;
+            let end = offset.saturating_add(length.into()).min(file.size);
+            let reader = Reader { is_counted: continued.into(), ..view.open(path, file).await };
+            reader.read(offset..end).await
+        };
+        read.await.map_err(ReadError::into_problem)
+    }
+
+    /// Answers the hub's request to check a Storage: the health of some copies, all kinds of calls, or just whether it
+    /// is writable.
+    pub(crate) async fn check_storage(
+        &self,
+        CheckStorage { endpoint, secrets, full, copies }: CheckStorage,
+    ) -> Result<Bytes, Problem> {
+        let endpoint: Endpoint = parse("storage", &endpoint).map_err(ReadError::into_problem)?;
+        let secrets = Secrets(secrets.into_iter().collect());
+        if !copies.is_empty() {
+            let copies = parse("copies", &copies).map_err(ReadError::into_problem)?;
+            return match Box::pin(self.requests.check_health(&endpoint, secrets, copies)).await {
+                Ok(found) => Ok(serde_json::json!(found).to_string().into()),
+                Err(error) => Err(ReadError::from(error).into_problem()),
+            };
+        }
+        if full {
+            let report = Box::pin(self.requests.check_calls(&endpoint, secrets)).await;
+            let report = report.map_err(|error| ReadError::from(error).into_problem())?;
+            return Ok(serde_json::json!(report).to_string().into());
+        }
+        let check = Box::pin(self.requests.check_writable(&endpoint, secrets));
+        let checked = match tokio::time::timeout(CHECK_TIMEOUT, check).await {
+            Ok(checked) => checked.map_err(ReadError::from),
+            Err(_) => Err(ReadError::unavailable(format!("{} did not answer within {CHECK_TIMEOUT:?}", endpoint.uri))),
+        };
+        checked.map(|()| Bytes::new()).map_err(ReadError::into_problem)
+    }
+}
+
+impl View {
+    /// See [`Trees::file`].
+    pub(super) async fn stat(&self, text: &str) -> Result<(RelativePath, File), ReadError> {
+        let missing = || ReadError::NotFound(format!("dataset \"{}\" has no file {text:?}", self.version.dataset.name));
+        let path = RelativePath::parse(text).map_err(|_| missing())?;
+        self.files.trees.file(self.version.root, path.as_str()).await?.ok_or_else(missing)
+    }
+
+    /// See [`Trees::first_from`].
+    pub(super) async fn first_from(
+        &self,
+        from: &str,
+        fold_beyond: usize,
+    ) -> Result<Option<(String, Option<File>)>, ReadError> {
+        self.files.trees.first_from(self.version.root, from, fold_beyond).await
+    }
+
+    /// Opens a file that [`Self::stat`] has found.
+    pub(super) async fn open(self: &Arc<Self>, path: RelativePath, file: File) -> Reader {
+        let (cached, nodes) = match self.files.requests.cached_at(&self.version) {
+            Some(CachedAt::Here(engine)) => {
+                match engine.open(&self.version.dataset.uid, self.version.root, &path).await {
+                    Ok(open) => (Some(open), None),
+                    Err(error) => {
+                        tracing::debug!(error = &error as &dyn std::error::Error, "a read bypasses the cache");
+                        (None, None)
+                    }
+                }
+            }
+            Some(CachedAt::Nodes(nodes)) => (None, Some(nodes)),
+            None => (None, None),
+        };
+        Reader { path, file, view: self.clone(), cached, nodes, is_counted: false.into() }
+    }
+
+    /// The [location table](fluvial_engine::Engine::locations), if this machine caches the version and the local user
+    /// `uid` has access to the cache's directories anyway.
+    pub(super) async fn locations(&self, uid: u32) -> Result<Option<Arc<fs::File>>, ReadError> {
+        match self.files.requests.cached_at(&self.version) {
+            Some(CachedAt::Here(engine)) if uid == 0 || uid == nix::unistd::geteuid().as_raw() => {
+                Ok(Some(self.files.locations.get(engine.as_ref(), &self.version).await?))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    async fn sources<'a>(&self, place: &'a Place) -> Result<&'a Arc<Sources>, ReadError> {
+        let open = || self.files.open_sources(&self.version.dataset, &place.endpoints, self.secrets.clone());
+        place.sources.get_or_try_init(open).await
+    }
+
+    /// Reads a range from the first place that delivers it.
+    async fn read(&self, path: &RelativePath, file: &File, range: Range<u64>) -> Result<Bytes, ReadError> {
+        let health: Vec<&Health> = self.places.iter().map(|place| &*place.health).collect();
+        let attempt = |at: usize| self.read_at(&self.places[at], path, file, range.clone());
+        let on_outage = |at: usize, error: Option<&ReadError>| {
+            let place = self.places[at].endpoints.first().map(|endpoint| endpoint.uri.to_string());
+            let (dataset, error) = (&self.version.dataset.name, error.map(ToString::to_string));
+            tracing::warn!(dataset, place, error, "a place failed or was late: reading from another");
+        };
+        first_success(&health, attempt, on_outage).await.map_err(|errors| {
+            // Prefer a transient error, so that the reader tries again while some copy is only unreachable.
+            errors.into_iter().min_by_key(|error| !error.is_transient()).unwrap_or_else(|| ReadError::changed(path))
+        })
+    }
+
+    async fn read_at(
+        &self,
+        place: &Place,
+        path: &RelativePath,
+        file: &File,
+        range: Range<u64>,
+    ) -> Result<Bytes, ReadError> {
+        let length = range.end - range.start;
+        let data = self.sources(place).await?.read(&place.version, path, file, range).await?;
+        // If there are fallbacks, check a whole file's digest here. The check at the end of a download comes too late
+        // to try another place.
+        let digest = if length == file.size && self.places.len() > 1 { file.digest } else { None };
+        let is_right = data.len() as u64 == length && digest.is_none_or(|digest| digest == Digest::of(&data));
+        if is_right { Ok(data) } else { Err(ReadError::changed(path)) }
+    }
+
+    /// See [`Sources::open_local`]. If that fails and there are fallbacks, this returns `None`, and the caller reads
+    /// the file in ranges.
+    async fn open_local(&self, path: &RelativePath, file: &File) -> Result<Option<fs::File>, ReadError> {
+        let Some((first, fallbacks)) = self.places.split_first() else { return Ok(None) };
+        let open = async { self.sources(first).await?.open_local(&first.version, path, file).await };
+        if fallbacks.is_empty() {
+            open.await
+        } else if first.health.has_failed() {
+            Ok(None)
+        } else {
+            Ok(tokio::time::timeout(PATIENCE, open).await.ok().and_then(Result::ok).flatten())
+        }
+    }
+}
+
+impl Reader {
+    /// Counts served bytes in a metric and in the dataset's usage.
+    fn count(&self, metric: &AtomicU64, bytes: u64) {
+        metric.fetch_add(bytes, Ordering::Relaxed);
+        self.view.usage.add((!self.is_counted.swap(true, Ordering::Relaxed)).into(), bytes);
+    }
+
+    fn contents(&self) -> Option<&Contents> {
+        self.cached.as_ref().map(|open| &open.contents)
+    }
+
+    /// Whether the whole file is in this machine's cache, which means that it has been verified.
+    pub(super) fn is_complete(&self) -> bool {
+        matches!(self.contents(), Some(Contents::Complete(_)))
+    }
+
+    /// Reads exactly this range. If a table's hint file has changed at the source, it is reported as missing, so that
+    /// the table's readers continue without the hint.
+    pub(super) async fn read(&self, range: Range<u64>) -> Result<Bytes, ReadError> {
+        self.read_nearest(range).await.map_err(|error| match error {
+            ReadError::Failed(problem) if problem.reason == Reason::SourceChanged && is_hint(&self.path) => {
+                ReadError::NotFound(problem.message)
+            }
+            error => error,
+        })
+    }
+
+    async fn read_nearest(&self, range: Range<u64>) -> Result<Bytes, ReadError> {
+        if range.is_empty() {
+            return Ok(Bytes::new());
+        }
+        let (view, length) = (&self.view, range.end - range.start);
+        let (data, counter) = if let Some(data) = self.read_cache(range.start, length).await? {
+            (data, &view.files.cache_bytes)
+        } else if let Some(data) = self.read_nodes(&range).await {
+            (data, &view.files.peer_bytes)
+        } else {
+            (view.read(&self.path, &self.file, range).await?, &view.files.source_bytes)
+        };
+        if data.len() as u64 != length {
+            return Err(ReadError::changed(&self.path));
+        }
+        self.count(counter, length);
+        Ok(data)
+    }
+
+    /// Reads a range from this machine's cache. `None` if there is no cache, the cache has no room, or its disk fails.
+    async fn read_cache(&self, offset: u64, length: u64) -> Result<Option<Bytes>, ReadError> {
+        let file = match self.contents() {
+            Some(Contents::Complete(file)) => file.clone(),
+            Some(Contents::Filling(file, filling)) => match filling.fill(offset, length).await {
+                Ok(()) => file.clone(),
+                Err(EngineError::TierFailed { .. }) => return Ok(None),
+                Err(error) => return Err(error.into()),
+            },
+            Some(Contents::Uncached(_)) | None => return Ok(None),
+        };
+        let read = move || {
+            let mut data = vec![0; usize::try_from(length).ok()?];
+            file.read_exact_at(&mut data, offset)
+                .inspect_err(|error| tracing::warn!(%error, "cannot read a cached file"))
+                .ok()?;
+            Some(Bytes::from(data))
+        };
+        Ok(fluvial_runtime::spawn_blocking(read).await.unwrap_or_default())
+    }
+
+    /// Reads a range from the cluster's nodes. `None` if no node answers.
+    async fn read_nodes(&self, range: &Range<u64>) -> Option<Bytes> {
+        let nodes = self.nodes.as_ref()?;
+        // Nodes serve only whole parts.
+        let offset = range.start / PART_BYTES * PART_BYTES;
+        let length = range.end.next_multiple_of(PART_BYTES).min(self.file.size) - offset;
+        let (uid, root) = (self.view.version.dataset.uid.clone(), self.view.version.root);
+        let parts =
+            SharedRange { uid, root, path: self.path.clone(), digest: self.file.digest, tag: None, offset, length };
+        let data = nodes.read(&parts).await?.data;
+        let wanted = usize::try_from(range.start - offset).ok()?..usize::try_from(range.end - offset).ok()?;
+        (data.len() as u64 == length).then(|| data.slice(wanted))
+    }
+
+    /// A read-only descriptor of the whole file for the local user `uid`, if the file is on this machine. With `fetch`,
+    /// a file that the cache has room for is completed first.
+    pub(super) async fn descriptor(&self, uid: u32, fetch: bool) -> Result<Option<Arc<fs::File>>, ReadError> {
+        let View { version, files, .. } = &*self.view;
+        let mut contents = self.contents().cloned();
+        if fetch
+            && let Some(Contents::Filling(_, filling)) = self.contents()
+            && let Some(CachedAt::Here(engine)) = files.requests.cached_at(version)
+        {
+            filling.fill(0, self.file.size).await?;
+            // Open the file again, because the descriptor through which it was filled is writable and must not be
+            // handed out.
+            contents =
+                engine.open_complete(&version.dataset.uid, version.root, &self.path).await?.map(|open| open.contents);
+        }
+        let (file, counter) = match contents {
+            Some(Contents::Complete(file)) => (Some(file), &files.cache_bytes),
+            Some(Contents::Filling(..)) => return Ok(None),
+            Some(Contents::Uncached(_)) | None => {
+                let file = self.view.open_local(&self.path, &self.file).await?;
+                (file.map(Arc::new), &files.source_bytes)
+            }
+        };
+        // The receiver can reopen a descriptor through /proc with the file's own permissions, bypassing those of its
+        // directories. So a file that group or others may write goes only to its owner or to root.
+        let is_safe = |found: fs::Metadata| uid == 0 || uid == found.uid() || found.mode() & 0o022 == 0;
+        let file = file.filter(|file| file.metadata().is_ok_and(is_safe));
+        Ok(file.inspect(|_| self.count(counter, self.file.size)))
+    }
+}

@@ -1,0 +1,102 @@
+//! Pages of an S3 bucket listing. A bucket is a namespace, and a key is a dataset's name followed by a file's path.
+
+use fluvial_model::manifest::File;
+use fluvial_model::routing::reads::http::etag;
+
+use super::error::ReadError;
+use super::files::View;
+use super::grants::Grants;
+
+/// What to list.
+pub(super) struct Query {
+    pub prefix: String,
+    /// Empty for a recursive listing.
+    pub delimiter: String,
+    /// Only keys and common prefixes after this one.
+    pub after: String,
+    pub limit: usize,
+}
+
+/// The entries of a page, in byte order. A key comes with its file and ETag; a common prefix has neither.
+pub(super) type Entries = Vec<(String, Option<(File, String)>)>;
+
+/// Returns one page and, if another page follows, the value of `after` that requests it.
+pub(super) async fn list(
+    grants: &Grants,
+    access_key: &str,
+    bucket: &str,
+    query: &Query,
+) -> Result<(Entries, Option<String>), ReadError> {
+    let named = query.prefix.split_once('/').map(|(name, _)| name);
+    let named = named.or(Some(query.prefix.as_str()).filter(|prefix| prefix.contains('@')));
+    let mut names = match named {
+        Some(name) => vec![name.to_owned()],
+        None => grants.readable(access_key, bucket, &query.prefix).await?,
+    };
+    names.sort_by_cached_key(|name| format!("{name}/"));
+    let mut entries = Entries::new();
+    for name in names {
+        let base = format!("{name}/");
+        if entries.len() > query.limit {
+            break;
+        }
+        if let Some(common) = query.common_prefix(&base) {
+            if common > query.after.as_str() && entries.last().is_none_or(|(last, _)| last != common) {
+                entries.push((common.to_owned(), None));
+            }
+        } else if query.after < base || query.after.starts_with(&base) {
+            match grants.listable(access_key, bucket, &name).await {
+                Ok(view) => query.extend(&mut entries, &view, &base).await?,
+                Err(ReadError::NotFound(_)) => {}
+                Err(ReadError::Denied(_)) if named.is_none() => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+    let more = entries.len() > query.limit;
+    entries.truncate(query.limit);
+    let next = if more { entries.last().map(|(key, _)| key.clone()) } else { None };
+    Ok((entries, next))
+}
+
+impl Query {
+    /// The common prefix under which a key is listed, if the key has the delimiter after the query's prefix.
+    fn common_prefix<'a>(&self, key: &'a str) -> Option<&'a str> {
+        if self.delimiter.is_empty() {
+            return None;
+        }
+        let rest = key.strip_prefix(&self.prefix)?;
+        Some(&key[..self.prefix.len() + rest.find(&self.delimiter)? + self.delimiter.len()])
+    }
+
+    /// Adds the entries of the dataset whose keys begin with `base`, until there is one more than the limit.
+    async fn extend(&self, entries: &mut Entries, view: &View, base: &str) -> Result<(), ReadError> {
+        let fold_beyond = if self.delimiter == "/" { self.prefix.len().saturating_sub(base.len()) } else { usize::MAX };
+        let mut from = format!("{}\0", self.after).max(self.prefix.clone()).max(base.to_owned());
+        while entries.len() <= self.limit
+            && let Some(below) = from.strip_prefix(base)
+            && let Some((path, file)) = view.first_from(below, fold_beyond).await?
+        {
+            let key = format!("{base}{path}");
+            if !key.starts_with(&self.prefix) {
+                break;
+            }
+            if let Some(common) = self.common_prefix(&key) {
+                from = following(common);
+                entries.extend((common > self.after.as_str()).then(|| (common.to_owned(), None)));
+            } else {
+                from = format!("{key}\0");
+                entries.push((key, file.map(|file| (file, etag(&file, view.version.rewrites)))));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The smallest string that sorts after all strings that begin with `prefix`.
+fn following(prefix: &str) -> String {
+    let mut text = prefix.trim_end_matches(char::MAX).to_owned();
+    let next = text.pop().and_then(|last| (last..=char::MAX).nth(1));
+    text.extend(next);
+    text
+}

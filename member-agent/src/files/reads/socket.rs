@@ -1,0 +1,118 @@
+//! Passes file descriptors to programs on this machine, which then read and map the files without the agent.
+//!
+//! One JSON packet is a request, and gets one in reply (`docs/guides/reading.md`). Invariant: no descriptor lets its
+//! receiver change the cache or the source.
+
+use std::fs::File;
+use std::io::{self, Seek as _, Write as _};
+use std::sync::Arc;
+use std::time::Duration;
+
+use fluvial_engine::PART_BYTES;
+use fluvial_model::routing::reads::http::etag;
+use fluvial_mount::wire;
+use nix::sys::memfd::{MFdFlags, memfd_create};
+use secrecy::ExposeSecret as _;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+use tokio_seqpacket::UnixSeqpacket;
+
+use super::body::Chunks;
+use super::error::ReadError;
+use super::grants::Grants;
+
+/// How long a client may take to send a request or accept a reply.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
+/// The timeout of a request, and the longer timeout of a request that fetches a whole file.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(300);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
+/// A cap on the bytes that a client says it has read, so that a wrong number cannot overflow the sums in SQL.
+const MAX_REPORTED_BYTES: u64 = 1 << 44;
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Request {
+    access_key_id: String,
+    secret_access_key: String,
+    namespace: String,
+    dataset: String,
+    path: String,
+    root: Option<String>,
+    #[serde(default)]
+    fetch: bool,
+    /// Asks for the location table of the dataset instead of a file.
+    #[serde(default)]
+    locations: bool,
+    /// With `locations`: what the client has read through the table since its last such request.
+    #[serde(default)]
+    opens: u32,
+    #[serde(default)]
+    bytes_read: u64,
+}
+
+/// Serves a connection until the client closes it or is idle.
+pub(super) async fn serve(socket: UnixSeqpacket, grants: &Grants, budget: &Arc<Semaphore>) -> io::Result<()> {
+    let uid = socket.peer_cred()?.uid();
+    loop {
+        let opened = match timeout(IDLE_TIMEOUT, wire::receive::<Request>(&socket)).await? {
+            Ok(None) => return Ok(()),
+            Ok(Some(wire::Received { message, .. })) => {
+                let limit = if message.fetch { FETCH_TIMEOUT } else { OPEN_TIMEOUT };
+                let late = |_| Err(ReadError::unavailable(format!("the file was not ready within {limit:?}")));
+                timeout(limit, Box::pin(open(message, uid, grants, budget))).await.unwrap_or_else(late)
+            }
+            Err(error) if error.raw_os_error().is_some() => return Err(error),
+            Err(_) => Err(ReadError::Invalid(
+                "expected JSON with accessKeyId, secretAccessKey, namespace, dataset and path".to_owned(),
+            )),
+        };
+        let failed = |error: ReadError| (json!({ "code": error.status().as_u16(), "error": error.to_string() }), None);
+        let (reply, file) = opened.unwrap_or_else(failed);
+        timeout(IDLE_TIMEOUT, wire::send(&socket, &reply, file.as_deref())).await??;
+    }
+}
+
+async fn open(
+    request: Request,
+    uid: u32,
+    grants: &Grants,
+    budget: &Arc<Semaphore>,
+) -> Result<(Value, Option<Arc<File>>), ReadError> {
+    let Request { access_key_id, secret_access_key, namespace, dataset, path, root, fetch, locations, .. } = request;
+    let expected = grants.secret_key(&access_key_id).await?;
+    // Compare hashes instead of the secrets, because `blake3::Hash` compares in constant time.
+    if blake3::hash(expected.expose_secret().as_bytes()) != blake3::hash(secret_access_key.as_bytes()) {
+        return Err(ReadError::Denied("the secret does not belong to the access key".to_owned()));
+    }
+    let view = grants.view(&access_key_id, &namespace, &dataset, &root.unwrap_or_default()).await?;
+    if locations {
+        let table = view.locations(uid).await?;
+        if table.is_some() {
+            view.usage.add(request.opens.into(), request.bytes_read.min(MAX_REPORTED_BYTES));
+        }
+        return Ok((json!({ "root": view.version.root }), table));
+    }
+    let (path, file) = view.stat(&path).await?;
+    let reader = view.open(path, file).await;
+    let descriptor = match reader.descriptor(uid, fetch).await? {
+        None if file.size <= PART_BYTES => {
+            Some(Arc::new(in_memory(Chunks::new(reader, 0..file.size, budget.clone())).await?))
+        }
+        descriptor => descriptor,
+    };
+    let etag = format!("\"{}\"", etag(&file, view.version.rewrites));
+    Ok((json!({ "size": file.size, "etag": etag, "mtimeNs": file.mtime_ns, "root": view.version.root }), descriptor))
+}
+
+/// Copies a small file into an anonymous file in memory.
+async fn in_memory(mut chunks: Chunks) -> Result<File, ReadError> {
+    let failed = |error: io::Error| ReadError::unavailable(format!("copy the file to memory: {error}"));
+    let mut file = File::from(memfd_create("fluvial", MFdFlags::MFD_CLOEXEC).map_err(|errno| failed(errno.into()))?);
+    while let Some(chunk) = chunks.next().await? {
+        file.write_all(&chunk).map_err(failed)?;
+    }
+    file.rewind().map_err(failed)?;
+    Ok(file)
+}

@@ -1,0 +1,91 @@
+//! Reads files of a version from its sources, and refuses those that have changed since the scan.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use fluvial_engine::PART_BYTES;
+use fluvial_model::manifest::{Entry, File, RelativePath};
+use fluvial_model::routing::reads::DatasetVersion;
+use fluvial_transfer::TransferError;
+use fluvial_transfer::backend::{Found, Reader, Tag};
+use fluvial_transfer::records::listing::OpenMount;
+use quick_cache::sync::Cache;
+
+use super::error::ReadError;
+
+/// How many files have their entry and tag at the source remembered.
+const KNOWN_FILES: usize = 256;
+
+/// The open sources of a dataset.
+pub(super) struct Sources {
+    mounts: Vec<OpenMount>,
+    /// The entries and tags of recently read files, which save one request for each range. Reads are conditional on the
+    /// tag, so an outdated entry is noticed.
+    known: Cache<RelativePath, (Entry, Tag)>,
+}
+
+fn failed(path: &RelativePath, error: TransferError) -> ReadError {
+    match error {
+        TransferError::NotFound { .. } | TransferError::Changed { .. } => ReadError::changed(path),
+        error => error.into(),
+    }
+}
+
+impl Sources {
+    pub(super) fn new(mounts: Vec<OpenMount>) -> Self {
+        Self { mounts, known: Cache::new(KNOWN_FILES) }
+    }
+
+    /// The innermost source that contains a path, and the path relative to that source.
+    pub(super) fn locate(&self, path: &RelativePath) -> Result<(&dyn Reader, RelativePath), ReadError> {
+        let above = self.mounts.iter().filter_map(|mount| Some((mount, path.strip_prefix(&mount.path)?)));
+        let deepest = above.max_by_key(|(mount, _)| mount.path.depth());
+        let (mount, below) =
+            deepest.ok_or_else(|| ReadError::NotFound(format!("no source has {:?}", path.as_str())))?;
+        Ok((mount.backend.as_ref(), below))
+    }
+
+    pub(super) async fn read(
+        &self,
+        version: &DatasetVersion,
+        path: &RelativePath,
+        file: &File,
+        range: Range<u64>,
+    ) -> Result<Bytes, ReadError> {
+        let (backend, below) = self.locate(path)?;
+        let file = &File { mtime_ns: backend.capabilities().stored_time(file.mtime_ns), ..*file };
+        let matches = |entry: &Entry| matches!(entry, Entry::File(found) if version.matches(file, found));
+        let length = range.end - range.start;
+        if length == file.size && length <= PART_BYTES {
+            let (found, data) = backend.fetch(&below, length).await.map_err(|error| failed(path, error))?;
+            return if matches(&found.entry) { Ok(data) } else { Err(ReadError::changed(path)) };
+        }
+        // The remembered tag may be out of date, so try a second time with a fresh one.
+        for _ in 0..2 {
+            let stat = async { backend.stat(&below).await.map(|Found { entry, tag, .. }| (entry, tag)) };
+            let (entry, tag) = self.known.get_or_insert_async(path, stat).await.map_err(|error| failed(path, error))?;
+            if matches(&entry) {
+                match backend.read(&below, Some(&tag), range.start, length).await {
+                    Err(TransferError::Changed { .. }) => {}
+                    read => return read.map_err(|error| failed(path, error)),
+                }
+            }
+            self.known.remove(path);
+        }
+        Err(ReadError::changed(path))
+    }
+
+    /// Opens the file itself if its source is a directory of this machine.
+    pub(super) async fn open_local(
+        &self,
+        version: &DatasetVersion,
+        path: &RelativePath,
+        file: &File,
+    ) -> Result<Option<std::fs::File>, ReadError> {
+        let (backend, below) = self.locate(path)?;
+        let Some((opened, found)) = backend.open_local(&below).await.map_err(|error| failed(path, error))? else {
+            return Ok(None);
+        };
+        if version.matches(file, &found) { Ok(Some(opened)) } else { Err(ReadError::changed(path)) }
+    }
+}

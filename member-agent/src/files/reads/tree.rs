@@ -1,0 +1,165 @@
+//! Looks up files in manifests. Blocks are fetched from the hub as they are needed and kept decoded, so the first read
+//! of a large dataset does not wait for its whole manifest.
+
+use std::sync::Arc;
+
+use fluvial_model::manifest::path::MAX_DEPTH;
+use fluvial_model::manifest::{BlockHash, File, Item, Node, PageEntry, RelativePath, Root, decode};
+use fluvial_transfer::BlockStore;
+use quick_cache::Weighter;
+use quick_cache::sync::Cache;
+
+use super::error::ReadError;
+use crate::state::blocks::{self, HubLink};
+
+/// How many decoded entries are kept in memory: about 20 MiB.
+const CACHED_ENTRIES: u64 = 150_000;
+/// How many symbolic links a path may lead through, as in Linux.
+const MAX_LINKS: usize = 40;
+
+#[derive(Clone)]
+struct ByEntries;
+
+impl Weighter<BlockHash, Arc<Node>> for ByEntries {
+    fn weight(&self, _: &BlockHash, node: &Arc<Node>) -> u64 {
+        match &**node {
+            Node::Page(entries) => entries.len() as u64 + 1,
+            Node::Index { children, .. } => children.len() as u64 + 1,
+        }
+    }
+}
+
+/// The manifests of all versions.
+pub(super) struct Trees {
+    link: HubLink,
+    blocks: BlockStore,
+    nodes: Cache<BlockHash, Arc<Node>, ByEntries>,
+}
+
+/// An entry's part of an S3 key. Keys sort differently from names: directory `a` follows file `a.txt`.
+fn key(entry: &PageEntry) -> String {
+    if matches!(entry.item, Item::Directory { .. }) { format!("{}/", entry.name) } else { entry.name.clone() }
+}
+
+impl Trees {
+    pub(super) fn new(link: HubLink, blocks: BlockStore) -> Self {
+        Self { link, blocks, nodes: Cache::with_weighter(256, CACHED_ENTRIES, ByEntries) }
+    }
+
+    async fn node(&self, hash: BlockHash) -> Result<Arc<Node>, blocks::Error> {
+        let load = async {
+            let bytes = Box::pin(blocks::fetch(&self.link, &self.blocks, hash)).await?;
+            decode(&bytes).map(Arc::new).map_err(|source| blocks::Error::Decode { block: hash, source })
+        };
+        self.nodes.get_or_insert_async(&hash, load).await
+    }
+
+    /// The first entry of a directory whose name is at least `name`.
+    async fn seek(&self, directory: BlockHash, name: &str) -> Result<Option<PageEntry>, ReadError> {
+        let (mut current, mut following) = (Some(directory), None);
+        while let Some(hash) = current {
+            match &*self.node(hash).await? {
+                Node::Page(entries) => match entries.get(entries.partition_point(|entry| entry.name.as_str() < name)) {
+                    Some(entry) => return Ok(Some(entry.clone())),
+                    None => current = following.take(),
+                },
+                Node::Index { children, .. } => {
+                    let at = children.partition_point(|child| child.first.as_str() <= name).saturating_sub(1);
+                    current = children.get(at).map(|child| child.block.hash);
+                    following = children.get(at + 1).map(|child| child.block.hash).or(following);
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    async fn get(&self, directory: BlockHash, name: &str) -> Result<Option<PageEntry>, ReadError> {
+        Ok(self.seek(directory, name).await?.filter(|entry| entry.name == name))
+    }
+
+    /// The regular file that `path` leads to, and its path without links.
+    pub(super) async fn file(&self, root: Root, path: &str) -> Result<Option<(RelativePath, File)>, ReadError> {
+        let mut rest: Vec<String> = path.rsplit('/').map(str::to_owned).collect();
+        let (mut directories, mut links) = (vec![(root.block(), RelativePath::root())], 0);
+        while let (Some(name), Some((directory, above))) = (rest.pop(), directories.last()) {
+            let Ok(path) = above.join(&name) else {
+                match name.as_str() {
+                    ".." => _ = directories.pop(),
+                    "" | "." => {}
+                    _ => break,
+                }
+                continue;
+            };
+            match self.get(*directory, &name).await?.map(|entry| entry.item) {
+                Some(Item::Directory { block, .. }) => directories.push((block.hash, path)),
+                Some(Item::File(file)) if rest.is_empty() => return Ok(Some((path, file))),
+                Some(Item::Symlink { target }) if links < MAX_LINKS => {
+                    rest.extend(target.rsplit('/').map(str::to_owned));
+                    links += 1;
+                }
+                _ => break,
+            }
+        }
+        Ok(None)
+    }
+
+    /// The entry of a directory with the smallest key that is at least `from`.
+    async fn seek_key(&self, directory: BlockHash, from: &str) -> Result<Option<PageEntry>, ReadError> {
+        let mut best: Option<PageEntry> = None;
+        // A directory's key ends in a slash, so its name can sort before `from` while its key sorts after `from`. Of
+        // such directories, the one with the longest name has the smallest key.
+        for (at, _) in from.match_indices(|letter| letter <= '/') {
+            best = self.get(directory, &from[..at]).await?.filter(|entry| key(entry).as_str() >= from).or(best);
+        }
+        let mut name = from.to_owned();
+        while let Some(entry) = self.seek(directory, &name).await? {
+            let best_key = best.as_ref().map(key);
+            if entry.name < name || best_key.as_ref().is_some_and(|best| entry.name > *best) {
+                break;
+            }
+            name = format!("{}\0", entry.name);
+            if best_key.is_none_or(|best| key(&entry) < best) {
+                best = Some(entry);
+            }
+        }
+        Ok(best)
+    }
+
+    /// The first file whose path is at least `from`, in byte order. A non-empty directory is not entered if its path,
+    /// with the trailing slash, is longer than `fold_beyond` bytes. Its path is then returned without a file.
+    pub(super) async fn first_from(
+        &self,
+        root: Root,
+        from: &str,
+        fold_beyond: usize,
+    ) -> Result<Option<(String, Option<File>)>, ReadError> {
+        // Directories to search, innermost last: block, path, and the smallest key of interest in it.
+        let mut open = vec![(root.block(), String::new(), from.to_owned())];
+        while let Some((directory, path, from)) = open.pop() {
+            let (name, below) = from.split_at(from.find('/').map_or(from.len(), |at| at + 1));
+            let Some(entry) = self.seek_key(directory, name).await? else { continue };
+            let key = key(&entry);
+            let (full, below) = (format!("{path}{key}"), if key == name { below } else { "" });
+            match entry.item {
+                Item::File(file) => return Ok(Some((full, Some(file)))),
+                Item::Symlink { .. } => match self.file(root, &full).await? {
+                    Some((_, file)) => return Ok(Some((full, Some(file)))),
+                    None => open.push((directory, path, format!("{key}\0"))),
+                },
+                Item::Directory { block, .. } => {
+                    // Continue after this directory later. "0" is the character after "/", so this skips all keys
+                    // inside it.
+                    open.push((directory, path, format!("{}0", entry.name)));
+                    if block.totals.files == 0 || open.len() > MAX_DEPTH {
+                        continue;
+                    }
+                    if full.len() > fold_beyond && below.is_empty() {
+                        return Ok(Some((full, None)));
+                    }
+                    open.push((block.hash, full, below.to_owned()));
+                }
+            }
+        }
+        Ok(None)
+    }
+}

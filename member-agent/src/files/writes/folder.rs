@@ -1,0 +1,312 @@
+//! Writes to a directory of this machine, through the backend of writable mounts.
+//!
+//! The hub's users have no account on this machine. So a new entry gets the owner of its directory, and a replaced file
+//! keeps its owner.
+
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use fluvial_model::datasets::writes::{Kind, Listed, NewFile};
+use fluvial_model::manifest::RelativePath;
+use fluvial_model::protocol::desired::FolderAccess;
+use fluvial_model::protocol::report::Problem;
+use fluvial_mount::write::backend::{Attr, CreateAttrs, Kind as EntryKind, OpenFile, OpenMode, WritableBackend as _};
+use fluvial_mount::write::directory::Directory;
+use fluvial_transfer::access::protected::{self, Protected};
+use fluvial_transfer::backend::local::{is_temporary, temporary_name};
+
+use super::target::{Draft, Target, io_problem, parents};
+
+/// These directories are never written, even if a dataset names one as its source.
+const SYSTEM_DIRECTORIES: &[&str] = &[
+    "/bin",
+    "/boot",
+    "/etc",
+    "/lib",
+    "/lib64",
+    "/proc",
+    "/run/systemd",
+    "/sbin",
+    "/sys",
+    "/usr/bin",
+    "/usr/lib",
+    "/usr/lib64",
+    "/usr/libexec",
+    "/usr/local/bin",
+    "/usr/local/lib",
+    "/usr/local/sbin",
+    "/usr/sbin",
+    "/var/spool",
+];
+const OWNER_WRITES: u32 = 0o200;
+const GROUP_WRITES: u32 = 0o020;
+
+pub(super) struct Folder(Arc<Tree>);
+
+struct Tree {
+    directory: Directory,
+    /// The directory's canonical path, without symbolic links.
+    root: PathBuf,
+}
+
+/// A file that is being uploaded. It has a temporary name, which scans leave out.
+#[derive(Clone)]
+struct Temporary {
+    tree: Arc<Tree>,
+    file: Arc<dyn OpenFile>,
+    name: RelativePath,
+    path: RelativePath,
+    exclusive: bool,
+}
+
+async fn blocking<T: Send + 'static>(call: impl FnOnce() -> io::Result<T> + Send + 'static) -> Result<T, Problem> {
+    let done = fluvial_runtime::spawn_blocking(call).await;
+    done.unwrap_or_else(|_| Err(io::Error::other("the agent is shutting down"))).map_err(io_problem)
+}
+
+fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+fn reserved() -> io::Error {
+    io::Error::new(ErrorKind::PermissionDenied, protected::REASON)
+}
+
+fn tag(attr: &Attr) -> String {
+    let changed = attr.modified.duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+    format!("{}-{}-{}", attr.identity, attr.size, changed.as_nanos())
+}
+
+fn child(directory: &RelativePath, name: &str) -> io::Result<RelativePath> {
+    directory.join(name).map_err(|error| io::Error::new(ErrorKind::InvalidFilename, error))
+}
+
+fn parent(path: &RelativePath) -> RelativePath {
+    path.parent().unwrap_or_else(RelativePath::root)
+}
+
+fn inherited(directory: &Attr, mode: u32) -> CreateAttrs {
+    CreateAttrs { mode: mode | (directory.mode & GROUP_WRITES), owner: directory.owner }
+}
+
+impl Folder {
+    pub(super) async fn open(root: &Path, create: bool, access: FolderAccess) -> Result<Self, Problem> {
+        let root = root.to_owned();
+        blocking(move || {
+            if create {
+                std::fs::create_dir_all(&root)?;
+            }
+            let unusable = |error| io::Error::other(format!("open {}: {error}", root.display()));
+            let real = root.canonicalize().map_err(unusable)?;
+            protected::check(&access, &real).map_err(|why| io::Error::new(ErrorKind::PermissionDenied, why))?;
+            let directory =
+                Directory::open(&real).map_err(unusable)?.protecting(Protected::against(&access).inside(&real));
+            Ok(Self(Arc::new(Tree { directory, root: real })))
+        })
+        .await
+    }
+
+    async fn run<T: Send + 'static>(
+        &self,
+        call: impl FnOnce(Arc<Tree>) -> io::Result<T> + Send + 'static,
+    ) -> Result<T, Problem> {
+        let tree = self.0.clone();
+        blocking(move || call(tree)).await
+    }
+}
+
+impl Tree {
+    fn kind(&self, path: &RelativePath) -> io::Result<Kind> {
+        let attr = self.directory.stat(path)?;
+        Ok(match attr.kind {
+            EntryKind::File => Kind::File { size: attr.size, mtime: attr.modified.try_into().ok(), tag: tag(&attr) },
+            EntryKind::Directory => Kind::Directory,
+            EntryKind::Link => Kind::Symlink { target: self.directory.read_link(path)? },
+        })
+    }
+
+    /// Like [`Self::admit`], for an entry that is replaced, moved or removed.
+    fn admit_replacing(&self, path: &RelativePath) -> io::Result<(RelativePath, Attr)> {
+        if self.directory.is_fixed(path) {
+            return Err(reserved());
+        }
+        self.admit(path)
+    }
+
+    /// Checks that `path` may change, and returns the nearest directory above it that exists.
+    fn admit(&self, path: &RelativePath) -> io::Result<(RelativePath, Attr)> {
+        let denied = |why: &str| Err(io::Error::new(ErrorKind::PermissionDenied, why));
+        let full = self.root.join(path.as_str());
+        let is_system = |system: &&str| full.starts_with(system) || Path::new(system).starts_with(&full);
+        if SYSTEM_DIRECTORIES.iter().any(is_system) || full.iter().any(|name| name == ".ssh") {
+            return denied("the system's directories and .ssh are written only through a mount");
+        }
+        if path.name().is_some_and(is_temporary) {
+            return denied("Fluvial uses this name for its temporary files");
+        }
+        for above in parents(path) {
+            match if_present(self.directory.stat(&above))? {
+                Some(attr) if attr.kind != EntryKind::Directory => return Err(ErrorKind::NotADirectory.into()),
+                Some(attr) if attr.mode & OWNER_WRITES == 0 => return denied("its directory has a read-only mode"),
+                Some(attr) => return Ok((above, attr)),
+                None => {}
+            }
+        }
+        Err(ErrorKind::IsADirectory.into())
+    }
+
+    fn make_directories(&self, path: &RelativePath) -> io::Result<()> {
+        if let Some(attr) = if_present(self.directory.stat(path))? {
+            return if attr.kind == EntryKind::Directory { Ok(()) } else { Err(ErrorKind::AlreadyExists.into()) };
+        }
+        let (mut at, above) = self.admit(path)?;
+        for name in path.components().skip(at.depth()) {
+            let below = child(&at, name)?;
+            match self.directory.make_directory(&below, inherited(&above, 0o755)) {
+                Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
+                made => made.and_then(|()| self.directory.sync_directory(&at))?,
+            }
+            at = below;
+        }
+        Ok(())
+    }
+
+    fn move_to(&self, from: &RelativePath, to: &RelativePath, replace: bool) -> io::Result<()> {
+        self.make_directories(&parent(to))?;
+        match self.directory.rename(from, to, replace) {
+            // NFS does not support a rename that refuses to replace, so check for an existing entry first.
+            Err(error) if !replace && error.kind() == ErrorKind::InvalidInput => {
+                if if_present(self.directory.stat(to))?.is_some() {
+                    return Err(ErrorKind::AlreadyExists.into());
+                }
+                self.directory.rename(from, to, true)?;
+            }
+            renamed => renamed?,
+        }
+        self.directory.sync_directory(&parent(to))
+    }
+
+    /// Removes a directory that is empty except for temporary files. Listings do not show those, so they must not
+    /// prevent the removal.
+    fn remove_directory(&self, path: &RelativePath) -> io::Result<()> {
+        let entries = self.directory.list(path)?;
+        if entries.iter().all(|entry| is_temporary(&entry.name)) {
+            entries.iter().try_for_each(|entry| self.directory.unlink(&child(path, &entry.name)?))?;
+        }
+        self.directory.remove_directory(path)
+    }
+}
+
+#[async_trait]
+impl Target for Folder {
+    async fn stat(&self, path: RelativePath) -> Result<Kind, Problem> {
+        self.run(move |tree| match tree.kind(&path) {
+            Err(error) if error.kind() == ErrorKind::PermissionDenied && tree.directory.is_fixed(&path) => {
+                Err(reserved())
+            }
+            kind => kind,
+        })
+        .await
+    }
+
+    async fn list(&self, path: RelativePath) -> Result<Vec<Listed>, Problem> {
+        self.run(move |tree| {
+            let mut listed = Vec::new();
+            for entry in tree.directory.list(&path)?.into_iter().filter(|entry| !is_temporary(&entry.name)) {
+                let Ok(below) = path.join(&entry.name) else { continue };
+                listed.extend(if_present(tree.kind(&below))?.map(|kind| Listed { name: entry.name, kind }));
+            }
+            Ok(listed)
+        })
+        .await
+    }
+
+    async fn read(&self, path: RelativePath, expected: String, offset: u64, length: u32) -> Result<Bytes, Problem> {
+        self.run(move |tree| {
+            let file = tree.directory.open(&path, OpenMode::default())?;
+            let data = file.read(offset, length)?;
+            let changed = || io::Error::new(ErrorKind::StaleNetworkFileHandle, "it has changed since it was opened");
+            (tag(&file.attr()?) == expected).then(|| data.into()).ok_or_else(changed)
+        })
+        .await
+    }
+
+    async fn create(&self, path: RelativePath, new: NewFile) -> Result<Box<dyn Draft>, Problem> {
+        let temporary = self.run(move |tree| {
+            // Missing parent directories are created only at the commit, so that a failed upload leaves none behind.
+            let (at, above) = tree.admit_replacing(&path)?;
+            let mut attrs = match if_present(tree.directory.stat(&path))? {
+                Some(old) if old.kind == EntryKind::Directory => return Err(ErrorKind::IsADirectory.into()),
+                Some(_) if new.exclusive => return Err(ErrorKind::AlreadyExists.into()),
+                Some(old) if old.kind == EntryKind::File => CreateAttrs { mode: old.mode, owner: old.owner },
+                _ => inherited(&above, 0o644),
+            };
+            attrs.mode = new.mode.unwrap_or(attrs.mode) & 0o777;
+            let name = child(&at, &temporary_name())?;
+            let how = OpenMode { write: true, exclusive: true, ..OpenMode::default() };
+            let file = tree.directory.create(&name, attrs, how)?;
+            Ok(Temporary { tree, file, name, path, exclusive: new.exclusive })
+        });
+        Ok(Box::new(temporary.await?))
+    }
+
+    async fn make_directory(&self, path: RelativePath) -> Result<(), Problem> {
+        self.run(move |tree| tree.make_directories(&path)).await
+    }
+
+    async fn remove(&self, path: RelativePath) -> Result<(), Problem> {
+        self.run(move |tree| {
+            tree.admit_replacing(&path)?;
+            match tree.directory.stat(&path)?.kind {
+                EntryKind::Directory => tree.remove_directory(&path)?,
+                EntryKind::File | EntryKind::Link => tree.directory.unlink(&path)?,
+            }
+            tree.directory.sync_directory(&parent(&path))
+        })
+        .await
+    }
+
+    async fn rename(&self, from: RelativePath, to: RelativePath) -> Result<(), Problem> {
+        self.run(move |tree| {
+            tree.admit_replacing(&from)?;
+            tree.admit_replacing(&to)?;
+            if let Kind::Symlink { target } = tree.kind(&from)? {
+                fluvial_transfer::backend::check_link(&to, &target)
+                    .map_err(|why| io::Error::new(ErrorKind::InvalidInput, why))?;
+            }
+            tree.move_to(&from, &to, true)
+        })
+        .await
+    }
+}
+
+#[async_trait]
+impl Draft for Temporary {
+    async fn append(&mut self, offset: u64, data: Bytes) -> Result<(), Problem> {
+        /// The file is synced after every so many bytes, so that the commit does not have to wait for a whole large
+        /// file.
+        const SYNC_BYTES: u64 = 256 << 20;
+        let file = self.file.clone();
+        blocking(move || {
+            file.write(offset, &data, false)?;
+            if offset % SYNC_BYTES + data.len() as u64 >= SYNC_BYTES { file.sync(true) } else { Ok(()) }
+        })
+        .await
+    }
+
+    async fn commit(&mut self, _size: u64) -> Result<(), Problem> {
+        let Self { tree, file, name, path, exclusive } = self.clone();
+        blocking(move || file.sync(false).and_then(|()| tree.move_to(&name, &path, !exclusive))).await
+    }
+
+    async fn discard(&mut self) -> Result<(), Problem> {
+        let Self { tree, name, .. } = self.clone();
+        blocking(move || if_present(tree.directory.unlink(&name)).map(drop)).await
+    }
+}

@@ -1,0 +1,244 @@
+//! Writes to an object store. Every store accepts new files. Only S3, which can be a dataset's writable source,
+//! supports the other calls.
+
+use std::io::ErrorKind;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use fluvial_model::datasets::writes::{Kind, Listed, NewFile};
+use fluvial_model::manifest::{Entry, File, RelativePath};
+use fluvial_model::protocol::report::Problem;
+use fluvial_model::reason::Reason;
+use fluvial_model::uri::Uri;
+use fluvial_transfer::backend::objects::Objects;
+use fluvial_transfer::backend::uploader::Uploader;
+use fluvial_transfer::backend::{Attributes, Found, StorageBackend, Tag};
+use fluvial_transfer::{Location, TransferError};
+use futures::future::try_join_all;
+use jiff::Timestamp;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use super::target::{Draft, Target, failed, io_problem, parents, problem};
+
+/// The memory that all uploads share. An upload with larger parts takes all of it, and so runs alone.
+pub(super) const BUFFERED_MIB: usize = 128;
+const MIB: u64 = 1 << 20;
+/// Enough for the largest object of S3, 5 TiB.
+const MAX_PART_BYTES: u64 = 525 * MIB;
+/// The largest file that can be renamed. A rename is a copy in the store, which must finish well within one call's
+/// timeout.
+const MAX_RENAMED_BYTES: u64 = 1024 * MIB;
+
+#[derive(Clone)]
+pub(super) struct Store {
+    backend: Arc<dyn StorageBackend>,
+    /// The same backend, if it can be a writable source.
+    s3: Option<Arc<Objects>>,
+    /// One permit for each MiB.
+    buffers: Arc<Semaphore>,
+}
+
+/// An object that is sent part by part, or at once if it is small.
+struct Object {
+    store: Store,
+    uploader: Uploader,
+    exclusive: bool,
+    buffer: Vec<u8>,
+    _memory: OwnedSemaphorePermit,
+}
+
+fn kind(Found { entry, tag, .. }: Found) -> Kind {
+    match entry {
+        Entry::File(file) => {
+            let mtime = if file.mtime_ns == 0 { None } else { Timestamp::from_nanosecond(file.mtime_ns.into()).ok() };
+            Kind::File { size: file.size, mtime, tag: tag.0 }
+        }
+        Entry::Directory { .. } => Kind::Directory,
+        Entry::Symlink { target } => Kind::Symlink { target },
+    }
+}
+
+impl Store {
+    pub(super) fn open(uri: &Uri, location: &Location, buffers: Arc<Semaphore>) -> Result<Self, TransferError> {
+        if !uri.takes_mount_writes() {
+            return Ok(Self { backend: location.open()?, s3: None, buffers });
+        }
+        let s3 = Arc::new(Objects::s3(location, &format!("{}{}", uri.authority(), uri.path()))?);
+        Ok(Self { backend: s3.clone(), s3: Some(s3), buffers })
+    }
+
+    fn s3(&self) -> Result<&Objects, Problem> {
+        self.s3.as_deref().ok_or_else(|| problem(Reason::Unsupported, "this store only takes new files"))
+    }
+
+    /// The file or link at a path.
+    async fn object(&self, path: &RelativePath) -> Result<Option<Found>, Problem> {
+        if path.is_root() {
+            return Ok(None);
+        }
+        match self.backend.stat(path).await {
+            Ok(found) => Ok(Some(found).filter(|found| !found.entry.is_directory())),
+            Err(TransferError::NotFound { .. }) => Ok(None),
+            Err(error) => Err(failed(error)),
+        }
+    }
+
+    async fn is_directory(&self, path: &RelativePath) -> Result<bool, Problem> {
+        let Ok(s3) = self.s3() else { return Ok(false) };
+        Ok(path.is_root() || s3.directory(path).await.map_err(failed)?.is_some())
+    }
+
+    /// Checks that `path` is a valid name and that none of its parents is a file. A store would accept both `a` and
+    /// `a/b`, but a dataset cannot have both.
+    async fn admit(&self, path: &RelativePath) -> Result<(), Problem> {
+        if let Some(why) = self.backend.refuses_name(path) {
+            return Err(problem(Reason::Invalid, why));
+        }
+        let above: Vec<_> = parents(path).collect();
+        let lookups: Vec<_> = above.iter().map(|path| self.object(path)).collect();
+        let is_below_file = try_join_all(lookups).await?.iter().any(Option::is_some);
+        if is_below_file { Err(io_problem(ErrorKind::NotADirectory)) } else { Ok(()) }
+    }
+
+    async fn admit_file(&self, path: &RelativePath) -> Result<(), Problem> {
+        let ((), is_directory) = futures::try_join!(self.admit(path), self.is_directory(path))?;
+        if is_directory { Err(io_problem(ErrorKind::IsADirectory)) } else { Ok(()) }
+    }
+
+    /// Removes an entry. Its directory gets a marker object first, because a directory without one would vanish with
+    /// its last entry.
+    async fn delete(&self, path: &RelativePath) -> Result<(), Problem> {
+        let parent = path.parent().unwrap_or_else(RelativePath::root);
+        if !self.s3()?.directory(&parent).await.map_err(failed)?.is_some_and(|level| level.marked) {
+            self.backend.make_directory(&parent, true).await.map_err(failed)?;
+        }
+        self.backend.remove(path).await.map_err(failed)
+    }
+}
+
+#[async_trait]
+impl Target for Store {
+    async fn stat(&self, path: RelativePath) -> Result<Kind, Problem> {
+        if let Some(found) = self.object(&path).await? {
+            return Ok(kind(found));
+        }
+        if self.is_directory(&path).await? { Ok(Kind::Directory) } else { Err(io_problem(ErrorKind::NotFound)) }
+    }
+
+    async fn list(&self, path: RelativePath) -> Result<Vec<Listed>, Problem> {
+        let children = self.s3()?.children(&path).await.map_err(failed)?;
+        let listed = |found: Found| Some(Listed { name: found.path.name()?.to_owned(), kind: kind(found) });
+        Ok(children.into_iter().filter_map(listed).collect())
+    }
+
+    async fn read(&self, path: RelativePath, tag: String, offset: u64, length: u32) -> Result<Bytes, Problem> {
+        self.backend.read(&path, Some(&Tag(tag)), offset, length.into()).await.map_err(failed)
+    }
+
+    async fn create(&self, path: RelativePath, new: NewFile) -> Result<Box<dyn Draft>, Problem> {
+        let size = new.size.unwrap_or(0);
+        let mtime_ns = Timestamp::now().as_nanosecond().try_into().unwrap_or(i64::MAX);
+        let file = File { size, mtime_ns, mode: 0o644, digest: None };
+        let mut uploader = Uploader::new(self.backend.clone(), path.clone(), file, Attributes::default());
+        let part_bytes = uploader.part_size();
+        if part_bytes > MAX_PART_BYTES {
+            return Err(problem(Reason::Invalid, format!("{size} bytes are more than an object can have")));
+        }
+        let mib = new.size.unwrap_or(part_bytes).min(part_bytes).div_ceil(MIB).min(BUFFERED_MIB as u64);
+        let memory = self.buffers.clone().try_acquire_many_owned(mib as u32);
+        let memory = memory.map_err(|_| problem(Reason::Busy, "other uploads take all of the agent's buffers"))?;
+        let ((), old) = futures::try_join!(self.admit_file(&path), self.object(&path))?;
+        let mode = match old.map(|found| found.entry) {
+            Some(_) if new.exclusive => return Err(io_problem(ErrorKind::AlreadyExists)),
+            Some(Entry::File(old)) => old.mode,
+            _ => file.mode,
+        };
+        uploader.file.mode = new.mode.unwrap_or(mode) & 0o777;
+        Ok(Box::new(Object {
+            store: self.clone(),
+            uploader,
+            exclusive: new.exclusive,
+            buffer: Vec::new(),
+            _memory: memory,
+        }))
+    }
+
+    async fn make_directory(&self, path: RelativePath) -> Result<(), Problem> {
+        if self.is_directory(&path).await? {
+            return Ok(());
+        }
+        if futures::try_join!(self.admit(&path), self.object(&path))?.1.is_some() {
+            return Err(io_problem(ErrorKind::AlreadyExists));
+        }
+        self.backend.make_directory(&path, true).await.map_err(failed)
+    }
+
+    async fn remove(&self, path: RelativePath) -> Result<(), Problem> {
+        if self.object(&path).await?.is_none() {
+            let level = self.s3()?.directory(&path).await.map_err(failed)?;
+            if !level.ok_or_else(|| io_problem(ErrorKind::NotFound))?.empty {
+                return Err(io_problem(ErrorKind::DirectoryNotEmpty));
+            }
+        }
+        self.delete(&path).await
+    }
+
+    async fn rename(&self, from: RelativePath, to: RelativePath) -> Result<(), Problem> {
+        let size = match self.stat(from.clone()).await? {
+            _ if from == to => return Ok(()),
+            Kind::File { size, .. } if size <= MAX_RENAMED_BYTES => size,
+            _ => {
+                return Err(problem(
+                    Reason::CrossDevice,
+                    "a bucket renames only files of up to 1 GiB; copy and delete it",
+                ));
+            }
+        };
+        self.admit_file(&to).await?;
+        self.s3()?.copy(&from, &to, size, None).await.map_err(failed)?;
+        self.delete(&from).await
+    }
+}
+
+impl Object {
+    async fn send_part(&mut self) -> Result<(), Problem> {
+        if self.uploader.parts_sent() >= self.store.backend.part_limits().most {
+            return Err(problem(
+                Reason::Invalid,
+                "the size of such a large file must be given at the start of its upload",
+            ));
+        }
+        self.uploader.send(std::mem::take(&mut self.buffer).into()).await.map_err(failed)
+    }
+}
+
+#[async_trait]
+impl Draft for Object {
+    async fn append(&mut self, _offset: u64, mut data: Bytes) -> Result<(), Problem> {
+        let part_bytes = self.uploader.part_size() as usize;
+        while !data.is_empty() {
+            if self.buffer.len() == part_bytes {
+                self.send_part().await?;
+            }
+            let taken = data.split_to(data.len().min(part_bytes - self.buffer.len()));
+            self.buffer.extend_from_slice(&taken);
+        }
+        Ok(())
+    }
+
+    async fn commit(&mut self, size: u64) -> Result<(), Problem> {
+        self.uploader.file.size = size;
+        if self.uploader.parts_sent() > 0 {
+            self.send_part().await?;
+        }
+        if self.exclusive && self.store.object(&self.uploader.path).await?.is_some() {
+            return Err(io_problem(ErrorKind::AlreadyExists));
+        }
+        self.uploader.finish(std::mem::take(&mut self.buffer).into()).await.map(drop).map_err(failed)
+    }
+
+    async fn discard(&mut self) -> Result<(), Problem> {
+        self.uploader.abort().await.map_err(failed)
+    }
+}

@@ -1,0 +1,72 @@
+//! The interface that directories and object stores share as targets of writes.
+
+use std::io::{self, ErrorKind};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use fluvial_model::datasets::writes::{Kind, Listed, NewFile};
+use fluvial_model::manifest::RelativePath;
+use fluvial_model::protocol::report::Problem;
+use fluvial_model::reason::Reason;
+
+use crate::reconciler::report::WorkError;
+
+/// The methods are those of [`fluvial_model::datasets::writes::Call`].
+#[async_trait]
+pub(super) trait Target: Send + Sync {
+    async fn stat(&self, path: RelativePath) -> Result<Kind, Problem>;
+    async fn list(&self, path: RelativePath) -> Result<Vec<Listed>, Problem>;
+    async fn read(&self, path: RelativePath, tag: String, offset: u64, length: u32) -> Result<Bytes, Problem>;
+    async fn create(&self, path: RelativePath, new: NewFile) -> Result<Box<dyn Draft>, Problem>;
+    async fn make_directory(&self, path: RelativePath) -> Result<(), Problem>;
+    async fn remove(&self, path: RelativePath) -> Result<(), Problem>;
+    async fn rename(&self, from: RelativePath, to: RelativePath) -> Result<(), Problem>;
+}
+
+/// A file that is being written, and is not visible to readers yet.
+#[async_trait]
+pub(super) trait Draft: Send {
+    /// Appends at `offset`, which is the size so far.
+    async fn append(&mut self, offset: u64, data: Bytes) -> Result<(), Problem>;
+    /// Makes the file durable and visible.
+    async fn commit(&mut self, size: u64) -> Result<(), Problem>;
+    async fn discard(&mut self) -> Result<(), Problem>;
+}
+
+pub(super) fn problem(reason: Reason, message: impl Into<String>) -> Problem {
+    Problem { reason, message: message.into(), retrying: false }
+}
+
+pub(super) fn failed(error: impl Into<WorkError>) -> Problem {
+    match error.into() {
+        WorkError::Problem(problem) => problem,
+        WorkError::Cancelled => problem(Reason::Unreachable, "the agent is shutting down"),
+    }
+}
+
+/// Converts an I/O error to a problem. Clients convert these reasons back into error numbers.
+pub(super) fn io_problem(error: impl Into<io::Error>) -> Problem {
+    let error: io::Error = error.into();
+    let reason = match error.kind() {
+        kind if kind == ErrorKind::NotADirectory || error.raw_os_error() == Some(nix::libc::ELOOP) => {
+            return problem(Reason::NotADirectory, "a file or a symbolic link is where a directory is needed");
+        }
+        ErrorKind::NotFound => return problem(Reason::NotFound, "there is no such file or directory"),
+        ErrorKind::AlreadyExists => return problem(Reason::AlreadyExists, "it exists"),
+        ErrorKind::IsADirectory => Reason::IsADirectory,
+        ErrorKind::DirectoryNotEmpty => Reason::NotEmpty,
+        ErrorKind::CrossesDevices => Reason::CrossDevice,
+        ErrorKind::PermissionDenied => Reason::AccessDenied,
+        ErrorKind::ReadOnlyFilesystem => Reason::ReadOnly,
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Reason::NoSpace,
+        ErrorKind::StaleNetworkFileHandle => Reason::SourceChanged,
+        ErrorKind::InvalidInput | ErrorKind::InvalidFilename => Reason::Invalid,
+        _ => Reason::Internal,
+    };
+    problem(reason, error.to_string())
+}
+
+/// The directories above a path, nearest first, down to the root.
+pub(super) fn parents(path: &RelativePath) -> impl Iterator<Item = RelativePath> + use<> {
+    std::iter::successors(path.parent(), RelativePath::parent)
+}

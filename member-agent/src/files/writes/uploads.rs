@@ -1,0 +1,136 @@
+//! The uploads that are under way. Each is a task that puts its chunks in order, and cleans up if its writer goes away.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use fluvial_model::datasets::writes::{CHUNKS_IN_FLIGHT, NewFile};
+use fluvial_model::manifest::RelativePath;
+use fluvial_model::protocol::report::Problem;
+use fluvial_model::reason::Reason;
+use tokio::sync::{Semaphore, mpsc, oneshot};
+
+use super::target::{Draft, Target, problem};
+
+const MAX_UPLOADS: usize = 64;
+/// An upload that receives no chunk for this long is discarded.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+
+struct Chunk {
+    offset: u64,
+    data: Bytes,
+    commit: bool,
+    done: oneshot::Sender<Result<(), Problem>>,
+}
+
+pub(super) struct Uploads {
+    open: Mutex<HashMap<String, mpsc::Sender<Chunk>>>,
+    places: Arc<Semaphore>,
+}
+
+impl Default for Uploads {
+    fn default() -> Self {
+        Self { open: Mutex::default(), places: Arc::new(Semaphore::new(MAX_UPLOADS)) }
+    }
+}
+
+impl Uploads {
+    fn open(&self) -> MutexGuard<'_, HashMap<String, mpsc::Sender<Chunk>>> {
+        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Starts an upload. It replaces any earlier upload with the same key.
+    pub(super) async fn begin(
+        &self,
+        key: String,
+        target: Arc<dyn Target>,
+        path: RelativePath,
+        new: NewFile,
+    ) -> Result<(), Problem> {
+        let place = self.places.clone().try_acquire_owned();
+        let place =
+            place.map_err(|_| problem(Reason::Busy, format!("the agent has {MAX_UPLOADS} uploads under way")))?;
+        let upload =
+            Upload { draft: target.create(path, new).await?, size: new.size, written: 0, early: BTreeMap::new() };
+        let (sender, chunks) = mpsc::channel(CHUNKS_IN_FLIGHT);
+        fluvial_runtime::spawn(async move {
+            upload.run(chunks).await;
+            drop(place);
+        });
+        let mut open = self.open();
+        open.retain(|_, sender| !sender.is_closed());
+        open.insert(key, sender);
+        Ok(())
+    }
+
+    pub(super) async fn write(&self, key: &str, offset: u64, data: Bytes, commit: bool) -> Result<(), Problem> {
+        let lost =
+            || problem(Reason::UploadLost, "the agent no longer has the start of the upload; send the file again");
+        let (sender, (done, result)) = (self.open().get(key).cloned().ok_or_else(lost)?, oneshot::channel());
+        sender.send(Chunk { offset, data, commit, done }).await.map_err(|_| lost())?;
+        result.await.map_err(|_| lost())?
+    }
+
+    pub(super) fn abort(&self, key: &str) {
+        self.open().remove(key);
+    }
+}
+
+struct Upload {
+    draft: Box<dyn Draft>,
+    /// The size that the writer announced, if any.
+    size: Option<u64>,
+    written: u64,
+    /// Chunks that arrived before the ones preceding them, by offset.
+    early: BTreeMap<u64, Bytes>,
+}
+
+impl Upload {
+    async fn run(mut self, mut chunks: mpsc::Receiver<Chunk>) {
+        let mut failure = None;
+        while let Ok(Some(Chunk { offset, data, commit, done })) =
+            tokio::time::timeout(IDLE_TIMEOUT, chunks.recv()).await
+        {
+            if let Err(problem) = self.take(offset, data, commit).await {
+                failure = Some((done, problem));
+                break;
+            }
+            // The hub may have stopped waiting.
+            let _ = done.send(Ok(()));
+            if commit {
+                return;
+            }
+        }
+        if let Err(problem) = self.draft.discard().await {
+            tracing::warn!(error = problem.message, "failed to remove an unfinished upload");
+        }
+        if let Some((done, problem)) = failure {
+            let waiting = std::iter::from_fn(|| chunks.try_recv().ok().map(|chunk| chunk.done));
+            waiting.chain([done]).for_each(|done| drop(done.send(Err(problem.clone()))));
+        }
+    }
+
+    async fn take(&mut self, offset: u64, data: Bytes, commit: bool) -> Result<(), Problem> {
+        let end = offset.saturating_add(data.len() as u64);
+        if let Some(size) = self.size.filter(|size| end > *size || (commit && end < *size)) {
+            return Err(problem(Reason::Invalid, format!("{size} bytes were announced, but {end} were sent")));
+        }
+        self.early.insert(offset, data);
+        while let Some(next) = self.early.first_entry().filter(|next| *next.key() <= self.written) {
+            let (offset, data) = next.remove_entry();
+            // Skip the bytes that were written already, which a repeated request sends again.
+            let data = data.slice((self.written - offset).min(data.len() as u64) as usize..);
+            let length = data.len() as u64;
+            self.draft.append(self.written, data).await?;
+            self.written += length;
+        }
+        if self.early.len() > CHUNKS_IN_FLIGHT || (commit && (self.written != end || !self.early.is_empty())) {
+            return Err(problem(
+                Reason::Invalid,
+                format!("the upload continues at offset {}, not {offset}", self.written),
+            ));
+        }
+        if commit { self.draft.commit(end).await } else { Ok(()) }
+    }
+}

@@ -1,0 +1,221 @@
+//! Volumes on this machine: staged once, published for each pod.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use fluvial_model::causes::chain;
+use fluvial_mount::device::{self, FS_TYPE, MountLine};
+use fluvial_proto::csi::node_server;
+use fluvial_proto::csi::node_service_capability::{Rpc, rpc::Type};
+use fluvial_proto::csi::volume_capability::access_mode::Mode;
+use fluvial_proto::csi::volume_usage::Unit;
+use fluvial_proto::csi::{
+    NodeGetCapabilitiesRequest, NodeGetCapabilitiesResponse, NodeGetInfoRequest, NodeGetInfoResponse,
+    NodeGetVolumeStatsRequest, NodeGetVolumeStatsResponse, NodePublishVolumeRequest, NodePublishVolumeResponse,
+    NodeServiceCapability, NodeStageVolumeRequest, NodeStageVolumeResponse, NodeUnpublishVolumeRequest,
+    NodeUnpublishVolumeResponse, NodeUnstageVolumeRequest, NodeUnstageVolumeResponse, VolumeCondition, VolumeUsage,
+};
+use nix::sys::statvfs::{Statvfs, statvfs};
+use tonic::{Request, Response, Status};
+
+use super::request::{check, check_kubelet_directory, dataset, fs_group, required};
+use crate::machine::volumes::{Error, Volumes};
+
+pub(super) struct Node {
+    pub(super) name: String,
+    pub(super) volumes: Volumes,
+    /// Directory for the mounts that the kubelet does not stage, such as writable ones.
+    pub(super) writable: PathBuf,
+    /// Set for an agent in a pod: the kubelet's directory. The node sees the agent's mounts only below this directory.
+    pub(super) shared: Option<PathBuf>,
+}
+
+/// Whether the request asks for write access.
+fn writes(request: &NodePublishVolumeRequest) -> bool {
+    let mode = request.volume_capability.as_ref().and_then(|capability| capability.access_mode.as_ref());
+    let reads = [Mode::SingleNodeReaderOnly, Mode::MultiNodeReaderOnly, Mode::Unknown];
+    !request.readonly && mode.is_some_and(|mode| !reads.contains(&mode.mode()))
+}
+
+/// Maps a volume error to a gRPC status.
+pub(super) fn refused(error: &Error) -> Status {
+    let message = chain(error);
+    match error {
+        Error::NotAssigned { .. } => Status::not_found(message),
+        Error::Taken { .. } => Status::already_exists(message),
+        Error::NotMounted { .. } => Status::deadline_exceeded(message),
+        Error::Ending | Error::Loading { .. } => Status::unavailable(message),
+        _ => Status::internal(message),
+    }
+}
+
+/// Runs a mount query or change on a blocking thread. It can hang on an unserved mount; the caller retries.
+async fn blocking<T: Send + 'static>(call: impl FnOnce() -> io::Result<T> + Send + 'static) -> Result<T, Status> {
+    let done =
+        fluvial_runtime::spawn_blocking(call).await.map_err(|_| Status::unavailable("the agent is shutting down"))?;
+    done.map_err(|error| Status::internal(error.to_string()))
+}
+
+/// Returns the mount at a directory, if any.
+fn mounted(directory: &Path) -> io::Result<Option<MountLine>> {
+    match device::mount_point(directory) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        named => device::mounted_at(&named?),
+    }
+}
+
+/// Returns the Fluvial mount, or the bound directory of an engine's socket, at a directory.
+fn own_mount(directory: &Path) -> io::Result<Option<MountLine>> {
+    let is_socket = |root: &str| root.contains("/engines/") && root.ends_with("/mount");
+    Ok(mounted(directory)?.filter(|line| line.fs_type == FS_TYPE || is_socket(&line.root)))
+}
+
+/// Bind-mounts a staged volume at a pod's target path.
+fn publish(staged: &Path, target: &Path) -> Result<(), Status> {
+    let failed = |error: io::Error| Status::internal(format!("publish at {}: {error}", target.display()));
+    let Some(volume) = own_mount(staged).map_err(failed)? else {
+        return Err(Status::failed_precondition(format!("nothing is staged at {}", staged.display())));
+    };
+    match mounted(target).map_err(failed)? {
+        Some(there) if (&there.device, &there.root) == (&volume.device, &volume.root) => return Ok(()),
+        Some(there) => {
+            let message = format!("{} is a mount of {} ({})", target.display(), there.source, there.fs_type);
+            return Err(Status::already_exists(message));
+        }
+        None => {}
+    }
+    std::fs::create_dir_all(target).and_then(|()| device::bind(staged, target)).map_err(failed)
+}
+
+/// Unmounts a pod's target path and removes the directory.
+fn unpublish(target: &Path) -> io::Result<()> {
+    while mounted(target)?.is_some() {
+        device::unmount(target)?;
+    }
+    match std::fs::remove_dir(target) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
+    }
+}
+
+fn usage(found: &Statvfs) -> Vec<VolumeUsage> {
+    let number = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
+    let of = |total: u64, available: u64, unit: Unit| VolumeUsage {
+        available: number(available),
+        total: number(total),
+        used: number(total.saturating_sub(available)),
+        unit: unit.into(),
+    };
+    let size = found.fragment_size();
+    vec![
+        of(found.blocks() * size, found.blocks_available() * size, Unit::Bytes),
+        of(found.files(), found.files_available(), Unit::Inodes),
+    ]
+}
+
+#[tonic::async_trait]
+impl node_server::Node for Node {
+    async fn node_stage_volume(
+        &self,
+        request: Request<NodeStageVolumeRequest>,
+    ) -> Result<Response<NodeStageVolumeResponse>, Status> {
+        let NodeStageVolumeRequest { volume_id, staging_target_path, volume_capability } = request.into_inner();
+        let volume = required("volume_id", &volume_id)?;
+        let directory = required("staging_target_path", &staging_target_path)?;
+        check(volume_capability.as_slice())?;
+        self.shared.as_deref().map_or(Ok(()), |shared| check_kubelet_directory(shared, directory))?;
+        let Some(dataset) = dataset(volume) else {
+            return Err(Status::not_found(format!("volume {volume} names no dataset: its id must be NAMESPACE/NAME")));
+        };
+        self.volumes.stage(dataset, Path::new(directory)).await.map_err(|error| refused(&error))?;
+        Ok(Response::new(NodeStageVolumeResponse {}))
+    }
+
+    async fn node_unstage_volume(
+        &self,
+        request: Request<NodeUnstageVolumeRequest>,
+    ) -> Result<Response<NodeUnstageVolumeResponse>, Status> {
+        let request = request.get_ref();
+        required("volume_id", &request.volume_id)?;
+        let directory = required("staging_target_path", &request.staging_target_path)?;
+        self.volumes.unstage(Path::new(directory)).await.map_err(|error| refused(&error))?;
+        Ok(Response::new(NodeUnstageVolumeResponse {}))
+    }
+
+    async fn node_publish_volume(
+        &self,
+        request: Request<NodePublishVolumeRequest>,
+    ) -> Result<Response<NodePublishVolumeResponse>, Status> {
+        let request = request.into_inner();
+        let volume = required("volume_id", &request.volume_id)?;
+        let target = PathBuf::from(required("target_path", &request.target_path)?);
+        check(request.volume_capability.as_slice())?;
+        let mut staged = PathBuf::from(required("staging_target_path", &request.staging_target_path)?);
+        if let Some(dataset) = dataset(volume)
+            && writes(&request)
+        {
+            let writable = self.volumes.stage_writable(dataset, &self.writable).await;
+            staged = writable.map_err(|error| refused(&error))?.unwrap_or(staged);
+        }
+        let (volumes, directory) = (self.volumes.clone(), staged.clone());
+        let group = fs_group(request.volume_capability.as_ref())?;
+        if let Some(extra) = blocking(move || Ok(volumes.extra_mount(&directory, group))).await? {
+            // A running pod keeps the mount that it started with.
+            let published = target.clone();
+            if blocking(move || own_mount(&published)).await?.is_some() {
+                return Ok(Response::new(NodePublishVolumeResponse {}));
+            }
+            staged = self.volumes.stage_extra(&extra, &self.writable).await.map_err(|error| refused(&error))?;
+        }
+        blocking(move || Ok(publish(&staged, &target))).await??;
+        Ok(Response::new(NodePublishVolumeResponse {}))
+    }
+
+    async fn node_unpublish_volume(
+        &self,
+        request: Request<NodeUnpublishVolumeRequest>,
+    ) -> Result<Response<NodeUnpublishVolumeResponse>, Status> {
+        required("volume_id", &request.get_ref().volume_id)?;
+        let target = PathBuf::from(required("target_path", &request.get_ref().target_path)?);
+        blocking(move || unpublish(&target)).await?;
+        Ok(Response::new(NodeUnpublishVolumeResponse {}))
+    }
+
+    async fn node_get_volume_stats(
+        &self,
+        request: Request<NodeGetVolumeStatsRequest>,
+    ) -> Result<Response<NodeGetVolumeStatsResponse>, Status> {
+        let NodeGetVolumeStatsRequest { volume_id, volume_path } = request.into_inner();
+        required("volume_id", &volume_id)?;
+        let path = PathBuf::from(required("volume_path", &volume_path)?);
+        let table = path.clone();
+        let line = blocking(move || own_mount(&table)).await?;
+        let state =
+            dataset(&volume_id).zip(line).and_then(|(dataset, line)| self.volumes.volume_status(dataset, &line));
+        let missing = || Status::not_found(format!("volume {volume_id} is not at {volume_path}"));
+        let state = state.ok_or_else(missing)?;
+        // `statvfs` would block while no process serves the mount.
+        let usage = if state.mounted {
+            usage(&blocking(move || Ok(statvfs(&path)?)).await?)
+        } else {
+            // Send empty usage figures, because the kubelet drops an answer without usage, including its volume
+            // condition.
+            [Unit::Bytes, Unit::Inodes].map(|unit| VolumeUsage { unit: unit.into(), ..VolumeUsage::default() }).into()
+        };
+        let condition = VolumeCondition { abnormal: !state.mounted, message: state.problem };
+        Ok(Response::new(NodeGetVolumeStatsResponse { usage, volume_condition: Some(condition) }))
+    }
+
+    async fn node_get_capabilities(
+        &self,
+        _: Request<NodeGetCapabilitiesRequest>,
+    ) -> Result<Response<NodeGetCapabilitiesResponse>, Status> {
+        let all = [Type::StageUnstageVolume, Type::GetVolumeStats, Type::VolumeCondition, Type::VolumeMountGroup];
+        let capabilities = all.map(|can| NodeServiceCapability { rpc: Some(Rpc { r#type: can.into() }) });
+        Ok(Response::new(NodeGetCapabilitiesResponse { capabilities: capabilities.into() }))
+    }
+
+    async fn node_get_info(&self, _: Request<NodeGetInfoRequest>) -> Result<Response<NodeGetInfoResponse>, Status> {
+        Ok(Response::new(NodeGetInfoResponse { node_id: self.name.clone() }))
+    }
+}

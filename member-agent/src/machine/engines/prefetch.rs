@@ -1,0 +1,143 @@
+//! Fills an engine's cache by reading through its mount. That works the same way for every engine, and gives exact
+//! progress.
+
+use std::fs::File;
+use std::io::{self, BufReader, Read as _, Seek as _, SeekFrom};
+use std::path::{Path, PathBuf};
+
+use fluvial_engine::PrefetchProgress;
+use fluvial_model::caching::peer_cache::RANGE_BYTES;
+use fluvial_model::manifest::{BlockHash, Entry, RelativePath};
+use fluvial_transfer::TransferError;
+use fluvial_transfer::backend::local::LocalBackend;
+use fluvial_transfer::backend::{Detail, Found, LISTING_QUEUE, Reader as _};
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
+use tokio::sync::{mpsc, watch};
+use tokio_stream::wrappers::ReceiverStream;
+
+use super::backend::check_mounted;
+use super::registry::Serving;
+use crate::state::locate::is_below;
+
+/// How many ranges are read concurrently.
+const STREAMS: usize = 8;
+
+/// One worker's part of a load.
+pub(crate) struct Prefetch<'a> {
+    pub serving: &'a Serving,
+    /// The files and directories to load. If it is empty, the whole dataset is loaded.
+    pub paths: &'a [RelativePath],
+    /// The ranges are dealt out among `shares` workers, and this worker reads those of number `share`.
+    pub share: u64,
+    pub shares: u64,
+}
+
+struct Range {
+    file: PathBuf,
+    offset: u64,
+    length: u64,
+}
+
+impl Range {
+    fn read(&self) -> io::Result<()> {
+        let mut file = File::open(&self.file)?;
+        // Drop cached pages: reads served from the page cache would never reach the engine.
+        let (offset, length) = (self.offset.cast_signed(), self.length.cast_signed());
+        posix_fadvise(&file, offset, length, PosixFadviseAdvice::POSIX_FADV_DONTNEED)?;
+        file.seek(SeekFrom::Start(self.offset))?;
+        io::copy(&mut BufReader::with_capacity(1 << 20, file.take(self.length)), &mut io::sink()).map(drop)
+    }
+}
+
+/// What is done with each range.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Pass {
+    Count,
+    Read,
+}
+
+impl Prefetch<'_> {
+    /// Counts or reads this worker's ranges.
+    pub(crate) async fn run(
+        &self,
+        pass: Pass,
+        progress: &watch::Sender<PrefetchProgress>,
+    ) -> Result<(), TransferError> {
+        let mut paths: Vec<&Path> = self.paths.iter().map(|path| Path::new(path.as_str())).collect();
+        paths.sort();
+        paths.dedup_by(|inner, outer| inner.starts_with(outer));
+        if paths.is_empty() {
+            paths.push(Path::new(""));
+        }
+        for path in paths {
+            let visited = self.visit_tree(path, pass, progress).await;
+            check_mounted(self.serving).await.and(visited)?;
+        }
+        Ok(())
+    }
+
+    async fn visit(
+        &self,
+        range: Range,
+        pass: Pass,
+        progress: &watch::Sender<PrefetchProgress>,
+    ) -> Result<(), TransferError> {
+        let (path, is_first, length) = (range.file.clone(), range.offset == 0, range.length);
+        if pass == Pass::Read
+            && let Err(error) = fluvial_runtime::spawn_blocking(move || range.read()).await.map_err(io::Error::from).flatten()
+            // The dataset can change during the load, so a file that has been deleted is no error.
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            return Err(self.failed(&path, error));
+        }
+        progress.send_modify(|progress| {
+            let (files, bytes) = match pass {
+                Pass::Count => (&mut progress.files_total, &mut progress.bytes_total),
+                Pass::Read => (&mut progress.files_done, &mut progress.bytes_done),
+            };
+            *files += u64::from(is_first);
+            *bytes += length;
+        });
+        Ok(())
+    }
+
+    fn failed(&self, path: &Path, error: io::Error) -> TransferError {
+        let path = path.strip_prefix(&self.serving.directory).unwrap_or(path);
+        TransferError::io("load", "the dataset's engine", &path.to_string_lossy(), error)
+    }
+
+    async fn visit_tree(
+        &self,
+        path: &Path,
+        pass: Pass,
+        progress: &watch::Sender<PrefetchProgress>,
+    ) -> Result<(), TransferError> {
+        let root = self.serving.directory.join(path);
+        let (mount, target) = (self.serving.directory.clone(), root.clone());
+        let inspect =
+            move || if is_below(&target, &mount) { target.metadata() } else { Err(io::ErrorKind::NotFound.into()) };
+        let metadata = fluvial_runtime::spawn_blocking(inspect).await.map_err(io::Error::from).flatten();
+        let is_file = metadata.map_err(|error| self.failed(&root, error))?.is_file();
+        let (sender, entries) = mpsc::channel(LISTING_QUEUE);
+        let ranges = ReceiverStream::new(entries).flat_map(|found: Found| {
+            let file = if is_file { root.clone() } else { root.join(found.path.as_str()) };
+            futures::stream::iter(self.ranges(&found, &file))
+        });
+        let tree = LocalBackend::new(root.clone()).skipping(true);
+        let visits = ranges.map(Ok).try_for_each_concurrent(STREAMS, |range| self.visit(range, pass, progress)).boxed();
+        tokio::try_join!(tree.list(Detail::Tags, sender), visits)?;
+        Ok(())
+    }
+
+    /// This worker's ranges of an entry.
+    fn ranges(&self, found: &Found, file: &Path) -> Vec<Range> {
+        let Entry::File(entry) = &found.entry else { return Vec::new() };
+        let hash = *BlockHash::of(found.path.as_str().as_bytes()).as_bytes();
+        let first = u64::from(u16::from_le_bytes([hash[0], hash[1]]));
+        let own =
+            (0..entry.size.div_ceil(RANGE_BYTES).max(1)).filter(|index| (first + index) % self.shares == self.share);
+        let range = |offset: u64| Range { file: file.to_owned(), offset, length: RANGE_BYTES.min(entry.size - offset) };
+        own.map(|index| range(index * RANGE_BYTES)).collect()
+    }
+}

@@ -1,0 +1,260 @@
+//! The state of this node's engines, by dataset uid.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use fluvial_model::engines::{Access, Role, Usage};
+use fluvial_mount::write::spec::{HIDDEN_NAME, MOUNTED_DEVICES, WriteTargetSpec};
+use fluvial_mount::{device, placeholder};
+use tokio::sync::watch;
+
+use super::config::Config;
+use super::directory::EngineDirectory;
+use super::process;
+
+/// How long a reader waits for an engine to start or recover.
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// An engine that serves on this node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Serving {
+    pub access: Access,
+    /// The engine's mount, or the directory with its socket.
+    pub directory: PathBuf,
+    /// Identifies the file systems mounted there, and changes when the client restarts.
+    pub devices: String,
+    pub control_file: Option<&'static str>,
+}
+
+impl Serving {
+    /// Describes the engine's mount as the target to which a mount of Fluvial's forwards its calls.
+    #[must_use]
+    pub fn write_target(&self, read_only: bool) -> WriteTargetSpec {
+        let mut options = BTreeMap::from([(MOUNTED_DEVICES.to_owned(), self.devices.clone())]);
+        options.extend(self.control_file.map(|name| (HIDDEN_NAME.to_owned(), name.to_owned())));
+        let uri = format!("file://{}", self.directory.display());
+        WriteTargetSpec {
+            path: String::new(),
+            uri,
+            options,
+            secrets: BTreeMap::new(),
+            read_only,
+            hidden: Vec::new(),
+            protected: Vec::new(),
+            confined: false,
+            hold: None,
+        }
+    }
+}
+
+/// An engine's state on this node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct State {
+    /// Where the engine serves on this node, or why it does not.
+    pub serving: Result<Serving, String>,
+    pub usage: Option<Usage>,
+    /// The names of the nodes that are the engine's workers. The first one also runs the master.
+    pub workers: Vec<String>,
+}
+
+impl Default for State {
+    fn default() -> Self {
+        Self { serving: Err("the engine is starting".to_owned()), usage: None, workers: Vec::new() }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Instance {
+    pub(super) state: watch::Sender<State>,
+    /// The number of attachments.
+    pub(super) readers: watch::Sender<usize>,
+    /// The paths at which the directory with the engine's socket is bind-mounted.
+    sockets: watch::Sender<BTreeSet<PathBuf>>,
+}
+
+/// Keeps an engine's client running on this node until it is dropped.
+#[derive(Debug)]
+pub struct Attachment {
+    instance: Arc<Instance>,
+    pub state: watch::Receiver<State>,
+}
+
+impl Attachment {
+    /// Waits until the engine serves.
+    ///
+    /// # Errors
+    /// On timeout, the reason why the engine does not serve.
+    pub async fn ready(&mut self) -> Result<Serving, String> {
+        let _ = tokio::time::timeout(READY_TIMEOUT, self.state.wait_for(|state| state.serving.is_ok())).await;
+        self.state.borrow().serving.clone()
+    }
+}
+
+impl Drop for Attachment {
+    fn drop(&mut self) {
+        self.instance.readers.send_modify(|readers| *readers -= 1);
+    }
+}
+
+/// The engines of this node. Clones share state.
+#[derive(Debug, Clone)]
+pub struct Engines {
+    pub(super) config: Arc<Config>,
+    root: PathBuf,
+    /// Notified when an engine's directory is created or deleted.
+    pub(super) data_changed: watch::Sender<()>,
+    instances: Arc<Mutex<HashMap<String, Arc<Instance>>>>,
+    /// How many exits of components this agent has seen, by engine name.
+    restarts: Arc<Mutex<BTreeMap<String, u64>>>,
+}
+
+impl Engines {
+    #[must_use]
+    pub fn new(data_dir: &Path, config: Config) -> Self {
+        // Use the canonical path, because it is compared with paths in the mount table.
+        let root = data_dir.canonicalize().unwrap_or_else(|_| data_dir.to_owned()).join("engines");
+        let (data_changed, instances, restarts) = Default::default();
+        Self { config: Arc::new(config), root, data_changed, instances, restarts }
+    }
+
+    /// Adds to the number of exits of an engine's components. Adding zero makes the engine's metric appear.
+    pub fn count_restarts(&self, engine: &str, count: u32) {
+        let mut restarts = self.restarts.lock().unwrap_or_else(PoisonError::into_inner);
+        *restarts.entry(engine.to_owned()).or_default() += u64::from(count);
+    }
+
+    /// The exits since this agent started, by engine.
+    #[must_use]
+    pub fn restarts(&self) -> BTreeMap<String, u64> {
+        self.restarts.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// The names of the enabled engines.
+    pub fn enabled(&self) -> impl Iterator<Item = String> {
+        self.config.enabled.keys().cloned()
+    }
+
+    /// Whether any engine has a directory on this node.
+    #[must_use]
+    pub fn has_data(&self) -> bool {
+        self.root.read_dir().is_ok_and(|mut entries| entries.next().is_some())
+    }
+
+    /// Watches for changes of [`Self::has_data`].
+    #[must_use]
+    pub fn watch_data(&self) -> watch::Receiver<()> {
+        self.data_changed.subscribe()
+    }
+
+    fn instances(&self) -> MutexGuard<'_, HashMap<String, Arc<Instance>>> {
+        self.instances.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn instance(&self, uid: &str) -> Arc<Instance> {
+        self.instances().entry(uid.to_owned()).or_default().clone()
+    }
+
+    pub(super) fn directory(&self, uid: &str) -> EngineDirectory {
+        EngineDirectory(self.root.join(uid))
+    }
+
+    /// Watches a dataset's engine without starting a client.
+    #[must_use]
+    pub fn watch(&self, uid: &str) -> watch::Receiver<State> {
+        self.instance(uid).state.subscribe()
+    }
+
+    /// Starts a client of a dataset's engine on this node if necessary, and keeps it running while the attachment
+    /// lives.
+    #[must_use]
+    pub fn attach(&self, uid: &str) -> Attachment {
+        let instance = self.instance(uid);
+        instance.readers.send_modify(|readers| *readers += 1);
+        Attachment { state: instance.state.subscribe(), instance }
+    }
+
+    /// Whether the directory with a dataset's socket is bound at `at`.
+    #[must_use]
+    pub fn is_socket_at(uid: &str, at: &Path) -> bool {
+        let mounted = device::mounted_at(at).ok().flatten();
+        mounted.is_some_and(|mount| Self::is_socket(uid, &mount))
+    }
+
+    fn is_socket(uid: &str, mount: &device::MountLine) -> bool {
+        mount.root.contains(&format!("/{uid}/mount"))
+    }
+
+    /// Binds the directory with a dataset's socket at the empty directory `at`, read-only.
+    ///
+    /// # Errors
+    /// If `at` is in use, or mounting is not permitted.
+    pub fn bind_socket(&self, uid: &str, at: &Path) -> io::Result<()> {
+        let from = self.directory(uid).mount_point();
+        self.instance(uid).sockets.send_modify(|bound| {
+            bound.retain(|other| Self::is_socket_at(uid, other));
+            bound.insert(at.to_owned());
+        });
+        if Self::is_socket_at(uid, at) && at.metadata()?.ino() == from.metadata()?.ino() {
+            return Ok(());
+        }
+        Self::unbind_socket(uid, at)?;
+        if !device::mounted_at(at)?.as_ref().is_some_and(placeholder::is_placeholder) {
+            std::fs::create_dir_all(at)?;
+            if at.read_dir()?.next().is_some() {
+                return Err(io::ErrorKind::DirectoryNotEmpty.into());
+            }
+        }
+        device::bind(&from, at)?;
+        device::make_read_only(at)
+    }
+
+    /// Undoes [`Self::bind_socket`], if it was done.
+    ///
+    /// # Errors
+    /// If unmounting fails.
+    pub fn unbind_socket(uid: &str, at: &Path) -> io::Result<()> {
+        device::unmount_if(at, |mount| Self::is_socket(uid, mount))
+    }
+
+    async fn stop(&self, uid: &str) -> io::Result<()> {
+        let state = State { serving: Err("the engine has stopped".to_owned()), ..State::default() };
+        self.instance(uid).state.send_replace(state);
+        for bound in self.instance(uid).sockets.send_replace(BTreeSet::new()) {
+            Self::unbind_socket(uid, &bound)?;
+        }
+        let directory = self.directory(uid);
+        directory.unmount()?;
+        for role in Role::ALL.into_iter().rev() {
+            process::stop(&directory, role).await;
+        }
+        Ok(())
+    }
+
+    /// Stops a dataset's engine and deletes its cache.
+    ///
+    /// # Errors
+    /// If something cannot be unmounted or deleted.
+    pub async fn remove(&self, uid: &str) -> io::Result<()> {
+        self.stop(uid).await?;
+        let directory = self.directory(uid);
+        fluvial_runtime::spawn_blocking(move || directory.remove()).await??;
+        self.data_changed.send_replace(());
+        self.instances().retain(|_, instance| Arc::strong_count(instance) > 1 || !instance.state.is_closed());
+        Ok(())
+    }
+
+    /// Stops every engine and keeps its cache, for a shutdown with full cleanup.
+    pub async fn stop_all(&self) {
+        let directories = self.root.read_dir().into_iter().flatten().flatten();
+        let uids: Vec<String> = directories.filter_map(|entry| entry.file_name().into_string().ok()).collect();
+        for stopped in futures::future::join_all(uids.iter().map(|uid| self.stop(uid))).await {
+            if let Err(error) = stopped {
+                tracing::warn!(%error, "failed to stop an engine");
+            }
+        }
+    }
+}

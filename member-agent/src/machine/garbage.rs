@@ -1,0 +1,113 @@
+//! Garbage collection of the manifest blocks of versions that this agent no longer uses.
+//!
+//! The hub keeps every version that it refers to, so work that needs a deleted block pulls it again.
+
+use std::time::{Duration, Instant};
+
+use fluvial_model::causes::chain;
+use fluvial_model::manifest::Root;
+use fluvial_model::protocol::desired::{Task, Work};
+use fluvial_model::protocol::report::Report;
+use fluvial_transfer::{Journal, TransferError};
+
+use crate::machine::mounts::Mounts;
+use crate::state::stores::Stores;
+
+/// The pause before each collection. During the first pause, mount processes reconnect and report which versions they
+/// use.
+const PAUSE: Duration = Duration::from_mins(10);
+/// Once incremental updates of manifests have written this many blocks, the superseded ones are collected without
+/// waiting for the daily collection.
+const MANY_PATCHED: usize = 500;
+const INTERVAL: Duration = Duration::from_hours(24);
+/// How long an unused block stays.
+const GRACE: Duration = Duration::from_hours(7 * 24);
+
+/// Collects all garbage once a day. In between, it collects the blocks that incremental updates have superseded. Never
+/// returns.
+pub(crate) async fn run(stores: Stores, journal: Journal, mounts: Mounts) {
+    let mut due = Instant::now();
+    loop {
+        tokio::time::sleep(PAUSE).await;
+        let is_due = due <= Instant::now();
+        if is_due {
+            due = Instant::now() + INTERVAL;
+        } else if stores.blocks.patched_blocks() < MANY_PATCHED {
+            continue;
+        }
+        let (stores, journal, mut roots) = (stores.clone(), journal.clone(), mounts.roots());
+        let pass = fluvial_runtime::spawn_blocking(move || {
+            for entry in stores.ledger.with_prefix("") {
+                let report = entry.last_report.as_deref().map(|stored| &stored.report);
+                roots.extend(roots_of(&entry.assignment.work, report, &journal)?);
+            }
+            let superseded = stores.blocks.collect_superseded(&roots, Instant::now());
+            Ok::<_, TransferError>(superseded + if is_due { stores.blocks.collect_garbage(&roots, GRACE)? } else { 0 })
+        });
+        match pass.await {
+            Ok(Ok(deleted)) => tracing::debug!(deleted, "deleted unused manifest blocks"),
+            Ok(Err(error)) => tracing::warn!(error = chain(&error), "cannot delete unused manifest blocks"),
+            Err(_) => return,
+        }
+    }
+}
+
+/// The versions that an assignment needs, or has produced and may not have sent to the hub yet.
+fn roots_of(work: &Work, report: Option<&Report>, journal: &Journal) -> Result<Vec<Root>, TransferError> {
+    let work = work.underlying();
+    let assigned = match work {
+        Work::Cache(work) => Some(&work.root),
+        Work::Mount(work) => Some(&work.root),
+        Work::Load(work) => Some(&work.root),
+        Work::Migrate(work) => work.root.as_ref(),
+        Work::Backup(work) => work.root.as_ref(),
+        Work::Scan(_)
+        | Work::Engine(_)
+        | Work::Remove(_)
+        | Work::Keep(_)
+        | Work::Claim(_)
+        | Work::Watch(_)
+        | Work::Serve(_)
+        | Work::Restore(_)
+        | Work::Repository(_)
+        | Work::Process(_)
+        | Work::Paused(_)
+        | Work::Leave(_) => None,
+    };
+    // A cache serves its previous version until it has the manifest of the next.
+    let cached = match report {
+        Some(Report::Cache(report)) => Some(&report.root),
+        _ => None,
+    };
+    let pinned = if let Work::Cache(work) = work { &work.versions[..] } else { &[] };
+    let cached = cached.into_iter().chain(pinned.iter().map(|version| &version.root));
+    let mirrored = match work {
+        Work::Migrate(work) => {
+            let previous =
+                if let Task::Mirror { previous_root, .. } = work.task() { previous_root.as_ref() } else { None };
+            work.keep().into_iter().flat_map(|keep| &keep.roots).chain(previous).collect()
+        }
+        _ => Vec::new(),
+    };
+    let copied = work.operation().map(|job| journal.verified_root(job)).transpose()?.flatten();
+    Ok(assigned.into_iter().chain(cached).chain(mirrored).filter_map(|root| root.parse().ok()).chain(copied).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use fluvial_model::protocol::desired::CacheWork;
+    use fluvial_model::protocol::report::CacheReport;
+
+    use super::*;
+
+    #[test]
+    fn cache_keeps_the_version_that_it_serves_and_the_next() {
+        let directory = tempfile::tempdir().unwrap();
+        let journal = Journal::open(directory.path().join("journal.db")).unwrap();
+        let [next, served] = ["1", "2"].map(|digit| digit.repeat(64));
+        let work = Work::Cache(CacheWork { root: next.clone(), ..CacheWork::default() });
+        let report = Report::Cache(CacheReport { root: served.clone(), ..CacheReport::default() });
+        let roots = roots_of(&work, Some(&report), &journal).unwrap();
+        assert_eq!(roots, [next, served].map(|root| root.parse().unwrap()));
+    }
+}

@@ -1,0 +1,617 @@
+//! ⑥ Supervises this machine's mount processes, one per mount, and serves their requests.
+//!
+//! A mount process outlives the agent and reconnects to the next one. A dead process is restarted with the mount's FUSE
+//! device, so readers block instead of failing and writers can reopen their files. If the device was lost too, the dead
+//! mount is removed and recreated. Whenever a user's mount is away, its [`placeholder`] covers the directory.
+//!
+//! Invariants: at most one process serves a mount; a non-empty directory is never mounted over; a mount is gone when
+//! [`Mounts::remove_mount`] returns.
+
+mod launcher;
+
+use std::collections::{BTreeMap, HashMap};
+use std::io;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use fluvial_engine::Engine;
+use fluvial_model::backoff::Backoff;
+use fluvial_model::manifest::Root;
+use fluvial_model::protocol::desired::{DatasetKey, JOB_MOUNTS};
+use fluvial_model::usage::Consumer;
+use fluvial_mount::device::{self, FS_TYPE, MountLine};
+use fluvial_mount::serve::{self, MountContent, Slot, SlotState};
+use fluvial_mount::wire::PodVolume;
+use fluvial_mount::write::spec::StagingSpec;
+use fluvial_mount::{lock_file, placeholder};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio_seqpacket::{UnixSeqpacket, UnixSeqpacketListener};
+use tokio_util::sync::CancellationToken;
+
+pub use self::launcher::MountLauncher;
+
+/// The directory, within the data directory, in which writable mounts stage files. Each mount has a subdirectory.
+const STAGING: &str = "staging";
+/// The name of the socket for mount processes, in the data directory.
+const SOCKET: &str = "mounts.sock";
+/// How long a live process may take to reconnect to a restarted agent before a problem is reported.
+const RECONNECT_GRACE: Duration = Duration::from_secs(2);
+/// Interval between liveness checks.
+const LIVENESS_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Timeout for a process's hello message.
+const HELLO: Duration = Duration::from_secs(20);
+/// Initial restart backoff.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
+/// Maximum restart backoff.
+const MAX_BACKOFF: Duration = Duration::from_secs(10);
+/// Unmount timeout.
+const UNMOUNT_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The desired state of a mount.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DesiredMount {
+    /// The mount's stable id.
+    pub id: String,
+    /// The dataset's uid.
+    pub uid: String,
+    /// The source name shown in mount tables.
+    pub source: String,
+    /// The mount point.
+    pub directory: PathBuf,
+    /// What the mount exposes: a version, or write targets.
+    pub content: MountContent,
+    /// Whether the mount needs a [`placeholder`]. Those of pods and jobs do not: they are used through bind mounts,
+    /// which never show the bare directory.
+    pub has_placeholder: bool,
+    /// The consumer to which reads through the mount are attributed.
+    pub consumer: Consumer,
+    /// Set if the mount is a volume for pods.
+    pub volume: Option<PodVolume>,
+}
+
+/// A mount's status, for reports.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct MountState {
+    /// The status of the mount's process.
+    pub slot: SlotState,
+    /// Why the mount's process does not run.
+    pub problem: Option<String>,
+}
+
+/// The hold (a request to stop writing) that each writable volume has confirmed, by the dataset's cache id. A dataset
+/// has at most one writable volume on a machine.
+pub type VolumeHolds = BTreeMap<String, Option<String>>;
+
+struct Entry {
+    slot: Arc<Slot>,
+    state: watch::Receiver<MountState>,
+    cancel: CancellationToken,
+}
+
+struct Shared {
+    data_dir: PathBuf,
+    starter: MountLauncher,
+    engine: Arc<dyn Engine>,
+    staging_bytes: u64,
+    entries: Mutex<HashMap<String, Entry>>,
+    /// The directory and source of each mount that may have a placeholder, by id.
+    placeholders: Mutex<HashMap<String, (PathBuf, String)>>,
+    tasks: Mutex<JoinSet<()>>,
+    /// Set by [`Mounts::unmount_all`]. Mounts that are requested afterwards are not created, and get this status.
+    closed: OnceLock<watch::Sender<MountState>>,
+}
+
+/// The mount manager. Clones share state.
+#[derive(Clone)]
+pub struct Mounts {
+    shared: Arc<Shared>,
+}
+
+impl std::fmt::Debug for Mounts {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Mounts").field("mounts", &self.entries().keys().collect::<Vec<_>>()).finish()
+    }
+}
+
+/// Errors from managing mounts.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("listen at {socket}")]
+    Listen {
+        socket: String,
+        #[source]
+        source: io::Error,
+    },
+    #[error("inspect {directory}")]
+    Directory {
+        directory: String,
+        #[source]
+        source: io::Error,
+    },
+    #[error("change the placeholder mount of {directory}")]
+    Placeholder {
+        directory: String,
+        #[source]
+        source: io::Error,
+    },
+    #[error("unmount {directory}: it is still mounted")]
+    StillMounted { directory: String },
+}
+
+/// Returns a short path to the mount socket via `/proc/self/fd`, avoiding the 107-byte limit on socket paths.
+///
+/// # Errors
+/// If the directory cannot be opened.
+pub fn socket_in(data_dir: &Path) -> io::Result<(std::fs::File, PathBuf)> {
+    use std::os::fd::AsRawFd;
+    let directory = std::fs::File::open(data_dir)?;
+    let path = PathBuf::from(format!("/proc/self/fd/{}/{SOCKET}", directory.as_raw_fd()));
+    Ok((directory, path))
+}
+
+impl Mounts {
+    /// Listens for mount processes, which are started with `starter`. A writable mount stages at most `staging_bytes`.
+    ///
+    /// # Errors
+    /// When the socket cannot be created.
+    pub fn open(
+        data_dir: &Path,
+        starter: MountLauncher,
+        engine: Arc<dyn Engine>,
+        staging_bytes: u64,
+    ) -> Result<(Self, UnixSeqpacketListener), Error> {
+        let failed = |source| Error::Listen { socket: data_dir.join(SOCKET).display().to_string(), source };
+        match std::fs::remove_file(data_dir.join(SOCKET)) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(error)),
+            _ => {}
+        }
+        lock_file::remove_stale(data_dir);
+        if let Err(error) = starter.link_tokens(data_dir) {
+            tracing::warn!(%error, "writable mounts cannot reach the tokens of this agent's cloud identity");
+        }
+        let (_directory, path) = socket_in(data_dir).map_err(failed)?;
+        let listener = UnixSeqpacketListener::bind(path).map_err(failed)?;
+        let shared = Shared {
+            data_dir: data_dir.to_owned(),
+            starter,
+            engine,
+            staging_bytes,
+            entries: Mutex::default(),
+            placeholders: Mutex::default(),
+            tasks: Mutex::default(),
+            closed: OnceLock::new(),
+        };
+        Ok((Self { shared: Arc::new(shared) }, listener))
+    }
+
+    fn entries(&self) -> MutexGuard<'_, HashMap<String, Entry>> {
+        self.shared.entries.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Serves mount processes until cancelled, and leaves them running. Sends `Unmount` to a process unless
+    /// `is_assigned` returns true for its mount's id.
+    pub async fn run(
+        self,
+        mut listener: UnixSeqpacketListener,
+        is_assigned: impl Fn(&str) -> bool + Clone + Send + 'static,
+        cancel: CancellationToken,
+    ) {
+        let mut connections = JoinSet::new();
+        loop {
+            tokio::select! {
+                biased;
+                () = cancel.cancelled() => break,
+                Some(_) = connections.join_next() => {}
+                accepted = listener.accept() => match accepted {
+                    Ok(socket) => {
+                        let (mounts, is_assigned) = (self.clone(), is_assigned.clone());
+                        connections.spawn(async move { mounts.connection(socket, is_assigned).await });
+                    }
+                    Err(error) => {
+                        tracing::warn!(%error, "a mount process could not connect");
+                        tokio::time::sleep(INITIAL_BACKOFF).await;
+                    }
+                },
+            }
+        }
+        connections.shutdown().await;
+        let mut supervisors = std::mem::take(&mut *self.tasks());
+        supervisors.shutdown().await;
+    }
+
+    async fn connection(&self, socket: UnixSeqpacket, is_assigned: impl Fn(&str) -> bool) {
+        let hello = tokio::time::timeout(HELLO, serve::hello(&socket)).await;
+        let Ok(Ok(hello)) = hello else { return };
+        let (id, pid) = (hello.mount.clone(), hello.pid);
+        let slot = self.entries().get(&id).map(|entry| entry.slot.clone());
+        let Some(slot) = slot else {
+            // The assignment may be about to arrive, or still be waiting for its manifest or engine. A serving process
+            // will reconnect.
+            tokio::time::sleep(RECONNECT_GRACE).await;
+            let is_known = self.entries().contains_key(&id);
+            if !is_known && !is_assigned(&id) {
+                tracing::info!(mount = id, pid, "unmounting an unassigned mount");
+                let _ = serve::request_unmount(&socket).await;
+                // Wait until the process disconnects or sends a message.
+                let _ = tokio::time::timeout(HELLO, serve::hello(&socket)).await;
+            }
+            return;
+        };
+        if let Err(error) = serve::serve(slot.clone(), self.shared.engine.clone(), socket, hello).await {
+            tracing::warn!(%error, mount = id, pid, "lost the connection to a mount process");
+        }
+        // If the mount was removed while its process was still starting, the process may have created the placeholder
+        // afterwards. Remove it.
+        let is_removed = slot.has_placeholder && !self.placeholders().contains_key(&id);
+        if is_removed && let Err(error) = change_placeholder(placeholder::remove, &slot.directory, &slot.source).await {
+            tracing::warn!(error = &error as &dyn std::error::Error, "failed to remove a placeholder mount");
+        }
+    }
+
+    fn placeholders(&self) -> MutexGuard<'_, HashMap<String, (PathBuf, String)>> {
+        self.shared.placeholders.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn tasks(&self) -> MutexGuard<'_, JoinSet<()>> {
+        self.shared.tasks.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Where a writable mount stages files, and how much.
+    #[must_use]
+    pub fn staging(&self, id: &str) -> StagingSpec {
+        StagingSpec { directory: self.shared.data_dir.join(STAGING).join(id), most_bytes: self.shared.staging_bytes }
+    }
+
+    /// Whether the dataset with this uid is mounted.
+    #[must_use]
+    pub fn show(&self, uid: &str) -> bool {
+        self.entries().values().any(|entry| entry.slot.uid == uid)
+    }
+
+    /// What the read-only mount with this id shows now.
+    pub(crate) fn shown(&self, id: &str) -> Option<MountContent> {
+        self.entries().get(id)?.slot.shown()
+    }
+
+    /// The versions that mounts may still read.
+    pub(crate) fn roots(&self) -> Vec<Root> {
+        self.entries().values().flat_map(|entry| entry.slot.recent_roots()).collect()
+    }
+
+    /// Creates a mount or switches its version, and returns a watch on its status.
+    #[must_use]
+    pub fn set_desired(&self, desired: &DesiredMount) -> watch::Receiver<MountState> {
+        let mut entries = self.entries();
+        if let Some(not_mounted) = self.shared.closed.get() {
+            return not_mounted.subscribe();
+        }
+        if let Some(entry) = entries.get(&desired.id) {
+            if entry.slot.show(&desired.content) {
+                return entry.state.clone();
+            }
+            // Switching between read-only and writable needs a new mount at the same path.
+            lock_file::release(&self.shared.data_dir, &desired.id);
+            entry.slot.remove_mount();
+            entry.cancel.cancel();
+        }
+        let blocks = self.shared.data_dir.join("blocks");
+        let DesiredMount { id, uid, source, directory, content, has_placeholder, consumer, volume } = desired.clone();
+        if has_placeholder {
+            self.placeholders().insert(id.clone(), (directory.clone(), source.clone()));
+        }
+        let slot = Arc::new(
+            Slot::new(id, uid, directory, source, blocks, content, has_placeholder)
+                .counted_for(consumer)
+                .for_pods(volume),
+        );
+        let (sender, state) = watch::channel(MountState::default());
+        let cancel = CancellationToken::new();
+        let supervisor = MountSupervisor { shared: self.shared.clone(), slot: slot.clone(), state: sender };
+        entries.insert(desired.id.clone(), Entry { slot, state: state.clone(), cancel: cancel.clone() });
+        let mut tasks = self.tasks();
+        // Reap the tasks of removed mounts.
+        while tasks.try_join_next().is_some() {}
+        tasks.spawn(async move {
+            tokio::select! {
+                () = cancel.cancelled() => {}
+                () = supervisor.supervise() => {}
+            }
+        });
+        state
+    }
+
+    /// Covers the directory with a placeholder. File operations there then fail until the directory is mounted, or
+    /// until [`Self::remove_mount`] is called.
+    ///
+    /// # Errors
+    /// If the placeholder cannot be mounted.
+    pub async fn cover(&self, id: &str, directory: &Path, source: &str) -> Result<(), Error> {
+        if self.shared.closed.get().is_some() || !needs_placeholder(directory) {
+            return Ok(());
+        }
+        self.placeholders().insert(id.to_owned(), (directory.to_owned(), source.to_owned()));
+        change_placeholder(placeholder::place, directory, source).await
+    }
+
+    /// Unmounts, and leaves the directory covered by its placeholder.
+    ///
+    /// # Errors
+    /// On timeout, or as [`Self::cover`].
+    pub async fn suspend(&self, id: &str, directory: &Path, source: &str) -> Result<(), Error> {
+        self.unmount(id, directory, source).await?;
+        self.cover(id, directory, source).await
+    }
+
+    /// Unmounts, and returns once the directory is free. Open files stay usable.
+    ///
+    /// # Errors
+    /// On timeout.
+    pub async fn remove_mount(&self, id: &str, directory: &Path, source: &str) -> Result<(), Error> {
+        self.unmount(id, directory, source).await?;
+        self.placeholders().remove(id);
+        change_placeholder(placeholder::remove, directory, source).await
+    }
+
+    async fn unmount(&self, id: &str, directory: &Path, source: &str) -> Result<(), Error> {
+        let entry = self.entries().remove(id);
+        if let Some(entry) = entry {
+            entry.slot.remove_mount();
+            entry.cancel.cancel();
+        }
+        let deadline = tokio::time::Instant::now() + UNMOUNT_TIMEOUT;
+        let half = tokio::time::Instant::now() + UNMOUNT_TIMEOUT / 3;
+        while is_at(directory, source) {
+            if tokio::time::Instant::now() > deadline {
+                return Err(Error::StillMounted { directory: directory.display().to_string() });
+            }
+            // The mount's process is dead or does not answer, so unmount from here.
+            if tokio::time::Instant::now() > half {
+                let (directory, source) = (directory.to_owned(), source.to_owned());
+                let unmount = move || device::unmount_if(&directory, |line| is_mount_of(line, &source));
+                let _ = fluvial_runtime::spawn_blocking(unmount).await;
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        lock_file::release(&self.shared.data_dir, id);
+        // Remove the staging directory only if it is empty. Otherwise it records a killed process's unfinished upload,
+        // which the next process aborts.
+        let _ = std::fs::remove_dir(self.staging(id).directory);
+        // The mount point stays in place; if it was created for the mount, it is empty.
+        Ok(())
+    }
+
+    /// Unmounts everything, for a shutdown with full cleanup. Nothing is mounted afterwards.
+    pub async fn unmount_all(&self) {
+        self.shared.closed.get_or_init(watch::Sender::default);
+        let mut all = self.placeholders().clone();
+        for Entry { slot, .. } in self.entries().values() {
+            all.insert(slot.id.clone(), (slot.directory.clone(), slot.source.clone()));
+        }
+        for (id, (directory, source)) in all {
+            if let Err(error) = self.remove_mount(&id, &directory, &source).await {
+                tracing::warn!(error = &error as &dyn std::error::Error, "failed to remove a mount");
+            }
+        }
+    }
+}
+
+async fn change_placeholder(
+    change: fn(&Path, &str) -> io::Result<()>,
+    directory: &Path,
+    source: &str,
+) -> Result<(), Error> {
+    let (owned, source) = (directory.to_owned(), source.to_owned());
+    let changed = fluvial_runtime::spawn_blocking(move || change(&owned, &source)).await;
+    let changed = changed.unwrap_or_else(|_| Err(io::Error::other("the program is shutting down")));
+    changed.map_err(|source| Error::Placeholder { directory: directory.display().to_string(), source })
+}
+
+/// Whether a DatasetMount at this directory needs a [placeholder](DesiredMount::has_placeholder).
+#[must_use]
+pub fn needs_placeholder(directory: &Path) -> bool {
+    !directory.starts_with(JOB_MOUNTS)
+}
+
+/// The source name in mount tables: the dataset and the mount id.
+#[must_use]
+pub fn source(dataset: &DatasetKey, mount: &str) -> String {
+    format!("{}/{}@{mount}", dataset.namespace, dataset.name)
+}
+
+/// Whether a directory is a job's dataset mount point. If so, makes the root of job mounts owner-only.
+///
+/// # Errors
+/// If that root cannot be created or restricted.
+pub async fn is_job_mount(directory: &str) -> Result<bool, Error> {
+    if !Path::new(directory).starts_with(JOB_MOUNTS) {
+        return Ok(false);
+    }
+    let close = || {
+        std::fs::create_dir_all(JOB_MOUNTS)?;
+        std::fs::set_permissions(JOB_MOUNTS, std::fs::Permissions::from_mode(0o700))
+    };
+    let closed = fluvial_runtime::spawn_blocking(close).await;
+    let closed = closed.unwrap_or_else(|_| Err(io::Error::other("the program is shutting down")));
+    closed.map(|()| true).map_err(|source| Error::Directory { directory: JOB_MOUNTS.to_owned(), source })
+}
+
+/// Creates a mount point's parent directories and returns its canonical path.
+///
+/// # Errors
+/// If the path cannot be created or resolved.
+pub async fn resolve(directory: &Path) -> Result<PathBuf, Error> {
+    let owned = directory.to_owned();
+    let resolve = move || {
+        owned.parent().map_or(Ok(()), std::fs::create_dir_all)?;
+        device::mount_point(&owned)
+    };
+    let resolved = fluvial_runtime::spawn_blocking(resolve).await;
+    let resolved = resolved.unwrap_or_else(|_| Err(io::Error::other("the program is shutting down")));
+    resolved.map_err(|source| Error::Directory { directory: directory.display().to_string(), source })
+}
+
+/// Whether `source` is mounted at `directory`. False if the mount table is unreadable.
+fn is_at(directory: &Path, source: &str) -> bool {
+    let line = device::mounted_at(directory).ok().flatten();
+    line.is_some_and(|line| is_mount_of(&line, source))
+}
+
+fn is_mount_of(line: &MountLine, source: &str) -> bool {
+    line.fs_type == FS_TYPE && line.source == source
+}
+
+/// Supervises one mount's process.
+struct MountSupervisor {
+    shared: Arc<Shared>,
+    slot: Arc<Slot>,
+    state: watch::Sender<MountState>,
+}
+
+impl MountSupervisor {
+    async fn supervise(self) {
+        let mut slot = self.slot.state();
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
+        loop {
+            self.await_reconnect(&mut slot).await;
+            let now = slot.borrow_and_update().clone();
+            if let Some(process) = now.process {
+                if now.serving {
+                    backoff.reset();
+                    self.replace_if_cut_off(process);
+                }
+                self.publish(now, None);
+                if slot.changed().await.is_err() {
+                    return;
+                }
+                continue;
+            }
+            let mut has_served = false;
+            let ended = self.attempt(&mut slot, &mut has_served).await;
+            // A process connects before it opens its sources and mounts, so connecting is no sign of success.
+            if has_served {
+                backoff.reset();
+            }
+            let problem = ended.err().map(|error| error.to_string());
+            self.publish(slot.borrow().clone(), problem);
+            tokio::time::sleep(backoff.next_delay()).await;
+        }
+    }
+
+    /// Kills a mount process that has lost its network and so cannot reach its bucket. It does so only once the agent
+    /// holds the FUSE device, with which a successor can take over.
+    fn replace_if_cut_off(&self, process: u32) {
+        if self.slot.has_device() && self.shared.starter.has_lost_network(&self.slot, process) {
+            tracing::warn!(
+                mount = self.slot.source,
+                "restarting a writable mount that lost its network; its open files are lost"
+            );
+            // The process may have ended meanwhile.
+            let _ = kill(Pid::from_raw(process.cast_signed()), Signal::SIGKILL);
+        }
+    }
+
+    /// After an agent restart or a broken connection, waits for the mount's process to reconnect, unless the process is
+    /// dead. It is not replaced, because a new process would not know its open files.
+    async fn await_reconnect(&self, slot: &mut watch::Receiver<SlotState>) {
+        let late = tokio::time::Instant::now() + RECONNECT_GRACE;
+        while slot.borrow().process.is_none() {
+            let problem = match lock_file::is_served(&self.shared.data_dir, &self.slot.id) {
+                Ok(false) => return,
+                Ok(true) => "its process is running, but has not reconnected to the agent".to_owned(),
+                Err(error) => format!("cannot check whether its process is running: {error}"),
+            };
+            if tokio::time::Instant::now() > late {
+                self.publish(slot.borrow().clone(), Some(problem));
+            }
+            let _ = tokio::time::timeout(LIVENESS_POLL_INTERVAL, slot.wait_for(|state| state.process.is_some())).await;
+        }
+    }
+
+    fn publish(&self, slot: SlotState, problem: Option<String>) {
+        self.state.send_if_modified(|state| {
+            let new = MountState { slot, problem };
+            let changed = *state != new;
+            *state = new;
+            changed
+        });
+    }
+
+    /// Spawns a process and monitors it until it exits.
+    async fn attempt(&self, slot: &mut watch::Receiver<SlotState>, has_served: &mut bool) -> io::Result<()> {
+        let prepared = self.slot.clone();
+        fluvial_runtime::spawn_blocking(move || prepare(&prepared))
+            .await
+            .map_err(|_| io::Error::other("the program is shutting down"))??;
+        self.slot.begin();
+        let mut child = self.shared.starter.spawn(&self.shared.data_dir, &self.slot)?;
+        let hello = tokio::time::sleep(HELLO);
+        tokio::pin!(hello);
+        let mut connected = false;
+        loop {
+            let now = slot.borrow_and_update().clone();
+            connected |= now.process.is_some();
+            *has_served |= now.serving;
+            let problem = now.ended.clone().filter(|problem| !problem.is_empty());
+            self.publish(now, problem);
+            tokio::select! {
+                exited = child.wait() => {
+                    let status = exited?;
+                    let reported = slot.borrow_and_update().ended.clone().filter(|problem| !problem.is_empty());
+                    return match reported {
+                        Some(problem) => Err(io::Error::other(problem)),
+                        None if status.success() => Ok(()),
+                        None => Err(io::Error::other(format!("the mount process ended: {status}"))),
+                    };
+                }
+                changed = slot.changed() => if changed.is_err() { return Ok(()) },
+                () = &mut hello, if !connected => {
+                    child.start_kill()?;
+                    child.wait().await?;
+                    return Err(io::Error::new(io::ErrorKind::TimedOut, "the mount process did not send its hello message"));
+                }
+            }
+        }
+    }
+}
+
+/// Makes the directory ready to be mounted on.
+fn prepare(slot: &Slot) -> io::Result<()> {
+    let directory = &slot.directory;
+    let shown = directory.display();
+    match device::mounted_at(directory)? {
+        Some(line) if is_mount_of(&line, &slot.source) => {
+            // The process died. If the agent holds the FUSE device, the next process takes over.
+            if slot.has_device() {
+                return Ok(());
+            }
+            device::unmount_if(directory, |top| *top == line)?;
+            if slot.has_placeholder {
+                placeholder::place(directory, &slot.source)?;
+            }
+        }
+        Some(line) if placeholder::is_placeholder(&line) => {
+            slot.drop_device();
+            placeholder::take_over(directory, &slot.source)?;
+        }
+        Some(line) => {
+            let message = format!("{shown} is already a mount of {} ({})", line.source, line.fs_type);
+            return Err(io::Error::new(io::ErrorKind::AlreadyExists, message));
+        }
+        None => slot.drop_device(),
+    }
+    if device::mounted_at(directory)?.as_ref().is_some_and(placeholder::is_placeholder) {
+        return Ok(());
+    }
+    std::fs::create_dir_all(directory)
+        .map_err(|error| io::Error::new(error.kind(), format!("make directory {shown}: {error}")))?;
+    if std::fs::read_dir(directory)?.next().is_some() {
+        let message = format!("{shown} is not empty: its contents would be hidden; move them elsewhere");
+        return Err(io::Error::new(io::ErrorKind::DirectoryNotEmpty, message));
+    }
+    Ok(())
+}

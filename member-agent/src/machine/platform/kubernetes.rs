@@ -1,0 +1,656 @@
+//! Kubernetes integration: the agent's interface to the operator, and access to the cluster's Secrets. An in-cluster
+//! agent belongs to an [`installation`], whose nodes join through its [`gate`].
+//!
+//! Invariants: whatever the hub asks for, a cluster Secret is used only for the exact endpoints that a local Dataset or
+//! DataMigrate uses it for; it is read on demand, cached briefly, and not persisted here.
+
+mod engines;
+mod fluid;
+pub mod gate;
+mod grants;
+pub mod installation;
+mod probe;
+mod process;
+mod uninstall;
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use fluvial_model::causes::chain;
+use fluvial_model::engines::EngineWork;
+use fluvial_model::kinds::cluster::ControlPlane;
+use fluvial_model::kinds::{DataMigrate, Dataset, SecretKeySelector};
+use fluvial_model::operations::migration::external;
+use fluvial_model::protocol::desired::{Endpoint, MigrateWork, Work};
+use fluvial_model::protocol::report::{Problem, Report};
+use fluvial_model::reason::Reason;
+use fluvial_model::registration::DatasetRegistration;
+use fluvial_model::registration::operation::{HubOperation as _, OperationRegistration};
+use fluvial_model::resource::Resource;
+use fluvial_model::routing::route::mount_endpoints;
+use fluvial_model::uri::Uri;
+use fluvial_operator::agent::{Agent, DatasetState, EnabledEngines, FluidStatus, NamespacedName, Refusal};
+use fluvial_operator::chart_settings::ChartSettings;
+use fluvial_operator::engines::EnginePods;
+use fluvial_operator::webhook::sidecar::Sidecar;
+use fluvial_operator::{Service, crd, webhook};
+use fluvial_proto::v1::{Offered, OfferedName, Offering, OperationOffering};
+use futures::stream::{BoxStream, StreamExt as _};
+use k8s_openapi::ByteString;
+use k8s_openapi::api::core::v1::Secret;
+use kube::api::{Api, DynamicObject, ListParams};
+use kube::config::KubeConfigOptions;
+use kube::{Client, Config};
+use serde_json::Value;
+use tokio::sync::watch;
+use tokio::time::Instant;
+use tokio_stream::wrappers::WatchStream;
+use tokio_util::sync::CancellationToken;
+
+use self::installation::{Installation, MEMBER};
+
+use crate::machine::csi::DRIVER;
+use crate::state::blocks::{self, HubLink};
+use crate::state::ledger::{Entry, Ledger, Secrets};
+use crate::state::workers::{Unmet, Workers};
+
+/// Delay before restarting a failed operator.
+const RETRY_DELAY: Duration = Duration::from_secs(10);
+/// TTL of cached Secret values, which every node of the cluster needs.
+const SECRET_TTL: Duration = Duration::from_secs(10);
+/// How long the agent remembers that an object of the cluster may use its secrets for a location.
+const ALLOWED: Duration = Duration::from_secs(20);
+/// How long an authorization waits for a concurrent one to list the namespace's Datasets, before it lists them itself.
+const SHARED_LIST_WAIT: Duration = Duration::from_secs(10);
+/// Poll interval for cleanup while the cluster leaves the fleet.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long to wait for the hub to release the cluster before the agent uninstalls itself.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(40);
+/// Marker file in the data directory: the cluster is leaving the fleet.
+const LEAVING: &str = "leaving";
+
+/// How the cluster's API server is reached.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ApiServer {
+    /// As the pod's service account.
+    InCluster,
+    Kubeconfig(PathBuf),
+}
+
+/// Configuration for managing a Kubernetes cluster's Datasets.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Platform {
+    pub api_server: ApiServer,
+    /// The pod admission webhook, if enabled.
+    pub webhook: Option<webhook::Config>,
+    /// Whether the agent runs in-cluster, installed from `fluvial member manifest`.
+    pub installed: bool,
+    /// The sidecar image for reader pods on nodes without an agent.
+    pub sidecar_image: Option<String>,
+    pub chart_settings: ChartSettings,
+    /// Which system serves the cluster's Datasets.
+    pub service: Service,
+    /// The external engines that may run as pods.
+    pub engines: Option<fluvial_operator::engines::Config>,
+}
+
+impl Platform {
+    async fn client(&self) -> Result<Client, Error> {
+        let config = match &self.api_server {
+            ApiServer::InCluster => Config::incluster().map_err(Error::InCluster)?,
+            ApiServer::Kubeconfig(path) => {
+                let failed = |source| Error::Kubeconfig { file: path.display().to_string(), source };
+                let file = fluvial_kube::read_kubeconfig(path).map_err(failed)?;
+                Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await.map_err(failed)?
+            }
+        };
+        fluvial_kube::client(config).map_err(|source| Error::Client(Box::new(source)))
+    }
+
+    /// Restores an in-cluster agent's identity from its Secret into the data directory.
+    ///
+    /// # Errors
+    /// If there is no stored identity and joining fails.
+    pub async fn identify(&self, data_dir: &Path) -> Result<(), Error> {
+        if self.installed {
+            Installation::new(self.client().await?).identify(data_dir).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Errors from setting up cluster access.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("use {file}")]
+    Kubeconfig {
+        file: String,
+        #[source]
+        source: kube::config::KubeconfigError,
+    },
+    #[error("use the pod's service account")]
+    InCluster(#[source] kube::config::InClusterError),
+    #[error("prepare calls")]
+    Client(#[source] Box<kube::Error>),
+    #[error(transparent)]
+    Installation(#[from] installation::Error),
+}
+
+/// What a secret is used for. Permission to read does not imply permission to write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+enum User {
+    Reader,
+    /// Writing the target of one of the cluster's DataMigrates.
+    Writer,
+}
+
+/// Cached API server responses, with their fetch times.
+#[derive(Default)]
+struct SecretCache {
+    /// The granted authorizations, by namespace, kind of use and location. A location includes the names of its
+    /// secrets.
+    allowed: HashMap<(String, User, Endpoint), Instant>,
+    /// By operation, the target that an assigned migration was allowed to write.
+    targets: HashMap<String, Endpoint>,
+    /// The authorized engines that mount their own sources. The key is the work without its topology.
+    engines: HashMap<EngineWork, Instant>,
+    /// Whole Secrets are cached, so that all keys of a Secret change together.
+    secrets: HashMap<NamespacedName, (Instant, BTreeMap<String, ByteString>)>,
+}
+
+/// Handle to the Kubernetes cluster. Clones share state.
+#[derive(Clone)]
+pub struct Kubernetes {
+    client: Client,
+    /// The cluster's name on the hub.
+    cluster: String,
+    ledger: Ledger,
+    link: HubLink,
+    workers: Arc<Workers>,
+    webhook: Option<webhook::Config>,
+    installation: Option<Installation>,
+    sidecar_image: Option<String>,
+    chart_settings: Arc<ChartSettings>,
+    service: Service,
+    engine_pods: Option<Arc<EnginePods>>,
+    data_dir: PathBuf,
+    remembered: Arc<Mutex<SecretCache>>,
+    /// Held while Datasets are listed for an authorization. After the agent starts, all tasks ask at once, and can then
+    /// share one list.
+    authorizing: Arc<tokio::sync::Mutex<()>>,
+    /// The status of the datasets that Fluid serves, by their name on the hub.
+    fluid_statuses: Arc<Mutex<HashMap<NamespacedName, FluidStatus>>>,
+    /// Cancelled when the cluster starts leaving the fleet.
+    leaving: CancellationToken,
+    /// Whether all objects created in the cluster have been removed.
+    clear: watch::Sender<bool>,
+    control_plane: watch::Sender<Option<ControlPlane>>,
+}
+
+impl Kubernetes {
+    /// Builds the client. The API server need not answer.
+    ///
+    /// # Errors
+    /// If the client cannot be configured.
+    pub async fn new(
+        platform: &Platform,
+        cluster: &str,
+        data_dir: &Path,
+        ledger: Ledger,
+        link: HubLink,
+        workers: Arc<Workers>,
+    ) -> Result<Self, Error> {
+        let client = platform.client().await?;
+        let installation = platform.installed.then(|| Installation::new(client.clone()));
+        let mut webhook = platform.webhook.clone();
+        if let Some(webhook) = &mut webhook
+            && platform.installed
+        {
+            let (namespace, name) = (client.default_namespace().to_owned(), MEMBER.to_owned());
+            webhook.way.get_or_insert(webhook::WebhookEndpoint::Service { namespace, name });
+        }
+        let leaving = CancellationToken::new();
+        if data_dir.join(LEAVING).exists() {
+            leaving.cancel();
+        }
+        let (cluster, data_dir) = (cluster.to_owned(), data_dir.to_owned());
+        let ((remembered, fluid_statuses, clear), service) = (Default::default(), platform.service);
+        let engine_pods = match &platform.engines {
+            Some(config) => Some(Arc::new(EnginePods::start(client.clone(), config.clone()).await)),
+            None => None,
+        };
+        Ok(Self {
+            client,
+            cluster,
+            ledger,
+            link,
+            workers,
+            webhook,
+            installation,
+            sidecar_image: platform.sidecar_image.clone(),
+            chart_settings: Arc::new(platform.chart_settings.clone()),
+            service,
+            engine_pods,
+            data_dir,
+            remembered,
+            authorizing: Arc::default(),
+            fluid_statuses,
+            leaving,
+            clear,
+            control_plane: watch::Sender::default(),
+        })
+    }
+
+    /// The result of the last probe of the API server.
+    #[must_use]
+    pub fn control_plane(&self) -> Option<ControlPlane> {
+        self.control_plane.borrow().clone()
+    }
+
+    /// Whether the operator serves the cluster's Datasets, and so evaluates their rules for nodes.
+    #[must_use]
+    pub fn serves_datasets(&self) -> bool {
+        self.service == Service::Ours
+    }
+
+    /// The service by which the cluster's machines join, if the agent runs in the cluster.
+    #[must_use]
+    pub fn gate(&self) -> Option<gate::Gate> {
+        self.installation.as_ref().map(|_| gate::Gate::new(self.client.clone(), self.link.clone(), self.ledger.clone()))
+    }
+
+    /// Runs the operator until the cluster leaves the fleet, then cleans up.
+    pub async fn operate(self) {
+        let keep = async {
+            match &self.installation {
+                Some(installation) => {
+                    if let Err(error) = installation.remove_definitions(crd::hub_kinds().collect()).await {
+                        tracing::warn!(error = chain(&error), "cannot remove obsolete CRDs; will retry at next start");
+                    }
+                    self.warn_of_broad_access().await;
+                    installation.keep(&self.data_dir).await;
+                }
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            () = self.leaving.cancelled() => {}
+            () = self.run_operator() => {}
+            () = keep => {}
+            () = Box::pin(probe::run(&self.client, &self.control_plane)) => {}
+            () = self.sweep_engine_pods() => {}
+        }
+        self.clean_up().await;
+    }
+
+    /// Starts leaving the fleet, and waits until all objects created in the cluster are removed.
+    ///
+    /// # Errors
+    /// If the marker file cannot be written.
+    pub async fn leave(&self) -> std::io::Result<()> {
+        tokio::fs::write(self.data_dir.join(LEAVING), "").await?;
+        self.leaving.cancel();
+        // Cannot fail: `self` owns the sender.
+        let _ = self.clear.subscribe().wait_for(|clear| *clear).await;
+        Ok(())
+    }
+
+    async fn clean_up(&self) {
+        loop {
+            match fluvial_operator::leave(&self.client, self.service).await {
+                Ok(remains) if remains.in_use == 0 => break,
+                Ok(_) => tokio::time::sleep(POLL_INTERVAL).await,
+                Err(error) => {
+                    tracing::error!(error = &error as &dyn std::error::Error, "cluster cleanup has not completed yet");
+                    tokio::time::sleep(RETRY_DELAY).await;
+                }
+            }
+        }
+        self.clear.send_replace(true);
+        let Some(installation) = &self.installation else { return };
+        // Wait until the hub has released the cluster. The hub gets the report, waits for the caches to be removed, and
+        // unassigns the leave work last.
+        let let_go = async {
+            while !self.ledger.with_prefix("leave/").is_empty() || !self.engine_datasets().is_empty() {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        };
+        let _ = tokio::time::timeout(LEAVE_TIMEOUT, let_go).await;
+        while let Err(error) = installation.remove().await {
+            tracing::error!(error = &error as &dyn std::error::Error, "the agent is not uninstalled yet");
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+
+    /// Runs the operator, restarting it on failure.
+    async fn run_operator(&self) {
+        let agent: Arc<dyn Agent> = Arc::new(self.clone());
+        loop {
+            let (client, webhook) = (self.client.clone(), self.webhook.as_ref());
+            let operated = fluvial_operator::run(client, agent.clone(), DRIVER, webhook, self.service);
+            if let Err(error) = Box::pin(operated).await {
+                tracing::error!(
+                    error = &error as &dyn std::error::Error,
+                    "the cluster's Datasets are not being reconciled"
+                );
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+
+    /// Resolves the work's cluster-local secrets into `secrets`.
+    ///
+    /// # Errors
+    /// If a secret is missing, or no object in the cluster uses it for that endpoint. For a fallback, such a secret is
+    /// left out instead.
+    pub async fn complete(&self, work: &Work, secrets: &mut Secrets) -> Result<(), Problem> {
+        let target = match work.underlying() {
+            Work::Migrate(migrate) => Some(&migrate.target),
+            _ => None,
+        };
+        for endpoint in work.endpoints() {
+            let is_for = if target == Some(endpoint) { User::Writer } else { User::Reader };
+            let own = endpoint.secrets.values().filter(|reference| reference.cluster == self.cluster);
+            for reference in own {
+                let namespace = &work.dataset().namespace;
+                match work {
+                    Work::Engine(work) if endpoint.uri.is_engine() => self.authorize_engine(work).await?,
+                    _ => self.authorize(namespace, is_for, endpoint, &reference.name).await?,
+                }
+                let value = self.secret(namespace, reference).await?;
+                secrets.0.insert(Endpoint::secret_id(reference), value);
+            }
+        }
+        for endpoint in work.fallback_endpoints() {
+            let namespace = &work.dataset().namespace;
+            for reference in endpoint.secrets.values() {
+                if reference.cluster == self.cluster
+                    && Box::pin(self.authorize(namespace, User::Reader, endpoint, &reference.name)).await.is_ok()
+                    && let Ok(value) = Box::pin(self.secret(namespace, reference)).await
+                {
+                    secrets.0.entry(Endpoint::secret_id(reference)).or_insert(value);
+                }
+            }
+        }
+        if let Some((operation, target)) = work.operation().zip(target) {
+            self.remembered().targets.insert(operation.to_owned(), target.clone());
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::complete`], for removing a migration's output. A migration that was allowed to write the output may
+    /// remove it, even after its DataMigrate was deleted.
+    ///
+    /// # Errors
+    /// As [`Self::complete`].
+    pub async fn complete_for_discard(&self, work: &MigrateWork, secrets: &mut Secrets) -> Result<(), Problem> {
+        let was_allowed = self.remembered().targets.get(&work.operation) == Some(&work.target);
+        let namespace = &work.dataset.namespace;
+        for reference in work.target.secrets.values().filter(|reference| reference.cluster == self.cluster) {
+            if !was_allowed {
+                self.authorize(namespace, User::Writer, &work.target, &reference.name).await?;
+            }
+            secrets.0.insert(Endpoint::secret_id(reference), self.secret(namespace, reference).await?);
+        }
+        Ok(())
+    }
+
+    /// Ends the permission that [`Self::complete_for_discard`] relies on.
+    pub fn forget_migration(&self, operation: &str) {
+        self.remembered().targets.remove(operation);
+    }
+
+    async fn secret(&self, namespace: &str, reference: &SecretKeySelector) -> Result<String, Problem> {
+        let SecretKeySelector { name, key, .. } = reference;
+        let named = (namespace.to_owned(), name.clone());
+        let text = |data: &BTreeMap<String, ByteString>| String::from_utf8(data.get(key)?.0.clone()).ok();
+        let known = self
+            .remembered()
+            .secrets
+            .get(&named)
+            .filter(|(at, _)| at.elapsed() < SECRET_TTL)
+            .and_then(|(_, data)| text(data));
+        if let Some(value) = known {
+            return Ok(value);
+        }
+        let found = Api::<Secret>::namespaced(self.client.clone(), namespace).get_opt(name).await;
+        let found = found.map_err(|error| self.secret_problem(&error, namespace, name))?;
+        let data = found.and_then(|secret| secret.data).unwrap_or_default();
+        let value = text(&data);
+        let mut remembered = self.remembered();
+        remembered.secrets.retain(|_, (at, _)| at.elapsed() < SECRET_TTL);
+        remembered.secrets.insert(named, (Instant::now(), data));
+        value.ok_or_else(|| {
+            let message = format!("Secret {namespace}/{name} of this cluster has no text value for key \"{key}\"");
+            problem(Reason::NotFound, message, true)
+        })
+    }
+
+    fn remembered(&self) -> std::sync::MutexGuard<'_, SecretCache> {
+        self.remembered.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn fluid_statuses(&self) -> std::sync::MutexGuard<'_, HashMap<NamespacedName, FluidStatus>> {
+        self.fluid_statuses.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// All objects of a kind that a namespace of the cluster has.
+    async fn all<R: Resource>(&self, namespace: &str) -> Result<Vec<R>, Problem> {
+        let kind = fluvial_operator::resource(&R::INFO);
+        let objects = Api::<DynamicObject>::namespaced_with(self.client.clone(), namespace, &kind);
+        let all = objects.list(&ListParams::default()).await.map_err(|error| api_problem(&error))?;
+        let read = |object: &DynamicObject| R::from_value(&serde_json::to_value(object).ok()?).ok();
+        Ok(all.items.iter().filter_map(read).collect())
+    }
+
+    /// Checks that an object of the namespace opens this location with the Secret `name`.
+    async fn authorize(&self, namespace: &str, is_for: User, endpoint: &Endpoint, name: &str) -> Result<(), Problem> {
+        let asked = (namespace.to_owned(), is_for, endpoint.clone());
+        let is_allowed = || self.remembered().allowed.get(&asked).is_some_and(|at| at.elapsed() < ALLOWED);
+        if is_allowed() {
+            return Ok(());
+        }
+        let _guard = tokio::time::timeout(SHARED_LIST_WAIT, self.authorizing.lock()).await;
+        if is_allowed() {
+            return Ok(());
+        }
+        let mut datasets: Vec<Dataset> = self.all(namespace).await?;
+        for dataset in &mut datasets {
+            dataset.spec = DatasetRegistration { spec: dataset.spec.clone(), ..DatasetRegistration::default() }
+                .spec(&self.cluster);
+        }
+        // Ignore the source's path in the dataset when comparing, because it does not affect where the secrets are
+        // sent.
+        let is_same = |source: Endpoint| Endpoint { path: endpoint.path.clone(), ..source }.is_same(endpoint);
+        let is_read = datasets.iter().flat_map(mount_endpoints).any(is_same);
+        let (kind, is_there) = match is_for {
+            User::Reader => (Dataset::INFO.kind, is_read || self.is_moved(namespace, endpoint, &[]).await?),
+            User::Writer => (DataMigrate::INFO.kind, self.is_moved(namespace, endpoint, &datasets).await?),
+        };
+        if !is_there {
+            let uri = &endpoint.uri;
+            let message = format!("no {kind} in namespace {namespace} of this cluster uses Secret {name} for {uri}");
+            return Err(problem(Reason::AccessDenied, message, true));
+        }
+        // The list had every Dataset of the namespace, so remember the authorizations for all their sources.
+        let read = datasets.iter().flat_map(mount_endpoints).map(|place| (namespace.to_owned(), User::Reader, place));
+        let mut remembered = self.remembered();
+        remembered.allowed.retain(|_, at| at.elapsed() < ALLOWED);
+        remembered.allowed.extend(read.chain([asked]).map(|allowed| (allowed, Instant::now())));
+        Ok(())
+    }
+
+    /// Whether a DataMigrate of this cluster names the endpoint `place`, or copies into a dataset in `filled` whose
+    /// sources contain it.
+    async fn is_moved(&self, namespace: &str, place: &Endpoint, filled: &[Dataset]) -> Result<bool, Problem> {
+        let has_it = |mount: &Endpoint| {
+            mount.uri.contains(&place.uri) && (&mount.options, &mount.secrets) == (&place.options, &place.secrets)
+        };
+        let names_it = |mut migrate: DataMigrate| {
+            migrate.restrict_to(&self.cluster);
+            let into = migrate.spec.to.dataset.as_ref();
+            let mut into = filled.iter().filter(|dataset| into.is_some_and(|into| into.name == dataset.metadata.name));
+            external::ends(&migrate).any(|end| end.is_same(place))
+                || into.any(|it| mount_endpoints(it).iter().any(has_it))
+        };
+        Ok(self.all(namespace).await?.into_iter().any(names_it))
+    }
+}
+
+fn problem(reason: Reason, message: String, retrying: bool) -> Problem {
+    Problem { reason, message, retrying }
+}
+
+/// Maps an API server error to a retryable problem.
+fn api_problem(error: &kube::Error) -> Problem {
+    problem(Reason::Unreachable, format!("query the cluster's API server: {}", chain(error)), true)
+}
+
+/// Maps a failed write to a problem: permanent if it was rejected, retryable otherwise.
+fn refused(error: &kube::Error) -> Problem {
+    match error {
+        kube::Error::Api(status) if [400, 403, 404, 422].contains(&status.code) => {
+            problem(Reason::Refused, format!("the cluster rejected it: {}", status.message), false)
+        }
+        error => api_problem(error),
+    }
+}
+
+/// Classifies a hub error as permanent or retryable.
+fn refusal(error: &blocks::Error) -> Refusal {
+    use tonic::Code::{
+        Aborted, AlreadyExists, FailedPrecondition, InvalidArgument, PermissionDenied, ResourceExhausted,
+    };
+    match error {
+        blocks::Error::Hub { source, .. } => {
+            let message = source.message().to_owned();
+            match source.code() {
+                AlreadyExists | FailedPrecondition | InvalidArgument | PermissionDenied | ResourceExhausted => {
+                    Refusal::Final(message)
+                }
+                Aborted => Refusal::Busy(message),
+                _ => Refusal::HubUnreachable(message),
+            }
+        }
+        error => Refusal::HubUnreachable(chain(error)),
+    }
+}
+
+#[async_trait]
+impl Agent for Kubernetes {
+    async fn offer(&self, offer: &DatasetRegistration) -> Result<String, Refusal> {
+        const OP: &str = "offer a dataset";
+        let offer = serde_json::to_vec(offer).map_err(|error| Refusal::Final(error.to_string()))?.into();
+        let call = async |mut client: blocks::Client| client.offer(Offering { offer }).await;
+        let taken = self.link.call(OP, call).await.map_err(|error| refusal(&error))?;
+        Ok(taken.into_inner().name)
+    }
+
+    async fn operate(&self, offer: &OperationRegistration) -> Result<Value, Refusal> {
+        const OP: &str = "offer an operation";
+        let unreadable = |error: serde_json::Error| Refusal::Final(error.to_string());
+        let offer = serde_json::to_vec(offer).map_err(unreadable)?.into();
+        let call = async |mut client: blocks::Client| client.offer_operation(OperationOffering { offer }).await;
+        let state = self.link.call(OP, call).await.map_err(|error| refusal(&error))?;
+        serde_json::from_slice(&state.get_ref().status).map_err(unreadable)
+    }
+
+    async fn keep_offers(&self, names: &[NamespacedName], operations: &[NamespacedName]) -> Result<(), Refusal> {
+        const OP: &str = "send the inventory";
+        let offered =
+            |(namespace, name): &NamespacedName| OfferedName { namespace: namespace.clone(), name: name.clone() };
+        let existing: HashSet<&NamespacedName> = names.iter().collect();
+        let [names, operations] = [names, operations].map(|named| named.iter().map(offered).collect());
+        let call = async |mut client: blocks::Client| client.keep_offers(Offered { names, operations }).await;
+        let kept = self.link.call(OP, call).await.map_err(|error| refusal(&error))?;
+        let is_there = |(namespace, _): &NamespacedName, reported: &FluidStatus| {
+            existing.contains(&(namespace.clone(), reported.name.clone()))
+        };
+        self.fluid_statuses().retain(|known_as, reported| is_there(known_as, reported));
+        let let_go = kept.into_inner().let_go;
+        if let_go > 0 {
+            tracing::info!(let_go, "the hub unregistered objects that were deleted from the cluster");
+        }
+        Ok(())
+    }
+
+    fn record_fluid_status(&self, dataset: NamespacedName, reported: Option<FluidStatus>) {
+        match reported {
+            Some(reported) => self.fluid_statuses().insert(dataset, reported),
+            None => self.fluid_statuses().remove(&dataset),
+        };
+    }
+
+    fn record_unmet(&self, by_machine: Unmet) {
+        self.workers.set_unmet(by_machine);
+    }
+
+    fn sidecar(&self) -> Option<Sidecar> {
+        let (installation, image) = self.installation.as_ref().zip(self.sidecar_image.as_ref())?;
+        installation.sidecar(&self.data_dir, image, &self.chart_settings).unwrap_or_else(|error| {
+            tracing::error!(error = &error as &dyn std::error::Error, "sidecars are unavailable");
+            None
+        })
+    }
+
+    fn dataset_states(&self) -> Option<BTreeMap<NamespacedName, DatasetState>> {
+        if self.ledger.position().cursor == 0 {
+            return None;
+        }
+        let mut dataset_states: BTreeMap<NamespacedName, DatasetState> = BTreeMap::new();
+        let mounts = self.workers.mounts();
+        let (caches, scans) = (self.ledger.with_prefix("cache/"), self.ledger.with_prefix("scan/"));
+        for Entry { assignment, last_report, .. } in
+            caches.into_iter().chain(scans).chain(self.ledger.with_prefix("engine/"))
+        {
+            let dataset = assignment.work.dataset();
+            let state = dataset_states.entry((dataset.namespace.clone(), dataset.name.clone())).or_default();
+            match (&assignment.work, last_report.as_deref().map(|last_report| &last_report.report)) {
+                (Work::Cache(cache), report) => {
+                    state.workers = self.workers.count(&cache.dataset.uid);
+                    state.mounts = mounts.borrow().get(&cache.dataset.uid).copied().unwrap_or(0);
+                    let mut claims = cache.sources.iter().map(|source| &source.uri).filter(|uri| uri.is_claim());
+                    let exporter = |uri: &Uri| {
+                        self.workers.exporter_of(&format!("{}/{}{}", dataset.namespace, uri.authority(), uri.path()))
+                    };
+                    state.lacks_exporter = claims.any(|uri| exporter(uri).is_none());
+                    state.cache = Some(cache.clone());
+                    state.cache_report = match report {
+                        Some(Report::Cache(held)) => Some(held.clone()),
+                        _ => None,
+                    };
+                }
+                (Work::Engine(work), report) => {
+                    let report = if let Some(Report::Engine(report)) = report { Some(report) } else { None };
+                    state.engine = Some(fluvial_model::engines::status(&self.cluster, work, report));
+                    state.engine_nodes.clone_from(&work.worker_nodes);
+                }
+                (_, Some(Report::Scan(scan))) => state.problem.clone_from(&scan.problem),
+                _ => {}
+            }
+        }
+        Some(dataset_states)
+    }
+
+    fn engines(&self) -> EnabledEngines {
+        let pods = self.engine_pods();
+        EnabledEngines {
+            cluster: self.cluster.clone(),
+            incomplete: pods.is_some_and(|pods| !pods.is_synced()),
+            names: pods.map(EnginePods::enabled).unwrap_or_default(),
+        }
+    }
+
+    fn changes(&self) -> BoxStream<'static, ()> {
+        let (changes, report_changes) = (self.ledger.changes(), self.ledger.report_changes());
+        let updates =
+            futures::stream::select(WatchStream::from_changes(changes), WatchStream::from_changes(report_changes));
+        let nodes = WatchStream::from_changes(self.workers.changed()).map(drop);
+        let mounts = WatchStream::from_changes(self.workers.mounts()).map(drop);
+        let engines = self.engine_pods().map(|pods| WatchStream::from_changes(pods.changes()).boxed());
+        futures::stream::select_all([updates.boxed(), nodes.boxed(), mounts.boxed()].into_iter().chain(engines)).boxed()
+    }
+}

@@ -1,0 +1,156 @@
+//! Cache status and loads for clusters where Fluid serves the Datasets (`--adopt`).
+//!
+//! Each load becomes a DataLoad in the cluster, run by Fluid's controllers. Invariant: objects created by Fluid or by
+//! users are never modified.
+
+use fluvial_model::kinds::{DataLoad, Progress};
+use fluvial_model::protocol::desired::{DatasetKey, LoadWork};
+use fluvial_model::protocol::report::{LoadPhase, LoadReport, Problem};
+use fluvial_model::reason::Reason;
+use fluvial_model::resource::Resource as _;
+use fluvial_operator::agent::FluidStatus;
+use fluvial_operator::dataset::{FROM_HUB, MANAGED_BY, MANAGER};
+use fluvial_operator::jobs::OPERATION;
+use kube::api::{Api, DeleteParams, DynamicObject, ListParams, PostParams};
+use kube::core::ApiResource;
+use serde_json::{Value, json};
+
+use super::{Kubernetes, api_problem, problem, refused};
+
+impl Kubernetes {
+    /// Returns Fluid's status for a dataset, or `None` if Fluid does not serve it or has not been queried yet.
+    #[must_use]
+    pub fn fluid_status(&self, dataset: &DatasetKey) -> Option<FluidStatus> {
+        self.fluid_statuses().get(&(dataset.namespace.clone(), dataset.name.clone())).cloned()
+    }
+
+    /// Creates the Fluid DataLoad if needed, and returns its status.
+    ///
+    /// # Errors
+    /// The problem that blocks the load.
+    pub async fn reconcile_load(&self, work: &LoadWork) -> Result<LoadReport, Problem> {
+        let Some(dataset) = self.fluid_status(&work.dataset) else {
+            let message = "the cluster's Fluid datasets are not listed yet".to_owned();
+            return Err(problem(Reason::NotReady, message, true));
+        };
+        let (loads, kind) = self.loads(work);
+        // List by label: RBAC may grant `list` without `get`.
+        let existing = loads.list(&ListParams::default().labels(&format!("{OPERATION}={}", work.operation))).await;
+        let existing = existing.map_err(|error| api_problem(&error))?.items.pop();
+        let existing = match existing {
+            Some(existing) => existing,
+            None => {
+                let desired: DynamicObject = serde_json::from_value(desired_object(work, &dataset.name, &kind))
+                    .map_err(|error| problem(Reason::Internal, error.to_string(), false))?;
+                let made = loads.create(&PostParams::default(), &desired).await;
+                made.map_err(|error| refused(&error))?
+            }
+        };
+        Ok(report(work, &dataset, &existing.data["status"]))
+    }
+
+    /// Deletes the Fluid DataLoad.
+    ///
+    /// # Errors
+    /// If the API request fails.
+    pub async fn remove_load(&self, work: &LoadWork) -> Result<(), Problem> {
+        match self.loads(work).0.delete(&name(work), &DeleteParams::default()).await {
+            Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
+            gone => gone.map(drop).map_err(|error| api_problem(&error)),
+        }
+    }
+
+    fn loads(&self, work: &LoadWork) -> (Api<DynamicObject>, ApiResource) {
+        let kind = fluvial_operator::resource(&DataLoad::INFO);
+        (Api::namespaced_with(self.client.clone(), &work.dataset.namespace, &kind), kind)
+    }
+}
+
+/// A DataLoad name that does not collide with users' names.
+fn name(work: &LoadWork) -> String {
+    format!("fluvial-{}", work.operation)
+}
+
+fn desired_object(work: &LoadWork, dataset: &str, kind: &ApiResource) -> Value {
+    let namespace = &work.dataset.namespace;
+    let all = [String::new()];
+    let paths = if work.paths.is_empty() { &all } else { work.paths.as_slice() };
+    let target: Vec<Value> =
+        paths.iter().map(|path| json!({ "path": format!("/{}", path.trim_matches('/')), "replicas": 1 })).collect();
+    json!({
+        "apiVersion": kind.api_version, "kind": kind.kind,
+        "metadata": {
+            "namespace": namespace, "name": name(work),
+            "labels": { MANAGED_BY: MANAGER, FROM_HUB: "true", OPERATION: work.operation },
+        },
+        "spec": { "dataset": { "name": dataset, "namespace": namespace }, "loadMetadata": true, "target": target },
+    })
+}
+
+/// Converts Fluid's DataLoad status to a report. Fluid reports no progress, so the cached size is used.
+fn report(work: &LoadWork, dataset: &FluidStatus, status: &Value) -> LoadReport {
+    let last = status["conditions"].as_array().and_then(|conditions| conditions.last());
+    let received = last.and_then(|condition| condition["message"].as_str()).unwrap_or_default();
+    let phase = match status["phase"].as_str() {
+        Some("Complete") => LoadPhase::Done,
+        Some("Failed") => LoadPhase::Failed,
+        _ => LoadPhase::Loading,
+    };
+    let failed = || {
+        let why = if received.is_empty() { "no reason given" } else { received };
+        problem(Reason::FluidFailed, format!("Fluid has not loaded it: {why}"), false)
+    };
+    let only_cached = work.page_cache && phase == LoadPhase::Done;
+    LoadReport {
+        phase,
+        root: work.root.clone(),
+        progress: Progress { bytes_done: dataset.cached_bytes, ..Progress::default() },
+        message: if only_cached {
+            "Fluid loads into its cache, not into the page cache".to_owned()
+        } else {
+            String::new()
+        },
+        problem: (phase == LoadPhase::Failed).then(failed),
+        ..LoadReport::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn work(paths: &[&str]) -> LoadWork {
+        LoadWork {
+            dataset: DatasetKey { namespace: "vision".into(), name: "set-k".into(), uid: "u".into() },
+            operation: "0f".into(),
+            root: "r".into(),
+            paths: paths.iter().map(|path| (*path).to_owned()).collect(),
+            page_cache: false,
+            served_by_fluid: true,
+        }
+    }
+
+    #[test]
+    fn dataload_uses_local_dataset_name_and_defaults_to_root() {
+        let kind = fluvial_operator::resource(&DataLoad::INFO);
+        let all = desired_object(&work(&[]), "set", &kind);
+        assert_eq!(all["spec"]["dataset"], json!({ "name": "set", "namespace": "vision" }));
+        assert_eq!(all["spec"]["target"], json!([{ "path": "/", "replicas": 1 }]));
+        let two = desired_object(&work(&["a/b", "c"]), "set", &kind);
+        assert_eq!(two["spec"]["target"][0]["path"], "/a/b");
+        assert_eq!(two["spec"]["target"].as_array().map(Vec::len), Some(2));
+    }
+
+    #[test]
+    fn load_phase_follows_fluid_status() {
+        let (work, dataset) = (work(&[]), FluidStatus { cached_bytes: 7, ..FluidStatus::default() });
+        let phase = |status: Value| report(&work, &dataset, &status).phase;
+        assert_eq!(phase(Value::Null), LoadPhase::Loading);
+        assert_eq!(phase(json!({ "phase": "Executing" })), LoadPhase::Loading);
+        assert_eq!(phase(json!({ "phase": "Complete" })), LoadPhase::Done);
+        let failed = json!({ "phase": "Failed", "conditions": [{ "message": "the job failed" }] });
+        let failed = report(&work, &dataset, &failed);
+        assert_eq!((failed.phase, failed.progress.bytes_done), (LoadPhase::Failed, 7));
+        assert!(failed.problem.unwrap().message.ends_with("the job failed"));
+    }
+}

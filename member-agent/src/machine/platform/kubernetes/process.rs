@@ -1,0 +1,181 @@
+//! Runs the hub's jobs in the cluster. Each becomes a local DataProcess, reconciled by the operator.
+//!
+//! Invariant: an unrelated DataProcess with the same name is never modified.
+
+use fluvial_model::kinds::{DataProcess, DataProcessStatus, OperationPhase};
+use fluvial_model::protocol::desired::ProcessWork;
+use fluvial_model::protocol::report::{Problem, ProcessPhase, ProcessReport};
+use fluvial_model::reason::Reason;
+use fluvial_model::resource::Resource as _;
+use fluvial_operator::apply_params;
+use fluvial_operator::dataset::{FROM_HUB, MANAGED_BY, MANAGER};
+use fluvial_operator::jobs::{OPERATION, VERSIONS};
+use futures::AsyncReadExt as _;
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt as _;
+use kube::api::{Api, ApiResource, DeleteParams, DynamicObject, ListParams, LogParams, Patch};
+use serde_json::json;
+
+use super::{Kubernetes, api_problem, problem, refused};
+
+/// Maximum log bytes to read. Longer logs must be read from the cluster directly.
+const MAX_LOG: u64 = 64 << 20;
+
+/// Whether a job names one of the chart's service accounts.
+fn runs_as_agent(work: &ProcessWork) -> bool {
+    let processor = json!(work.processor);
+    let pod = &processor["job"]["podSpec"];
+    let accounts = [&processor["serviceAccountName"], &pod["serviceAccountName"], &pod["serviceAccount"]];
+    accounts.into_iter().any(|account| account == "fluvial-member" || account == "fluvial-node")
+}
+
+impl Kubernetes {
+    fn processes(&self, namespace: &str) -> Api<DynamicObject> {
+        let kind = fluvial_operator::resource(&DataProcess::INFO);
+        Api::namespaced_with(self.client.clone(), namespace, &kind)
+    }
+
+    /// Reconciles a job and returns its status. A job that has started is never recreated.
+    ///
+    /// # Errors
+    /// The problem that blocks the job.
+    pub async fn reconcile_process(&self, work: &ProcessWork, has_started: bool) -> Result<ProcessReport, Problem> {
+        let (namespace, name) = (&work.dataset.namespace, &work.name);
+        if namespace == self.client.default_namespace() && runs_as_agent(work) {
+            let message = "a job must not use the service account of an agent, which has its cloud identity".to_owned();
+            return Err(problem(Reason::AccessDenied, message, false));
+        }
+        let all = self.processes(namespace);
+        let existing = all.get_opt(name).await.map_err(|error| api_problem(&error))?;
+        if existing.as_ref().is_some_and(|existing| !belongs_to_work(existing, work)) {
+            let message = format!("the cluster has another DataProcess {name} in namespace {namespace}");
+            return Err(problem(Reason::NameTaken, message, false));
+        }
+        if existing.is_none() && has_started {
+            let message = format!("DataProcess {name} was deleted from the cluster while it was running");
+            return Err(problem(Reason::Deleted, message, false));
+        }
+        let is_reported = |existing: &DynamicObject| {
+            let spec = &existing.data["spec"];
+            (!work.cancel || spec["cancel"] == true) && spec["pause"] != true
+        };
+        let existing = match existing.filter(is_reported) {
+            Some(existing) => existing,
+            None => {
+                let made = all.patch(name, &apply_params(), &Patch::Apply(desired_object(work))).await;
+                made.map_err(|error| refused(&error))?
+            }
+        };
+        let object =
+            serde_json::to_value(&existing).map_err(|error| problem(Reason::Internal, error.to_string(), false))?;
+        let process =
+            DataProcess::from_value(&object).map_err(|error| problem(Reason::Internal, error.to_string(), false))?;
+        let DataProcessStatus { operation: status, result, .. } = process.status.unwrap_or_default();
+        let phase = match status.phase {
+            OperationPhase::Pending => ProcessPhase::Waiting,
+            OperationPhase::Executing | OperationPhase::Paused => ProcessPhase::Running,
+            OperationPhase::Complete => ProcessPhase::Done,
+            OperationPhase::Failed => ProcessPhase::Failed,
+            OperationPhase::Cancelled => ProcessPhase::Stopped,
+        };
+        let failed = (phase == ProcessPhase::Failed).then(|| problem(status.reason, status.message.clone(), false));
+        Ok(ProcessReport { phase, message: status.message, result, problem: failed })
+    }
+
+    /// Pauses a job, if it has started.
+    ///
+    /// # Errors
+    /// If an API request fails.
+    pub async fn pause_process(&self, work: &ProcessWork) -> Result<(), Problem> {
+        let all = self.processes(&work.dataset.namespace);
+        let existing = all.get_opt(&work.name).await.map_err(|error| api_problem(&error))?;
+        if existing.is_some_and(|existing| belongs_to_work(&existing, work)) {
+            let mut paused = desired_object(work);
+            paused["spec"]["pause"] = json!(true);
+            let result = all.patch(&work.name, &apply_params(), &Patch::Apply(paused)).await;
+            result.map_err(|error| refused(&error))?;
+        }
+        Ok(())
+    }
+
+    /// Stops and deletes an unassigned job.
+    ///
+    /// # Errors
+    /// If an API request fails.
+    pub async fn remove_process(&self, work: &ProcessWork) -> Result<(), Problem> {
+        let all = self.processes(&work.dataset.namespace);
+        let existing = all.get_opt(&work.name).await.map_err(|error| api_problem(&error))?;
+        if existing.is_some_and(|existing| belongs_to_work(&existing, work)) {
+            match all.delete(&work.name, &DeleteParams::foreground()).await {
+                Err(kube::Error::Api(status)) if status.code == 404 => {}
+                gone => drop(gone.map_err(|error| api_problem(&error))?),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the logs of a job's pods, starting at `offset`.
+    ///
+    /// # Errors
+    /// If an API request fails.
+    pub async fn process_log(&self, operation: &str, offset: u64, length: u32) -> Result<Vec<u8>, Problem> {
+        let of_it = ListParams::default().labels(&format!("{OPERATION}={operation}"));
+        // Read the pods as untyped objects, because the parser for `Pod` adds much code and only one field is needed.
+        let all = Api::<DynamicObject>::all_with(self.client.clone(), &ApiResource::erase::<Pod>(&()));
+        let mut pods = all.list(&of_it).await.map_err(|error| api_problem(&error))?.items;
+        pods.sort_by_key(|pod| pod.metadata.creation_timestamp.clone());
+        let end = (offset + u64::from(length)).min(MAX_LOG);
+        let mut text = Vec::new();
+        for pod in pods {
+            let left = end.saturating_sub(text.len() as u64);
+            if left == 0 {
+                break;
+            }
+            let container = pod.data["spec"]["containers"][0]["name"].as_str().map(str::to_owned);
+            let limit_bytes = i64::try_from(left).ok();
+            let part = LogParams { container, limit_bytes, ..LogParams::default() };
+            let namespace = pod.namespace().unwrap_or_default();
+            let pods = Api::<Pod>::namespaced(self.client.clone(), &namespace);
+            // Read as bytes: a log need not be UTF-8, and the limit can split a character.
+            match pods.log_stream(&pod.name_any(), &part).await {
+                Ok(log) => {
+                    let read = std::pin::pin!(log).read_to_end(&mut text).await;
+                    read.map_err(|error| problem(Reason::Unreachable, format!("read a pod's log: {error}"), true))?;
+                }
+                // The pod has not started, or is gone.
+                Err(kube::Error::Api(status)) if [400, 404].contains(&status.code) => {}
+                Err(error) => return Err(self.log_problem(&error, &namespace)),
+            }
+        }
+        let from = usize::try_from(offset).unwrap_or(usize::MAX).min(text.len());
+        Ok(text.split_off(from))
+    }
+}
+
+/// Whether the object was created for this work.
+fn belongs_to_work(object: &DynamicObject, work: &ProcessWork) -> bool {
+    object.annotations().get(OPERATION) == Some(&work.operation)
+}
+
+fn desired_object(work: &ProcessWork) -> serde_json::Value {
+    let mut dataset = json!({ "name": work.dataset.name, "mountPath": work.mount_path });
+    if !work.sub_path.is_empty() {
+        dataset["subPath"] = json!(work.sub_path);
+    }
+    let mut spec = json!({ "dataset": dataset, "processor": work.processor, "retries": work.retries });
+    if let Some(seconds) = work.timeout_seconds {
+        spec["timeoutSeconds"] = json!(seconds);
+    }
+    if work.cancel {
+        spec["cancel"] = json!(true);
+    }
+    json!({
+        "apiVersion": DataProcess::INFO.api_version(), "kind": DataProcess::INFO.kind,
+        "metadata": {
+            "namespace": work.dataset.namespace, "name": work.name,
+            "labels": { MANAGED_BY: MANAGER, FROM_HUB: "true" },
+            "annotations": { OPERATION: work.operation, VERSIONS: json!(work.versions).to_string() },
+        },
+        "spec": spec,
+    })
+}

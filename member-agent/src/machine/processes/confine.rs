@@ -1,0 +1,218 @@
+//! Isolates a job that no administrator created. The job gets its own PID, IPC and mount namespaces, in which it sees
+//! neither the paths that are closed to users nor the mounted datasets of other Fluvial namespaces.
+//!
+//! A separate thread enters the Linux namespaces and starts the job. So the supervisor keeps its own view of the
+//! machine, and is still the job's parent.
+//!
+//! Invariant: a job that cannot be isolated does not run.
+
+use std::collections::{BTreeSet, HashSet};
+use std::fs::{self, File};
+use std::io::{self, Read as _, Seek as _};
+use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use fluvial_model::protocol::desired::{FolderAccess, JOB_MOUNTS, ProcessWork};
+use fluvial_mount::device::FS_TYPE;
+use fluvial_transfer::access::data_dirs::{AGENT_ENTRIES, is_data_dir};
+use fluvial_transfer::access::mount_table::listed_below;
+use fluvial_transfer::access::protected::{self, Protected, outermost, real_path};
+use nix::libc;
+use nix::mount::MsFlags;
+use nix::sched::{CloneFlags, unshare};
+use nix::sys::stat::{Mode, umask};
+use nix::sys::wait::waitpid;
+use nix::unistd::{Pid, chdir, geteuid};
+
+use super::file_view::{self, COVER, bind, cover, scratch};
+use super::job_spec::{HOMES, JobSpec};
+
+/// How often the job's mount table is searched for newly mounted datasets of other Fluvial namespaces.
+const SWEEP_INTERVAL: Duration = Duration::from_millis(200);
+/// The capabilities that a job keeps if it runs as root: `CHOWN`, `DAC_OVERRIDE`, `FOWNER`, `FSETID`, `KILL`, `SETGID`,
+/// `SETUID`, `NET_BIND_SERVICE`, `IPC_LOCK`, `SYS_NICE` and `AUDIT_WRITE`. None of them allows undoing a mount or
+/// leaving a namespace.
+const CAPABILITIES: [libc::c_ulong; 11] = [0, 1, 3, 4, 5, 6, 7, 10, 14, 23, 29];
+
+/// The paths that appear empty to the job. There are none for an administrator's job.
+pub(super) fn hidden_paths(work: &ProcessWork) -> Vec<PathBuf> {
+    if !work.confined && work.folder_access.is_unrestricted() {
+        return Vec::new();
+    }
+    let mut paths = Protected::against(&FolderAccess::Open).paths().to_vec();
+    for directory in open_data_dirs() {
+        // An agent's data directory may contain its `--local` directory, so hide only the agent's own entries.
+        if directory.join("agent.json").exists() {
+            paths.extend(AGENT_ENTRIES.iter().map(|name| directory.join(name)));
+        } else {
+            paths.push(directory);
+        }
+    }
+    let granted: Vec<_> = outermost(work.folder_access.granted().unwrap_or_default()).map(real_path).collect();
+    let system: Vec<_> = file_view::system_paths().iter().map(|path| real_path(path)).collect();
+    paths.extend(work.hidden_folders.iter().map(|folder| real_path(Path::new(folder))).filter(|folder| {
+        system.iter().any(|path| folder.starts_with(path))
+            && !system.iter().chain(&granted).any(|path| path.starts_with(folder))
+            && !granted.iter().any(|path| folder.starts_with(path))
+    }));
+    paths.retain(|path| !path.starts_with(protected::PROC) && path.to_str().is_some());
+    Protected::from_iter(paths).paths().to_vec()
+}
+
+/// The data directories of the hubs and agents that run on this machine. They are found through the files that those
+/// processes keep open.
+fn open_data_dirs() -> BTreeSet<PathBuf> {
+    let entries =
+        |directory: PathBuf| fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
+    let is_fluvial = |process: &PathBuf| fs::read(process.join("comm")).is_ok_and(|name| name.starts_with(b"fluvial"));
+    let descriptors =
+        entries(protected::PROC.into()).filter(is_fluvial).flat_map(|process| entries(process.join("fd")));
+    let files = descriptors.filter_map(|descriptor| fs::read_link(descriptor).ok());
+    let known = files.filter(|file| file.ends_with("files.db") || file.ends_with("agent.lock"));
+    known.filter_map(|file| Some(file.parent()?.to_owned())).filter(|directory| is_data_dir(directory)).collect()
+}
+
+/// Opens a path in a mounted dataset, and fails if it leads out of the dataset. A symbolic link there could otherwise
+/// show a hidden path to the job under another name.
+pub(super) fn open_part(part: &Path) -> io::Result<File> {
+    let mount = part.ancestors().find(|above| above.parent() == Some(Path::new(JOB_MOUNTS))).unwrap_or(part);
+    let file = File::options().read(true).custom_flags(libc::O_PATH).open(part)?;
+    if fs::read_link(Path::new(protected::PROC).join(descriptor(&file)))?.starts_with(real_path(mount)) {
+        return Ok(file);
+    }
+    Err(io::Error::other("it is a symbolic link that leads out of the dataset"))
+}
+
+/// The path of an open file, relative to the host's `/proc`.
+fn descriptor(file: &File) -> PathBuf {
+    format!("thread-self/fd/{}", file.as_raw_fd()).into()
+}
+
+fn unavailable(error: impl std::fmt::Display) -> io::Error {
+    io::Error::other(format!(
+        "this machine cannot isolate a user's job: {error}; its agent must run as root with PID, IPC and mount namespaces \
+         (in a container: a privileged one), or an administrator must create the job"
+    ))
+}
+
+/// The Linux namespaces of one run of a job. Dropping this kills the processes in them.
+pub(super) struct Sandbox {
+    stop: mpsc::Sender<()>,
+    thread: JoinHandle<()>,
+}
+
+impl Sandbox {
+    /// Kills the remaining processes and waits until they are gone. The caller must have waited for the job's own
+    /// process first.
+    pub(super) fn end(self) {
+        drop(self.stop);
+        let _ = self.thread.join();
+    }
+}
+
+/// Starts the job's command in new namespaces. `home` is its home directory on the host.
+pub(super) fn spawn(mut command: Command, home: PathBuf, orders: JobSpec) -> io::Result<(Child, Sandbox)> {
+    let ((stop, stopped), (report, started)) = (mpsc::channel(), mpsc::channel());
+    let thread = std::thread::Builder::new().spawn(move || {
+        let mut inside = match Namespaces::enter(&home, &orders) {
+            Ok(inside) => inside,
+            Err(error) => return drop(report.send(Err(error))),
+        };
+        drop(report.send(command.spawn()));
+        while stopped.recv_timeout(SWEEP_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+            // A failure is ignored, because the next round tries again.
+            let _ = inside.hide_mounts(&orders.namespace);
+        }
+        drop(inside.lifeline);
+        let _ = waitpid(inside.init, None);
+    })?;
+    Ok((started.recv().map_err(io::Error::other)??, Sandbox { stop, thread }))
+}
+
+struct Namespaces {
+    init: Pid,
+    /// The namespace's init process lives for as long as this socket is open.
+    lifeline: UnixStream,
+    mount_table: File,
+    /// Where the job's own datasets are mounted. They stay visible even if another Fluvial namespace has shared them.
+    own_mounts: Vec<PathBuf>,
+}
+
+impl Namespaces {
+    fn enter(home: &Path, orders: &JobSpec) -> io::Result<Self> {
+        let home = std::path::absolute(home)?;
+        unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWPID | CloneFlags::CLONE_NEWIPC).map_err(unavailable)?;
+        // The job's user must be able to traverse the directories that are created below.
+        let mask = umask(Mode::from_bits_truncate(0o022));
+        // Work from the host's `/proc`, through which open files stay reachable after their paths are hidden.
+        chdir(protected::PROC)?;
+        let mut shown = vec![(File::open(home)?, &orders.own)];
+        for (from, to) in &orders.shows {
+            let unusable =
+                |error| io::Error::other(format!("open the dataset or subPath for {}: {error}", to.display()));
+            shown.push((open_part(from).map_err(unusable)?, to));
+            let real = real_path(to);
+            if orders.hidden.iter().any(|hidden| real.starts_with(hidden)) {
+                return Err(io::Error::other(format!("mountPath {} is refused: {}", to.display(), protected::REASON)));
+            }
+            // Create mount points below `/opt` now. Images often expect their data there, and `/opt` may become
+            // read-only below.
+            if real.starts_with("/opt") && real == *to && !real.iter().any(|name| name == "..") && from.is_dir() {
+                fs::create_dir_all(real)?;
+            }
+        }
+        let granted = orders.folder_access.granted().filter(|granted| !granted.iter().any(|folder| folder == "/"));
+        if let Some(granted) = granted {
+            file_view::change_root(&orders.own, granted)?;
+        }
+        let mount_table = File::open("thread-self/mountinfo")?;
+        let (init, lifeline) = fluvial_mount::fork_init().map_err(unavailable)?;
+        for settings in ["/proc/sys", "/proc/sysrq-trigger"].map(Path::new).into_iter().filter(|path| path.exists()) {
+            bind(settings, settings, MsFlags::empty())?;
+            file_view::make_read_only(settings)?;
+        }
+        orders.hidden.iter().map(PathBuf::as_path).chain([Path::new(JOB_MOUNTS)]).try_for_each(cover)?;
+        scratch(Path::new(HOMES), 0o755)?;
+        let shared_memory = Path::new("/dev/shm");
+        if granted.is_some() || orders.hidden.iter().any(|hidden| hidden == shared_memory) {
+            scratch(shared_memory, 0o1777)?;
+        }
+        let mut inside = Self { init, lifeline, mount_table, own_mounts: Vec::new() };
+        // Try twice, because covering a mount fails if the host removes it at the same moment.
+        inside.hide_mounts(&orders.namespace).or_else(|_| inside.hide_mounts(&orders.namespace))?;
+        for (from, to) in shown {
+            let to = Path::new("/").join(to);
+            bind(&descriptor(&from), &to, MsFlags::empty())?;
+            inside.own_mounts.push(real_path(&to));
+        }
+        chdir("/")?;
+        umask(mask);
+        // Limit the capabilities, unless the job changes from root to another user, which drops them all anyway.
+        if !geteuid().is_root() || orders.user.is_none_or(|(user, _)| user == 0) {
+            fluvial_mount::limit_capabilities(&CAPABILITIES).map_err(unavailable)?;
+        }
+        Ok(inside)
+    }
+
+    /// Covers the mounted datasets of other Fluvial namespaces.
+    fn hide_mounts(&mut self, namespace: &str) -> io::Result<()> {
+        let mut table = Vec::new();
+        self.mount_table.rewind()?;
+        self.mount_table.read_to_end(&mut table)?;
+        let mounts = listed_below(&String::from_utf8_lossy(&table), Path::new("/"));
+        let covers = mounts.iter().filter(|mount| mount.source == COVER).map(|mount| &mount.directory);
+        let settled: HashSet<&Path> = covers.chain(&self.own_mounts).map(PathBuf::as_path).collect();
+        let foreign =
+            mounts.iter().filter(|it| it.fs_type == FS_TYPE && it.source.split('/').next() != Some(namespace));
+        let visible = foreign.filter(|mount| !mount.directory.ancestors().any(|above| settled.contains(above)));
+        // Try all of them before returning an error, so that one failure does not leave the rest visible.
+        let covered: Vec<_> = visible.map(|mount| cover(&mount.directory)).collect();
+        covered.into_iter().collect()
+    }
+}

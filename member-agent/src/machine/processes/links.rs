@@ -1,0 +1,61 @@
+//! Finds symbolic links that do not work in a `subPath` mount, because the job sees nothing of the dataset above that
+//! path.
+
+use std::collections::VecDeque;
+use std::fs;
+use std::path::{Component, Path, PathBuf};
+use std::time::{Duration, Instant};
+
+/// The search delays the job's start, so it covers only the topmost entries.
+const MAX_ENTRIES: usize = 20_000;
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A warning about the first link that leads out of `part`, which the job sees at `mount_path`.
+pub(super) fn warning(part: &Path, mount_path: &Path) -> Option<String> {
+    let (deadline, mut budget) = (Instant::now() + TIMEOUT, MAX_ENTRIES);
+    let mut directories = VecDeque::from([(PathBuf::from(part), 0)]);
+    while let Some((directory, depth)) = directories.pop_front()
+        && Instant::now() < deadline
+    {
+        for entry in fs::read_dir(directory).into_iter().flatten().map_while(Result::ok) {
+            budget = budget.checked_sub(1)?;
+            let (path, kind) = (entry.path(), entry.file_type().ok()?);
+            if kind.is_dir() {
+                directories.push_back((path, depth + 1));
+            } else if kind.is_symlink()
+                && let Some(target) = fs::read_link(&path).ok().filter(|target| leads_out(target, depth))
+            {
+                let path = mount_path.join(path.strip_prefix(part).ok()?);
+                return Some(format!(
+                    "links that leave the subPath do not work, such as {path:?} to {target:?}: mount the dataset \
+                     without subPath"
+                ));
+            }
+        }
+    }
+    None
+}
+
+/// Whether a link's target leaves the mounted tree. The link is `depth` directories below the tree's top.
+fn leads_out(target: &Path, depth: usize) -> bool {
+    let step = |depth: usize, component| match component {
+        Component::ParentDir => depth.checked_sub(1),
+        Component::Normal(_) => Some(depth + 1),
+        _ => Some(depth),
+    };
+    target.components().try_fold(depth, step).is_none()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_link_leads_out_if_it_ever_climbs_above_the_top() {
+        for (target, depth, expected) in
+            [("../../blobs/a", 1, true), ("../../blobs/a", 2, false), ("./a/../b", 0, false), ("a/../../b/c", 0, true)]
+        {
+            assert_eq!(leads_out(Path::new(target), depth), expected, "{target} at {depth}");
+        }
+    }
+}

@@ -1,0 +1,531 @@
+//! ⑥ Volumes: the datasets that the kubelet requests for this node's pods ([`crate::machine::csi`]).
+//!
+//! A volume is an ordinary mount that tracks the version assigned to the cluster's cache, or stays at one if it is
+//! named `NAME@REF`. It is persisted before mounting,
+//! so a restarted agent resumes it. Pods that write share a second mount, of the dataset's sources, and so do the pods
+//! of each `fsGroup`.
+//!
+//! Invariants: a directory holds one dataset; a cache is not evicted while a volume uses it
+//! ([`Volumes::until_unused`]). Deliberately absent: the hub. Pods start during a hub outage if their dataset is
+//! already assigned to the cluster.
+
+mod backing;
+mod loads;
+mod pin;
+mod preload;
+mod reconciler;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use fluvial_certs::files;
+use fluvial_engine::Engine;
+use fluvial_model::kinds::dataset::reference::split_reference;
+use fluvial_model::manifest::Root;
+use fluvial_model::protocol::desired::{CacheWork, DatasetKey, Work};
+use fluvial_mount::device::MountLine;
+use fluvial_mount::serve::MountContent;
+use fluvial_transfer::BlockStore;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+use tokio::time::Instant;
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::task::TaskTracker;
+
+use self::backing::Backing;
+use self::pin::Pin;
+use crate::machine::engines::Engines;
+use crate::machine::mounts::{self, Mounts, VolumeHolds};
+use crate::state::blocks::HubLink;
+use crate::state::ledger::{Assignment, Ledger, Secrets};
+use crate::state::stores::Stores;
+
+/// The list of staged volumes, in the data directory.
+const FILE: &str = "volumes.json";
+/// Staging timeout, shorter than the kubelet's request timeout.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
+/// Retry delay after a transient error.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// Errors from staging or unstaging a volume.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error(
+        "dataset {dataset} is not in this cluster: create a Placement for it, or wait until the hub has assigned \
+         it to the cluster"
+    )]
+    NotAssigned { dataset: String },
+    #[error("dataset {dataset} is already mounted at {directory}")]
+    Taken { directory: String, dataset: String },
+    #[error("mount dataset {dataset}: {problem}")]
+    NotMounted { dataset: String, problem: String },
+    #[error("dataset {dataset} is being loaded before its pods start: {done} of {total} are cached")]
+    Loading { dataset: String, done: String, total: String },
+    #[error(transparent)]
+    Mounts(#[from] mounts::Error),
+    #[error("note volumes")]
+    File(#[source] files::Error),
+    #[error("read {file}")]
+    Json {
+        file: String,
+        #[source]
+        source: serde_json::Error,
+    },
+    #[error("this agent is not a sidecar")]
+    NoPod,
+    #[error("the agent is shutting down")]
+    Ending,
+}
+
+/// A dataset's namespace, and its name as a volume has it: `NAME` or `NAME@REF`.
+pub type DatasetName<'a> = (&'a str, &'a str);
+
+/// A volume's status.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct VolumeStatus {
+    /// Whether the volume is mounted and serves readers.
+    pub mounted: bool,
+    /// The current problem, or empty.
+    pub problem: String,
+}
+
+/// The extension of a directory in which [`Volumes::stage_extra`] mounts a dataset.
+const EXTRA: &str = "read-only";
+
+/// A read-only mount that a new pod needs in place of the staged one. The kubelet stages a volume only once on a node.
+#[derive(Debug, Clone)]
+pub struct ExtraMount {
+    /// The staged dataset or, if it was deleted and created again, the new dataset of that name.
+    dataset: DatasetKey,
+    /// `@REF` for a volume of a fixed version, and otherwise empty.
+    suffix: String,
+    fs_group: Option<u32>,
+}
+
+/// How a volume differs from the plain read-only one.
+#[derive(Debug, Clone, Copy, Default)]
+struct Options {
+    writable: bool,
+    fs_group: Option<u32>,
+}
+
+/// A dataset that is mounted at a directory for pods.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Volume {
+    /// The mount's stable id.
+    mount: String,
+    dataset: DatasetKey,
+    directory: PathBuf,
+    /// Mounts the sources read-write, if the dataset is writable.
+    #[serde(default)]
+    writable: bool,
+    #[serde(default)]
+    backing: Backing,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pin: Option<Pin>,
+    /// The `fsGroup` of the pods that use the volume.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    fs_group: Option<u32>,
+}
+
+impl Volume {
+    fn dataset(&self) -> String {
+        format!("{}/{}", self.dataset.namespace, self.dataset.name) + &self.suffix()
+    }
+
+    /// `@REF` for a volume of a fixed version, and otherwise empty.
+    fn suffix(&self) -> String {
+        self.pin.as_ref().map(|pin| format!("@{}", pin.reference)).unwrap_or_default()
+    }
+
+    /// Whether the driver created this volume in addition to a staged one. The kubelet does not know it, and will not
+    /// unstage it.
+    fn is_extra(&self) -> bool {
+        self.writable || self.directory.extension().is_some_and(|extension| extension == EXTRA)
+    }
+
+    /// The source name in mount tables, which also identifies the volume's bind mounts.
+    fn source(&self) -> String {
+        mounts::source(
+            &DatasetKey { name: self.dataset.name.clone() + &self.suffix(), ..self.dataset.clone() },
+            &self.mount,
+        )
+    }
+}
+
+struct Staged {
+    volume: Volume,
+    volume_status: watch::Receiver<VolumeStatus>,
+    /// Cancels the volume's `VolumeReconciler` on drop.
+    _following: DropGuard,
+}
+
+/// The volume manager. Clones share state.
+#[derive(Clone)]
+pub struct Volumes {
+    shared: Arc<Shared>,
+}
+
+impl fmt::Debug for Volumes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_set().entries(self.shared.staged().keys()).finish()
+    }
+}
+
+struct Shared {
+    ledger: Ledger,
+    link: HubLink,
+    blocks: BlockStore,
+    mounts: Mounts,
+    engine: Arc<dyn Engine>,
+    engines: Engines,
+    loads: Mutex<loads::Loads>,
+    file: PathBuf,
+    /// The staged volumes, by directory.
+    staged: Mutex<BTreeMap<PathBuf, Staged>>,
+    /// Notified when a volume is added or removed.
+    changed: watch::Sender<()>,
+    /// A token that changes whenever pods write, by the dataset's cache id.
+    written: watch::Sender<BTreeMap<String, String>>,
+    holds: watch::Sender<VolumeHolds>,
+    /// Held while a volume is staged or unstaged.
+    staging_lock: tokio::sync::Mutex<()>,
+    tasks: TaskTracker,
+    cancel: CancellationToken,
+}
+
+impl Volumes {
+    /// Resumes previously staged volumes and manages them until `cancel`, which leaves the mounts in place.
+    ///
+    /// # Errors
+    /// If the volume list cannot be read.
+    pub fn open(
+        data_dir: &Path,
+        stores: Stores,
+        mounts: Mounts,
+        engine: Arc<dyn Engine>,
+        engines: Engines,
+        cancel: CancellationToken,
+    ) -> Result<Self, Error> {
+        let Stores { ledger, blocks, link, .. } = stores;
+        let file = data_dir.join(FILE);
+        let known: Vec<Volume> = if file.exists() {
+            let text = files::read_public(&file).map_err(Error::File)?;
+            serde_json::from_str(&text).map_err(|source| Error::Json { file: file.display().to_string(), source })?
+        } else {
+            Vec::new()
+        };
+        let (changed, staging_lock, tasks) =
+            (watch::Sender::new(()), tokio::sync::Mutex::default(), TaskTracker::new());
+        let (loads, staged, written) = Default::default();
+        let shared = Shared {
+            ledger,
+            link,
+            blocks,
+            mounts,
+            engine,
+            engines,
+            loads,
+            file,
+            staged,
+            changed,
+            written,
+            holds: watch::Sender::default(),
+            staging_lock,
+            tasks,
+            cancel,
+        };
+        let volumes = Self { shared: Arc::new(shared) };
+        for volume in known {
+            volumes.follow(volume);
+        }
+        Ok(volumes)
+    }
+
+    /// Mounts the dataset `NAMESPACE/NAME` at a directory and waits until it is readable.
+    ///
+    /// # Errors
+    /// If the dataset is not assigned to the cluster, or on timeout, after which mounting continues in the background.
+    pub async fn stage(&self, dataset: DatasetName<'_>, directory: &Path) -> Result<(), Error> {
+        self.stage_for_group(dataset, directory, None).await
+    }
+
+    /// [`Self::stage`] for pods with this `fsGroup`.
+    ///
+    /// # Errors
+    /// As [`Volumes::stage`].
+    pub async fn stage_for_group(
+        &self,
+        dataset: DatasetName<'_>,
+        directory: &Path,
+        fs_group: Option<u32>,
+    ) -> Result<(), Error> {
+        let until = Instant::now() + WAIT_TIMEOUT;
+        let volume = self.mount(dataset, directory, Options { writable: false, fs_group }, until).await?;
+        self.until_loaded(&volume.dataset, volume.pin.map(|pin| pin.root), until).await
+    }
+
+    /// The extra mount that a new pod with this `fsGroup` needs. `None` if the pod can use the volume that is staged at
+    /// `directory`. This blocks on the file system.
+    #[must_use]
+    pub fn extra_mount(&self, directory: &Path, fs_group: Option<u32>) -> Option<ExtraMount> {
+        let directory = fluvial_mount::device::mount_point(directory).ok()?;
+        let staged = self.shared.staged().get(&directory)?.volume.clone();
+        let dataset = self.shared.ledger.cached_dataset(&staged.dataset.namespace, &staged.dataset.name)?;
+        // Only read-only volumes of the native cache check permissions, so `fsGroup` matters only for them.
+        let has_modes = !staged.writable && matches!(staged.backing, Backing::Native | Backing::Cached);
+        let fs_group = if has_modes { fs_group } else { None };
+        let is_needed = dataset.uid != staged.dataset.uid || fs_group.is_some();
+        is_needed.then(|| ExtraMount { dataset, suffix: staged.suffix(), fs_group })
+    }
+
+    /// Makes an [extra mount](Self::extra_mount) under `folder`, and returns its path.
+    ///
+    /// # Errors
+    /// As [`Volumes::stage`].
+    pub async fn stage_extra(&self, extra: &ExtraMount, folder: &Path) -> Result<PathBuf, Error> {
+        let ExtraMount { dataset, suffix, fs_group } = extra;
+        let group = fs_group.map(|group| format!("+{group}")).unwrap_or_default();
+        let directory = folder.join(format!("{}{suffix}{group}.{EXTRA}", dataset.uid));
+        self.stage_for_group((&dataset.namespace, &format!("{}{suffix}", dataset.name)), &directory, *fs_group).await?;
+        Ok(directory)
+    }
+
+    /// Mounts a dataset's sources under `folder`, writable by every pod that can reach them, and returns the path.
+    /// `None` if pods cannot write to the dataset.
+    ///
+    /// # Errors
+    /// As [`Volumes::stage`].
+    pub async fn stage_writable(&self, dataset: DatasetName<'_>, folder: &Path) -> Result<Option<PathBuf>, Error> {
+        if split_reference(dataset.1).1.is_some() {
+            return Ok(None);
+        }
+        let Some(key) = self.shared.ledger.cached_dataset(dataset.0, dataset.1) else {
+            return Err(Error::NotAssigned { dataset: format!("{}/{}", dataset.0, dataset.1) });
+        };
+        if self.shared.cache_work(&key).is_none_or(|(work, _)| work.write_targets.is_empty()) {
+            return Ok(None);
+        }
+        let directory = folder.join(&key.uid);
+        self.mount(dataset, &directory, Options { writable: true, fs_group: None }, Instant::now() + WAIT_TIMEOUT)
+            .await?;
+        Ok(Some(directory))
+    }
+
+    /// Mounts a dataset at a directory and waits until it is served.
+    async fn mount(
+        &self,
+        dataset: DatasetName<'_>,
+        directory: &Path,
+        Options { writable, fs_group }: Options,
+        until: Instant,
+    ) -> Result<Volume, Error> {
+        let directory = mounts::resolve(directory).await?;
+        let (namespace, name) = dataset;
+        let shown = format!("{namespace}/{name}");
+        let mut state = {
+            let _guard = self.shared.staging_lock.lock().await;
+            let known = self
+                .shared
+                .staged()
+                .get(&directory)
+                .map(|staged| (staged.volume.dataset(), staged.volume_status.clone()));
+            match known {
+                Some((other, state)) if other == shown => state,
+                Some((dataset, _)) => {
+                    return Err(Error::Taken { directory: directory.display().to_string(), dataset });
+                }
+                None => {
+                    let (work, pin) =
+                        self.shared.find(dataset).ok_or_else(|| Error::NotAssigned { dataset: shown.clone() })?;
+                    let version = pin.as_ref().and_then(|pin| work.version(&pin.reference));
+                    let backing = version.map_or_else(|| Backing::of(&work, writable), Backing::of_version);
+                    let (mount, directory) = (uuid::Uuid::new_v4().to_string(), directory.clone());
+                    let volume = Volume { mount, dataset: work.dataset, directory, writable, backing, pin, fs_group };
+                    self.persist_staged(Some(&volume)).await?;
+                    self.follow(volume)
+                }
+            }
+        };
+        let mounted = tokio::time::timeout_at(until, state.wait_for(|state| state.mounted)).await;
+        match mounted.map(|mounted| mounted.is_ok()) {
+            Ok(true) => {
+                let of = |staged: &Staged| staged.volume.clone();
+                return self.shared.staged().get(&directory).map(of).ok_or(Error::Ending);
+            }
+            Ok(false) => return Err(Error::Ending),
+            Err(_) => {}
+        }
+        let problem = Some(state.borrow().problem.clone()).filter(|problem| !problem.is_empty());
+        let problem = problem.unwrap_or_else(|| format!("it is not ready after {} s", WAIT_TIMEOUT.as_secs()));
+        Err(Error::NotMounted { dataset: shown, problem })
+    }
+
+    /// Unstages the volume at a directory, if any. Unstaging a dataset's last volume also removes its extra mounts.
+    ///
+    /// # Errors
+    /// If unmounting or persisting fails.
+    pub async fn unstage(&self, directory: &Path) -> Result<(), Error> {
+        let directory = mounts::resolve(directory).await?;
+        let _guard = self.shared.staging_lock.lock().await;
+        let Some(volume) = self.shared.staged().get(&directory).map(|staged| staged.volume.clone()) else {
+            return Ok(());
+        };
+        let of_it: Vec<Volume> = {
+            let staged = self.shared.staged();
+            let others = staged.values().map(|staged| &staged.volume);
+            others.filter(|other| other.dataset() == volume.dataset() && other.mount != volume.mount).cloned().collect()
+        };
+        if of_it.iter().all(Volume::is_extra) {
+            for extra in of_it {
+                self.remove_mount(&extra).await?;
+                // Remove the mount point and its parent, unless another dataset still uses the parent.
+                for made in extra.directory.ancestors().take(2) {
+                    let _ = std::fs::remove_dir(made);
+                }
+                if extra.writable {
+                    // The last writes may not have been reported yet. Changing the token tells the hub that pods have
+                    // written.
+                    self.shared.written.send_modify(|written| {
+                        written.entry(extra.dataset.cache_id()).or_default().push('.');
+                    });
+                }
+            }
+        }
+        self.remove_mount(&volume).await?;
+        self.persist_staged(None).await
+    }
+
+    async fn remove_mount(&self, volume: &Volume) -> Result<(), Error> {
+        self.shared.mounts.remove_mount(&volume.mount, &volume.directory, &volume.source()).await?;
+        Engines::unbind_socket(&volume.dataset.uid, &volume.directory)
+            .map_err(|source| mounts::Error::Directory { directory: volume.directory.display().to_string(), source })?;
+        self.shared.staged().remove(&volume.directory);
+        if volume.writable {
+            self.shared.holds.send_modify(|holds| drop(holds.remove(&volume.dataset.cache_id())));
+        }
+        self.shared.changed.send_replace(());
+        Ok(())
+    }
+
+    /// Watches a token that changes whenever pods write, by the dataset's cache id.
+    #[must_use]
+    pub fn written(&self) -> watch::Receiver<BTreeMap<String, String>> {
+        self.shared.written.subscribe()
+    }
+
+    /// Watches the holds that writable volumes have confirmed. A volume appears here before it reads its assignment, so
+    /// that no hold counts as confirmed without it.
+    #[must_use]
+    pub fn holds(&self) -> watch::Receiver<VolumeHolds> {
+        self.shared.holds.subscribe()
+    }
+
+    /// The status of the volume behind a mount, or `None` if it does not belong to the dataset.
+    #[must_use]
+    pub fn volume_status(&self, dataset: DatasetName<'_>, mount: &MountLine) -> Option<VolumeStatus> {
+        let staged = self.shared.staged();
+        let ours = staged.values().find(|Staged { volume, .. }| match volume.backing {
+            Backing::Socket => mount.root.ends_with(&format!("/{}/mount", volume.dataset.uid)),
+            _ => volume.source() == mount.source,
+        })?;
+        let same = ours.volume.dataset() == format!("{}/{}", dataset.0, dataset.1);
+        same.then(|| ours.volume_status.borrow().clone())
+    }
+
+    /// Whether a staged volume uses the mount with this id.
+    #[must_use]
+    pub fn has_mount(&self, id: &str) -> bool {
+        self.shared.has_mount(id)
+    }
+
+    /// The datasets that pods on this machine have mounted.
+    pub(crate) fn datasets(&self) -> Vec<DatasetKey> {
+        self.shared.staged().values().map(|staged| staged.volume.dataset.clone()).collect()
+    }
+
+    /// Watches for changes of [`Self::datasets`].
+    pub(crate) fn watch_staged(&self) -> watch::Receiver<()> {
+        self.shared.changed.subscribe()
+    }
+
+    /// Whether the dataset is assigned to this cluster.
+    #[must_use]
+    pub fn has(&self, dataset: DatasetName<'_>) -> bool {
+        self.shared.find(dataset).is_some()
+    }
+
+    /// The roots of the versions that running pods keep reading, even if the assignment no longer has them.
+    pub(crate) fn fixed_roots(&self, work: &CacheWork) -> Vec<Root> {
+        let fixed = |volume: &Volume| match (&volume.pin, self.shared.mounts.shown(&volume.mount)) {
+            (Some(pin), _) => Some(pin.root),
+            (None, Some(MountContent::Version(shown))) if work.only_pinned => Some(shown.root),
+            _ => None,
+        };
+        let staged = self.shared.staged();
+        staged
+            .values()
+            .map(|staged| &staged.volume)
+            .filter(|volume| volume.dataset == work.dataset)
+            .filter_map(fixed)
+            .collect()
+    }
+
+    /// Waits until no volume uses the dataset with this uid.
+    pub async fn until_unused(&self, uid: &str) {
+        let mut changed = self.watch_staged();
+        while self.shared.staged().values().any(|staged| staged.volume.dataset.uid == uid) {
+            // Cannot fail: `self` owns the sender.
+            let _ = changed.changed().await;
+        }
+    }
+
+    /// Persists the staged volumes plus `new`.
+    async fn persist_staged(&self, new: Option<&Volume>) -> Result<(), Error> {
+        let all: Vec<Volume> = self.shared.staged().values().map(|staged| &staged.volume).chain(new).cloned().collect();
+        let file = self.shared.file.clone();
+        let write = move || {
+            let text = serde_json::to_string_pretty(&all)
+                .map_err(|source| Error::Json { file: file.display().to_string(), source })?;
+            files::write_public(&file, &(text + "\n")).map_err(Error::File)
+        };
+        fluvial_runtime::spawn_blocking(write).await.map_err(|_| Error::Ending)?
+    }
+
+    /// Waits for the background tasks to exit after cancellation.
+    pub async fn ended(&self) {
+        self.shared.tasks.close();
+        self.shared.tasks.wait().await;
+    }
+}
+
+impl Shared {
+    fn staged(&self) -> MutexGuard<'_, BTreeMap<PathBuf, Staged>> {
+        self.staged.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn has_mount(&self, id: &str) -> bool {
+        self.staged().values().any(|staged| staged.volume.mount == id)
+    }
+
+    /// The assignment that serves `NAME` or `NAME@REF` to new pods.
+    fn find(&self, (namespace, name): DatasetName<'_>) -> Option<(CacheWork, Option<Pin>)> {
+        let (name, reference) = split_reference(name);
+        let (work, _) = self.cache_work(&self.ledger.cached_dataset(namespace, name)?)?;
+        match reference {
+            Some(reference) => Pin::new(&work, reference).map(|pin| (work, Some(pin))),
+            None => (!work.only_pinned).then_some((work, None)),
+        }
+    }
+
+    /// The dataset's current or most recent cache work, with its secrets.
+    fn cache_work(&self, dataset: &DatasetKey) -> Option<(CacheWork, Secrets)> {
+        match self.ledger.assignment(&dataset.cache_id())? {
+            Assignment { work: Work::Cache(cache), secrets, .. } => Some((cache, secrets)),
+            _ => None,
+        }
+    }
+}

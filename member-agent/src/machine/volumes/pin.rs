@@ -1,0 +1,19 @@
+//! ⑥ The version of a volume that is named `NAME@REF`.
+
+use fluvial_model::manifest::Root;
+use fluvial_model::protocol::desired::CacheWork;
+use serde::{Deserialize, Serialize};
+
+/// A reference to a version, and the root that it stood for when the volume was staged.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Pin {
+    pub reference: String,
+    pub root: Root,
+}
+
+impl Pin {
+    /// Resolves a reference. `None` if no Placement or job has brought that version to the cluster.
+    pub(super) fn new(work: &CacheWork, reference: &str) -> Option<Self> {
+        Some(Self { reference: reference.to_owned(), root: work.version(reference)?.root.parse().ok()? })
+    }
+}

@@ -1,0 +1,72 @@
+//! Turns the messages of SQS queues into paths.
+//!
+//! A queue delivers each message to only one reader. So the source that receives a message passes it to all sources in
+//! this process that read the same queue with the same identity. A message that concerns none of them is left in the
+//! queue for other agents. In a FIFO queue it is deleted anyway, because it would hold up the later messages.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+use fluvial_model::datasets::notification::{changed_objects, paths_in};
+use fluvial_model::protocol::desired::Endpoint;
+use fluvial_transfer::access::sqs::{Message, Queue, QueueError};
+
+use super::inbox::Inbox;
+
+/// A message that has been delivered this often is assumed to concern no agent, and is deleted.
+const MAX_DELIVERIES: u32 = 10;
+
+/// A source that gets the messages of its queue until it is dropped.
+pub(crate) struct Subscriber {
+    queue: Queue,
+    source: Endpoint,
+    inbox: Arc<Inbox>,
+}
+
+fn subscribers() -> MutexGuard<'static, Vec<Weak<Subscriber>>> {
+    static ALL: Mutex<Vec<Weak<Subscriber>>> = Mutex::new(Vec::new());
+    ALL.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Subscriber {
+    pub(crate) fn new(queue: Queue, source: Endpoint, inbox: Arc<Inbox>) -> Arc<Self> {
+        let (new, mut all) = (Arc::new(Self { queue, source, inbox }), subscribers());
+        all.retain(|other| other.strong_count() > 0);
+        all.push(Arc::downgrade(&new));
+        new
+    }
+
+    /// Receives one batch of messages, and passes them to the sources. Returns whether there were any messages.
+    pub(crate) async fn pull(&self, wait_seconds: u64) -> Result<bool, QueueError> {
+        let mut messages = self.queue.receive(wait_seconds).await?;
+        let has_any = !messages.is_empty();
+        messages
+            .retain(|message| self.hand_out(message) || message.deliveries >= MAX_DELIVERIES || self.queue.is_fifo());
+        self.queue.delete(&messages).await.map(|()| has_any)
+    }
+
+    /// Passes a message's paths to the sources that they belong to. Returns whether every object in the message belongs
+    /// to a source in this process.
+    fn hand_out(&self, message: &Message) -> bool {
+        let objects = serde_json::from_str(&message.body).ok().and_then(|body| changed_objects(&body).ok());
+        let Some(objects) = objects else {
+            if message.deliveries == 1 {
+                tracing::warn!(source = %self.source.uri, "its queue has a message that is no S3 notification");
+            }
+            return false;
+        };
+        let peers: Vec<_> =
+            subscribers().iter().filter_map(Weak::upgrade).filter(|peer| peer.queue.is_same(&self.queue)).collect();
+        let mut is_done = true;
+        for object in objects.chunks(1) {
+            let mut is_taken = false;
+            for peer in &peers {
+                for path in paths_in(&peer.source.uri, &peer.source.path, object) {
+                    peer.inbox.add(path, false);
+                    is_taken = true;
+                }
+            }
+            is_done &= is_taken;
+        }
+        is_done
+    }
+}

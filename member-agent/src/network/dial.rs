@@ -1,0 +1,101 @@
+//! Outbound connections to other agents, verified against the expected peer identity.
+//!
+//! A channel connects lazily, and reconnects with the newest certificate when the connection is lost.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use fluvial_certs::tls::{self, ALPN_H2};
+use fluvial_certs::{Identity, Reloadable, TrustDomain};
+use fluvial_proto::transport::Connector;
+use fluvial_runtime::Stream;
+use rustls_pki_types::ServerName;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+use tonic::transport::{Channel, Endpoint};
+
+use crate::network::connect::{self, CONNECT_TIMEOUT, Destination};
+use crate::network::denied::Denials;
+
+/// HTTP/2 window sizes. A stream's window holds a whole part. A connection's window allows 1 Gbit/s at 250 ms of
+/// latency, so that TCP's window is the limit. Callers reserve the memory for the data that they request.
+const STREAM_WINDOW: u32 = 8 << 20;
+const CONNECTION_WINDOW: u32 = 32 << 20;
+/// The HTTP/2 frame size. Each frame costs its sender a system call, so this is larger than the default of 16 KiB.
+const MAX_FRAME: u32 = 64 << 10;
+/// Keepalive settings for detecting dead peers.
+const PING_INTERVAL: Duration = Duration::from_secs(10);
+const PING_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Connects to other agents with this agent's identity.
+#[derive(Debug, Clone)]
+pub struct Dialler {
+    credentials: Arc<Reloadable>,
+    trust_domain: TrustDomain,
+    denied: Denials,
+    destination: Destination,
+}
+
+impl Dialler {
+    /// Creates a dialler with this agent's credentials.
+    #[must_use]
+    pub fn new(credentials: Arc<Reloadable>, trust_domain: TrustDomain, denied: Denials) -> Self {
+        Self { credentials, trust_domain, denied, destination: Destination::OwnCluster }
+    }
+
+    /// The same dialler for the agents of other clusters.
+    #[must_use]
+    pub fn for_other_clusters(&self) -> Self {
+        Self { destination: Destination::Outside, ..self.clone() }
+    }
+
+    /// Returns a channel to `expected` at `address` (`HOST:PORT`).
+    ///
+    /// # Errors
+    /// If the address is invalid.
+    pub fn channel(&self, address: &str, expected: &Identity) -> Result<Channel, connect::Error> {
+        let address = connect::address(address)?;
+        let endpoint = endpoint(&address)?;
+        let (dialler, expected) = (self.clone(), expected.clone());
+        let dial = move || {
+            let (dialler, expected, address) = (dialler.clone(), expected.clone(), address.clone());
+            async move { dialler.dial(&address, &expected, ALPN_H2).await }
+        };
+        Ok(Connector::new(dial).connect_lazily(&endpoint))
+    }
+
+    /// A connection to `expected` at `address` (`HOST:PORT`) that speaks the protocol `alpn`, within
+    /// [`CONNECT_TIMEOUT`].
+    ///
+    /// # Errors
+    /// What the network or TLS report.
+    pub async fn dial(&self, address: &str, expected: &Identity, alpn: &[u8]) -> io::Result<TlsStream<Stream>> {
+        let bundle = self.credentials.current().bundle.clone();
+        let (domain, denied) = (self.trust_domain.clone(), self.denied.list());
+        let config =
+            tls::peer_client_config(&bundle, domain, expected.clone(), denied, alpn).map_err(io::Error::other)?;
+        let name = ServerName::try_from(NO_HOST).map_err(io::Error::other)?;
+        let connect = async {
+            let tcp = self.destination.connect(address).await?;
+            TlsConnector::from(Arc::new(config)).connect(name, tcp).await
+        };
+        tokio::time::timeout(CONNECT_TIMEOUT, connect).await?
+    }
+}
+
+/// Placeholder server name. Agent certificates have no host name; the verifier checks the identity instead.
+pub(crate) const NO_HOST: &str = "agent.invalid";
+
+/// Common endpoint settings for channels to other agents.
+pub(crate) fn endpoint(address: &str) -> Result<Endpoint, connect::Error> {
+    // The `http` scheme stops tonic from adding TLS; the connector handles it.
+    let endpoint = Endpoint::from_shared(format!("http://{address}"))
+        .map_err(|source| connect::Error::Connect { address: address.to_owned(), source })?
+        .initial_stream_window_size(STREAM_WINDOW)
+        .initial_connection_window_size(CONNECTION_WINDOW)
+        .max_frame_size(MAX_FRAME)
+        .http2_keep_alive_interval(PING_INTERVAL)
+        .keep_alive_timeout(PING_TIMEOUT);
+    Ok(endpoint)
+}

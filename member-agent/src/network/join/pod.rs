@@ -1,0 +1,127 @@
+//! ① for a Kubernetes pod (node agent, reader or PVC exporter). The pod joins through the cluster agent, which
+//! authenticates it with the API server ([`crate::machine::platform::kubernetes::gate`]).
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use fluvial_certs::tls::{ALPN_H2, newcomer_client_config};
+use fluvial_certs::{Identity, TrustDomain, bundle};
+use fluvial_proto::v1::{JoinRequest, JoinResponse};
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+
+use super::exchange::{Error, Joined, JoiningAgent, persist_response};
+use crate::network::connect;
+
+/// Retry delay: the cluster agent may start later than its nodes.
+const RETRY_DELAY: Duration = Duration::from_secs(2);
+
+/// Placeholder node name for pods that are not nodes. It cannot collide with a real one.
+const POD: &str = "(pod)";
+
+/// The role in which a pod joins.
+#[derive(Debug, Clone)]
+pub enum Joins {
+    /// The agent of the named node.
+    Node(String),
+    /// A reader of the dataset behind this PVC in the pod's namespace.
+    Reader { claim: String },
+    /// A PVC exporter, which serves its PVCs to the cluster's nodes.
+    Claims,
+}
+
+/// Parameters of a pod's join.
+#[derive(Debug, Clone)]
+pub struct PodConfig {
+    /// Directory of projected files: the service account `token` and, from the cluster agent, `member` (its address),
+    /// `cluster`, `trust-domain` and `ca.pem`.
+    pub given: PathBuf,
+    /// The data directory, empty or of the same node.
+    pub data_dir: PathBuf,
+    pub joins: Joins,
+}
+
+/// Joins on every pod start, to get a fresh certificate. If the cluster agent is unreachable, a pod that has joined
+/// before continues with its old identity; a new pod keeps retrying.
+///
+/// # Errors
+/// If the join is refused or cannot be attempted; see [`Error`].
+pub fn join_as_pod<'a>(config: &'a PodConfig) -> BoxFuture<'a, Result<(), Error>> {
+    async move {
+        let mut reported = false;
+        loop {
+            let error = match join(config).await {
+                Ok(_) => return Ok(()),
+                Err(error @ (Error::Connect(_) | Error::NoAnswer(_))) => error,
+                Err(error) => return Err(error),
+            };
+            let has_joined = config.data_dir.join("agent.json").exists();
+            if !std::mem::replace(&mut reported, true) {
+                let error = &error as &dyn std::error::Error;
+                tracing::warn!(error, has_joined, "the cluster's agent has not admitted this pod yet");
+            }
+            if has_joined {
+                return Ok(());
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+    .boxed()
+}
+
+fn read(given: &Path, name: &str) -> Result<String, Error> {
+    let file = given.join(name);
+    let text = std::fs::read_to_string(&file).and_then(|text| {
+        let text = text.trim();
+        if text.is_empty() { Err(io::Error::other("it is empty")) } else { Ok(text.to_owned()) }
+    });
+    text.map_err(|source| Error::Given { file: file.display().to_string(), source })
+}
+
+async fn join(config: &PodConfig) -> Result<Joined, Error> {
+    let (newcomer, member, answer) = request_join(config).await?;
+    persist_response(newcomer, None, Some(member), answer)
+}
+
+/// Repeats the join with the same key, to recheck what the pod is authorized for.
+///
+/// # Errors
+/// See [`Error`].
+pub async fn join_again(config: &PodConfig) -> Result<JoinResponse, Error> {
+    let (_, _, answer) = Box::pin(request_join(config)).await?;
+    Ok(answer)
+}
+
+/// Sends the join request to the cluster agent, and returns its address with the response.
+async fn request_join(
+    PodConfig { given, data_dir, joins }: &PodConfig,
+) -> Result<(JoiningAgent, String, JoinResponse), Error> {
+    let (node, claim) = match joins {
+        Joins::Node(name) => (name.as_str(), ""),
+        Joins::Reader { claim } => (POD, claim.as_str()),
+        Joins::Claims => (POD, ""),
+    };
+    let (cluster, trust_domain) = (read(given, "cluster")?, read(given, "trust-domain")?);
+    let newcomer = JoiningAgent::new(data_dir, Some(cluster.clone()), Some(node.to_owned()))?;
+    let wrong = |why: &str| Error::Answer { why: why.to_owned() };
+    let roots = bundle::parse_roots(&read(given, "ca.pem")?).map_err(|_| wrong("its roots cannot be read"))?;
+    let trust_domain = TrustDomain::new(trust_domain).map_err(|_| wrong("its trust domain is invalid"))?;
+    let expected = Identity::Cluster { name: cluster.clone() };
+    let tls = newcomer_client_config(&roots, trust_domain, expected, ALPN_H2).map_err(Error::Tls)?;
+    let member = connect::address(&read(given, "member")?).map_err(Error::Connect)?;
+    let channel =
+        connect::connect_to(connect::Destination::OwnCluster, &member, tls.into()).await.map_err(Error::Connect)?;
+    let request = JoinRequest {
+        token: read(given, "token")?,
+        csr: newcomer.csr()?,
+        cluster,
+        node: node.to_owned(),
+        claim: claim.to_owned(),
+        gives_claims: matches!(joins, Joins::Claims),
+        ..JoinRequest::default()
+    };
+    // The callers decide whether to retry.
+    let answer = fluvial_proto::join::request(channel, request, &[]).await?;
+    Ok((newcomer, member, answer))
+}

@@ -1,0 +1,95 @@
+//! Connects the pass of one copy to the cluster's nodes.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use fluvial_certs::Identity;
+use fluvial_model::causes::chain;
+use fluvial_model::protocol::desired::{Endpoint, MigrateWork, Work};
+use fluvial_model::protocol::features;
+use fluvial_proto::clients::{CopyServiceClient, RequestStream};
+use fluvial_proto::v1;
+use fluvial_transfer::backend::limited::Limit;
+use fluvial_transfer::copy::{Cluster, Order, Replies, Settings};
+use futures::{StreamExt as _, stream};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Status;
+
+use super::reach;
+use super::wire::{self, Start};
+use crate::network::dial::Dialler;
+use crate::peers::nodes::Nodes;
+use crate::state::ledger::Secrets;
+
+const NO_SESSION: &str = "it has no session with the cluster's agent";
+
+pub(crate) struct CopyClient {
+    nodes: Nodes,
+    dialler: Dialler,
+    sources: Vec<Endpoint>,
+    target: Endpoint,
+    secrets: Secrets,
+    /// The features that a node must support to take part in this copy.
+    needs: Vec<String>,
+    limit: Arc<Limit>,
+}
+
+impl CopyClient {
+    /// Returns `None` if only this machine can do the copy. `limit` is the rate limit of this machine's reads; the
+    /// nodes' reads are charged to it too.
+    pub(crate) fn of(
+        work: &MigrateWork,
+        secrets: &Secrets,
+        limit: Arc<Limit>,
+        nodes: &Nodes,
+        dialler: &Dialler,
+    ) -> Option<Arc<dyn Cluster>> {
+        if work.relay.is_some() || !reach::can_be_shared(&work.sources, &work.target) {
+            return None;
+        }
+        let mut needs = features::needed(&Work::Migrate(work.clone()));
+        needs.push(features::SHARED_COPIES.to_owned());
+        let (sources, target, secrets) = (work.sources.clone(), work.target.clone(), secrets.clone());
+        Some(Arc::new(Self { nodes: nodes.clone(), dialler: dialler.clone(), sources, target, secrets, needs, limit }))
+    }
+}
+
+#[async_trait]
+impl Cluster for CopyClient {
+    fn nodes(&self) -> Vec<String> {
+        self.nodes.names()
+    }
+
+    async fn connect(&self, node: &str, settings: Settings, orders: mpsc::Receiver<Order>) -> Result<Replies, String> {
+        let report = self.nodes.agent_report(node).ok_or(NO_SESSION)?;
+        if let Some(why) = reach::obstacle(&report, &self.needs, self.sources.iter().chain([&self.target])) {
+            return Err(why);
+        }
+        let identity = Identity::Node { cluster: self.nodes.cluster().to_owned(), name: node.to_owned() };
+        let channel = self.dialler.channel(&report.address, &identity).map_err(|error| chain(&error))?;
+        let address = report.address;
+        let why = move |status: Status| format!("the call to {address} failed: {}", status.message());
+
+        let start = Start { sources: self.sources.clone(), target: self.target.clone(), settings };
+        let secrets = self.secrets.0.clone().into_iter().collect();
+        let start = v1::CopyMessage { secrets, ..wire::encode(&start).map_err(&why)? };
+        let orders = tokio_stream::StreamExt::map_while(ReceiverStream::new(orders), |order| wire::encode(&order).ok());
+        let request = RequestStream::new(stream::iter([start]).chain(orders));
+        let replies = CopyServiceClient::new(channel).take_part(request).await.map_err(&why)?.into_inner();
+        let (nodes, node) = (self.nodes.clone(), node.to_owned());
+        let decode = move |reply: Result<v1::CopyMessage, Status>| {
+            // Check the session for each reply, because revoking a node ends its session but not the calls that this
+            // agent has made to it.
+            if !nodes.is_connected(&node) {
+                return Err(NO_SESSION.to_owned());
+            }
+            reply.and_then(|reply| wire::decode(&reply)).map_err(&why)
+        };
+        Ok(replies.map(decode).boxed())
+    }
+
+    async fn charge(&self, bytes: u64) {
+        self.limit.take(bytes).await;
+    }
+}

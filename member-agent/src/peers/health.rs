@@ -1,0 +1,79 @@
+//! Measures this machine and the cluster's nodes for `fluvial doctor`.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use fluvial_certs::Reloadable;
+use fluvial_diagnostics::machine;
+use fluvial_model::health::Machine;
+use futures::future::join_all;
+use jiff::Timestamp;
+
+use crate::network::outbound;
+use crate::peers::nodes::Nodes;
+use crate::state::identity::{self, AgentFile};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub struct Inspector {
+    pub node: String,
+    /// The data directory, then the cache tiers.
+    pub directories: Vec<PathBuf>,
+    /// Whether this machine caches data, and therefore needs to mount.
+    pub caches: bool,
+    pub credentials: Arc<Reloadable>,
+    pub nodes: Nodes,
+}
+
+impl Inspector {
+    pub async fn describe(&self, agent: &AgentFile) -> Machine {
+        // Only the cluster's agent probes the hubs. A node needs to reach only that agent, and has shown that it does
+        // by receiving this question.
+        let hubs: &[String] = if agent.node.is_none() { &agent.hubs } else { &[] };
+        let hubs = join_all(hubs.iter().map(|hub| probe_hub(hub)));
+        let listening = join_all(self.nodes.addresses().into_iter().map(|address| probe("the node at", address)));
+        let (hubs, listening, (nodes, silent_nodes)) = tokio::join!(hubs, listening, self.nodes.describe_machines());
+        let (hubs, proxies): (Vec<_>, Vec<_>) =
+            hubs.into_iter().map(|hub| (hub.direct_failure, hub.proxy_failure)).unzip();
+        let own = machine::measure(&self.node, &self.directories, self.caches).await;
+        let leaf = identity::verified(&self.credentials.current().bundle, &agent.trust_domain);
+        Machine {
+            certificate: leaf.ok().map(|leaf| (leaf.issued_at, leaf.not_after)),
+            unreachable: hubs.into_iter().chain(listening).flatten().collect(),
+            proxy_failures: proxies.into_iter().flatten().collect(),
+            nodes,
+            silent_nodes,
+            disconnected_nodes: self.nodes.disconnected(),
+            time: Timestamp::now(),
+            ..own
+        }
+    }
+}
+
+/// Why a hub cannot be reached. Only the route that the agent uses is probed, so at most one field is set.
+struct HubProbe {
+    direct_failure: Option<String>,
+    proxy_failure: Option<String>,
+}
+
+async fn probe_hub(address: &str) -> HubProbe {
+    let proxy_failure = match tokio::time::timeout(CONNECT_TIMEOUT, outbound::probe_proxy(address)).await {
+        Ok(None) => {
+            return HubProbe { direct_failure: probe("the hub at", address.to_owned()).await, proxy_failure: None };
+        }
+        Ok(Some(proxied)) => proxied.err().map(|error| format!("the hub at {address} through {error}")),
+        Err(_) => Some(format!("the hub at {address} through its proxy: no answer within {CONNECT_TIMEOUT:?}")),
+    };
+    HubProbe { direct_failure: None, proxy_failure }
+}
+
+/// Tries to connect to `address`. Returns the reason if that fails.
+async fn probe(what: &'static str, address: String) -> Option<String> {
+    let why = match tokio::time::timeout(CONNECT_TIMEOUT, fluvial_runtime::connect(&address)).await {
+        Ok(Ok(_)) => return None,
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => format!("no answer within {CONNECT_TIMEOUT:?}"),
+    };
+    Some(format!("{what} {address}: {why}"))
+}

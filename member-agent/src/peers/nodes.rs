@@ -1,0 +1,537 @@
+//! ④⑦ The cluster's other machines. Each runs a node agent that gets its assignments from this one.
+//!
+//! This agent acts as the nodes' hub, with the same session protocol, ledger and work types. A node receives the
+//! cluster's caches, its own mounts, the list of cache peers and the deny list. Its cache reports are merged into the
+//! cluster's ([`merge`]).
+//!
+//! Invariants: only nodes with a certificate of this cluster are served; a node is one process at a time; a node's
+//! reports are dropped with its session and resent in the next. Deliberately absent: persisting node reports, and
+//! deciding what a node should cache.
+
+mod health;
+mod session;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use fluvial_model::caching::peer_cache::Node;
+use fluvial_model::engines::NodeReport;
+use fluvial_model::health::Machine;
+use fluvial_model::kinds::NodeUsage;
+use fluvial_model::protocol::desired::{ScanWork, Work};
+use fluvial_model::protocol::features;
+use fluvial_model::protocol::report::{
+    AgentReport, CachePhase, CacheReport, LoadReport, Problem, Report, StoredReport, VolumeWriters, merge, merge_loads,
+};
+use fluvial_model::reason::Reason;
+use fluvial_operator::machines::UNTAINTED;
+use fluvial_transfer::BlockStore;
+use jiff::Timestamp;
+use tokio::sync::{broadcast, mpsc, watch};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::machine::mounts::VolumeHolds;
+use crate::machine::platform::kubernetes::Kubernetes;
+use crate::network::denied::Denials;
+use crate::state::blocks::HubLink;
+use crate::state::ledger::{self, Ledger};
+use crate::state::stores::Stores;
+use crate::state::usage::Meter;
+use crate::state::workers::{Workers, folder_rules};
+
+/// Time after startup within which all previous sessions have reconnected: maximum backoff plus session setup.
+const RECONNECT_WINDOW: Duration = Duration::from_secs(25);
+
+/// The state of a connected node.
+struct NodeState {
+    session: u64,
+    report: AgentReport,
+    /// The node's latest reports, by assignment id.
+    reports: HashMap<String, StoredReport>,
+}
+
+/// The registry of connected nodes. Clones share state.
+#[derive(Clone)]
+pub struct Nodes {
+    shared: Arc<Shared>,
+}
+
+impl fmt::Debug for Nodes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Nodes").field("cluster", &self.shared.cluster).finish_non_exhaustive()
+    }
+}
+
+struct Shared {
+    cluster: String,
+    /// This machine's entry in the peer list, or `None` if it does not listen.
+    own: Mutex<Option<Node>>,
+    table: Mutex<Table>,
+    /// Bumped on every node report, connect and disconnect.
+    changed: watch::Sender<u64>,
+    /// Asks the sessions for their nodes' machines. Each session passes the question to its node, and sends the answer
+    /// to the channel that it receives here.
+    machine_questions: broadcast::Sender<mpsc::Sender<Machine>>,
+    /// The list of the nodes that share their caches, including this machine.
+    sharing: watch::Sender<Vec<Node>>,
+    ledger: Ledger,
+    blocks: BlockStore,
+    link: HubLink,
+    meter: Arc<Meter>,
+    denied: Denials,
+    tasks: TaskTracker,
+    ending: CancellationToken,
+    /// Whether this machine also caches.
+    caches: bool,
+    /// The cluster's API server, for secrets that the nodes need.
+    kubernetes: Option<Kubernetes>,
+    /// When this process started accepting node sessions.
+    began: Instant,
+    /// Which nodes cache which datasets. `None` unless this is the cluster agent.
+    workers: Option<Arc<Workers>>,
+    /// Held while a cluster report is merged and written.
+    reporting: Mutex<()>,
+}
+
+#[derive(Default)]
+struct Table {
+    sessions: u64,
+    nodes: BTreeMap<String, NodeState>,
+    /// When each disconnected node left. Entries are kept for a day.
+    disconnected: BTreeMap<String, Timestamp>,
+    /// PVC exporter pods, by session.
+    exporters: BTreeMap<u64, Node>,
+    /// The dataset uid of each reader pod, by session.
+    readers: BTreeMap<u64, String>,
+    /// This machine's unmerged cache and load reports with their generations, by assignment.
+    own: HashMap<String, (u64, Report)>,
+    /// A token that changes whenever local pods write, by the dataset's cache assignment.
+    written: BTreeMap<String, String>,
+    /// The holds that this machine's writable volumes have confirmed. `None` if this machine serves no volumes.
+    holds: Option<watch::Receiver<VolumeHolds>>,
+}
+
+impl Nodes {
+    /// Creates an empty registry that publishes the peer list to `sharing`.
+    #[must_use]
+    pub fn new(
+        cluster: &str,
+        stores: Stores,
+        denied: Denials,
+        sharing: watch::Sender<Vec<Node>>,
+        caches: bool,
+        kubernetes: Option<Kubernetes>,
+        workers: Option<Arc<Workers>>,
+    ) -> Self {
+        let Stores { ledger, blocks, link, meter } = stores;
+        let shared = Shared {
+            cluster: cluster.to_owned(),
+            own: Mutex::default(),
+            table: Mutex::default(),
+            changed: watch::Sender::new(0),
+            machine_questions: broadcast::Sender::new(8),
+            sharing,
+            ledger,
+            blocks,
+            link,
+            meter,
+            denied,
+            tasks: TaskTracker::new(),
+            ending: CancellationToken::new(),
+            caches,
+            kubernetes,
+            began: Instant::now(),
+            workers,
+            reporting: Mutex::default(),
+        };
+        Self { shared: Arc::new(shared) }
+    }
+
+    fn table(&self) -> MutexGuard<'_, Table> {
+        self.shared.table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sets this machine's entry in the peer list.
+    pub fn set_own(&self, own: Option<Node>) {
+        *self.shared.own.lock().unwrap_or_else(PoisonError::into_inner) = own;
+        self.share();
+    }
+
+    /// Notifies on every node report, connect and disconnect.
+    #[must_use]
+    pub fn changed(&self) -> watch::Receiver<u64> {
+        self.shared.changed.subscribe()
+    }
+
+    /// Capacity and usage of every connected node.
+    #[must_use]
+    pub fn usage(&self) -> Vec<NodeUsage> {
+        self.table().nodes.values().flat_map(|known| known.report.nodes.clone()).collect()
+    }
+
+    /// Returns a node's report for this generation, or `None` if it is disconnected or has not reported.
+    #[must_use]
+    pub fn last_report(&self, node: &str, id: &str, generation: u64) -> Option<Report> {
+        let table = self.table();
+        let stored = table.nodes.get(node)?.reports.get(id)?;
+        (stored.generation == generation).then(|| stored.report.clone())
+    }
+
+    /// The problem to report if a connected node lacks a feature that an assignment needs, so that the assignment is
+    /// withheld from it. Only the nodes for which `is_involved` returns true are checked.
+    pub fn too_old(&self, id: &str, is_involved: impl Fn(&str) -> bool) -> Option<Problem> {
+        let needed = features::needed(&self.shared.ledger.entry(id)?.assignment.work);
+        if needed.is_empty() {
+            return None;
+        }
+        let message = self.table().nodes.iter().filter(|(name, _)| is_involved(name)).find_map(|(name, known)| {
+            let AgentReport { version, features: offered, .. } = &known.report;
+            features::too_old(format_args!("the agent of node \"{name}\" (version {version})"), offered, &needed)
+        })?;
+        Some(Problem { reason: Reason::AgentTooOld, message, retrying: true })
+    }
+
+    /// Each connected node's latest report on its own part of an engine.
+    #[must_use]
+    pub fn engine_reports(&self, id: &str) -> Vec<NodeReport> {
+        let own = |(name, known): (&String, &NodeState)| match &known.reports.get(id)?.report {
+            Report::Engine(report) => report.nodes.iter().find(|node| node.node == *name).cloned(),
+            _ => None,
+        };
+        self.table().nodes.iter().filter_map(own).collect()
+    }
+
+    /// The name of the cluster.
+    #[must_use]
+    pub fn cluster(&self) -> &str {
+        &self.shared.cluster
+    }
+
+    /// The names of the connected nodes.
+    #[must_use]
+    pub fn names(&self) -> Vec<String> {
+        self.table().nodes.keys().cloned().collect()
+    }
+
+    /// A connected node's latest report about itself.
+    #[must_use]
+    pub fn agent_report(&self, node: &str) -> Option<AgentReport> {
+        Some(self.table().nodes.get(node)?.report.clone())
+    }
+
+    /// Chooses the connected node that scans a dataset's folders for this agent. The node must have the folders, and
+    /// preferably has no taints.
+    #[must_use]
+    pub fn scanner(&self, work: &ScanWork) -> Option<String> {
+        if self.shared.caches {
+            return None;
+        }
+        let workers = self.shared.workers.as_ref()?;
+        let has_operator = self.shared.kubernetes.as_ref().is_some_and(Kubernetes::serves_datasets);
+        let unmet = workers.subscribe_unmet().borrow().clone();
+        if has_operator && unmet.is_none() {
+            return None;
+        }
+        let (unmet, rules) = (unmet.unwrap_or_default(), folder_rules(&work.dataset, &work.sources));
+        let fails = |node: &String, rule: &str| unmet.get(node).is_some_and(|failed| failed.contains(rule));
+        let eligible = self.names().into_iter().filter(|node| !rules.iter().any(|rule| fails(node, rule)));
+        eligible.min_by_key(|node| fails(node, UNTAINTED))
+    }
+
+    /// Waits until the dataset has no reader pods.
+    pub async fn until_no_readers(&self, uid: &str) {
+        if !self.shared.caches {
+            // Readers may not have reconnected yet.
+            tokio::time::sleep_until(self.shared.began + RECONNECT_WINDOW).await;
+        }
+        let mut changed = self.changed();
+        while self.table().readers.values().any(|read| read == uid) {
+            // Cannot fail: `self` owns the sender.
+            let _ = changed.changed().await;
+        }
+    }
+
+    /// Whether any engine has a directory on a connected node.
+    #[must_use]
+    pub fn has_engine_data(&self) -> bool {
+        self.table().nodes.values().any(|node| node.report.has_engine_data)
+    }
+
+    /// The uids of the datasets that pods have mounted. A uid appears once for each connected node that mounts it.
+    #[must_use]
+    pub fn mounted(&self) -> Vec<String> {
+        self.table().nodes.values().flat_map(|node| node.report.mounted.iter().cloned()).collect()
+    }
+
+    /// Whether a node has a session.
+    #[must_use]
+    pub fn is_connected(&self, node: &str) -> bool {
+        self.table().nodes.contains_key(node)
+    }
+
+    /// Records this machine's report `own` and writes the merged cluster report.
+    ///
+    /// # Errors
+    /// If the ledger write fails.
+    pub fn publish(&self, ledger: &Ledger, id: &str, generation: u64, mut own: Report) -> Result<(), ledger::Error> {
+        match &mut own {
+            Report::Cache(report) => {
+                if let Some(entry) = ledger.entry(id).filter(|entry| entry.assignment.generation == generation)
+                    && let Work::Cache(work) = &entry.assignment.work
+                {
+                    report.paths_digest = work.paths_digest();
+                }
+            }
+            Report::Load(_) => {}
+            _ => return ledger.report(id, generation, &own),
+        }
+        let _guard = self.lock_merges();
+        self.table().own.insert(id.to_owned(), (generation, own));
+        self.write_merged_report(ledger, id)
+    }
+
+    /// Serializes merges, so that an older one cannot overwrite a newer one.
+    fn lock_merges(&self) -> MutexGuard<'_, ()> {
+        self.shared.reporting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Merges all reports for an assignment and writes the result to the ledger.
+    fn write_merged_report(&self, ledger: &Ledger, id: &str) -> Result<(), ledger::Error> {
+        let Some((generation, own)) = self.table().own.get(id).cloned() else { return Ok(()) };
+        let merged = match own {
+            Report::Cache(own) => {
+                let mut merged = self.table().merge_caches(id, own, self.shared.caches);
+                merged.writers = self.volume_writers(ledger, id).map(Box::new);
+                if let Some(problem) = self.too_old(id, |_| true) {
+                    merged.problem.get_or_insert(problem);
+                    if merged.phase == CachePhase::Ready {
+                        merged.phase = CachePhase::Filling;
+                    }
+                }
+                Report::Cache(merged)
+            }
+            Report::Load(own) => {
+                let workers = self.shared.workers.as_ref();
+                let work = ledger.assignment(id).map(|assignment| assignment.work);
+                Report::Load(match workers.zip(work) {
+                    Some((workers, Work::Load(load))) if !load.served_by_fluid => {
+                        let workers = workers.of(&load.dataset.uid);
+                        let merged = self.table().merge_loads(id, generation, own, &workers);
+                        let is_worker = |name: &str| workers.iter().any(|worker| worker.name == name);
+                        LoadReport {
+                            problem: self.too_old(&load.dataset.cache_id(), is_worker).or(merged.problem),
+                            ..merged
+                        }
+                    }
+                    _ => own,
+                })
+            }
+            own => own,
+        };
+        ledger.report(id, generation, &merged)
+    }
+
+    /// The nodes on which pods may write to the dataset. Pods can start and write on a node that is disconnected too,
+    /// so each report keeps the nodes of the previous report, unless Kubernetes has deleted them.
+    fn volume_writers(&self, ledger: &Ledger, id: &str) -> Option<VolumeWriters> {
+        let entry = ledger.entry(id)?;
+        let Work::Cache(work) = &entry.assignment.work else { return None };
+        work.write_targets.first()?;
+        let earlier = entry.last_report.as_deref().and_then(writers_of).into_iter().flat_map(|it| &it.nodes);
+        let exists = |node: &&String| !self.shared.workers.as_ref().is_some_and(|workers| workers.is_deleted(node));
+        let earlier = earlier.filter(exists).cloned().collect();
+        Some(self.table().merge_writers(id, work.hold.as_ref(), earlier))
+    }
+
+    /// Updates the cluster's reports whenever local volumes confirm or release a hold, until the channel closes. The
+    /// holds count from this call on, even before the returned future is polled.
+    pub fn follow_holds(self, mut holds: watch::Receiver<VolumeHolds>) -> impl Future<Output = ()> {
+        self.table().holds = Some(holds.clone());
+        let mut before = holds.borrow_and_update().clone();
+        async move {
+            while holds.changed().await.is_ok() {
+                let now = holds.borrow_and_update().clone();
+                let changes = now.keys().chain(before.keys()).filter(|id| now.get(*id) != before.get(*id));
+                let changes = changes.cloned().collect();
+                if let Err(error) = self.remerge_reports(changes).await {
+                    tracing::error!(error = &error as &dyn std::error::Error, "failed to record a hold of pods");
+                }
+                before = now;
+            }
+        }
+    }
+
+    /// Reflects writes through local volumes in the cluster's reports, until the channel closes.
+    pub async fn follow(self, mut written: watch::Receiver<BTreeMap<String, String>>) {
+        while written.changed().await.is_ok() {
+            let now = written.borrow_and_update().clone();
+            let before = std::mem::replace(&mut self.table().written, now.clone());
+            let changes = now.into_iter().filter(|(id, text)| before.get(id) != Some(text)).map(|(id, _)| id).collect();
+            if let Err(error) = self.remerge_reports(changes).await {
+                tracing::error!(error = &error as &dyn std::error::Error, "failed to record writes by pods");
+            }
+        }
+    }
+
+    /// This machine's latest unmerged load report, at any generation.
+    #[must_use]
+    pub fn own_load(&self, id: &str) -> Option<LoadReport> {
+        match self.table().own.get(id) {
+            Some((_, Report::Load(load))) => Some(load.clone()),
+            _ => None,
+        }
+    }
+
+    /// Forgets an assignment.
+    pub fn forget(&self, id: &str) {
+        let mut table = self.table();
+        table.own.remove(id);
+        table.nodes.values_mut().for_each(|known| drop(known.reports.remove(id)));
+    }
+
+    /// Ends every session and waits for that.
+    pub async fn shutdown(&self) {
+        self.shared.ending.cancel();
+        self.shared.tasks.close();
+        self.shared.tasks.wait().await;
+    }
+
+    /// Ids of the loads, whose merged reports change when a node connects or disconnects.
+    fn loads(&self) -> Vec<String> {
+        let table = self.table();
+        let is_load = |(id, (_, own)): (&String, &(u64, Report))| matches!(own, Report::Load(_)).then(|| id.clone());
+        table.own.iter().filter_map(is_load).collect()
+    }
+
+    /// Re-merges these assignments' reports after a node reported or disconnected.
+    async fn remerge_reports(&self, ids: Vec<String>) -> Result<(), ledger::Error> {
+        self.shared.changed.send_modify(|changes| *changes += 1);
+        let nodes = self.clone();
+        let remerge_reports = move |ledger: &Ledger| {
+            let _guard = nodes.lock_merges();
+            ids.iter().try_for_each(|id| nodes.write_merged_report(ledger, id))
+        };
+        self.shared.ledger.call(remerge_reports).await
+    }
+
+    /// Publishes the peer list if it changed.
+    fn share(&self) {
+        let own = self.shared.own.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let node = |(name, known): (&String, &NodeState)| {
+            let media = known.report.nodes.iter().flat_map(|node| &node.media);
+            let capacity_bytes = media.map(|medium| medium.capacity_bytes).fold(0, u64::saturating_add);
+            let filters = known.report.supports(features::SOURCE_FILTERS);
+            Node {
+                name: name.clone(),
+                address: known.report.address.clone(),
+                capacity_bytes,
+                filters,
+                ..Node::default()
+            }
+        };
+        let mut sharing: Vec<Node> = own.into_iter().chain(self.table().nodes.iter().map(node)).collect();
+        if let Some(workers) = &self.shared.workers {
+            workers.mark(&mut sharing, self.shared.began.elapsed() > RECONNECT_WINDOW);
+        }
+        sharing.extend(self.table().exporters.values().cloned());
+        self.shared.sharing.send_if_modified(|known| {
+            let changed = *known != sharing;
+            *known = sharing;
+            changed
+        });
+    }
+}
+
+fn writers_of(stored: &StoredReport) -> Option<&VolumeWriters> {
+    if let Report::Cache(report) = &stored.report { report.writers.as_deref() } else { None }
+}
+
+impl Table {
+    /// Merges the confirmations of a hold. The hold counts as confirmed once this machine, every node in `nodes` and
+    /// every connected node have confirmed it.
+    fn merge_writers(&self, id: &str, hold: Option<&String>, mut nodes: BTreeSet<String>) -> VolumeWriters {
+        nodes.extend(self.nodes.keys().cloned());
+        let held_by = |node: &str| writers_of(self.nodes.get(node)?.reports.get(id)?)?.held.as_ref();
+        let waiting_for = nodes.iter().find(|node| hold.is_some() && held_by(node) != hold).cloned();
+        let own = self.holds.as_ref().and_then(|holds| holds.borrow().get(id).cloned());
+        let is_held = waiting_for.is_none() && own.is_none_or(|own| own.as_ref() == hold);
+        VolumeWriters { nodes, held: if is_held { hold.cloned() } else { None }, waiting_for }
+    }
+
+    /// Merges this machine's cache report `own` with the nodes'. `caches` is whether this machine caches too.
+    fn merge_caches(&self, id: &str, mut own: CacheReport, caches: bool) -> CacheReport {
+        let others = self.nodes.values().filter_map(|known| match &known.reports.get(id)?.report {
+            Report::Cache(report) => Some(report),
+            _ => None,
+        });
+        own.written = self.written.get(id).cloned().unwrap_or_default();
+        let mut others = others.peekable();
+        if !caches && others.peek().is_some() {
+            // This machine does not cache, so it must not delay readiness.
+            let skip = |held: &mut CacheReport| {
+                if held.problem.is_none() && held.phase == CachePhase::Filling {
+                    held.phase = CachePhase::Ready;
+                }
+            };
+            skip(&mut own);
+            own.versions.iter_mut().for_each(skip);
+        }
+        merge(own, others)
+    }
+
+    /// Merges the load reports of `workers`, which may or may not include this machine.
+    fn merge_loads(&self, id: &str, generation: u64, own: LoadReport, workers: &[Node]) -> LoadReport {
+        if workers.is_empty() && own.problem.is_some() {
+            return own;
+        }
+        let reported = |node: &Node| match self.nodes.get(&node.name).and_then(|known| known.reports.get(id)) {
+            _ if node.is_cluster_agent => own.clone(),
+            Some(StoredReport { report: Report::Load(load), generation: at, .. }) if *at == generation => load.clone(),
+            // The node has not started the load.
+            _ => LoadReport::default(),
+        };
+        merge_loads(&own.root, &workers.iter().map(reported).collect::<Vec<_>>())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fluvial_model::protocol::report::LoadPhase;
+
+    use super::*;
+
+    #[test]
+    fn load_is_done_when_all_workers_are_done() {
+        let node = |name: &str, is_cluster_agent| Node {
+            name: name.into(),
+            capacity_bytes: 1,
+            is_cluster_agent,
+            ..Node::default()
+        };
+        let [own, a, b] = [node("own", true), node("a", false), node("b", false)];
+        let load_report = |phase, idle| LoadReport { phase, idle, root: "r".into(), ..LoadReport::default() };
+        let (done, idle) = (load_report(LoadPhase::Done, false), load_report(LoadPhase::Loading, true));
+        let mut table = Table::default();
+        let mut receive = |node: &str, load: &LoadReport| {
+            let stored = StoredReport { generation: 2, sequence: 0, report: Report::Load(load.clone()) };
+            let reports = HashMap::from([("load/1".to_owned(), stored)]);
+            table.nodes.insert(node.to_owned(), NodeState { session: 1, report: AgentReport::default(), reports });
+        };
+        receive("a", &done);
+        receive("b", &idle);
+        let phase = |own: &LoadReport, workers: &[&Node], generation| {
+            let workers: Vec<Node> = workers.iter().map(|node| (*node).clone()).collect();
+            table.merge_loads("load/1", generation, own.clone(), &workers).phase
+        };
+        assert_eq!(phase(&idle, &[&a], 2), LoadPhase::Done, "the others have nothing to do");
+        assert_eq!(phase(&idle, &[&a], 3), LoadPhase::Loading, "that was another load");
+        assert_eq!(phase(&idle, &[&b], 2), LoadPhase::Loading, "it replaced a node that is gone");
+        assert_eq!(phase(&done, &[&own, &a], 2), LoadPhase::Done);
+        assert_eq!(phase(&idle, &[&own, &a], 2), LoadPhase::Loading);
+        assert_eq!(phase(&idle, &[], 2), LoadPhase::Loading, "nobody is there");
+    }
+}

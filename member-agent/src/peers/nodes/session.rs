@@ -1,0 +1,601 @@
+//! A session between the cluster agent and one node.
+//!
+//! Pods have sessions too. A reader pod receives its dataset and the list of nodes to read from; its cache is not
+//! counted in reports. A PVC exporter receives no work, and is announced to the nodes.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use fluvial_certs::Identity;
+use fluvial_certs::listen::Peer;
+use fluvial_model::caching::peer_cache::Node;
+use fluvial_model::fleet::liveness::UNREACHABLE_AFTER;
+use fluvial_model::health::Machine;
+use fluvial_model::manifest::BlockHash;
+use fluvial_model::protocol::desired::{CacheWork, PinnedVersion, Work};
+use fluvial_model::protocol::features;
+use fluvial_model::protocol::report::{AgentReport, Report, StoredReport};
+use fluvial_proto::clients::RequestStream;
+use fluvial_proto::services::ResponseStream;
+use fluvial_proto::v1;
+use fluvial_proto::v1::agent_message::Message as Inbound;
+use fluvial_proto::v1::agent_service_server::AgentService;
+use fluvial_proto::v1::hub_message::Message as Outbound;
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status, Streaming};
+
+use super::{NodeState, Nodes};
+use crate::state::blocks;
+use crate::state::ledger::{Assignment, Secrets};
+use crate::state::locate::is_on_machines;
+
+/// Outbound queue length per node.
+const OUTBOUND: usize = 16;
+/// Timeout for the node's hello, which must be its first message.
+const HELLO: Duration = Duration::from_secs(10);
+/// Send timeout, after which a node is considered dead.
+const SEND_TIMEOUT: Duration = Duration::from_secs(15);
+/// Minimum interval between peer list updates, per listed node. With 1,000 nodes that is 10 s, and 10 MB/s in total.
+const NODE_LIST_DELAY_PER_NODE: Duration = Duration::from_millis(10);
+/// Poll interval for changes to the cluster's Secrets.
+const SECRETS_INTERVAL: Duration = Duration::from_secs(15);
+/// Size limit for the exported PVC list, which any pod can add to: a quarter of a node's message size limit.
+const MAX_EXPORT_LIST_BYTES: usize = 1 << 20;
+
+/// An authenticated caller from this cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Caller {
+    Node(String),
+    /// A pod that reads the dataset with this uid.
+    Reader(String),
+    /// A PVC exporter for this namespace.
+    Exporter(String),
+}
+
+fn caller<T>(cluster: &str, request: &Request<T>) -> Result<Caller, Status> {
+    let peer = request.extensions().get::<Peer>().and_then(|peer| peer.verified.as_ref());
+    match peer.map(|verified| &verified.identity) {
+        Some(Identity::Node { cluster: theirs, name }) if theirs == cluster => Ok(Caller::Node(name.clone())),
+        Some(Identity::Reader { cluster: theirs, dataset }) if theirs == cluster => Ok(Caller::Reader(dataset.clone())),
+        Some(Identity::Claims { cluster: theirs, namespace }) if theirs == cluster => {
+            Ok(Caller::Exporter(namespace.clone()))
+        }
+        _ => Err(permission_denied(cluster)),
+    }
+}
+
+/// Returns the calling node's name, rejecting other callers.
+fn node<T>(cluster: &str, request: &Request<T>) -> Result<String, Status> {
+    match caller(cluster, request)? {
+        Caller::Node(name) => Ok(name),
+        Caller::Reader(_) | Caller::Exporter(_) => Err(permission_denied(cluster)),
+    }
+}
+
+fn permission_denied(cluster: &str) -> Status {
+    Status::permission_denied(format!("only a node of cluster \"{cluster}\" may call this method"))
+}
+
+fn refused(error: &crate::state::ledger::Error) -> Status {
+    tracing::error!(error = error as &dyn std::error::Error, "cannot send assignments to a node");
+    Status::unavailable("the cluster's agent cannot use its ledger: try again")
+}
+
+#[tonic::async_trait]
+impl AgentService for Nodes {
+    type SessionStream = ResponseStream<v1::HubMessage>;
+
+    async fn session(
+        &self,
+        request: Request<Streaming<v1::AgentMessage>>,
+    ) -> Result<Response<Self::SessionStream>, Status> {
+        if self.shared.ending.is_cancelled() {
+            return Err(Status::unavailable("the cluster's agent is shutting down"));
+        }
+        let caller = caller(&self.shared.cluster, &request)?;
+        let node = match &caller {
+            Caller::Node(name) => name.clone(),
+            Caller::Reader(dataset) => format!("a pod that reads {dataset}"),
+            Caller::Exporter(namespace) => format!("a pod with claims of {namespace}"),
+        };
+        let (out, messages) = mpsc::channel(OUTBOUND);
+        let (sent, number, seen, features, askers) = Default::default();
+        let session = Session { nodes: self.clone(), caller, node, out, sent, number, seen, features, askers };
+        self.shared.tasks.spawn(session.run(request.into_inner()));
+        Ok(Response::new(Box::pin(ReceiverStream::new(messages))))
+    }
+
+    async fn renew(&self, _: Request<v1::RenewRequest>) -> Result<Response<v1::RenewResponse>, Status> {
+        Err(Status::unimplemented("a node gets its certificate from a hub, and a pod by joining again"))
+    }
+
+    /// Forwards the blocks from a node's scan of local folders to the hub, which nodes cannot reach.
+    async fn put_blocks(
+        &self,
+        request: Request<Streaming<v1::Block>>,
+    ) -> Result<Response<v1::PutBlocksResponse>, Status> {
+        node(&self.shared.cluster, &request)?;
+        let mut given = request.into_inner();
+        let mut blocks = Vec::new();
+        while let Some(block) = given.message().await? {
+            if blocks.len() == blocks::BLOCKS_PER_CALL {
+                return Err(Status::invalid_argument("too many blocks in one call"));
+            }
+            blocks.push(block);
+        }
+        let put = async |mut hub: blocks::Client| hub.put_blocks(RequestStream::new(tokio_stream::iter(blocks))).await;
+        self.shared.link.call("pass blocks on", put).await.map_err(Status::from)
+    }
+
+    async fn missing_blocks(&self, request: Request<v1::BlockNames>) -> Result<Response<v1::BlockNames>, Status> {
+        node(&self.shared.cluster, &request)?;
+        let names = request.into_inner();
+        let ask = async |mut hub: blocks::Client| hub.missing_blocks(names).await;
+        self.shared.link.call("ask for missing blocks", ask).await.map_err(Status::from)
+    }
+
+    async fn offer(&self, _: Request<v1::Offering>) -> Result<Response<v1::Taken>, Status> {
+        Err(Status::unimplemented("only a cluster's agent can register datasets"))
+    }
+
+    async fn offer_operation(
+        &self,
+        _: Request<v1::OperationOffering>,
+    ) -> Result<Response<v1::OperationStanding>, Status> {
+        Err(Status::unimplemented("only a cluster's agent can register operations"))
+    }
+
+    async fn keep_offers(&self, _: Request<v1::Offered>) -> Result<Response<v1::KeptOffers>, Status> {
+        Err(Status::unimplemented("only a cluster's agent can register datasets"))
+    }
+
+    async fn report_usage(&self, request: Request<v1::UsageReport>) -> Result<Response<v1::UsageStored>, Status> {
+        let only = match caller(&self.shared.cluster, &request)? {
+            Caller::Node(_) => None,
+            Caller::Reader(dataset) => Some(dataset),
+            Caller::Exporter(_) => return Err(permission_denied(&self.shared.cluster)),
+        };
+        self.shared.meter.receive(request.get_ref(), only.as_deref()).await?;
+        Ok(Response::new(v1::UsageStored {}))
+    }
+
+    async fn admit_node(&self, _: Request<v1::AdmitNodeRequest>) -> Result<Response<v1::JoinResponse>, Status> {
+        Err(Status::unimplemented("only a cluster's agent can admit nodes"))
+    }
+
+    async fn get_block(&self, request: Request<v1::BlockRequest>) -> Result<Response<v1::Block>, Status> {
+        caller(&self.shared.cluster, &request)?;
+        let hash: [u8; 32] = request.get_ref().hash[..]
+            .try_into()
+            .map_err(|_| Status::invalid_argument("a block's name must be 32 bytes"))?;
+        let hash = BlockHash::from_bytes(hash);
+        let data = blocks::fetch(&self.shared.link, &self.shared.blocks, hash).await;
+        let data = data.map_err(|error| Status::unavailable(fluvial_model::causes::chain(&error)))?;
+        Ok(Response::new(v1::Block { hash: Bytes::copy_from_slice(hash.as_bytes()), data }))
+    }
+}
+
+/// Which assignments are checked for updates to send.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    Changes,
+    /// Also all scans, because a different node may now be responsible for scanning a folder.
+    ChangesAndScans,
+    /// All assignments, because their Secrets may have changed.
+    All,
+}
+
+struct Session {
+    nodes: Nodes,
+    caller: Caller,
+    /// The node name, or a description of the pod.
+    node: String,
+    out: mpsc::Sender<Result<v1::HubMessage, Status>>,
+    /// The generation and secrets last sent, by assignment id. An entry without secrets could not be sent in this
+    /// session, but the node may have that assignment from an earlier session.
+    sent: HashMap<String, (u64, Option<Secrets>)>,
+    number: u64,
+    /// The ledger cursor up to which changes have been sent.
+    seen: u64,
+    /// The features of the caller.
+    features: Vec<String>,
+    /// The channels that wait for the node's description of its machine.
+    askers: Vec<mpsc::Sender<Machine>>,
+}
+
+impl Session {
+    async fn run(mut self, inbound: Streaming<v1::AgentMessage>) {
+        let ended = Box::pin(self.serve(inbound)).await;
+        if let Err(status) = ended {
+            tracing::info!(node = self.node, why = status.message(), "node session ended");
+            // Best effort: closing the stream is signal enough.
+            let _ = self.out.send_timeout(Err(status), Duration::from_secs(1)).await;
+        }
+        self.leave().await;
+    }
+
+    async fn serve(&mut self, mut inbound: Streaming<v1::AgentMessage>) -> Result<(), Status> {
+        let first = tokio::time::timeout(HELLO, inbound.message()).await;
+        let Ok(Ok(Some(v1::AgentMessage { message: Some(Inbound::Hello(hello)) }))) = first else {
+            return Err(Status::invalid_argument("the first message must be a hello"));
+        };
+        let report = read_report(&hello.agent_report)?;
+        let shared = self.nodes.shared.clone();
+        if hello.newest_epoch > 0 && shared.ledger.position().epoch == 0 {
+            // This agent's ledger is still empty, while the node has assignments from earlier. Refuse the session, so
+            // that the node keeps serving them.
+            return Err(Status::unavailable("the cluster's agent has not heard from a hub since it started"));
+        }
+        self.features.clone_from(&report.features);
+        self.enter(report)?;
+        let mut changes = shared.ledger.changes();
+        let mut sharing = shared.sharing.subscribe();
+        let mut unmet = shared.workers.as_ref().map(|workers| workers.subscribe_unmet());
+        let mut denied = shared.denied.changed();
+        denied.mark_changed();
+        let mut machine_questions = shared.machine_questions.subscribe();
+        let position = shared.ledger.position();
+        // Nodes compare generations only within an epoch, so pass on the hub's.
+        self.publish(Outbound::Welcome(v1::Welcome {
+            epoch: position.epoch,
+            full: true,
+            hubs: Vec::new(),
+            recovering: false,
+        }))
+        .await?;
+        tracing::info!(node = self.node, "session established with a node");
+        // Send the peer list before any cache assignment.
+        self.send_node_list(&mut sharing).await?;
+        let mut reported = Instant::now();
+        self.assign(Scope::All).await?;
+        let kept = self.withheld();
+        self.publish(Outbound::Synced(v1::Synced { revision: position.cursor, kept })).await?;
+        let mut secrets = tokio::time::interval_at(Instant::now() + SECRETS_INTERVAL, SECRETS_INTERVAL);
+        let silence = tokio::time::sleep(UNREACHABLE_AFTER);
+        tokio::pin!(silence);
+        loop {
+            tokio::select! {
+                () = shared.ending.cancelled() => return Err(Status::unavailable("the cluster's agent is shutting down")),
+                received = inbound.message() => {
+                    let Ok(Some(received)) = received else { return Ok(()) };
+                    silence.as_mut().reset(Instant::now() + UNREACHABLE_AFTER);
+                    if let Some(received) = received.message {
+                        self.receive(received).await?;
+                    }
+                }
+                () = &mut silence => return Err(Status::deadline_exceeded("the node stopped responding")),
+                Ok(()) = changes.changed() => {
+                    self.assign(Scope::Changes).await?;
+                }
+                _ = secrets.tick(), if shared.kubernetes.is_some() => {
+                    self.assign(Scope::All).await?;
+                }
+                Ok(()) = others(&mut sharing, reported) => {
+                    self.send_node_list(&mut sharing).await?;
+                    reported = Instant::now();
+                    self.assign(Scope::ChangesAndScans).await?;
+                }
+                Some(Ok(())) = async { Some(unmet.as_mut()?.changed().await) } => {
+                    self.assign(Scope::ChangesAndScans).await?;
+                }
+                Ok(asker) = machine_questions.recv(), if self.is_node() => {
+                    self.askers.retain(|earlier| !earlier.is_closed());
+                    self.askers.push(asker);
+                    let question = Some(v1::ask::Question::DescribeMachine(v1::DescribeMachine {}));
+                    self.publish(Outbound::Ask(v1::Ask { id: 0, question })).await?;
+                }
+                Ok(()) = denied.changed() => {
+                    self.publish(Outbound::Denied(shared.denied.to_wire())).await?;
+                }
+            }
+        }
+    }
+
+    /// The assignments that could not be sent.
+    fn withheld(&self) -> Vec<String> {
+        self.sent.iter().filter(|(_, (_, secrets))| secrets.is_none()).map(|(id, _)| id.clone()).collect()
+    }
+
+    fn is_node(&self) -> bool {
+        matches!(self.caller, Caller::Node(_))
+    }
+
+    /// Registers the caller. Fails if another machine uses the node's name, or too many PVCs are exported.
+    fn enter(&mut self, report: AgentReport) -> Result<(), Status> {
+        let mut table = self.nodes.table();
+        table.sessions += 1;
+        self.number = table.sessions;
+        match &self.caller {
+            Caller::Reader(uid) => {
+                table.readers.insert(self.number, uid.clone());
+                return Ok(());
+            }
+            Caller::Exporter(namespace) => {
+                let claims = report.claims.iter().map(|claim| format!("{namespace}/{claim}")).collect();
+                let filters = report.supports(features::SOURCE_FILTERS);
+                let exporter =
+                    Node { name: report.address.clone(), address: report.address, claims, filters, ..Node::default() };
+                let bytes = |node: &Node| node.address.len() + node.claims.iter().map(String::len).sum::<usize>();
+                if table.exporters.values().chain([&exporter]).map(bytes).sum::<usize>() > MAX_EXPORT_LIST_BYTES {
+                    let message = "the cluster's pods export more claims than fit in the node list";
+                    return Err(Status::resource_exhausted(message));
+                }
+                table.exporters.insert(self.number, exporter);
+            }
+            Caller::Node(name) => {
+                if table.nodes.get(name).is_some_and(|known| known.report.instance != report.instance) {
+                    return Err(Status::already_exists(format!(
+                        "another machine is node \"{name}\" of this cluster: give each node a unique name"
+                    )));
+                }
+                let known = NodeState { session: self.number, report, reports: HashMap::new() };
+                table.nodes.insert(name.clone(), known);
+                table.disconnected.remove(name);
+            }
+        }
+        drop(table);
+        self.nodes.share();
+        self.nodes.shared.changed.send_modify(|changes| *changes += 1);
+        Ok(())
+    }
+
+    /// Deregisters the caller, unless a newer session has replaced this one.
+    async fn leave(&self) {
+        let message = {
+            let mut table = self.nodes.table();
+            if table.readers.remove(&self.number).is_some() {
+                drop(table);
+                self.nodes.shared.changed.send_modify(|changes| *changes += 1);
+                return;
+            }
+            if table.exporters.remove(&self.number).is_some() {
+                drop(table);
+                self.nodes.share();
+                return;
+            }
+            if table.nodes.get(&self.node).is_none_or(|known| known.session != self.number) {
+                return;
+            }
+            table.record_disconnection(&self.node);
+            table.nodes.remove(&self.node).map(|known| known.reports.into_keys().collect::<Vec<_>>())
+        };
+        self.nodes.share();
+        let message = [message.unwrap_or_default(), self.nodes.loads(), self.withheld()].concat();
+        if let Err(error) = self.nodes.remerge_reports(message).await {
+            tracing::error!(error = &error as &dyn std::error::Error, "failed to record a node's disconnection");
+        }
+    }
+
+    async fn publish(&self, message: Outbound) -> Result<(), Status> {
+        let message = Ok(v1::HubMessage { message: Some(message) });
+        self.out
+            .send_timeout(message, SEND_TIMEOUT)
+            .await
+            .map_err(|_| Status::deadline_exceeded("the node is not accepting messages"))
+    }
+
+    async fn send_node_list(&self, sharing: &mut watch::Receiver<Vec<Node>>) -> Result<(), Status> {
+        // Pods must not see other namespaces' PVCs.
+        let concerns = |node: &&Node| match self.caller {
+            Caller::Node(_) => true,
+            Caller::Reader(_) => node.claims.is_empty(),
+            Caller::Exporter(_) => false,
+        };
+        let nodes = serde_json::to_vec(&sharing.borrow_and_update().iter().filter(concerns).collect::<Vec<_>>());
+        let nodes = nodes.map_err(|error| Status::internal(error.to_string()))?;
+        self.publish(Outbound::Nodes(nodes.into())).await
+    }
+
+    /// Returns the node's part of an assignment, if any.
+    fn part(&self, assignment: &Assignment) -> Option<Assignment> {
+        // A non-caching cluster agent keeps an unassigned cache until it has no readers, so its nodes keep it too.
+        let is_kept = !self.nodes.shared.caches && matches!(assignment.work, Work::Cache(_) | Work::Engine(_));
+        if assignment.unassigned && !is_kept {
+            return None;
+        }
+        match &self.caller {
+            Caller::Node(name) => {
+                involves_node(&assignment.work, name, &self.nodes).then(|| node_assignment(assignment))
+            }
+            Caller::Reader(uid) => reader_assignment(assignment, uid),
+            Caller::Exporter(_) => None,
+        }
+    }
+
+    /// Sends the node its assignment updates.
+    async fn assign(&mut self, scope: Scope) -> Result<(), Status> {
+        let ledger = self.nodes.shared.ledger.clone();
+        let mut changed = ledger.changed_since(if scope == Scope::All { 0 } else { self.seen });
+        self.seen = changed.sequence;
+        if scope == Scope::ChangesAndScans {
+            changed.entries.extend(ledger.with_prefix("scan/"));
+        }
+        let is_forgotten = |id: &&String| changed.forgotten && ledger.entry(id).is_none();
+        let mut gone: Vec<String> = self.sent.keys().filter(is_forgotten).cloned().collect();
+        let mut wanted = Vec::new();
+        for entry in changed.entries {
+            match self.part(&entry.assignment) {
+                Some(part) => wanted.push(part),
+                None => gone.push(entry.assignment.id.clone()),
+            }
+        }
+        for id in gone {
+            if let Some((generation, _)) = self.sent.remove(&id) {
+                self.publish(Outbound::Withdraw(v1::Withdraw { id, generation })).await?;
+            }
+        }
+        for Assignment { id, generation, work, mut secrets, .. } in wanted {
+            self.sent.entry(id.clone()).or_insert((generation, None));
+            if secrets.are_lost() {
+                continue;
+            }
+            let needed = features::needed(&work);
+            if features::too_old(&self.node, &self.features, &needed).is_some() {
+                self.sent.insert(id.clone(), (generation, None));
+                self.nodes.remerge_reports(vec![id]).await.map_err(|error| refused(&error))?;
+                continue;
+            }
+            if self.nodes.shared.kubernetes.as_ref().is_some_and(|kubernetes| kubernetes.has_foreign_template(&work)) {
+                continue;
+            }
+            if self.is_node()
+                && let Some(kubernetes) = &self.nodes.shared.kubernetes
+                && let Err(problem) = kubernetes.complete(&work, &mut secrets).await
+            {
+                // The previously sent assignment stays in effect; this is retried soon.
+                tracing::warn!(id, node = self.node, reason = problem.reason.as_str(), "{}", problem.message);
+                continue;
+            }
+            let sending = (generation, Some(secrets.clone()));
+            if self.sent.get(&id) == Some(&sending) {
+                continue;
+            }
+            let work = work.to_json().map(String::into_bytes).map_err(|error| Status::internal(error.to_string()))?;
+            let assign = v1::Assign {
+                id: id.clone(),
+                generation,
+                work: work.into(),
+                secrets: secrets.0.into_iter().collect(),
+                features: needed,
+            };
+            if !assign.fits_in_a_message() {
+                tracing::warn!(
+                    id,
+                    node = self.node,
+                    "an assignment is not sent: with its Secrets it has more than 4 MiB"
+                );
+                continue;
+            }
+            self.sent.insert(id, sending);
+            self.publish(Outbound::Assign(assign)).await?;
+        }
+        Ok(())
+    }
+
+    async fn receive(&mut self, message: Inbound) -> Result<(), Status> {
+        match message {
+            Inbound::Heartbeat(heartbeat) => self.publish(Outbound::Heartbeat(heartbeat)).await?,
+            Inbound::AgentReport(_) if !self.is_node() => {}
+            Inbound::Report(v1::WorkReport { id, generation, .. }) if !self.is_node() => {
+                self.publish(Outbound::ReportStored(v1::Ack { id, generation, refused: String::new() })).await?;
+            }
+            Inbound::AgentReport(report) => {
+                let report = read_report(&report)?;
+                if let Some(known) = self.nodes.table().nodes.get_mut(&self.node) {
+                    known.report = report;
+                }
+                self.nodes.share();
+                self.nodes.shared.changed.send_modify(|changes| *changes += 1);
+            }
+            Inbound::Report(v1::WorkReport { id, generation, sequence, report }) => {
+                let report = Report::from_json(&report)
+                    .map_err(|error| Status::invalid_argument(format!("a report cannot be read: {error}")))?;
+                if let Some(known) = self.nodes.table().nodes.get_mut(&self.node) {
+                    known.reports.insert(id.clone(), StoredReport { generation, sequence, report });
+                }
+                self.nodes.remerge_reports(vec![id.clone()]).await.map_err(|error| refused(&error))?;
+                let stored = v1::Ack { id, generation, refused: String::new() };
+                self.publish(Outbound::ReportStored(stored)).await?;
+            }
+            Inbound::Ack(ack) if !ack.refused.is_empty() => {
+                tracing::warn!(node = self.node, id = ack.id, why = ack.refused, "a node refused an assignment");
+            }
+            Inbound::Reply(reply) => {
+                // Ignore a reply that is no description. An older node does not know the question, and answers with a
+                // problem.
+                if let Ok(machine) = serde_json::from_slice::<Machine>(&reply.data) {
+                    let machine = Machine { name: self.node.clone(), ..machine.received_at(jiff::Timestamp::now()) };
+                    for asker in self.askers.drain(..) {
+                        let _ = asker.try_send(machine.clone());
+                    }
+                }
+            }
+            Inbound::Ack(_) => {}
+            Inbound::Hello(_) => return Err(Status::invalid_argument("a second hello")),
+        }
+        Ok(())
+    }
+}
+
+/// Waits until the peer list has changed and the rate limit allows resending it.
+async fn others(list: &mut watch::Receiver<Vec<Node>>, reported: Instant) -> Result<(), watch::error::RecvError> {
+    let count = u32::try_from(list.borrow().len()).unwrap_or(u32::MAX);
+    tokio::time::sleep_until(reported + NODE_LIST_DELAY_PER_NODE * count).await;
+    list.changed().await
+}
+
+fn read_report(json: &[u8]) -> Result<AgentReport, Status> {
+    AgentReport::from_json(json)
+        .map_err(|error| Status::invalid_argument(format!("the node's report cannot be read: {error}")))
+}
+
+/// Builds a reader pod's assignment for dataset `uid`: the version, without sources or credentials. The pod reads its
+/// data from the nodes.
+fn reader_assignment(assignment: &Assignment, uid: &str) -> Option<Assignment> {
+    match &assignment.work {
+        Work::Cache(cache) if cache.dataset.uid == uid => {
+            let replicas = cache.replicas.filter(|replicas| *replicas > 0);
+            let without_sources = |version: &PinnedVersion| PinnedVersion {
+                sources: Vec::new(),
+                fallbacks: Vec::new(),
+                through_nodes: true,
+                paths: Vec::new(),
+                on_demand: true,
+                ..version.clone()
+            };
+            let own = CacheWork {
+                versions: cache.versions.iter().map(without_sources).collect(),
+                sources: Vec::new(),
+                fallbacks: Vec::new(),
+                paths: Vec::new(),
+                pinned: false,
+                on_demand: true,
+                replicas,
+                quota_bytes: None,
+                external: None,
+                write_targets: Vec::new(),
+                read_only_paths: Vec::new(),
+                hold: None,
+                unreadable: String::new(),
+                ..cache.clone()
+            };
+            Some(Assignment { work: Work::Cache(own), secrets: Secrets::default(), ..assignment.clone() })
+        }
+        _ => None,
+    }
+}
+
+/// The assignment as a node gets it. It lacks what only the cluster's agent needs, which an older node would not store.
+fn node_assignment(assignment: &Assignment) -> Assignment {
+    let mut own = assignment.clone();
+    if let Work::Cache(cache) = &mut own.work {
+        cache.unreadable.clear();
+    }
+    own
+}
+
+/// Whether the work involves this node.
+fn involves_node(work: &Work, node: &str, nodes: &Nodes) -> bool {
+    match work.underlying() {
+        Work::Cache(_) | Work::Engine(_) => true,
+        // Fluid performs the loads of the datasets that it serves.
+        Work::Load(load) => !load.served_by_fluid,
+        Work::Mount(mount) => mount.node == node,
+        Work::Scan(scan) => is_on_machines(scan) && nodes.scanner(scan).is_some_and(|scanner| scanner == node),
+        Work::Migrate(_)
+        | Work::Process(_)
+        | Work::Paused(_)
+        | Work::Remove(_)
+        | Work::Keep(_)
+        | Work::Claim(_)
+        | Work::Watch(_)
+        | Work::Serve(_)
+        | Work::Leave(_)
+        | Work::Backup(_)
+        | Work::Restore(_)
+        | Work::Repository(_) => false,
+    }
+}

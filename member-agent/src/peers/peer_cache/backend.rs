@@ -1,0 +1,136 @@
+//! A source backed by the cluster's nodes, for readers with no access to the dataset's real sources.
+//!
+//! Metadata comes from the version's manifest; only file data is requested. An unresponsive node is excluded for a
+//! while and another is tried.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::{Bytes, BytesMut};
+use fluvial_engine::{PART_BYTES, RANGE_BYTES, SharedRange};
+use fluvial_model::caching::peer_cache::range_end;
+use fluvial_model::causes::chain;
+use fluvial_model::manifest::{Entry, File, ReadError, RelativePath, Root, lookup, walk};
+use fluvial_model::protocol::desired::DatasetKey;
+use fluvial_transfer::backend::readonly::Source;
+use fluvial_transfer::backend::{Detail, Found, Tag};
+use fluvial_transfer::{BlockStore, TransferError};
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+use tonic::Code;
+
+use super::client::Sharing;
+
+/// How long a reader waits until any node serves its range.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+
+/// One version of a dataset, read through the nodes.
+pub struct NodesBackend {
+    name: String,
+    sharing: Arc<Sharing>,
+    blocks: BlockStore,
+    uid: String,
+    root: Root,
+}
+
+impl NodesBackend {
+    /// Opens a version whose manifest blocks are stored locally.
+    #[must_use]
+    pub fn new(sharing: Arc<Sharing>, blocks: BlockStore, dataset: &DatasetKey, root: Root) -> Self {
+        let name = format!("dataset {}/{} at the nodes of the cluster", dataset.namespace, dataset.name);
+        Self { name, sharing, blocks, uid: dataset.uid.clone(), root }
+    }
+
+    fn damaged(&self, error: &ReadError) -> TransferError {
+        TransferError::Unreachable { op: "stat", backend: self.name.clone(), why: chain(error) }
+    }
+
+    fn entry(&self, path: &RelativePath) -> Result<Entry, TransferError> {
+        let item = lookup(self.root, path, &self.blocks.getter()).map_err(|error| self.damaged(&error))?;
+        let missing = || TransferError::NotFound { op: "stat", backend: self.name.clone(), path: path.to_string() };
+        Ok(item.ok_or_else(missing)?.entry())
+    }
+
+    /// Reads a part-aligned range, retrying across nodes.
+    async fn ask(&self, range: &SharedRange) -> Result<Bytes, TransferError> {
+        let deadline = Instant::now() + WAIT_TIMEOUT;
+        loop {
+            let (code, why) = match self.sharing.read_from_owner(range).await {
+                Some((_, Ok(data))) => return Ok(data),
+                Some((node, Err(status))) => (status.code(), format!("node {node}: {}", status.message())),
+                None => (Code::Unavailable, "no node that has the data is responding".to_owned()),
+            };
+            if code == Code::NotFound || Instant::now() >= deadline {
+                return Err(TransferError::Unreachable { op: "read", backend: self.name.clone(), why });
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+}
+
+fn found(path: RelativePath, entry: Entry) -> Found {
+    let entry = match entry {
+        Entry::File(file) => Entry::File(File { digest: None, ..file }),
+        entry => entry,
+    };
+    // No version token is needed: a file is immutable within a dataset version.
+    Found { path, entry, tag: Tag(String::new()) }
+}
+
+#[async_trait]
+impl Source for NodesBackend {
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    async fn probe(&self) -> Result<(), TransferError> {
+        Ok(())
+    }
+
+    async fn list(&self, _: Detail, sender: mpsc::Sender<Found>) -> Result<(), TransferError> {
+        for entry in walk(self.root, self.blocks.getter()) {
+            let (path, entry) = entry.map_err(|error| self.damaged(&error))?;
+            if sender.send(found(path, entry)).await.is_err() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {
+        Ok(found(path.clone(), self.entry(path)?))
+    }
+
+    async fn read(
+        &self,
+        path: &RelativePath,
+        _: Option<&Tag>,
+        offset: u64,
+        length: u64,
+    ) -> Result<Bytes, TransferError> {
+        let Entry::File(file) = self.entry(path)? else { return Ok(Bytes::new()) };
+        let end = offset.saturating_add(length).min(file.size);
+        // Nodes serve only whole parts.
+        let first = offset / PART_BYTES * PART_BYTES;
+        let last = end.next_multiple_of(PART_BYTES).min(file.size);
+        let (mut at, mut data) = (first, BytesMut::new());
+        while at < last {
+            let range = SharedRange {
+                uid: self.uid.clone(),
+                root: self.root,
+                path: path.clone(),
+                digest: file.digest,
+                tag: None,
+                offset: at,
+                length: (last.min(range_end(at)) - at).min(RANGE_BYTES),
+            };
+            data.extend_from_slice(&self.ask(&range).await?);
+            at += range.length;
+        }
+        let within = |at: u64| usize::try_from(at.saturating_sub(first)).unwrap_or(usize::MAX).min(data.len());
+        let (from, to) = (within(offset), within(end));
+        Ok(data.freeze().slice(from..to.max(from)))
+    }
+}

@@ -1,0 +1,195 @@
+//! ⑤ Reads ranges from the cluster's other nodes, and avoids those that fail.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::{Bytes, BytesMut};
+use fluvial_certs::Identity;
+use fluvial_engine::{FromPeer, Peers, SharedRange};
+use fluvial_model::caching::peer_cache::{self, Node};
+use fluvial_operator::machines::UNTAINTED;
+use fluvial_proto::clients::ShareServiceClient;
+use fluvial_proto::v1;
+use tokio::time::Instant;
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+
+use crate::network::dial::Dialler;
+use crate::state::workers::Workers;
+
+/// How long the owner may take until the first byte: it may have to fetch 8 MiB from a slow source.
+const FIRST: Duration = Duration::from_secs(15);
+/// Timeout between chunks.
+const NEXT: Duration = Duration::from_secs(5);
+/// How long an unresponsive node is excluded.
+pub(crate) const UNRESPONSIVE_BACKOFF: Duration = Duration::from_secs(10);
+/// How long a node that returned corrupt data is excluded.
+const CORRUPTION_BACKOFF: Duration = Duration::from_secs(600);
+
+/// The client for reading from peer nodes.
+pub struct Sharing {
+    cluster: String,
+    /// This node's name.
+    own: String,
+    dialler: Dialler,
+    workers: Arc<Workers>,
+    known: Mutex<PeerConnections>,
+}
+
+#[derive(Default)]
+struct PeerConnections {
+    /// Address and channel, by node name.
+    channels: HashMap<String, (String, Channel)>,
+    /// Excluded nodes, with expiry times.
+    left_out: HashMap<String, Instant>,
+}
+
+impl Sharing {
+    /// Creates a client that reads each dataset from its workers.
+    #[must_use]
+    pub fn new(cluster: &str, own: &str, dialler: Dialler, workers: Arc<Workers>) -> Self {
+        let (cluster, own) = (cluster.to_owned(), own.to_owned());
+        Self { cluster, own, dialler, workers, known: Mutex::default() }
+    }
+
+    fn known(&self) -> MutexGuard<'_, PeerConnections> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Excludes a node for `time`, never shortening an existing exclusion.
+    pub(crate) fn exclude_node(&self, node: &str, time: Duration) {
+        let until = Instant::now() + time;
+        let mut known = self.known();
+        let left_out = known.left_out.entry(node.to_owned()).or_insert(until);
+        *left_out = until.max(*left_out);
+    }
+
+    /// The range's owner among reachable nodes, or `None` if it is this node.
+    fn owner(&self, range: &SharedRange) -> Option<Node> {
+        let now = Instant::now();
+        let asked: Vec<Node> = {
+            let mut known = self.known();
+            known.left_out.retain(|_, until| *until > now);
+            let keep =
+                self.workers.of(&range.uid).into_iter().filter(|node| self.workers.has_folders(node, &range.uid));
+            let answers = |node: &Node| node.name == self.own || !node.address.is_empty();
+            keep.filter(|node| answers(node) && !known.left_out.contains_key(&node.name)).collect()
+        };
+        let digest = range.digest.as_ref().map(|digest| digest.as_bytes());
+        let file = peer_cache::file_key(digest, &range.uid, &range.root.to_string(), range.path.as_str());
+        peer_cache::owner(&asked, &file, range.offset).filter(|node| node.name != self.own).cloned()
+    }
+
+    fn channel(&self, node: &Node) -> Option<Channel> {
+        let mut known = self.known();
+        if let Some((address, channel)) = known.channels.get(&node.name)
+            && *address == node.address
+        {
+            return Some(channel.clone());
+        }
+        let cluster = self.cluster.clone();
+        let identity = match node.claims.first().and_then(|folder| folder.split_once('/')) {
+            Some((namespace, _)) => Identity::Claims { cluster, namespace: namespace.to_owned() },
+            None if node.is_cluster_agent => Identity::Cluster { name: cluster },
+            None => Identity::Node { cluster, name: node.name.clone() },
+        };
+        let channel = self.dialler.channel(&node.address, &identity).ok()?;
+        known.channels.retain(|name, _| self.workers.has_node(name));
+        known.channels.insert(node.name.clone(), (node.address.clone(), channel.clone()));
+        Some(channel)
+    }
+
+    /// The name of and a channel to the pod that exports `NAMESPACE/CLAIM/DIR`, if any.
+    pub(crate) fn exporter_of(&self, folder: &str) -> Option<(String, Channel)> {
+        let pod = self.workers.exporter_of(folder)?;
+        let channel = self.channel(&pod)?;
+        Some((pod.name, channel))
+    }
+
+    /// Whether the node or exporter pod of this name supports source filters.
+    pub(crate) fn filters(&self, name: &str) -> bool {
+        self.workers.changed().borrow().iter().any(|node| node.name == name && node.filters)
+    }
+
+    /// The name of and a channel to the first worker of a dataset's external engine.
+    pub(crate) fn master(&self, uid: &str) -> Option<(String, Channel)> {
+        let node = self.workers.master(uid)?;
+        Some((node.name.clone(), self.channel(&node)?))
+    }
+
+    /// The name of and a channel to some other reachable node that meets these rules, and if possible has no taints.
+    pub(crate) fn machine(&self, rules: &[String]) -> Option<(String, Channel)> {
+        let now = Instant::now();
+        let machine = {
+            let known = self.known();
+            let is_eligible = |node: &Node| {
+                known.left_out.get(&node.name).is_none_or(|until| *until <= now)
+                    && !rules.iter().any(|it| node.unmet.contains(it))
+            };
+            let untainted = self.workers.other(|node| is_eligible(node) && !node.unmet.contains(UNTAINTED));
+            untainted.or_else(|| self.workers.other(is_eligible))?
+        };
+        let channel = self.channel(&machine)?;
+        Some((machine.name, channel))
+    }
+
+    /// Reads a range from its owner, returning the owner's name too. `None` if this node is the owner or none is
+    /// reachable.
+    pub(super) async fn read_from_owner(&self, range: &SharedRange) -> Option<(String, Result<Bytes, Status>)> {
+        let node = self.owner(range)?;
+        let channel = self.channel(&node)?;
+        let given = Self::ask(channel, range).await;
+        if let Err(status) = &given {
+            tracing::debug!(node = node.name, why = status.message(), "a node failed to serve a range that it owns");
+            let silent = [Code::Unavailable, Code::Unknown, Code::DeadlineExceeded, Code::PermissionDenied];
+            if silent.contains(&status.code()) {
+                self.exclude_node(&node.name, UNRESPONSIVE_BACKOFF);
+            }
+        }
+        Some((node.name, given))
+    }
+
+    pub(super) async fn ask(channel: Channel, range: &SharedRange) -> Result<Bytes, Status> {
+        let late = |within: Duration| Status::deadline_exceeded(format!("no answer within {within:?}"));
+        let request = v1::ReadSharedRequest {
+            uid: range.uid.clone(),
+            root: range.root.to_string(),
+            path: range.path.to_string(),
+            tag: range.tag.clone().unwrap_or_default(),
+            offset: range.offset,
+            length: range.length,
+        };
+        let mut client = ShareServiceClient::new(channel);
+        let asked = tokio::time::timeout(FIRST, client.read_shared(request));
+        let mut chunks = asked.await.map_err(|_| late(FIRST))??.into_inner();
+        let length = usize::try_from(range.length).unwrap_or(usize::MAX);
+        let mut data = BytesMut::with_capacity(length);
+        let mut within = FIRST;
+        while let Some(chunk) = tokio::time::timeout(within, chunks.message()).await.map_err(|_| late(within))?? {
+            if data.len() + chunk.data.len() > length {
+                return Err(Status::data_loss("received more bytes than were asked for"));
+            }
+            data.extend_from_slice(&chunk.data);
+            within = NEXT;
+        }
+        Ok(data.freeze())
+    }
+}
+
+#[async_trait]
+impl Peers for Sharing {
+    fn any(&self) -> bool {
+        self.workers.has_others()
+    }
+
+    async fn read(&self, range: &SharedRange) -> Option<FromPeer> {
+        let (node, given) = self.read_from_owner(range).await?;
+        Some(FromPeer { node, data: given.ok()? })
+    }
+
+    fn distrust(&self, node: &str) {
+        self.exclude_node(node, CORRUPTION_BACKOFF);
+    }
+}

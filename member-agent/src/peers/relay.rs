@@ -1,0 +1,30 @@
+//! ⑤ Relays: an agent reads sources it cannot reach through another agent.
+//!
+//! The hub assigns the source agent to serve one migration's sources to one cluster ([`serve`]). The target agent reads
+//! them as a storage backend ([`backend`]), so copy, resume and verification work as usual. If only the target agent
+//! listens, the source agent dials it and serves over that connection ([`reverse`]). Reads travel in [`batches`] of
+//! compressed [`frames`], over several [`connections`].
+//!
+//! A Kubernetes cluster uses the same protocol for storage its agent cannot see ([`exported`]): PVCs through an
+//! exporter pod, and host directories through a node.
+//!
+//! Invariants: only the assigned cluster can read, only the assigned sources, and only while the assignment lasts; data
+//! exported without an assignment is served only within the cluster; a read returns exactly the file version that was
+//! listed.
+
+pub mod backend;
+mod batches;
+mod connections;
+mod export_request;
+pub mod exported;
+mod frames;
+pub mod reverse;
+pub mod serve;
+mod source;
+mod wire;
+
+pub use backend::RelayBackend;
+pub use connections::Connections;
+pub use exported::ExportedBackend;
+pub use reverse::ReverseConnections;
+pub use serve::{Claims, Relays, StaticExports};

@@ -1,0 +1,430 @@
+//! The client side of a relay: a source read through another agent.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::{Bytes, BytesMut};
+use fluvial_model::backends::{self, Capabilities};
+use fluvial_model::file_report::ReportedFile;
+use fluvial_model::manifest::{DIRECTORY_MODE, Digest, Entry, RelativePath};
+use fluvial_proto::v1;
+use fluvial_transfer::TransferError;
+use fluvial_transfer::backend::limited::Rate;
+use fluvial_transfer::backend::readonly::Source;
+use fluvial_transfer::backend::relay::{ChunkRequest, Chunks, Relay};
+use fluvial_transfer::backend::skipped::SkipLog;
+use fluvial_transfer::backend::{Attributes, Detail, Found, Tag};
+use futures::StreamExt as _;
+use tokio::sync::mpsc;
+use tonic::{Status, Streaming};
+
+use super::batches::Batches;
+use super::connections::Connections;
+use super::wire::{
+    attributes_from_wire, chunks_from_wire, error_of, from_wire, range_to_wire, size_on_wire, skipped_from_wire,
+    with_framing,
+};
+use crate::state::memory::CHUNK;
+
+/// Timeout for one response: a stat, or a 1 MiB chunk from a slow disk over a slow link.
+const ANSWER: Duration = Duration::from_secs(30);
+/// Timeout for the next listing page, which can be slow in a large tree.
+const NEXT_PAGE: Duration = Duration::from_secs(120);
+/// How many ranges of one read are requested at a time.
+const RANGES_AT_ONCE: usize = 64;
+
+/// One source of a migration, read through another agent.
+pub struct RelayBackend {
+    name: String,
+    connections: Arc<Connections>,
+    batches: OnceLock<Batches>,
+    source: u32,
+    /// The source's capabilities, as far as they are known here.
+    capabilities: Capabilities,
+    skipped: SkipLog,
+    /// The directory modes from the last listing that differ from the default. They are kept because an older agent
+    /// sends the modes of an object store's directories only in listings.
+    listed_modes: Arc<Mutex<HashMap<RelativePath, u32>>>,
+}
+
+impl RelayBackend {
+    /// Source number `source` of an operation, with `name` for display.
+    #[must_use]
+    pub fn new(connections: Arc<Connections>, name: String, source: u32) -> Self {
+        Self {
+            name,
+            connections,
+            batches: OnceLock::new(),
+            source,
+            capabilities: Capabilities::TREE,
+            skipped: SkipLog::default(),
+            listed_modes: Arc::default(),
+        }
+    }
+
+    /// Sets the scheme of the source's URI. It determines whether the source's tags identify contents, and whether its
+    /// files have attributes.
+    #[must_use]
+    pub fn with_scheme(self, scheme: &str) -> Self {
+        let of_source = backends::find(scheme).map_or(Capabilities::TREE, |backend| backend.capabilities);
+        Self { capabilities: Capabilities { is_local: false, ..of_source }, ..self }
+    }
+
+    /// Sets whether the source has the option `metadata=listing`.
+    #[must_use]
+    pub fn with_listed_metadata(self, has_listed_metadata: bool) -> Self {
+        Self { capabilities: Capabilities { has_listed_metadata, ..self.capabilities }, ..self }
+    }
+
+    /// Records what listings skip in `skipped`.
+    pub(super) fn with_skip_log(self, skipped: SkipLog) -> Self {
+        Self { skipped, ..self }
+    }
+
+    fn is_object_store(&self) -> bool {
+        !self.capabilities.has_directories()
+    }
+
+    /// Converts the attributes in a response. An older agent sends none; an object's attributes are then marked as
+    /// unread.
+    fn attributes_of(&self, sent: Option<v1::RelayAttributes>) -> Attributes {
+        const UNREAD: &str =
+            "its content headers, user metadata and tags could not be read: upgrade the source's agent";
+        let unread =
+            || Attributes { unread: self.is_object_store().then(|| UNREAD.to_owned()), ..Attributes::default() };
+        sent.map_or_else(unread, attributes_from_wire)
+    }
+
+    fn stat_request(&self, path: &RelativePath, directory: bool) -> v1::RelayStatRequest {
+        v1::RelayStatRequest {
+            operation: self.connections.operation.clone(),
+            source: self.source,
+            path: path.to_string(),
+            directory,
+        }
+    }
+
+    fn read_request(&self, path: &RelativePath, tag: Option<&Tag>, length: u64) -> v1::RelayReadRequest {
+        v1::RelayReadRequest {
+            operation: self.connections.operation.clone(),
+            source: self.source,
+            path: path.to_string(),
+            tag: tag.map(|tag| tag.0.clone()).unwrap_or_default(),
+            length,
+            ..v1::RelayReadRequest::default()
+        }
+    }
+
+    async fn stat_entry(&self, path: &RelativePath, directory: bool) -> Result<Found, TransferError> {
+        const OP: &str = "stat";
+        let mut client = self.connections.client();
+        let entry = self.call(OP, path, client.stat(self.stat_request(path, directory))).await?;
+        from_wire(entry).ok_or_else(|| self.invalid_entry(OP, path))
+    }
+
+    fn failed(&self, op: &'static str, path: &RelativePath, status: &Status) -> TransferError {
+        error_of(op, self.name.clone(), path.to_string(), status)
+    }
+
+    fn invalid_entry(&self, op: &'static str, path: &RelativePath) -> TransferError {
+        let code = "an entry that is invalid in a dataset".to_owned();
+        TransferError::Server { op, backend: self.name.clone(), path: path.to_string(), status: 400, code }
+    }
+
+    /// Waits for a call's first response, with a timeout.
+    async fn call<T>(
+        &self,
+        op: &'static str,
+        path: &RelativePath,
+        call: impl Future<Output = Result<tonic::Response<T>, Status>>,
+    ) -> Result<T, TransferError> {
+        let answer = self.connections.wait(ANSWER, call).await;
+        answer.map(tonic::Response::into_inner).map_err(|status| self.failed(op, path, &status))
+    }
+
+    async fn next<T>(
+        &self,
+        op: &'static str,
+        path: &RelativePath,
+        answers: &mut Streaming<T>,
+        within: Duration,
+    ) -> Result<Option<T>, TransferError> {
+        let next = self.connections.wait(within, answers.message()).await;
+        next.map_err(|status| self.failed(op, path, &status))
+    }
+
+    /// The queue for batched reads. `None` if the other agent does not support batches.
+    async fn batches(&self, path: &RelativePath) -> Result<Option<&Batches>, TransferError> {
+        self.connections.open_all();
+        let are_served =
+            self.connections.serves_batches().await.map_err(|status| self.failed("read", path, &status))?;
+        Ok(are_served.then(|| self.batches.get_or_init(|| Batches::start(self.connections.clone(), self.source))))
+    }
+
+    /// Reads a range of any length in batches. `None` if the other agent does not support batches.
+    async fn read_batched(
+        &self,
+        path: &RelativePath,
+        tag: Option<&Tag>,
+        offset: u64,
+        length: u64,
+    ) -> Result<Option<Bytes>, TransferError> {
+        let Some(batches) = self.batches(path).await? else { return Ok(None) };
+        let end = offset.saturating_add(length);
+        let ranges = (offset..end).step_by(CHUNK as usize).map(|at| range_to_wire(path, tag, at, CHUNK.min(end - at)));
+        let mut answers = futures::stream::iter(ranges).map(|range| batches.read(range)).buffered(RANGES_AT_ONCE);
+        let mut data = Vec::new();
+        while let Some(answer) = answers.next().await {
+            let Some((result, piece)) = if_implemented(answer.map_err(|status| self.failed("read", path, &status)))?
+            else {
+                return Ok(None);
+            };
+            if length <= CHUNK {
+                return Ok(Some(piece));
+            }
+            data.reserve_exact(length as usize - data.len());
+            data.extend_from_slice(&piece);
+            if result.length < CHUNK {
+                break;
+            }
+        }
+        Ok(Some(data.into()))
+    }
+
+    /// Like [`Self::read_batched`], for a whole file with its metadata.
+    async fn read_listed_batched(
+        &self,
+        path: &RelativePath,
+        tag: &Tag,
+        size: u64,
+    ) -> Result<Option<(Entry, Attributes, Bytes)>, TransferError> {
+        let Some(batches) = self.batches(path).await? else { return Ok(None) };
+        if size > CHUNK {
+            let (found, attributes, data) =
+                tokio::try_join!(self.stat(path), self.attributes(path), self.read(path, Some(tag), 0, size))?;
+            return Ok(Some((self.entry_of_version(found, tag)?, attributes, data)));
+        }
+        let answer = batches.read(v1::RelayRange { listed: true, ..range_to_wire(path, Some(tag), 0, size) }).await;
+        let Some((result, data)) = if_implemented(answer.map_err(|status| self.failed("read", path, &status)))? else {
+            return Ok(None);
+        };
+        let found = result.found.and_then(from_wire).ok_or_else(|| self.invalid_entry("read", path))?;
+        Ok(Some((found.entry, self.attributes_of(result.attributes), data)))
+    }
+
+    fn entry_of_version(&self, found: Found, tag: &Tag) -> Result<Entry, TransferError> {
+        if found.tag != *tag {
+            return Err(TransferError::Changed { backend: self.name.clone(), path: found.path.to_string() });
+        }
+        Ok(found.entry)
+    }
+
+    /// Reads up to `length` bytes, and the file's metadata if requested, with a single call instead of a batch.
+    async fn read_all(
+        &self,
+        path: &RelativePath,
+        request: v1::RelayReadRequest,
+    ) -> Result<(Option<(Found, Attributes)>, Bytes), TransferError> {
+        const OP: &str = "read";
+        let length = usize::try_from(request.length).unwrap_or(usize::MAX);
+        self.connections.charge(with_framing(request.length)).await;
+        let mut client = self.connections.client();
+        let mut answers = self.call(OP, path, client.read(request)).await?;
+        let (mut found, mut data) = (None, BytesMut::new());
+        while let Some(chunk) = self.next(OP, path, &mut answers, ANSWER).await? {
+            if let Some(entry) = chunk.found {
+                let entry = from_wire(entry).ok_or_else(|| self.invalid_entry(OP, path))?;
+                found = Some((entry, self.attributes_of(chunk.attributes)));
+            }
+            if data.is_empty() && chunk.data.len() == length {
+                return Ok((found, chunk.data));
+            }
+            if data.len() + chunk.data.len() > length {
+                return Err(self.invalid_entry(OP, path));
+            }
+            if data.is_empty() {
+                data.reserve(length);
+            }
+            data.extend_from_slice(&chunk.data);
+        }
+        Ok((found, data.freeze()))
+    }
+}
+
+/// Converts the error "unimplemented", from an older agent that lacks the call, into `None`.
+fn if_implemented<T>(result: Result<T, TransferError>) -> Result<Option<T>, TransferError> {
+    match result {
+        Err(TransferError::Server { status: 501, .. }) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+#[async_trait]
+impl Relay for RelayBackend {
+    fn limit(&self, rate: Rate) {
+        self.connections.limit(rate);
+    }
+
+    async fn chunks(&self, asked: &ChunkRequest) -> Result<Option<Chunks>, TransferError> {
+        const OP: &str = "hash";
+        let ChunkRequest { path, tag, range, average_size, part_size } = asked;
+        let request = v1::RelayCutRequest {
+            operation: self.connections.operation.clone(),
+            source: self.source,
+            range: Some(range_to_wire(path, tag.as_ref(), range.start, range.end - range.start)),
+            average_size: *average_size,
+            part_size: *part_size,
+        };
+        let mut client = self.connections.client();
+        let Some(mut answers) = if_implemented(self.call(OP, path, client.cut(request)).await)? else {
+            return Ok(None);
+        };
+        let mut all = Chunks::default();
+        while let Some(cuts) = self.next(OP, path, &mut answers, NEXT_PAGE).await? {
+            self.connections.charge(size_on_wire(&cuts)).await;
+            all.append(chunks_from_wire(cuts).ok_or_else(|| self.invalid_entry(OP, path))?, asked);
+        }
+        Ok(Some(all))
+    }
+}
+
+#[async_trait]
+impl Source for RelayBackend {
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn as_relay(&self) -> Option<&dyn Relay> {
+        Some(self)
+    }
+
+    async fn probe(&self) -> Result<(), TransferError> {
+        self.stat(&RelativePath::root()).await.map(drop)
+    }
+
+    async fn list(&self, detail: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
+        const OP: &str = "list";
+        self.connections.open_all();
+        let root = RelativePath::root();
+        let prefer_tags = detail == Detail::Tags;
+        self.listed_modes.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        let request = v1::RelayListRequest {
+            operation: self.connections.operation.clone(),
+            source: self.source,
+            tags_only: prefer_tags && !self.is_object_store(),
+            prefer_tags,
+            with_skipped: true,
+        };
+        let mut client = self.connections.client();
+        let mut pages = self.call(OP, &root, client.list(request)).await?;
+        while let Some(page) = self.next(OP, &root, &mut pages, NEXT_PAGE).await? {
+            self.connections.charge(size_on_wire(&page)).await;
+            self.skipped.extend(page.skipped.into_iter().map(skipped_from_wire));
+            for entry in page.entries {
+                let entry = from_wire(entry).ok_or_else(|| self.invalid_entry(OP, &root))?;
+                if let Entry::Directory { mode } = entry.entry
+                    && mode != DIRECTORY_MODE
+                    && self.is_object_store()
+                {
+                    self.listed_modes.lock().unwrap_or_else(PoisonError::into_inner).insert(entry.path.clone(), mode);
+                }
+                if found.send(entry).await.is_err() {
+                    return Ok(());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {
+        self.stat_entry(path, false).await
+    }
+
+    async fn directory_mode(&self, path: &RelativePath) -> Result<Option<u32>, TransferError> {
+        match self.stat_entry(path, true).await {
+            Ok(Found { entry: Entry::Directory { mode }, .. }) => Ok(Some(mode)),
+            Err(error) if error.is_transient() => Err(error),
+            // Other errors are not passed on: not every source has directories, and a source that cannot be read at all
+            // fails in its listing.
+            _ => Ok(self.listed_modes.lock().unwrap_or_else(PoisonError::into_inner).get(path).copied()),
+        }
+    }
+
+    async fn fetch(&self, path: &RelativePath, size: u64) -> Result<(Found, Bytes), TransferError> {
+        let request = v1::RelayReadRequest { stat_first: true, ..self.read_request(path, None, size) };
+        let (found, data) = self.read_all(path, request).await?;
+        Ok((found.ok_or_else(|| self.invalid_entry("read", path))?.0, data))
+    }
+
+    fn take_skipped(&self) -> Vec<ReportedFile> {
+        self.skipped.take()
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        self.capabilities
+    }
+
+    async fn attributes(&self, path: &RelativePath) -> Result<Attributes, TransferError> {
+        if !self.is_object_store() {
+            return Ok(Attributes::default());
+        }
+        let mut client = self.connections.client();
+        let sent = self.call("stat", path, client.get_attributes(self.stat_request(path, false))).await;
+        Ok(self.attributes_of(if_implemented(sent)?))
+    }
+
+    async fn remote_digest(&self, path: &RelativePath, tag: &Tag, size: u64) -> Result<Option<Digest>, TransferError> {
+        const OP: &str = "hash";
+        let request = v1::RelayDigestRequest {
+            operation: self.connections.operation.clone(),
+            source: self.source,
+            path: path.to_string(),
+            tag: tag.0.clone(),
+            size,
+        };
+        let mut client = self.connections.client();
+        let Some(mut answers) = if_implemented(self.call(OP, path, client.digest(request)).await)? else {
+            return Ok(None);
+        };
+        while let Some(answer) = self.next(OP, path, &mut answers, ANSWER).await? {
+            self.connections.charge(size_on_wire(&answer)).await;
+            if let Ok(digest) = answer.blake3[..].try_into() {
+                return Ok(Some(Digest::from_bytes(digest)));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn read_listed(
+        &self,
+        path: &RelativePath,
+        tag: &Tag,
+        size: u64,
+    ) -> Result<(Entry, Attributes, Bytes), TransferError> {
+        if let Some(read) = self.read_listed_batched(path, tag, size).await? {
+            return Ok(read);
+        }
+        let request =
+            v1::RelayReadRequest { stat_first: true, listed: true, ..self.read_request(path, Some(tag), size) };
+        let (found, data) = self.read_all(path, request).await?;
+        let (found, attributes) = found.ok_or_else(|| self.invalid_entry("read", path))?;
+        // Check the tag here, because an older agent ignores it and reads whichever version it finds.
+        Ok((self.entry_of_version(found, tag)?, attributes, data))
+    }
+
+    async fn read(
+        &self,
+        path: &RelativePath,
+        tag: Option<&Tag>,
+        offset: u64,
+        length: u64,
+    ) -> Result<Bytes, TransferError> {
+        if let Some(data) = self.read_batched(path, tag, offset, length).await? {
+            return Ok(data);
+        }
+        let request = v1::RelayReadRequest { offset, ..self.read_request(path, tag, length) };
+        self.read_all(path, request).await.map(|(_, data)| data)
+    }
+}

@@ -1,0 +1,254 @@
+//! The connections of one operation to the agent that serves its sources, and the Link's rate limit for them.
+//!
+//! TCP sends one window per round trip, so a link with high latency needs several connections. Each additional
+//! connection is used only once it has answered an empty batch, so one that never connects delays nothing. The
+//! additional connections are abandoned if the other agent does not support batches, since such an agent dials only one
+//! reverse connection.
+
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use fluvial_model::backoff::Backoff;
+use fluvial_proto::clients::RelayServiceClient;
+use fluvial_proto::v1;
+use fluvial_transfer::backend::limited::{Limit, Rate};
+use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
+use tokio_util::sync::CancellationToken;
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+
+use crate::state::memory::CHUNK;
+
+/// Maximum batches in flight on one connection. Together they exceed Linux's largest default TCP window, 4 MiB.
+const BATCHES_PER_CONNECTION: usize = 6;
+const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
+const FIRST_PROBE_DELAY: Duration = Duration::from_secs(1);
+const MAX_PROBE_DELAY: Duration = Duration::from_secs(60);
+/// Reads are charged to the rate limit before compression, and the bytes saved become credit. This is the most credit
+/// that is kept.
+const MAX_CREDIT: u64 = 4 * CHUNK;
+
+/// The connections in use. The reference count of each client shows how many batches are in flight on it.
+struct Open {
+    clients: Mutex<Vec<Arc<RelayServiceClient>>>,
+    slots: Arc<Semaphore>,
+}
+
+impl Open {
+    fn clients(&self) -> MutexGuard<'_, Vec<Arc<RelayServiceClient>>> {
+        self.clients.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn add(&self, client: RelayServiceClient) {
+        self.clients().push(Arc::new(client));
+        self.slots.add_permits(BATCHES_PER_CONNECTION);
+    }
+}
+
+/// The right to send one batch on a connection.
+pub(super) struct Slot {
+    pub client: Arc<RelayServiceClient>,
+    _permit: OwnedSemaphorePermit,
+}
+
+/// The connections of one operation. All its sources share them.
+pub struct Connections {
+    pub(super) operation: String,
+    open: Arc<Open>,
+    /// The additional connections that have not been opened yet.
+    further: Mutex<Vec<Channel>>,
+    serves_batches: OnceCell<bool>,
+    turn: AtomicUsize,
+    /// Responses so far, on any connection.
+    responses: AtomicU64,
+    limit: OnceLock<Limit>,
+    /// Bytes that were charged to the rate limit but not sent. Later reads use them up first.
+    credit: AtomicU64,
+    /// Ends the attempts to open connections.
+    closed: CancellationToken,
+}
+
+impl Connections {
+    /// Creates the set from channels that connect at their first call.
+    #[must_use]
+    pub fn new(operation: &str, first: Channel, further: Vec<Channel>) -> Self {
+        let open = Arc::new(Open { clients: Mutex::default(), slots: Arc::new(Semaphore::new(0)) });
+        open.add(RelayServiceClient::new(first));
+        Self {
+            operation: operation.to_owned(),
+            open,
+            further: Mutex::new(further),
+            serves_batches: OnceCell::new(),
+            turn: AtomicUsize::new(0),
+            responses: AtomicU64::new(0),
+            limit: OnceLock::new(),
+            credit: AtomicU64::new(0),
+            closed: CancellationToken::new(),
+        }
+    }
+
+    /// One connection without batches, for a single call within a cluster.
+    pub(super) fn single(operation: &str, channel: Channel) -> Self {
+        let mut connections = Self::new(operation, channel, Vec::new());
+        connections.serves_batches = false.into();
+        connections
+    }
+
+    /// The client of the next connection, in round-robin order.
+    pub(super) fn client(&self) -> RelayServiceClient {
+        let clients = self.open.clients();
+        RelayServiceClient::clone(&clients[self.turn.fetch_add(1, Ordering::Relaxed) % clients.len()])
+    }
+
+    /// Waits for room on the least busy connection.
+    pub(super) async fn slot(&self) -> Option<Slot> {
+        let permit = self.open.slots.clone().acquire_owned().await.ok()?;
+        let client = self.open.clients().iter().min_by_key(|client| Arc::strong_count(client))?.clone();
+        Some(Slot { client, _permit: permit })
+    }
+
+    /// Whether the other agent supports batches. The first answer is remembered; after an error, the next call asks
+    /// again.
+    pub(super) async fn serves_batches(&self) -> Result<bool, Status> {
+        let ask = || async {
+            let serves = probe(self.client(), &self.operation).await?;
+            if !serves {
+                self.closed.cancel();
+            }
+            Ok(serves)
+        };
+        self.serves_batches.get_or_try_init(ask).await.copied()
+    }
+
+    /// Opens the additional connections in the background, so that they are ready when the listing ends. Later calls do
+    /// nothing.
+    pub(super) fn open_all(self: &Arc<Self>) {
+        let further = std::mem::take(&mut *self.further.lock().unwrap_or_else(PoisonError::into_inner));
+        if further.is_empty() {
+            return;
+        }
+        let connections = self.clone();
+        fluvial_runtime::spawn(async move { connections.serves_batches().await });
+        for channel in further {
+            let opening = open(RelayServiceClient::new(channel), self.operation.clone(), self.open.clone());
+            fluvial_runtime::spawn(self.closed.clone().run_until_cancelled_owned(opening));
+        }
+    }
+
+    /// Waits for a response. It times out only if no call of the operation gets a response for `silence`, because on a
+    /// slow link calls queue behind each other for longer than any fixed timeout.
+    pub(super) async fn wait<T>(
+        &self,
+        silence: Duration,
+        response: impl Future<Output = Result<T, Status>>,
+    ) -> Result<T, Status> {
+        tokio::pin!(response);
+        loop {
+            let before = self.responses.load(Ordering::Relaxed);
+            if let Ok(response) = tokio::time::timeout(silence, &mut response).await {
+                self.responses.fetch_add(1, Ordering::Relaxed);
+                return response;
+            }
+            if self.responses.load(Ordering::Relaxed) == before {
+                return Err(no_answer(silence));
+            }
+        }
+    }
+
+    pub(super) fn limit(&self, rate: Rate) {
+        self.limit.get_or_init(|| Limit::new(rate));
+    }
+
+    /// Waits until the Link's rate limit allows another `bytes`.
+    pub(super) async fn charge(&self, bytes: u64) {
+        let Some(limit) = self.limit.get() else { return };
+        let credit = self.credit.swap(0, Ordering::Relaxed).min(MAX_CREDIT);
+        self.credit.fetch_add(credit.saturating_sub(bytes), Ordering::Relaxed);
+        limit.take(bytes.saturating_sub(credit)).await;
+    }
+
+    /// Corrects an earlier charge of `charged` bytes, now that the number of bytes that `arrived` is known.
+    pub(super) async fn settle(&self, charged: u64, arrived: u64) {
+        if arrived > charged {
+            self.charge(arrived - charged).await;
+        } else {
+            self.credit.fetch_add(charged - arrived, Ordering::Relaxed);
+        }
+    }
+}
+
+impl Drop for Connections {
+    fn drop(&mut self) {
+        self.closed.cancel();
+    }
+}
+
+fn no_answer(within: Duration) -> Status {
+    Status::unavailable(format!("no answer within {within:?}"))
+}
+
+/// Requests an empty batch. Returns whether the other agent supports that call.
+async fn probe(mut client: RelayServiceClient, operation: &str) -> Result<bool, Status> {
+    let call = async {
+        let request = v1::RelayBatchRequest { operation: operation.to_owned(), ..Default::default() };
+        client.read_batch(request).await?.into_inner().trailers().await.map(drop)
+    };
+    match tokio::time::timeout(PROBE_TIMEOUT, call).await.map_err(|_| no_answer(PROBE_TIMEOUT))? {
+        Err(status) if status.code() == Code::Unimplemented => Ok(false),
+        answer => answer.map(|()| true),
+    }
+}
+
+/// Probes a connection until it answers, and then adds it to the connections in use.
+async fn open(client: RelayServiceClient, operation: String, open: Arc<Open>) {
+    let mut backoff = Backoff::new(FIRST_PROBE_DELAY, MAX_PROBE_DELAY);
+    loop {
+        match probe(client.clone(), &operation).await {
+            Ok(true) => return open.add(client),
+            Ok(false) => return,
+            Err(status) => tracing::debug!(operation, %status, "cannot open a further connection of the relay"),
+        }
+        tokio::time::sleep(backoff.next_delay()).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fluvial_proto::transport::Connector;
+    use tokio::time::{Instant, sleep};
+
+    use super::*;
+    use crate::network::dial;
+
+    fn unconnected() -> Connections {
+        let never = Connector::new(std::future::pending::<std::io::Result<tokio::io::DuplexStream>>);
+        Connections::single("op", never.connect_lazily(&dial::endpoint(dial::NO_HOST).unwrap()))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn limit_counts_the_bytes_that_arrive() {
+        for (arrived, seconds) in [(CHUNK / 4, 25), (CHUNK, 100), (2 * CHUNK, 200)] {
+            let (connections, start) = (unconnected(), Instant::now());
+            connections.limit(Arc::new(|| Some(CHUNK)));
+            for _ in 0..100 {
+                connections.charge(CHUNK).await;
+                connections.settle(CHUNK, arrived).await;
+            }
+            assert!(start.elapsed().as_secs().abs_diff(seconds) <= 1, "{arrived}: {:?}", start.elapsed());
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_times_out_only_when_no_other_is_answered() {
+        let connections = unconnected();
+        let answered_after = async |seconds| {
+            let response = async {
+                sleep(Duration::from_secs(seconds)).await;
+                Ok(())
+            };
+            connections.wait(Duration::from_secs(30), response).await.is_ok()
+        };
+        assert_eq!(futures::future::join_all([20, 50, 80, 200].map(answered_after)).await, [true, true, true, false]);
+    }
+}

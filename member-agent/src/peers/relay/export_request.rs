@@ -1,0 +1,51 @@
+//! Names an exported directory, and how to list it, in the `operation` field of a relay call.
+//!
+//! The request is JSON in that field rather than new protobuf fields. An older exporter would ignore an unknown field
+//! and list everything, whereas it cannot mistake this JSON for a directory.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use fluvial_model::manifest::RelativePath;
+use fluvial_transfer::backend::Reader;
+use fluvial_transfer::backend::local::LocalBackend;
+use fluvial_transfer::{Location, Selection, SourceMount};
+use serde::{Deserialize, Serialize};
+use tonic::Status;
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct ExportRequest {
+    /// The absolute path of a host directory, or `CLAIM/DIR`.
+    pub path: String,
+    /// `None` in requests from older agents, which send only a path and cannot receive a list of unreadable files.
+    pub selection: Option<Selection>,
+    pub skip_unsupported: bool,
+}
+
+impl ExportRequest {
+    pub(super) fn encode(&self) -> String {
+        serde_json::json!(self).to_string()
+    }
+
+    pub(super) fn decode(text: &str) -> Result<Self, Status> {
+        if !text.starts_with('{') {
+            return Ok(Self { path: text.to_owned(), ..Self::default() });
+        }
+        serde_json::from_str(text)
+            .map_err(|error| Status::invalid_argument(format!("the request cannot be read: {error}")))
+    }
+
+    /// Opens `folder`, the local directory that the request's path names. Links that are followed must stay below
+    /// `link_boundary`.
+    pub(super) fn open(&self, folder: &Path, link_boundary: Option<PathBuf>) -> Result<Arc<dyn Reader>, Status> {
+        let Some(selection) = self.selection.clone() else {
+            return Ok(Arc::new(LocalBackend::new(folder.to_owned()).protecting()));
+        };
+        let mut location = Location::new(format!("file://{}", std::path::absolute(folder)?.display()));
+        *location.selection = Selection { link_boundary, ..selection };
+        location.options.insert("skip_unsupported".to_owned(), self.skip_unsupported.to_string());
+        let opened = SourceMount { path: RelativePath::root(), location }.open();
+        opened.map(|mount| mount.backend).map_err(|error| Status::invalid_argument(error.to_string()))
+    }
+}

@@ -1,0 +1,226 @@
+//! Reads storage exported within the cluster: a host directory through a node, or a PVC through an exporter pod.
+//!
+//! An exporter can disappear at any time; readers wait for a replacement.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use fluvial_model::backends::{Capabilities, ContentTags};
+use fluvial_model::file_report::ReportedFile;
+use fluvial_model::manifest::{Digest, Entry, RelativePath};
+use fluvial_model::protocol::desired::DatasetKey;
+use fluvial_model::protocol::features::SOURCE_FILTERS;
+use fluvial_model::uri::Uri;
+use fluvial_operator::machines::folder_rule;
+use fluvial_transfer::backend::readonly::Source;
+use fluvial_transfer::backend::skipped::SkipLog;
+use fluvial_transfer::backend::{Attributes, Detail, Found, Tag};
+use fluvial_transfer::{Location, TransferError};
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+use super::RelayBackend;
+use super::connections::Connections;
+use super::export_request::ExportRequest;
+use super::serve::ENGINE_EXPORT;
+use crate::peers::peer_cache::{Sharing, UNRESPONSIVE_BACKOFF};
+
+/// How long a reader waits for an exporter.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+
+/// A directory exported by another node or pod of this cluster.
+pub struct ExportedBackend {
+    name: String,
+    /// The absolute path of a host directory, or `CLAIM/DIR` for a PVC.
+    path: String,
+    /// The PVC's namespace; `None` for a host directory.
+    namespace: Option<String>,
+    /// The request with the source's selection and options. `None` for an engine's mount.
+    request: Option<ExportRequest>,
+    sharing: Arc<Sharing>,
+    skipped: SkipLog,
+    /// The rules that a node must meet to have the host directory.
+    rules: Vec<String>,
+}
+
+impl ExportedBackend {
+    /// The PVC directory that `uri` names in the namespace.
+    #[must_use]
+    pub fn claim(sharing: Arc<Sharing>, namespace: &str, uri: &Uri) -> Self {
+        let path = format!("{}{}", uri.authority(), uri.path());
+        Self {
+            name: format!("{uri} in namespace {namespace}"),
+            path,
+            namespace: Some(namespace.to_owned()),
+            request: None,
+            sharing,
+            skipped: SkipLog::default(),
+            rules: Vec::new(),
+        }
+    }
+
+    /// A host directory on the cluster's nodes, or on those nodes that the dataset's `nodeAffinity` allows.
+    #[must_use]
+    pub fn folder(sharing: Arc<Sharing>, dataset: &DatasetKey, uri: &Uri) -> Self {
+        Self {
+            name: format!("{uri} of the cluster's machines"),
+            path: uri.path().to_owned(),
+            namespace: None,
+            request: None,
+            sharing,
+            skipped: SkipLog::default(),
+            rules: vec![folder_rule(&dataset.namespace, &dataset.name, uri)],
+        }
+    }
+
+    /// The mount of a dataset's external engine.
+    #[must_use]
+    pub fn engine(sharing: Arc<Sharing>, uid: &str) -> Self {
+        Self {
+            name: "the dataset's engine".to_owned(),
+            path: format!("{ENGINE_EXPORT}{uid}"),
+            namespace: None,
+            request: None,
+            sharing,
+            skipped: SkipLog::default(),
+            rules: Vec::new(),
+        }
+    }
+
+    /// Makes the exporter apply the selection and options of a source.
+    ///
+    /// # Errors
+    /// If an option has an invalid value.
+    pub fn selecting(self, source: &Location) -> Result<Self, TransferError> {
+        let (selection, skip_unsupported) = (Some(*source.selection.clone()), source.flag("skip_unsupported")?);
+        Ok(Self { request: Some(ExportRequest { path: self.path.clone(), selection, skip_unsupported }), ..self })
+    }
+
+    /// Encodes the request for this exporter. The include and exclude patterns are sent only for listings, because the
+    /// exporter compiles them for each call.
+    fn request_for(&self, exporter: &str, is_listing: bool) -> Result<String, TransferError> {
+        let mut request = self.request.clone().unwrap_or_default();
+        let Some(selection) = &mut request.selection else { return Ok(self.path.clone()) };
+        // Send `folder_access` only if it limits the user to granted folders. An older exporter refuses a request with
+        // that field, and only in that case is the refusal wanted.
+        let is_limited = selection.folder_access.granted().is_some();
+        if !is_limited {
+            selection.folder_access = Default::default();
+        }
+        if !self.sharing.filters(exporter) {
+            if selection.filter.is_empty() && selection.nested.is_empty() && !is_limited {
+                return Ok(self.path.clone());
+            }
+            let why = format!("its exporter {exporter} is too old: it lacks support for {SOURCE_FILTERS}; upgrade it");
+            return Err(TransferError::Unreachable { op: "reach", backend: self.name.clone(), why });
+        }
+        if !is_listing {
+            selection.filter.include.clear();
+            selection.filter.exclude.clear();
+        }
+        Ok(request.encode())
+    }
+
+    /// Returns the current exporter's name and a relay to it.
+    fn relay(&self, is_listing: bool) -> Result<(String, RelayBackend), TransferError> {
+        let (exporter, none) = match &self.namespace {
+            Some(namespace) => (
+                self.sharing.exporter_of(&format!("{namespace}/{}", self.path)),
+                "no pod exports the claim to read from (yet): check the namespace's Deployments with the label \
+                 fluvial.io/claims-of, which are created by an agent installed in its cluster",
+            ),
+            None if let Some(uid) = self.path.strip_prefix(ENGINE_EXPORT) => {
+                (self.sharing.master(uid), "its first worker is not connected")
+            }
+            None => (self.sharing.machine(&self.rules), "no node that has it is connected and responding"),
+        };
+        let (exporter, channel) = exporter.ok_or_else(|| TransferError::Unreachable {
+            op: "reach",
+            backend: self.name.clone(),
+            why: none.to_owned(),
+        })?;
+        let request = self.request_for(&exporter, is_listing)?;
+        let connections = Arc::new(Connections::single(&request, channel));
+        Ok((exporter, RelayBackend::new(connections, self.name.clone(), 0).with_skip_log(self.skipped.clone())))
+    }
+
+    /// Retries a request while no exporter is reachable, up to the timeout.
+    async fn ask<T, F: Future<Output = Result<T, TransferError>> + Send>(
+        &self,
+        ask: impl Fn(RelayBackend) -> F + Send + Sync,
+    ) -> Result<T, TransferError> {
+        let deadline = Instant::now() + WAIT_TIMEOUT;
+        loop {
+            let (exporter, answer) = match self.relay(false) {
+                Ok((exporter, relay)) => (Some(exporter), ask(relay).await),
+                Err(error) => (None, Err(error)),
+            };
+            if !matches!(answer, Err(TransferError::Unreachable { .. })) || Instant::now() >= deadline {
+                return answer;
+            }
+            if let Some(exporter) = exporter {
+                self.sharing.exclude_node(&exporter, UNRESPONSIVE_BACKOFF);
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+}
+
+#[async_trait]
+impl Source for ExportedBackend {
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    async fn probe(&self) -> Result<(), TransferError> {
+        self.ask(|relay| async move { relay.probe().await }).await
+    }
+
+    async fn list(&self, detail: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
+        // No retry here: sent entries cannot be recalled, so the caller restarts the listing.
+        self.relay(true)?.1.list(detail, found).await
+    }
+
+    async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {
+        self.ask(|relay| async move { relay.stat(path).await }).await
+    }
+
+    async fn fetch(&self, path: &RelativePath, size: u64) -> Result<(Found, Bytes), TransferError> {
+        self.ask(|relay| async move { relay.fetch(path, size).await }).await
+    }
+
+    fn take_skipped(&self) -> Vec<ReportedFile> {
+        self.skipped.take()
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        let content_tags = if self.path.starts_with(ENGINE_EXPORT) { ContentTags::None } else { ContentTags::All };
+        Capabilities { content_tags, ..Capabilities::TREE }
+    }
+
+    async fn remote_digest(&self, path: &RelativePath, tag: &Tag, size: u64) -> Result<Option<Digest>, TransferError> {
+        self.ask(|relay| async move { relay.remote_digest(path, tag, size).await }).await
+    }
+
+    async fn read_listed(
+        &self,
+        path: &RelativePath,
+        tag: &Tag,
+        size: u64,
+    ) -> Result<(Entry, Attributes, Bytes), TransferError> {
+        self.ask(|relay| async move { relay.read_listed(path, tag, size).await }).await
+    }
+
+    async fn read(
+        &self,
+        path: &RelativePath,
+        tag: Option<&Tag>,
+        offset: u64,
+        length: u64,
+    ) -> Result<Bytes, TransferError> {
+        self.ask(|relay| async move { relay.read(path, tag, offset, length).await }).await
+    }
+}

@@ -1,0 +1,221 @@
+//! Reverse connections, for when the source agent cannot be dialled: it dials the target agent and serves over that
+//! connection.
+//!
+//! The target accepts such a connection only while it expects one for that cluster and operation
+//! ([`ReverseConnections`]), and closes any other. The source keeps redialling while the operation is assigned
+//! ([`crate::peers::listener::keep_dialling`]), since it cannot know whether it is reachable directly.
+//!
+//! Invariants: reverse connections have the same access rules as the port; a waiter never gets a connection for another
+//! cluster or operation.
+
+use std::collections::HashMap;
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use fluvial_certs::Identity;
+use fluvial_certs::listen::reverse;
+use fluvial_certs::tls::ALPN_H2;
+use fluvial_proto::transport::Connector;
+use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
+use tokio::sync::oneshot;
+
+use super::connections::Connections;
+use crate::network::connect;
+use crate::network::dial::{self, Dialler};
+
+/// The number of connections for one operation, whichever side dials. With 4 MiB in flight on each, they carry 2.5
+/// Gbit/s at 150 ms of latency.
+pub const CONNECTIONS: usize = 12;
+/// Timeout for an incoming reverse connection. Exceeds the dialler's maximum backoff.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// A cluster, and the operation for which its agent dials.
+type Key = (String, String);
+type Waiters = HashMap<Key, Vec<(Rank, oneshot::Sender<DuplexStream>)>>;
+
+/// The priority of a waiter for an incoming connection. An operation's first connection has priority: nothing works
+/// without it, and an older agent dials only one.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    Further,
+    First,
+}
+
+/// The reverse connections that this agent expects. Clones share state.
+#[derive(Clone)]
+pub struct ReverseConnections {
+    waiting: Arc<Mutex<Waiters>>,
+    /// Whether this agent has a port at which it can be dialled.
+    pub(crate) port: bool,
+}
+
+impl Default for ReverseConnections {
+    fn default() -> Self {
+        Self::new(true)
+    }
+}
+
+/// Removes closed waiters from the map on drop. Must be dropped after the receiver.
+struct WaiterGuard<'a>(&'a ReverseConnections);
+
+impl Drop for WaiterGuard<'_> {
+    fn drop(&mut self) {
+        self.0.all().retain(|_, senders| {
+            senders.retain(|(_, sender)| !sender.is_closed());
+            !senders.is_empty()
+        });
+    }
+}
+
+impl ReverseConnections {
+    /// Creates an empty registry. Without a port, waiting fails immediately.
+    #[must_use]
+    pub fn new(port: bool) -> Self {
+        Self { waiting: Arc::default(), port }
+    }
+
+    fn all(&self) -> MutexGuard<'_, Waiters> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Waits until the agent of `cluster` dials for `operation`.
+    async fn next(&self, cluster: &str, operation: &str, rank: Rank) -> io::Result<DuplexStream> {
+        if !self.port {
+            return Err(io::Error::other("this agent has no port for incoming connections"));
+        }
+        let _no_more = WaiterGuard(self);
+        let (sender, receiver) = oneshot::channel();
+        self.all().entry((cluster.to_owned(), operation.to_owned())).or_default().push((rank, sender));
+        let dialled = tokio::time::timeout(DIAL_TIMEOUT, receiver).await;
+        let message = || io::Error::other(format!("the agent of {cluster} did not dial within {DIAL_TIMEOUT:?}"));
+        dialled.ok().and_then(Result::ok).ok_or_else(message)
+    }
+
+    /// Hands an incoming connection to the newest matching waiter of the highest rank, and returns the other end of its
+    /// stream. Older waiters may be left over from an attempt that failed.
+    pub(crate) fn take(&self, cluster: &str, operation: &str) -> Option<DuplexStream> {
+        let mut all = self.all();
+        let waiters = all.get_mut(&(cluster.to_owned(), operation.to_owned()))?;
+        waiters.sort_by_key(|(rank, _)| *rank);
+        let (_, sender) = waiters.pop()?;
+        let (ours, theirs) = tokio::io::duplex(reverse::BUFFER);
+        sender.send(ours).ok().map(|()| theirs)
+    }
+
+    /// Returns lazily connecting, self-reconnecting connections to the agent of `cluster` for one operation. Each dials
+    /// `address`; if it is empty or dialling fails, it waits for a reverse connection.
+    ///
+    /// # Errors
+    /// If the address is invalid.
+    pub fn connections(
+        &self,
+        dialler: &Dialler,
+        cluster: &str,
+        address: &str,
+        operation: &str,
+    ) -> Result<Arc<Connections>, connect::Error> {
+        let address = if address.is_empty() { None } else { Some(connect::address(address)?) };
+        let endpoint = dial::endpoint(address.as_deref().unwrap_or(dial::NO_HOST))?;
+        let way = PeerConnector {
+            awaited: self.clone(),
+            dialler: dialler.clone(),
+            cluster: cluster.to_owned(),
+            address,
+            operation: operation.to_owned(),
+            is_reversed: Arc::default(),
+        };
+        let channel = |rank| {
+            let way = way.clone();
+            Connector::new(move || way.clone().connect(rank)).connect_lazily(&endpoint)
+        };
+        Ok(Arc::new(Connections::new(
+            operation,
+            channel(Rank::First),
+            (1..CONNECTIONS).map(|_| channel(Rank::Further)).collect(),
+        )))
+    }
+}
+
+trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
+
+/// How another agent is reached.
+#[derive(Clone)]
+struct PeerConnector {
+    awaited: ReverseConnections,
+    dialler: Dialler,
+    cluster: String,
+    address: Option<String>,
+    operation: String,
+    /// Whether the last connection was a reverse one. The next attempt then waits for a reverse connection without
+    /// dialling first.
+    is_reversed: Arc<AtomicBool>,
+}
+
+impl PeerConnector {
+    async fn connect(self, rank: Rank) -> io::Result<Box<dyn Connection>> {
+        let address = match &self.address {
+            Some(address) if !self.is_reversed.load(Ordering::Relaxed) => address,
+            _ => return self.accept(rank).await,
+        };
+        let identity = Identity::Cluster { name: self.cluster.clone() };
+        match self.dialler.dial(address, &identity, ALPN_H2).await {
+            Ok(dialled) => Ok(Box::new(dialled)),
+            Err(error) => {
+                self.accept(rank).await.map_err(|silent| io::Error::other(format!("dial {address}: {error}; {silent}")))
+            }
+        }
+    }
+
+    async fn accept(&self, rank: Rank) -> io::Result<Box<dyn Connection>> {
+        let accepted = self.awaited.next(&self.cluster, &self.operation, rank).await;
+        self.is_reversed.store(accepted.is_ok(), Ordering::Relaxed);
+        Ok(Box::new(accepted?))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn reverse_connection_goes_only_to_the_matching_waiter() {
+        let awaited = ReverseConnections::default();
+        assert!(awaited.take("a", "op").is_none(), "nobody waits");
+        let waiting = tokio::spawn({
+            let awaited = awaited.clone();
+            async move { awaited.next("a", "op", Rank::First).await }
+        });
+        tokio::task::yield_now().await;
+        assert!(awaited.take("b", "op").is_none(), "of another cluster");
+        assert!(awaited.take("a", "other").is_none(), "for another operation");
+        assert!(awaited.take("a", "op").is_some());
+        waiting.await.unwrap().unwrap();
+        assert!(awaited.take("a", "op").is_none(), "it was handed over");
+
+        let late = awaited.next("a", "op", Rank::First).await.unwrap_err();
+        assert!(late.to_string().contains("the agent of a did not dial"), "{late}");
+        assert!(awaited.take("a", "op").is_none(), "a cancelled waiter takes no connection");
+        let _ = awaited.next("a", "op", Rank::First).await;
+        assert!(awaited.all().is_empty(), "a cancelled waiter leaves no entry");
+        let dropped = tokio::time::timeout(Duration::from_secs(1), awaited.next("a", "op", Rank::First)).await;
+        assert!(dropped.is_err() && awaited.all().is_empty(), "nor does a dropped waiter");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_only_connection_of_an_older_agent_goes_to_the_first_channel() {
+        let awaited = ReverseConnections::default();
+        let waiters = [Rank::Further, Rank::First, Rank::Further].map(|rank| awaited.next("a", "op", rank));
+        let (got, _) = tokio::join!(futures::future::join_all(waiters), async { awaited.take("a", "op") });
+        assert_eq!(got.iter().map(Result::is_ok).collect::<Vec<_>>(), [false, true, false]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn waiting_without_a_port_fails_immediately() {
+        let start = tokio::time::Instant::now();
+        let refused = ReverseConnections::new(false).next("a", "op", Rank::First).await.unwrap_err();
+        assert!(refused.to_string().contains("no port") && start.elapsed().is_zero());
+    }
+}

@@ -1,0 +1,352 @@
+//! The serving side of a relay.
+
+use std::collections::{BTreeSet, HashMap};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use fluvial_certs::Identity;
+use fluvial_certs::listen::Peer;
+use fluvial_model::manifest::{Entry, RelativePath};
+use fluvial_proto::services::ResponseStream;
+use fluvial_proto::v1;
+use fluvial_proto::v1::relay_service_server::RelayService;
+use fluvial_transfer::backend::readonly::ReadOnly;
+use fluvial_transfer::backend::relay::ChunkRequest;
+use fluvial_transfer::backend::{Detail, Found, LISTING_QUEUE, Reader, Tag};
+use fluvial_transfer::hashing::chunks::Chunker;
+use futures::TryStreamExt as _;
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+use tonic::{Request, Response, Status};
+
+use super::export_request::ExportRequest;
+use super::source::{Buffers, Source, changed};
+use super::wire::{attributes_to_wire, path_from_wire, status, tag_from_wire, to_wire};
+use crate::machine::engines::{EngineBackend, Engines};
+use crate::state::locate::is_below;
+use crate::state::memory::{CHUNK, MemoryLimit};
+
+/// The prefix that names an engine's mount among a node's exports. The dataset's uid follows it.
+pub(super) const ENGINE_EXPORT: &str = "engine:";
+/// Entries per listing page, at about 200 bytes each.
+const PAGE: usize = 1000;
+
+/// What is served for one migration.
+struct Serving {
+    peer: String,
+    sources: Vec<Arc<dyn Reader>>,
+    over: CancellationToken,
+    buffers: Buffers,
+}
+
+/// The PVCs that a pod exports.
+#[derive(Debug, Clone)]
+pub struct Claims {
+    /// The directory under which each PVC is mounted by name.
+    pub folder: PathBuf,
+    /// `CLAIM` or `CLAIM/DIR`.
+    pub given: BTreeSet<String>,
+}
+
+impl Claims {
+    fn open(&self, request: &ExportRequest) -> Result<Arc<dyn Reader>, Status> {
+        let asked = &request.path;
+        if !self.given.contains(asked) {
+            return Err(Status::permission_denied(format!("this pod does not give access to {asked}")));
+        }
+        let claim = self.folder.join(asked.split('/').next().unwrap_or_default());
+        let folder = self.folder.join(asked);
+        if !is_below(&folder, &claim) {
+            return Err(Status::permission_denied(format!("{asked} leads outside its claim")));
+        }
+        request.open(&folder, Some(claim))
+    }
+}
+
+/// Directories exported without an assignment to any authorized caller. Requests put the path in the operation field.
+#[derive(Debug, Clone, Default)]
+pub enum StaticExports {
+    #[default]
+    Nothing,
+    /// Host directories by absolute path, optionally restricted to one root, and the mounts of engines.
+    Folders(Option<PathBuf>, Engines),
+    Claims(Claims),
+}
+
+impl StaticExports {
+    fn open(&self, request: &ExportRequest) -> Option<Result<Arc<dyn Reader>, Status>> {
+        let asked = &request.path;
+        match self {
+            Self::Nothing => None,
+            Self::Folders(_, engines) if let Some(uid) = asked.strip_prefix(ENGINE_EXPORT) => {
+                Some(Ok(Arc::new(ReadOnly(EngineBackend { engines: engines.clone(), uid: uid.to_owned() }))))
+            }
+            Self::Folders(Some(allowed), _) if !is_below(Path::new(asked), allowed) => {
+                Some(Err(Status::permission_denied(format!("{asked} is not below {}", allowed.display()))))
+            }
+            Self::Folders(allowed, _) => Some(request.open(Path::new(asked), allowed.clone())),
+            Self::Claims(claims) => Some(claims.open(request)),
+        }
+    }
+}
+
+/// The relay service. Clones share state.
+#[derive(Clone)]
+pub struct Relays {
+    given: StaticExports,
+    serving: Arc<Mutex<HashMap<String, Arc<Serving>>>>,
+    buffers: Buffers,
+}
+
+impl Default for Relays {
+    fn default() -> Self {
+        Self::new(MemoryLimit::default().relayed(), StaticExports::Nothing)
+    }
+}
+
+/// A guard that keeps a migration's sources served until it is dropped.
+pub struct Served {
+    relays: Relays,
+    operation: String,
+    serving: Arc<Serving>,
+}
+
+impl Drop for Served {
+    fn drop(&mut self) {
+        self.serving.over.cancel();
+        let mut all = self.relays.all();
+        if all.get(&self.operation).is_some_and(|known| Arc::ptr_eq(known, &self.serving)) {
+            all.remove(&self.operation);
+        }
+    }
+}
+
+impl Relays {
+    /// Creates the service, which buffers at most `chunks` MiB across all peers.
+    #[must_use]
+    pub fn new(chunks: usize, given: StaticExports) -> Self {
+        Self { given, serving: Arc::default(), buffers: Buffers::new(chunks) }
+    }
+
+    fn all(&self) -> MutexGuard<'_, HashMap<String, Arc<Serving>>> {
+        self.serving.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Serves the sources of a migration to the agent of the cluster `peer`, until the returned guard is dropped.
+    #[must_use]
+    pub fn serve(&self, operation: &str, peer: &str, sources: Vec<Arc<dyn Reader>>) -> Served {
+        let serving = Arc::new(Serving {
+            peer: peer.to_owned(),
+            sources,
+            over: CancellationToken::new(),
+            buffers: self.buffers.half(),
+        });
+        let before = self.all().insert(operation.to_owned(), serving.clone());
+        if let Some(before) = before {
+            before.over.cancel();
+        }
+        Served { relays: self.clone(), operation: operation.to_owned(), serving }
+    }
+
+    /// The source that a call is about, if the caller may read it.
+    fn source<T>(&self, request: &Request<T>, operation: &str, source: u32) -> Result<Source, Status> {
+        if let Some(backend) = self.given.open(&ExportRequest::decode(operation)?) {
+            return Ok(Source { backend: backend?, over: CancellationToken::new(), buffers: self.buffers.clone() });
+        }
+        let peer = request.extensions().get::<Peer>().and_then(|peer| peer.verified.as_ref());
+        let caller = peer.map(|verified| &verified.identity);
+        let serving = self.all().get(operation).cloned();
+        // Unauthorized callers get the same error, so they cannot tell whether the operation exists.
+        let none = || Status::unavailable(format!("operation {operation} is not served to this caller (yet)"));
+        let serving = serving.ok_or_else(none)?;
+        if !matches!(caller, Some(Identity::Cluster { name }) if *name == serving.peer) {
+            return Err(none());
+        }
+        let backend = usize::try_from(source).ok().and_then(|at| serving.sources.get(at)).cloned();
+        let backend = backend.ok_or_else(|| Status::invalid_argument(format!("there is no source {source}")))?;
+        Ok(Source { backend, over: serving.over.clone(), buffers: serving.buffers.clone() })
+    }
+}
+
+/// The state of an in-flight read.
+struct Reading {
+    source: Source,
+    path: RelativePath,
+    tag: Option<Tag>,
+    found: Option<v1::RelayEntry>,
+    attributes: Option<v1::RelayAttributes>,
+    at: u64,
+    left: u64,
+}
+
+impl Reading {
+    async fn next(mut self) -> Result<Option<(v1::RelayChunk, Self)>, Status> {
+        let (found, attributes) = (self.found.take(), self.attributes.take());
+        if self.left == 0 {
+            return Ok(found.map(|found| (v1::RelayChunk { data: Bytes::new(), found: Some(found), attributes }, self)));
+        }
+        let wanted = self.left.min(CHUNK);
+        let data = self.source.read(&self.path, self.tag.as_ref(), self.at, wanted).await?;
+        let read = data.len() as u64;
+        self.at += read;
+        // A short read means that the file has ended.
+        self.left = if read < wanted { 0 } else { self.left - read };
+        if data.is_empty() && found.is_none() {
+            return Ok(None);
+        }
+        Ok(Some((v1::RelayChunk { data, found, attributes }, self)))
+    }
+
+    /// Hashes the next chunk. After the last one, the response has the digest and no state follows.
+    async fn hash_next(
+        mut self,
+        mut hasher: Box<blake3::Hasher>,
+    ) -> Result<(v1::RelayDigest, Option<(Self, Box<blake3::Hasher>)>), Status> {
+        let wanted = self.left.min(CHUNK);
+        let data = self.source.read(&self.path, self.tag.as_ref(), self.at, wanted).await?;
+        if data.len() as u64 != wanted {
+            return Err(changed(&self.path));
+        }
+        hasher.update(&data);
+        (self.at, self.left) = (self.at + wanted, self.left - wanted);
+        if self.left > 0 {
+            return Ok((v1::RelayDigest::default(), Some((self, hasher))));
+        }
+        Ok((v1::RelayDigest { blake3: hasher.finalize().as_bytes().iter().copied().collect() }, None))
+    }
+}
+
+#[tonic::async_trait]
+impl RelayService for Relays {
+    type ListStream = ResponseStream<v1::RelayEntries>;
+    type ReadStream = ResponseStream<v1::RelayChunk>;
+    type DigestStream = ResponseStream<v1::RelayDigest>;
+    type ReadBatchStream = ResponseStream<v1::RelayFrame>;
+    type CutStream = ResponseStream<v1::RelayCuts>;
+
+    async fn list(&self, request: Request<v1::RelayListRequest>) -> Result<Response<Self::ListStream>, Status> {
+        let asked = request.get_ref();
+        let source = self.source(&request, &asked.operation, asked.source)?;
+        let detail = if asked.tags_only || asked.prefer_tags { Detail::Tags } else { Detail::Full };
+        let with_skipped = asked.with_skipped;
+        // Discard the skipped files that an interrupted listing has left behind, since they may be out of date.
+        source.backend.take_skipped();
+        let (sender, receiver) = mpsc::channel(LISTING_QUEUE);
+        let backend = source.backend.clone();
+        let listing = AbortOnDropHandle::new(fluvial_runtime::spawn(async move { backend.list(detail, sender).await }));
+        let pages = futures::stream::try_unfold(Some((source, receiver, listing)), move |state| async move {
+            let Some((source, mut receiver, listing)) = state else { return Ok(None) };
+            let mut page = Vec::with_capacity(PAGE);
+            let received = source.during(async { Ok(receiver.recv_many(&mut page, PAGE).await) }).await?;
+            let pages = futures::stream::iter(source.pages(page, with_skipped)?.into_iter().map(Ok::<_, Status>));
+            if received > 0 {
+                return Ok(Some((pages, Some((source, receiver, listing)))));
+            }
+            match listing.await {
+                Ok(Ok(())) => Ok(Some((pages, None))),
+                Ok(Err(error)) => Err(status(&error)),
+                Err(_) => Err(Status::unavailable("the agent is shutting down")),
+            }
+        });
+        Ok(Response::new(Box::pin(pages.try_flatten())))
+    }
+
+    async fn stat(&self, request: Request<v1::RelayStatRequest>) -> Result<Response<v1::RelayEntry>, Status> {
+        let asked = request.get_ref();
+        let source = self.source(&request, &asked.operation, asked.source)?;
+        let path = path_from_wire(&asked.path)?;
+        let mode = if path.is_root() || asked.directory {
+            source.during(source.backend.directory_mode(&path)).await?
+        } else {
+            None
+        };
+        let found = match mode {
+            Some(mode) => Found { path, entry: Entry::Directory { mode }, tag: Tag(String::new()) },
+            None if asked.directory => return Err(Status::not_found("the source records no mode for it")),
+            None => source.during(source.backend.describe(&path)).await?,
+        };
+        Ok(Response::new(to_wire(found)))
+    }
+
+    async fn read(&self, request: Request<v1::RelayReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
+        let asked = request.get_ref();
+        let source = self.source(&request, &asked.operation, asked.source)?;
+        let path = path_from_wire(&asked.path)?;
+        let mut tag = tag_from_wire(&asked.tag);
+        if let Some(tag) = tag.clone()
+            && asked.listed
+            && asked.length <= CHUNK
+        {
+            let (entry, attributes, data) =
+                source.reading(source.backend.read_listed(&path, &tag, asked.length)).await?;
+            let (found, attributes) = (Some(to_wire(Found { path, entry, tag })), Some(attributes_to_wire(attributes)));
+            return Ok(Response::new(Box::pin(futures::stream::iter([Ok(v1::RelayChunk {
+                data,
+                found,
+                attributes,
+            })]))));
+        }
+        let (mut found, mut attributes) = (None, None);
+        if asked.stat_first {
+            let seen = source.during(source.backend.describe(&path)).await?;
+            if asked.listed {
+                if tag.as_ref() != Some(&seen.tag) {
+                    return Err(changed(&path));
+                }
+                attributes = Some(attributes_to_wire(source.during(source.backend.attributes(&path)).await?));
+            }
+            tag = Some(seen.tag.clone());
+            found = Some(to_wire(seen));
+        }
+        let (at, left) = (asked.offset, asked.length);
+        let reading = Reading { source, path, tag, found, attributes, at, left };
+        Ok(Response::new(Box::pin(futures::stream::try_unfold(reading, Reading::next))))
+    }
+
+    async fn read_batch(
+        &self,
+        request: Request<v1::RelayBatchRequest>,
+    ) -> Result<Response<Self::ReadBatchStream>, Status> {
+        let asked = request.get_ref();
+        let source = self.source(&request, &asked.operation, asked.source)?;
+        source.read_batch(request.into_inner().ranges).await.map(Response::new)
+    }
+
+    async fn cut(&self, request: Request<v1::RelayCutRequest>) -> Result<Response<Self::CutStream>, Status> {
+        let asked = request.get_ref();
+        let source = self.source(&request, &asked.operation, asked.source)?;
+        let range = asked.range.as_ref().ok_or_else(|| Status::invalid_argument("the request names no range"))?;
+        let chunker = Chunker::new(ChunkRequest {
+            path: path_from_wire(&range.path)?,
+            tag: tag_from_wire(&range.tag),
+            range: range.offset..range.offset.saturating_add(range.length),
+            average_size: asked.average_size,
+            part_size: asked.part_size,
+        });
+        Ok(Response::new(source.cut(chunker.map_err(|error| status(&error))?)))
+    }
+
+    async fn get_attributes(
+        &self,
+        request: Request<v1::RelayStatRequest>,
+    ) -> Result<Response<v1::RelayAttributes>, Status> {
+        let asked = request.get_ref();
+        let source = self.source(&request, &asked.operation, asked.source)?;
+        let attributes = source.during(source.backend.attributes(&path_from_wire(&asked.path)?)).await?;
+        Ok(Response::new(attributes_to_wire(attributes)))
+    }
+
+    async fn digest(&self, request: Request<v1::RelayDigestRequest>) -> Result<Response<Self::DigestStream>, Status> {
+        let asked = request.get_ref();
+        let source = self.source(&request, &asked.operation, asked.source)?;
+        let (path, tag) = (path_from_wire(&asked.path)?, Some(Tag(asked.tag.clone())));
+        let reading = Reading { source, path, tag, found: None, attributes: None, at: 0, left: asked.size };
+        let progress = futures::stream::try_unfold(Some((reading, Box::default())), |state| async move {
+            let Some((reading, hasher)) = state else { return Ok(None) };
+            reading.hash_next(hasher).await.map(Some)
+        });
+        Ok(Response::new(Box::pin(progress)))
+    }
+}

@@ -1,0 +1,169 @@
+//! Reads a served source for a caller, within the agent's memory and for as long as the source is served.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use fluvial_model::file_report::FileReason;
+use fluvial_model::manifest::RelativePath;
+use fluvial_proto::services::ResponseStream;
+use fluvial_proto::v1;
+use fluvial_transfer::TransferError;
+use fluvial_transfer::backend::{Detail, Found, Reader, Tag};
+use fluvial_transfer::hashing::chunks::{Chunker, STEP};
+use futures::{StreamExt as _, stream};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio_util::sync::CancellationToken;
+use tonic::Status;
+
+use super::frames;
+use super::wire::{
+    BATCH_RANGES, attributes_to_wire, chunks_to_wire, failure_to_wire, path_from_wire, skipped_to_wire, status,
+    tag_from_wire, to_wire,
+};
+use crate::state::memory::CHUNK;
+
+/// How many ranges of a batch are read at a time. Reading a file takes a thread, whereas reading an object only waits
+/// for its store.
+const FILES_AT_ONCE: usize = 4;
+const OBJECTS_AT_ONCE: usize = 16;
+/// Skipped entries per page. Their paths and messages can take several KiB each.
+const SKIPPED_PAGE: usize = 100;
+
+/// Memory for contents, in units of [`CHUNK`]. Clones share it.
+#[derive(Clone)]
+pub(super) struct Buffers {
+    chunks: usize,
+    /// The semaphore of these buffers, followed by that of the larger pool which they are a share of, if any.
+    limits: Vec<Arc<Semaphore>>,
+}
+
+impl Buffers {
+    pub(super) fn new(chunks: usize) -> Self {
+        Self { chunks, limits: vec![Arc::new(Semaphore::new(chunks))] }
+    }
+
+    /// A share of half of these buffers, for one operation. A reader on a slow link then leaves room for others.
+    pub(super) fn half(&self) -> Self {
+        let mut half = Self::new(self.chunks.div_ceil(2));
+        half.limits.extend_from_slice(&self.limits);
+        half
+    }
+
+    async fn reserve(&self, bytes: u64) -> Result<Vec<OwnedSemaphorePermit>, Status> {
+        let (chunks, mut permits) = (bytes.div_ceil(CHUNK).min(self.chunks as u64) as u32, Vec::new());
+        for limit in &self.limits {
+            permits.push(limit.clone().acquire_many_owned(chunks).await.map_err(|_| shutting_down())?);
+        }
+        Ok(permits)
+    }
+}
+
+/// One source that the caller may read.
+pub(super) struct Source {
+    pub backend: Arc<dyn Reader>,
+    pub over: CancellationToken,
+    pub buffers: Buffers,
+}
+
+impl Source {
+    /// Runs a backend call, aborting it if serving stops.
+    pub(super) async fn during<T>(&self, call: impl Future<Output = Result<T, TransferError>>) -> Result<T, Status> {
+        tokio::select! {
+            biased;
+            () = self.over.cancelled() => Err(Status::unavailable("the operation is no longer served")),
+            done = call => done.map_err(|error| status(&error)),
+        }
+    }
+
+    /// Runs a call that reads at most one chunk, within the limit on concurrent reads.
+    pub(super) async fn reading<T>(&self, call: impl Future<Output = Result<T, TransferError>>) -> Result<T, Status> {
+        let _memory = self.buffers.reserve(CHUNK).await?;
+        self.during(call).await
+    }
+
+    pub(super) async fn read(
+        &self,
+        path: &RelativePath,
+        tag: Option<&Tag>,
+        offset: u64,
+        length: u64,
+    ) -> Result<Bytes, Status> {
+        self.reading(self.backend.read(path, tag, offset, length)).await
+    }
+
+    /// Reads all ranges, and holds their memory until the connection has taken the last frame.
+    pub(super) async fn read_batch(
+        &self,
+        ranges: Vec<v1::RelayRange>,
+    ) -> Result<ResponseStream<v1::RelayFrame>, Status> {
+        let (count, bytes) = (ranges.len(), ranges.iter().map(|range| range.length).fold(0, u64::saturating_add));
+        if count > BATCH_RANGES || bytes > CHUNK {
+            return Err(Status::invalid_argument(format!(
+                "a batch has {count} ranges of {bytes} bytes; it may have {BATCH_RANGES} of {CHUNK}"
+            )));
+        }
+        let memory = self.buffers.reserve(bytes.max(count as u64)).await?;
+        let at_once = if self.backend.source_detail() == Detail::Full { FILES_AT_ONCE } else { OBJECTS_AT_ONCE };
+        let failed =
+            |status| (v1::RelayResult { failure: Some(failure_to_wire(&status)), ..Default::default() }, Bytes::new());
+        let reads = stream::iter(ranges).map(|range| self.read_range(range)).buffered(at_once);
+        let (results, contents): (Vec<_>, Vec<_>) = reads.map(|read| read.unwrap_or_else(failed)).unzip().await;
+        let contents = <[Bytes; 1]>::try_from(contents).map_or_else(|many| many.concat().into(), |[only]| only);
+        let mut frames =
+            fluvial_runtime::spawn_blocking(|| frames::encode(contents)).await.map_err(|_| shutting_down())?;
+        frames[0].results = results;
+        Ok(Box::pin(stream::iter(frames).map(move |frame| {
+            let _held = &memory;
+            Ok(frame)
+        })))
+    }
+
+    async fn read_range(&self, range: v1::RelayRange) -> Result<(v1::RelayResult, Bytes), Status> {
+        let (path, mut result) = (path_from_wire(&range.path)?, v1::RelayResult::default());
+        let data = if range.listed {
+            let (entry, attributes, data) =
+                self.during(self.backend.read_listed(&path, &Tag(range.tag), range.length)).await?;
+            result.found = Some(to_wire(Found { path: RelativePath::root(), entry, tag: Tag(String::new()) }));
+            result.attributes = Some(attributes_to_wire(attributes));
+            data
+        } else {
+            self.during(self.backend.read(&path, tag_from_wire(&range.tag).as_ref(), range.offset, range.length))
+                .await?
+        };
+        result.length = data.len() as u64;
+        if result.length > range.length { Err(changed(&path)) } else { Ok((result, data)) }
+    }
+
+    /// Sends a response for each step of the chunker.
+    pub(super) fn cut(self, chunker: Chunker) -> ResponseStream<v1::RelayCuts> {
+        Box::pin(stream::try_unfold((self, chunker), |(source, chunker)| async move {
+            let _memory = source.buffers.reserve(STEP).await?;
+            let step = source.during(chunker.step(&*source.backend)).await?;
+            Ok(step.map(|(found, chunker)| (chunks_to_wire(&found), (source, chunker))))
+        }))
+    }
+
+    /// Builds the pages of a listing: first for the files that were skipped since the last call, then for `found`.
+    pub(super) fn pages(&self, found: Vec<Found>, with_skipped: bool) -> Result<Vec<v1::RelayEntries>, Status> {
+        let skipped = self.backend.take_skipped();
+        // A caller that cannot receive skipped files would mistake an unreadable directory for an empty one, so fail
+        // the listing.
+        if !with_skipped && let Some(file) = skipped.iter().find(|file| file.reason == FileReason::Unreadable) {
+            return Err(Status::permission_denied(format!("{:?} cannot be read: {}", file.path, file.message)));
+        }
+        let skipped = skipped.chunks(SKIPPED_PAGE).map(|files| v1::RelayEntries {
+            entries: Vec::new(),
+            skipped: files.iter().map(skipped_to_wire).collect(),
+        });
+        let found = v1::RelayEntries { entries: found.into_iter().map(to_wire).collect(), skipped: Vec::new() };
+        Ok(skipped.chain([found]).collect())
+    }
+}
+
+pub(super) fn changed(path: &RelativePath) -> Status {
+    Status::aborted(format!("{:?} changed since it was listed", path.as_str()))
+}
+
+fn shutting_down() -> Status {
+    Status::unavailable("the agent is shutting down")
+}

@@ -1,0 +1,113 @@
+//! Opens the sources of a dataset for any kind of work, and checks that its folders are still the recorded ones.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use fluvial_model::place::SourceFolder;
+use fluvial_model::protocol::desired::{DatasetKey, Endpoint, Work};
+use fluvial_model::protocol::preconditions::FolderCheck;
+use fluvial_model::protocol::report::Problem;
+use fluvial_model::reason::Reason;
+use fluvial_model::tenancy::folders::{self, Found};
+use fluvial_model::uri::{ENGINE_URI, Uri};
+use fluvial_transfer::backend::readonly::ReadOnly;
+use fluvial_transfer::gate::folders::identify;
+use fluvial_transfer::kept::KeptVersion;
+use fluvial_transfer::records::listing::OpenMount;
+use fluvial_transfer::{Location, SourceMount};
+
+use super::super::report::WorkError;
+use super::context::Core;
+use crate::machine::engines::EngineBackend;
+use crate::peers::relay::ExportedBackend;
+use crate::state::blocks;
+
+impl Core {
+    /// Opens the sources of a dataset, without contacting them yet.
+    pub(super) fn open(&self, dataset: &DatasetKey, mounts: &[SourceMount]) -> Result<Vec<OpenMount>, WorkError> {
+        let open = |mount: &SourceMount| match self.open_kept(dataset, mount)? {
+            Some(version) => Ok(OpenMount { path: mount.path.clone(), backend: Arc::new(ReadOnly(version)) }),
+            None => self.open_files(dataset, mount),
+        };
+        mounts.iter().map(open).collect()
+    }
+
+    /// Opens a kept version of a copy, if the mount's selection names one.
+    pub(super) fn open_kept(&self, dataset: &DatasetKey, home: &SourceMount) -> Result<Option<KeptVersion>, WorkError> {
+        let Some((root, uri)) = home.location.selection.version.clone() else { return Ok(None) };
+        let area = SourceMount { path: home.path.clone(), location: Location { uri, ..home.location.clone() } };
+        let (copy, area) = (self.open_files(dataset, home)?.backend, self.open_files(dataset, &area)?.backend);
+        let fetcher = blocks::Fetcher(self.link.clone(), self.blocks.clone());
+        let version = KeptVersion::new(root, copy, area, self.blocks.clone(), fetcher);
+        Ok(Some(version.of_damaged_copy(home.location.selection.is_damaged)))
+    }
+
+    fn open_files(&self, dataset: &DatasetKey, mount: &SourceMount) -> Result<OpenMount, WorkError> {
+        let share = || self.env.share.clone();
+        let is_engine = mount.location.uri == ENGINE_URI;
+        if is_engine && self.env.caches {
+            let engine = EngineBackend { engines: self.env.engines.clone(), uid: dataset.uid.clone() };
+            return Ok(OpenMount { path: mount.path.clone(), backend: Arc::new(ReadOnly(engine)) });
+        }
+        let backend = match Uri::parse(&mount.location.uri) {
+            _ if is_engine => ExportedBackend::engine(share(), &dataset.uid),
+            Ok(uri) if uri.is_claim() => {
+                ExportedBackend::claim(share(), &dataset.namespace, &uri).selecting(&mount.location)?
+            }
+            Ok(uri) if uri.is_folder() && !self.env.caches => {
+                ExportedBackend::folder(share(), dataset, &uri).selecting(&mount.location)?
+            }
+            _ => {
+                let mut mount = mount.clone();
+                mount.location.selection.link_boundary.clone_from(&self.env.folder);
+                return Ok(mount.open()?);
+            }
+        };
+        Ok(OpenMount { path: mount.path.clone(), backend: Arc::new(ReadOnly(backend)) })
+    }
+
+    /// Fails if a folder among the work's sources is now on another machine or file system than the one recorded.
+    pub(super) async fn check_folders(&self, work: &Work) -> Result<(), WorkError> {
+        let Some(check) = work.folders().filter(|check| !check.is_empty()) else { return Ok(()) };
+        let is_known = |source: &&Endpoint| check.known.iter().any(|known| known.uri == source.uri.to_string());
+        let uris = work.sources().iter().filter(is_known).map(|source| source.uri.clone()).collect();
+        self.identify_folders(check, uris).await.map(drop)
+    }
+
+    /// Identifies the folders among a dataset's sources on this machine, for the hub to record. They are compared with
+    /// the recorded ones again, because a volume that was unmounted during the work would otherwise be recorded as a
+    /// move.
+    pub(super) async fn find_folders(
+        &self,
+        check: &FolderCheck,
+        sources: &[Endpoint],
+    ) -> Result<Vec<SourceFolder>, WorkError> {
+        let is_folder = |source: &&Endpoint| source.uri.is_folder() && !source.is_home;
+        let uris = sources.iter().filter(is_folder).map(|source| source.uri.clone()).collect();
+        self.identify_folders(check, uris).await
+    }
+
+    async fn identify_folders(&self, check: &FolderCheck, uris: Vec<Uri>) -> Result<Vec<SourceFolder>, WorkError> {
+        if uris.is_empty() || !self.env.caches {
+            return Ok(Vec::new());
+        }
+        let check = check.clone();
+        let found = fluvial_runtime::spawn_blocking(move || {
+            uris.iter().map(|uri| identify_checked(&check, uri)).collect::<Result<Vec<_>, _>>()
+        });
+        found.await.map_err(|_| WorkError::Cancelled)?.map_err(|message| {
+            WorkError::Problem(Problem { reason: Reason::SourceUnreadable, message, retrying: false })
+        })
+    }
+}
+
+/// Identifies the folder at `uri`. The error explains how it differs from the folder that was recorded.
+fn identify_checked(check: &FolderCheck, uri: &Uri) -> Result<SourceFolder, String> {
+    let (folder, real) = identify(&Path::new("/").join(uri.path()));
+    let folder = SourceFolder { uri: uri.to_string(), machine: fluvial_mount::machine::id(), ..folder };
+    let mismatch = check.known.iter().find(|known| known.uri == folder.uri).and_then(|known| {
+        let has_entries = std::fs::read_dir(&real).is_ok_and(|mut entries| entries.next().is_some());
+        folders::mismatch(check, known, Found { folder: &folder, real_path: &real.to_string_lossy(), has_entries })
+    });
+    mismatch.map_or(Ok(folder), Err)
+}

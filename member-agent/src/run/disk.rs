@@ -1,0 +1,102 @@
+//! Opens what the agent keeps in its data directory: its identity, ledger, manifests, journal and cache.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use fluvial_certs::tls::ALPN_H2;
+use fluvial_certs::{Reloadable, TrustDomain};
+use fluvial_engine::{NodeCache, NodeCacheConfig, Peers};
+use fluvial_model::caching::peer_cache::Node;
+use fluvial_model::kinds::NodeUsage;
+use fluvial_transfer::{BlockStore, Journal};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::config::{AgentConfig, StartError};
+use crate::machine::platform::host;
+use crate::network::denied::Denials;
+use crate::network::dial::Dialler;
+use crate::peers::peer_cache::Sharing;
+use crate::state::identity::{AgentFile, DataDir};
+use crate::state::ledger::{self, Ledger, SecretStorage};
+use crate::state::workers::Workers;
+
+/// How long startup waits for the previous agent to release the directory lock.
+const LOCK_WAIT: Duration = Duration::from_secs(5);
+
+const ZONE: &str = "topology.kubernetes.io/zone";
+const REGION: &str = "topology.kubernetes.io/region";
+
+/// The agent's opened stores and credentials.
+pub(super) struct Opened {
+    pub dir: DataDir,
+    pub agent: AgentFile,
+    pub credentials: Arc<Reloadable>,
+    pub denied: Denials,
+    pub dialler: Dialler,
+    pub ledger: Ledger,
+    pub blocks: BlockStore,
+    pub journal: Journal,
+    pub node: NodeUsage,
+    pub cache: Arc<NodeCache>,
+    pub workers: Arc<Workers>,
+    pub share: Arc<Sharing>,
+}
+
+/// Opens everything that is on disk.
+pub(super) fn open(config: AgentConfig, sharing: watch::Receiver<Vec<Node>>) -> Result<Opened, StartError> {
+    let AgentConfig { data_dir, hubs, memory, tiers, without_cache, node_name, labels, in_pod, kubernetes, .. } =
+        config;
+    let dir = DataDir::open(&data_dir).map_err(StartError::Identity)?;
+    let agent = dir.agent().map_err(StartError::Identity)?;
+    let mut agent = agent.ok_or_else(|| StartError::NotJoined { dir: data_dir.display().to_string() })?;
+    agent.hubs.retain(|known| !hubs.contains(known));
+    agent.hubs = [hubs, agent.hubs].concat();
+    crate::state::own_files::protect_data_dir(&data_dir);
+    let in_pod = in_pod || kubernetes.is_some_and(|platform| platform.installed);
+    let ledger = open_ledger(&dir, &if in_pod { SecretStorage::of_pod() } else { SecretStorage::Disk })?;
+    dir.take_join(|| ledger.forget_epoch()).map_err(StartError::Ledger)?;
+    let bundle = dir.bundle().map_err(StartError::Identity)?;
+    let credentials = Arc::new(Reloadable::new(bundle, &[ALPN_H2]).map_err(StartError::Tls)?);
+    let denied = Denials::open(&data_dir).map_err(StartError::Denied)?;
+    let blocks = BlockStore::open(data_dir.join("blocks")).map_err(StartError::Stores)?;
+    blocks.clear_scratch();
+    let journal = Journal::open(data_dir.join("journal.db")).map_err(StartError::Stores)?;
+    let label = |name: &str| labels.get(name).cloned().unwrap_or_default();
+    let node = NodeUsage {
+        node: agent.node.clone().or(node_name).map_or_else(host::node_name, Ok).map_err(StartError::Platform)?,
+        zone: label(ZONE),
+        region: label(REGION),
+        media: Vec::new(),
+    };
+    let tiers = if without_cache { Ok(Vec::new()) } else { host::tiers(&tiers, &data_dir) };
+    let tiers = tiers.map_err(StartError::Platform)?;
+    let trust_domain = TrustDomain::new(agent.trust_domain.clone()).map_err(StartError::TrustDomain)?;
+    let dialler = Dialler::new(credentials.clone(), trust_domain, denied.clone());
+    let workers = Arc::new(Workers::new(&node.node, sharing));
+    let share = Arc::new(Sharing::new(&agent.cluster, &node.node, dialler.clone(), workers.clone()));
+    let peers = Some(share.clone() as Arc<dyn Peers>);
+    let cache = NodeCacheConfig {
+        index: data_dir.join("cache.db"),
+        tiers,
+        node: node.clone(),
+        blocks: blocks.clone(),
+        peers,
+        in_flight: memory.in_flight(),
+    };
+    let cache = Arc::new(NodeCache::open(cache).map_err(StartError::Engine)?);
+    Ok(Opened { dir, agent, credentials, denied, dialler, ledger, blocks, journal, node, cache, workers, share })
+}
+
+/// Opens the ledger, waiting for its lock: a just-dropped agent holds it until its last call returns.
+fn open_ledger(dir: &DataDir, secrets: &SecretStorage) -> Result<Ledger, StartError> {
+    let deadline = Instant::now() + LOCK_WAIT;
+    loop {
+        match Ledger::open_with(dir.path(), secrets) {
+            Err(ledger::Error::Locked { .. }) if Instant::now() < deadline => {
+                std::thread::sleep(Duration::from_millis(20));
+            }
+            opened => return opened.map_err(StartError::Ledger),
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! The agent's report about itself: its platform, features, engines, nodes and mounted datasets.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use fluvial_engine::Engine;
+use fluvial_model::caching::peer_cache::Node;
+use fluvial_model::protocol::report::AgentReport;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use crate::machine::engines::Engines;
+use crate::machine::platform::kubernetes::Kubernetes;
+use crate::machine::volumes::Volumes;
+use crate::peers::nodes::Nodes;
+use crate::state::identity::AgentFile;
+use crate::state::workers::Workers;
+
+/// Refresh interval of the agent report.
+const PROFILE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Builds the agent report.
+pub(super) struct Profile {
+    pub kubernetes: Option<Kubernetes>,
+    pub agent: AgentFile,
+    pub process: String,
+    pub address: String,
+    pub nodes: Nodes,
+    pub workers: Arc<Workers>,
+    pub engine: Arc<dyn Engine>,
+    pub engines: Engines,
+    pub volumes: Volumes,
+    /// Whether this machine caches data.
+    pub caches: bool,
+    pub claims: BTreeSet<String>,
+}
+
+impl Profile {
+    pub(super) async fn describe(&self) -> AgentReport {
+        let mut nodes = self.engine.usage().await.unwrap_or_else(|error| {
+            tracing::warn!(error = &error as &dyn std::error::Error, "cannot read cache usage");
+            Vec::new()
+        });
+        let capacity = nodes.iter().flat_map(|node| &node.media).map(|medium| medium.capacity_bytes);
+        let own = Node {
+            name: nodes.first().map(|node| node.node.clone()).unwrap_or_default(),
+            address: self.address.clone(),
+            capacity_bytes: capacity.fold(0, u64::saturating_add),
+            is_cluster_agent: true,
+            ..Node::default()
+        };
+        self.nodes.set_own(self.agent.node.is_none().then_some(own));
+        if !self.caches {
+            nodes.clear();
+        }
+        nodes.extend(self.nodes.usage());
+        let mut mounted: BTreeSet<String> = self.volumes.datasets().into_iter().map(|dataset| dataset.uid).collect();
+        if self.agent.node.is_none() {
+            self.workers.set_mounts(std::mem::take(&mut mounted).into_iter().chain(self.nodes.mounted()));
+        }
+        let in_pods = self.kubernetes.iter().filter_map(Kubernetes::engine_pods).flat_map(|pods| pods.enabled());
+        AgentReport {
+            platform: if self.kubernetes.is_some() { "kubernetes" } else { "host" }.to_owned(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            control_plane: self.kubernetes.as_ref().and_then(Kubernetes::control_plane),
+            features: fluvial_model::protocol::features::supported(),
+            instance: self.agent.instance.clone(),
+            process: self.process.clone(),
+            machine: fluvial_mount::machine::id(),
+            engines: [self.engine.name().to_owned()].into_iter().chain(self.engines.enabled()).chain(in_pods).collect(),
+            has_engine_data: self.engines.has_data(),
+            mounted,
+            nodes,
+            address: self.address.clone(),
+            claims: self.claims.clone(),
+        }
+    }
+
+    /// Refreshes the report periodically, and whenever the nodes, the engines' data or the staged volumes change.
+    pub(super) async fn keep(self, reported: watch::Sender<AgentReport>, cancel: CancellationToken) {
+        let (mut changed, mut unmet) = (self.nodes.changed(), self.workers.subscribe_unmet());
+        let (mut engine_data, mut staged) = (self.engines.watch_data(), self.volumes.watch_staged());
+        loop {
+            tokio::select! {
+                () = cancel.cancelled() => return,
+                () = tokio::time::sleep(PROFILE_INTERVAL) => {}
+                Ok(()) = changed.changed() => {}
+                Ok(()) = unmet.changed() => {}
+                Ok(()) = engine_data.changed() => {}
+                Ok(()) = staged.changed() => {}
+            }
+            let now = self.describe().await;
+            reported.send_if_modified(|known| {
+                let changed = *known != now;
+                *known = now;
+                changed
+            });
+        }
+    }
+}

@@ -1,0 +1,13 @@
+//! What the agent keeps on disk and in memory: its identity, its assignments, manifests, usage, and its limits.
+
+pub mod blocks;
+pub mod identity;
+pub(crate) mod journal_backups;
+pub mod ledger;
+pub mod locate;
+pub(crate) mod memory;
+pub mod own_files;
+pub mod rates;
+pub mod stores;
+pub mod usage;
+pub mod workers;

@@ -1,0 +1,284 @@
+//! ⑤ Transfers manifest blocks between this agent and the hub: pushed before the report that names their root, pulled
+//! before a version is cached or checked.
+//!
+//! Subtrees that the hub already has are skipped. The hub is asked each time, because it garbage-collects unreferenced
+//! blocks. Received blocks are verified against their hash.
+
+use std::collections::HashSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use fluvial_model::causes::chain;
+use fluvial_model::file_report::Summary;
+use fluvial_model::manifest::{BlockHash, DecodeError, Root, decode};
+use fluvial_proto::clients::{AgentServiceClient, RequestStream};
+use fluvial_proto::v1::{Block, BlockNames, BlockRequest};
+use fluvial_transfer::kept::BlockFetcher;
+use fluvial_transfer::{BlockStore, TransferError};
+use tokio::sync::watch;
+use tonic::transport::Channel;
+
+/// Blocks sent in one call: at most 64 × 256 KiB = 16 MiB.
+pub(crate) const BLOCKS_PER_CALL: usize = 64;
+/// Block hashes per query: the hub's limit.
+const NAMES_PER_CALL: usize = 1000;
+/// How long one call may take. It allows for 16 MiB over a slow connection.
+const CALL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Why manifest blocks could not be transferred.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("{op}: the hub does not answer or refused the request")]
+    Hub {
+        op: &'static str,
+        #[source]
+        source: Box<tonic::Status>,
+    },
+    #[error("pull block {block}: the data from the hub does not match the hash")]
+    OtherBytes { block: BlockHash },
+    #[error("push version {root}: block {block} is missing locally")]
+    Missing { root: Root, block: BlockHash },
+    #[error("read block {block}")]
+    Decode {
+        block: BlockHash,
+        #[source]
+        source: DecodeError,
+    },
+    #[error("use block store")]
+    Store(#[source] TransferError),
+    #[error("{op}: the agent is shutting down")]
+    Ending { op: &'static str },
+}
+
+/// Passes the hub's status through to callers that this agent proxies for.
+impl From<Error> for tonic::Status {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Hub { source, .. } => *source,
+            error => Self::unavailable(chain(&error)),
+        }
+    }
+}
+
+/// Client for the current hub.
+pub type Client = AgentServiceClient;
+
+/// The connection to the current hub.
+#[derive(Debug, Clone)]
+pub struct HubLink(watch::Receiver<Option<Channel>>);
+
+impl HubLink {
+    /// Follows the channel that the uplink publishes.
+    #[must_use]
+    pub fn new(channel: watch::Receiver<Option<Channel>>) -> Self {
+        Self(channel)
+    }
+
+    /// The connection, if there is one.
+    pub(crate) fn channel(&self) -> Option<Channel> {
+        self.0.borrow().clone()
+    }
+
+    /// Makes one call, if there is a connection.
+    ///
+    /// # Errors
+    /// If there is no connection, or the hub refuses or does not answer in time.
+    pub async fn call<T>(
+        &self,
+        op: &'static str,
+        call: impl AsyncFnOnce(Client) -> Result<T, tonic::Status>,
+    ) -> Result<T, Error> {
+        let connected = self.0.borrow().clone();
+        let none =
+            || Error::Hub { op, source: Box::new(tonic::Status::unavailable("there is no connection to any hub")) };
+        bounded(op, call(Client::new(connected.ok_or_else(none)?))).await
+    }
+
+    /// Waits for a connection; the caller bounds the wait by its own cancellation.
+    async fn client(&self, op: &'static str) -> Result<Client, Error> {
+        let mut channel = self.0.clone();
+        let connected = channel.wait_for(Option::is_some).await.map_err(|_| Error::Ending { op })?;
+        connected.clone().map(AgentServiceClient::new).ok_or(Error::Ending { op })
+    }
+}
+
+async fn bounded<T>(op: &'static str, call: impl Future<Output = Result<T, tonic::Status>>) -> Result<T, Error> {
+    let done = tokio::time::timeout(CALL_TIMEOUT, call).await;
+    let done = done.unwrap_or_else(|_| Err(tonic::Status::deadline_exceeded(format!("no answer in {CALL_TIMEOUT:?}"))));
+    done.map_err(|source| Error::Hub { op, source: Box::new(source) })
+}
+
+/// The blocks directly below a block.
+fn children(hash: BlockHash, bytes: &[u8]) -> Result<Vec<BlockHash>, Error> {
+    decode(bytes).map(|node| node.below()).map_err(|source| Error::Decode { block: hash, source })
+}
+
+/// Uploads the blocks of a version that the hub lacks.
+///
+/// # Errors
+/// If a block is missing locally, or the hub rejects one.
+pub async fn push(link: &HubLink, blocks: &BlockStore, root: Root) -> Result<(), Error> {
+    let started = std::time::Instant::now();
+    push_missing(link, blocks, root).await?;
+    // After a long upload, check again: the hub may have deleted an old version meanwhile, including blocks that this
+    // version shares with it.
+    if started.elapsed() > CALL_TIMEOUT {
+        push_missing(link, blocks, root).await?;
+    }
+    Ok(())
+}
+
+async fn push_missing(link: &HubLink, blocks: &BlockStore, root: Root) -> Result<(), Error> {
+    const OP: &str = "push blocks";
+    let mut lacking = missing(link, blocks, root).await?;
+    // Discovered top-down, sent bottom-up, so an interrupted push leaves mostly complete subtrees.
+    lacking.reverse();
+    for batch in lacking.chunks(BLOCKS_PER_CALL) {
+        let mut client = link.client(OP).await?;
+        let (batch, store) = (batch.to_vec(), blocks.clone());
+        let read = move || {
+            let block = |hash: BlockHash| {
+                let data = read_block(&store, root, hash)?;
+                Ok(Block { hash: Bytes::copy_from_slice(hash.as_bytes()), data })
+            };
+            batch.into_iter().map(block).collect::<Result<Vec<_>, Error>>()
+        };
+        let found = fluvial_runtime::spawn_blocking(read).await.map_err(|_| Error::Ending { op: OP })??;
+        bounded(OP, client.put_blocks(RequestStream::new(tokio_stream::iter(found)))).await?;
+    }
+    Ok(())
+}
+
+/// Uploads the blocks that hold the rows of a file report, if the report has rows.
+///
+/// # Errors
+/// As [`push`].
+pub async fn push_report(link: &HubLink, blocks: &BlockStore, report: &Summary) -> Result<(), Error> {
+    let Ok(root) = report.rows_root.parse() else { return Ok(()) };
+    push(link, blocks, root).await
+}
+
+fn read_block(store: &BlockStore, root: Root, hash: BlockHash) -> Result<Bytes, Error> {
+    store.get(&hash).map_err(Error::Store)?.ok_or(Error::Missing { root, block: hash })
+}
+
+/// Returns the version's blocks that the hub lacks. Queries top-down and skips complete subtrees.
+async fn missing(link: &HubLink, blocks: &BlockStore, root: Root) -> Result<Vec<BlockHash>, Error> {
+    const OP: &str = "ask for missing blocks";
+    let mut lacking = Vec::new();
+    let mut asked = HashSet::from([root.block()]);
+    let mut level = vec![root.block()];
+    while !level.is_empty() {
+        let mut next = Vec::new();
+        for names in level.chunks(NAMES_PER_CALL) {
+            let hashes = names.iter().map(|hash| Bytes::copy_from_slice(hash.as_bytes())).collect();
+            let mut client = link.client(OP).await?;
+            let answer = bounded(OP, client.missing_blocks(BlockNames { hashes })).await?.into_inner();
+            let named: Vec<BlockHash> = answer
+                .hashes
+                .iter()
+                .filter_map(|name| <[u8; 32]>::try_from(&name[..]).ok().map(BlockHash::from_bytes))
+                .filter(|hash| names.contains(hash))
+                .collect();
+            let store = blocks.clone();
+            let below = move || {
+                let below = |hash: &BlockHash| children(*hash, &read_block(&store, root, *hash)?);
+                let found: Vec<_> = named.iter().map(below).collect::<Result<_, Error>>()?;
+                Ok::<_, Error>((named, found))
+            };
+            let (named, found) =
+                fluvial_runtime::spawn_blocking(below).await.map_err(|_| Error::Ending { op: OP })??;
+            lacking.extend(named);
+            next.extend(found.into_iter().flatten().filter(|child| asked.insert(*child)));
+        }
+        level = next;
+    }
+    Ok(lacking)
+}
+
+/// Fetches the blocks of a version that are missing locally.
+///
+/// # Errors
+/// If the hub does not answer, lacks a block, or sends a block with the wrong hash.
+pub async fn pull(link: &HubLink, blocks: &BlockStore, root: Root) -> Result<(), Error> {
+    pull_all(link, blocks, &[root]).await
+}
+
+/// Like [`pull`], for several versions. A block that they share is checked only once.
+///
+/// # Errors
+/// As [`pull`].
+pub async fn pull_all(link: &HubLink, blocks: &BlockStore, roots: &[Root]) -> Result<(), Error> {
+    let mut wanted: Vec<BlockHash> = roots.iter().map(|root| root.block()).collect();
+    let mut seen: HashSet<BlockHash> = wanted.iter().copied().collect();
+    while let Some(hash) = wanted.pop() {
+        let bytes = fetch(link, blocks, hash).await?;
+        wanted.extend(children(hash, &bytes)?.into_iter().filter(|child| seen.insert(*child)));
+    }
+    Ok(())
+}
+
+/// Like [`pull_all`], for work on a few changed paths. Each version is checked only the first time. The store then
+/// holds it, which protects it from garbage collection.
+///
+/// # Errors
+/// As [`pull`].
+pub async fn pull_once(link: &HubLink, blocks: &BlockStore, roots: &[Root]) -> Result<(), Error> {
+    let new: Vec<Root> = roots.iter().copied().filter(|root| !blocks.holds(*root)).collect();
+    pull_all(link, blocks, &new).await?;
+    roots.iter().for_each(|root| blocks.hold(*root, None));
+    Ok(())
+}
+
+/// Like [`pull_all`], for a full pass or scan. A version that the store already holds is only checked, because pulling
+/// it would keep its blocks for days after the next version has replaced it.
+///
+/// # Errors
+/// As [`pull`].
+pub async fn pull_unless_intact(link: &HubLink, blocks: &BlockStore, roots: &[Root]) -> Result<(), Error> {
+    let (store, roots) = (blocks.clone(), roots.to_vec());
+    let others = fluvial_runtime::spawn_blocking(move || store.renew_holds(roots)).await;
+    pull_all(link, blocks, &others.map_err(|_| Error::Ending { op: "pull blocks" })?).await
+}
+
+/// Fetches the manifests of kept versions as their readers need them.
+pub(crate) struct Fetcher(pub HubLink, pub BlockStore);
+
+pub(crate) fn not_fetched(error: Error) -> TransferError {
+    TransferError::Unreachable { op: "fetch a manifest from", backend: "the hub".to_owned(), why: chain(&error) }
+}
+
+#[async_trait::async_trait]
+impl BlockFetcher for Fetcher {
+    async fn block(&self, hash: BlockHash) -> Result<(), TransferError> {
+        fetch(&self.0, &self.1, hash).await.map(drop).map_err(not_fetched)
+    }
+
+    async fn version(&self, root: Root) -> Result<(), TransferError> {
+        pull(&self.0, &self.1, root).await.map_err(not_fetched)
+    }
+}
+
+/// Returns a block from the local store, or fetches it from the hub and stores it.
+///
+/// # Errors
+/// As [`pull`].
+pub async fn fetch(link: &HubLink, blocks: &BlockStore, hash: BlockHash) -> Result<Bytes, Error> {
+    const OP: &str = "pull block";
+    let store = blocks.clone();
+    let here = fluvial_runtime::spawn_blocking(move || store.get_and_keep(&hash)).await;
+    // An unreadable block is fetched again, like a missing one.
+    if let Some(bytes) = here.map_err(|_| Error::Ending { op: OP })? {
+        return Ok(bytes);
+    }
+    let mut client = link.client(OP).await?;
+    let request = BlockRequest { hash: Bytes::copy_from_slice(hash.as_bytes()) };
+    let data = bounded(OP, client.get_block(request)).await?.into_inner().data;
+    if BlockHash::of(&data) != hash {
+        return Err(Error::OtherBytes { block: hash });
+    }
+    let (store, copy) = (blocks.clone(), data.clone());
+    let put = fluvial_runtime::spawn_blocking(move || store.put(&copy)).await;
+    put.map_err(|_| Error::Ending { op: OP })?.map_err(Error::Store)?;
+    Ok(data)
+}

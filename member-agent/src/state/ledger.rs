@@ -1,0 +1,435 @@
+//! ④ The ledger: assignments and their reports, persisted before they are acted on or sent.
+//!
+//! One SQLite file, `ledger.db`, mode 0600 (it may contain [`secrets`]), WAL with `synchronous=FULL`: a completed write
+//! survives power loss. A lock file excludes other agents from the directory while any clone of the ledger lives.
+//!
+//! The full state is also kept in memory ([`state`]), so reads never wait for disk and consumers can fetch just the
+//! changes ([`Ledger::changed_since`]).
+//!
+//! Invariants: a generation never decreases, except in a full sync with a different epoch (a hub restored from backup
+//! is authoritative, however old its state); assignments missing from a full sync are unassigned only once it
+//! completes; an unassigned entry stays until it is cleaned up; a report is resent until the hub has stored that exact
+//! report. Deliberately absent: acting on assignments. [`Ledger::changes`] wakes the reconciler,
+//! [`Ledger::report_changes`] the uplink.
+
+mod rows;
+mod secrets;
+mod state;
+mod types;
+
+use std::collections::HashSet;
+use std::fmt;
+use std::fs::{File, OpenOptions, TryLockError};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use fluvial_model::protocol::desired::{Acceptance, DatasetKey, Work, accept, caches_of};
+use fluvial_model::protocol::report::{Report, StoredReport};
+use jiff::Timestamp;
+use rusqlite::Connection;
+use tokio::sync::watch;
+
+use state::{Change, LedgerState};
+pub use state::{Changed, Entry};
+
+pub use self::secrets::SecretStorage;
+pub use self::types::{Assignment, Error, Position, Secrets};
+
+/// The largest ledger that is rebuilt at once to erase an old secret. Writes wait during a rebuild, so a larger ledger
+/// is rebuilt only when it is opened.
+const MAX_REBUILT_PAGES: i64 = 256;
+
+/// A report that the hub has not stored yet.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Unsent {
+    /// The assignment.
+    pub id: String,
+    /// Its generation.
+    pub generation: u64,
+    /// Increases with each report of the same generation.
+    pub sequence: u64,
+    /// The report as JSON.
+    pub report: Vec<u8>,
+}
+
+/// Handle to the ledger; clones share state. Writes block on fsync, so use [`Ledger::call`] from async code.
+#[derive(Clone)]
+pub struct Ledger {
+    inner: Arc<Inner>,
+}
+
+struct Inner {
+    /// Writers keep this locked for the whole disk write.
+    connection: Mutex<Connection>,
+    /// Locked only briefly, and modified only while `connection` is held.
+    held: Mutex<LedgerState>,
+    changes: watch::Sender<()>,
+    report_changes: watch::Sender<()>,
+    secrets: SecretStorage,
+    /// Kept open for its file lock.
+    _lock: File,
+}
+
+impl fmt::Debug for Ledger {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Ledger").finish_non_exhaustive()
+    }
+}
+
+impl Ledger {
+    /// Opens or creates the ledger of a data directory.
+    ///
+    /// # Errors
+    /// [`Error::Locked`] if another agent has it open; otherwise I/O and decoding errors.
+    pub fn open(dir: &Path) -> Result<Self, Error> {
+        Self::open_with(dir, &SecretStorage::Disk)
+    }
+
+    /// As [`Self::open`], with a choice of where secret values are kept.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    pub fn open_with(dir: &Path, secrets: &SecretStorage) -> Result<Self, Error> {
+        let private = |name: &str, op: &'static str| {
+            let file = dir.join(name);
+            OpenOptions::new()
+                .create(true)
+                .read(true)
+                .write(true)
+                .truncate(false)
+                .mode(0o600)
+                .open(&file)
+                .map_err(|source| Error::File { op, file: file.display().to_string(), source })
+        };
+        let lock = private("agent.lock", "open lock")?;
+        match lock.try_lock() {
+            Ok(()) => {}
+            Err(TryLockError::WouldBlock) => return Err(Error::Locked { dir: dir.display().to_string() }),
+            Err(TryLockError::Error(source)) => {
+                let file = dir.join("agent.lock").display().to_string();
+                return Err(Error::File { op: "lock", file, source });
+            }
+        }
+        // Create the file before SQLite does: the WAL and SHM files inherit its mode.
+        drop(private("ledger.db", "make")?);
+        if let SecretStorage::Memory(Some(file)) = secrets {
+            // `file` is absolute, so `private` does not put it into `dir`.
+            drop(private(&file.to_string_lossy(), "make")?);
+        }
+        let (connection, held) = rows::open(&dir.join("ledger.db"), secrets).map_err(|fault| fault.during("open"))?;
+        let inner = Inner {
+            connection: Mutex::new(connection),
+            held: Mutex::new(held),
+            changes: watch::Sender::new(()),
+            report_changes: watch::Sender::new(()),
+            secrets: secrets.clone(),
+            _lock: lock,
+        };
+        Ok(Self { inner: Arc::new(inner) })
+    }
+
+    /// Runs a call on a blocking thread.
+    ///
+    /// # Errors
+    /// The error that `call` returns, or [`Error::Ending`] at shutdown.
+    pub async fn call<T: Send + 'static>(
+        &self,
+        call: impl FnOnce(&Self) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        let ledger = self.clone();
+        match fluvial_runtime::blocking(move || call(&ledger)).await {
+            Ok(result) => result,
+            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            Err(_) => Err(Error::Ending { op: "use ledger" }),
+        }
+    }
+
+    /// Notifies whenever an assignment changes.
+    #[must_use]
+    pub fn changes(&self) -> watch::Receiver<()> {
+        self.inner.changes.subscribe()
+    }
+
+    /// Notifies whenever there is a report to send.
+    #[must_use]
+    pub fn report_changes(&self) -> watch::Receiver<()> {
+        self.inner.report_changes.subscribe()
+    }
+
+    fn state(&self) -> MutexGuard<'_, LedgerState> {
+        self.inner.held.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Persists the changes from `decide`, applies them in memory, and notifies subscribers.
+    fn write<T, C: IntoIterator<Item = Change>>(
+        &self,
+        op: &'static str,
+        decide: impl FnOnce(&LedgerState) -> (T, C),
+    ) -> Result<T, Error> {
+        // A poisoned lock is safe to use: a panic in the middle of a transaction rolls the transaction back.
+        let mut connection = self.inner.connection.lock().unwrap_or_else(PoisonError::into_inner);
+        let (answer, changes) = decide(&self.state());
+        let changes: Vec<Change> = changes.into_iter().collect();
+        if changes.is_empty() {
+            return Ok(answer);
+        }
+        rows::write(&mut connection, &changes, &self.inner.secrets).map_err(|fault| fault.during(op))?;
+        let is_assigned = |change: &Change| matches!(change, Change::Assign(_) | Change::Forget(_));
+        let is_reported = |change: &Change| matches!(change, Change::StoreReport(..) | Change::Resend);
+        let (assigned, reported) = (changes.iter().any(is_assigned), changes.iter().any(is_reported));
+        let has_unused_secret = {
+            let mut held = self.state();
+            let dropped: HashSet<String> = changes.iter().flat_map(|change| dropped_secrets(&held, change)).collect();
+            changes.into_iter().for_each(|change| held.apply(change));
+            let in_use = || held.all().flat_map(|entry| entry.assignment.secrets.0.values());
+            dropped.iter().any(|value| !in_use().any(|used| used == value))
+        };
+        if assigned {
+            self.inner.changes.send_replace(());
+        }
+        if reported {
+            self.inner.report_changes.send_replace(());
+        }
+        if has_unused_secret {
+            rows::erase_deleted(&connection, MAX_REBUILT_PAGES);
+        }
+        Ok(answer)
+    }
+
+    /// The agent's position in the hub's assignment stream.
+    #[must_use]
+    pub fn position(&self) -> Position {
+        self.state().position
+    }
+
+    /// The highest hub epoch seen so far, or 0.
+    #[must_use]
+    pub fn newest_epoch(&self) -> u64 {
+        self.state().newest_epoch
+    }
+
+    /// Records a hub epoch and returns the highest seen.
+    ///
+    /// # Errors
+    /// If the database write fails.
+    pub fn record_epoch(&self, epoch: u64) -> Result<u64, Error> {
+        self.write("note epoch", |held| {
+            let newer = (epoch > held.newest_epoch).then_some(Change::NewestEpoch(epoch));
+            (held.newest_epoch.max(epoch), newer)
+        })
+    }
+
+    /// Forgets the hubs' epoch and the agent's position in it. This is needed after a join, because another fleet
+    /// counts both from zero.
+    ///
+    /// # Errors
+    /// If the database write fails.
+    pub fn forget_epoch(&self) -> Result<(), Error> {
+        self.write("forget epoch", |_| ((), [Change::NewestEpoch(0), Change::Position(Position::default())]))
+    }
+
+    /// Stores an assignment if its generation is acceptable. `same_history` is false during a full sync with a
+    /// different epoch, where a lower generation is not stale.
+    ///
+    /// # Errors
+    /// If the database write fails.
+    pub fn assign(&self, incoming: &Assignment, same_history: bool) -> Result<Acceptance, Error> {
+        self.write("assign", |held| {
+            let known = held.get(&incoming.id).map(|entry| &*entry.assignment);
+            // Compare `unassigned` too, so that an unassigned generation cannot be revived.
+            let content = known.map(|known| (known.generation, (&known.work, known.unassigned)));
+            let content = content.as_ref().map(|(generation, content)| (*generation, content));
+            let offer = (incoming.generation, &(&incoming.work, false));
+            let decision = match content {
+                known if same_history => accept(known, offer),
+                known if known == Some(offer) => Acceptance::Duplicate,
+                _ => Acceptance::Accept,
+            };
+            let is_put = match decision {
+                Acceptance::Accept => true,
+                // A secret's value can change while the generation stays the same, so store the new value.
+                Acceptance::Duplicate => known.is_some_and(|known| known.secrets != incoming.secrets),
+                Acceptance::Stale | Acceptance::Contradiction => false,
+            };
+            (decision, is_put.then(|| Change::Assign(incoming.clone().into())))
+        })
+    }
+
+    /// Marks an assignment as unassigned, unless a later generation is stored.
+    ///
+    /// # Errors
+    /// If the database write fails.
+    pub fn unassign(&self, id: &str, generation: u64) -> Result<(), Error> {
+        self.write("withdraw", |held| {
+            let known = held.get(id).map(|entry| &*entry.assignment);
+            let known = known.filter(|known| known.generation <= generation);
+            let is_changed = |known: &&Assignment| !known.unassigned || known.generation < generation;
+            let unassigned = known.filter(is_changed).map(|known| Assignment { generation, ..as_unassigned(known) });
+            ((), unassigned.map(|it| Change::Assign(it.into())))
+        })
+    }
+
+    /// Advances to `position`. Passing `mentioned` completes a full sync and unassigns everything not in it.
+    ///
+    /// # Errors
+    /// If the database write fails.
+    pub fn synced(&self, position: Position, mentioned: Option<&HashSet<String>>) -> Result<(), Error> {
+        self.write("note position", |held| {
+            let held_now = held.all().map(|entry| &*entry.assignment);
+            let gone = held_now
+                .filter(|known| !known.unassigned && mentioned.is_some_and(|mentioned| !mentioned.contains(&known.id)));
+            let gone = gone.map(|known| Change::Assign(as_unassigned(known).into()));
+            // Hubs repeat the position every few seconds; an idle agent should not write to disk.
+            ((), gone.chain((held.position != position).then_some(Change::Position(position))).collect::<Vec<_>>())
+        })
+    }
+
+    /// Returns the changes after the cursor `sequence` (0 for all). Unassigned entries are included until they are
+    /// removed.
+    #[must_use]
+    pub fn changed_since(&self, sequence: u64) -> Changed {
+        self.state().changed_since(sequence)
+    }
+
+    /// Returns an assignment with its latest report.
+    #[must_use]
+    pub fn entry(&self, id: &str) -> Option<Entry> {
+        self.state().get(id).cloned()
+    }
+
+    /// One assignment.
+    #[must_use]
+    pub fn assignment(&self, id: &str) -> Option<Assignment> {
+        self.state().get(id).map(|entry| Assignment::clone(&entry.assignment))
+    }
+
+    /// Waits until an assignment has its secret values again. They are missing if the previous agent process kept them
+    /// only in memory.
+    pub async fn until_secrets_arrive(&self, id: &str) {
+        let mut changes = self.changes();
+        let are_lost = || self.entry(id).is_some_and(|entry| entry.assignment.secrets.are_lost());
+        while are_lost() && changes.changed().await.is_ok() {}
+    }
+
+    /// Returns the dataset of this name that has a cache assignment; the most recently assigned if there are several.
+    #[must_use]
+    pub fn cached_dataset(&self, namespace: &str, name: &str) -> Option<DatasetKey> {
+        let (held, caches) = (self.state(), caches_of(namespace, name));
+        let found =
+            held.with_prefix(&caches).map(|entry| &entry.assignment).filter(|assignment| !assignment.unassigned);
+        found.max_by_key(|assignment| assignment.generation).map(|assignment| assignment.work.dataset().clone())
+    }
+
+    /// Whether the mount with this id is assigned.
+    #[must_use]
+    pub fn has_mount(&self, id: &str) -> bool {
+        let is_it = |entry: &Entry| matches!(&entry.assignment.work, Work::Mount(work) if work.mount == id);
+        self.with_prefix("mount/").iter().any(is_it)
+    }
+
+    /// Returns the active assignments with this id prefix, with their latest reports.
+    #[must_use]
+    pub fn with_prefix(&self, with: &str) -> Vec<Entry> {
+        self.state().with_prefix(with).filter(|entry| !entry.assignment.unassigned).cloned().collect()
+    }
+
+    /// Removes an unassigned entry after cleanup, unless it has been reassigned.
+    ///
+    /// # Errors
+    /// If the database write fails.
+    pub fn forget(&self, id: &str, generation: u64) -> Result<(), Error> {
+        self.write("forget", |held| {
+            let known = held.get(id).map(|entry| &entry.assignment);
+            let is_over = known.is_some_and(|known| known.unassigned && known.generation == generation);
+            ((), is_over.then(|| Change::Forget(id.to_owned())))
+        })
+    }
+
+    /// Sets an assignment's latest report, if it is still at this generation.
+    ///
+    /// # Errors
+    /// If the database write fails.
+    pub fn report(&self, id: &str, generation: u64, report: &Report) -> Result<(), Error> {
+        // Seed the sequence from the clock, so that it keeps increasing even if the ledger was lost.
+        let now = u64::try_from(Timestamp::now().as_microsecond()).unwrap_or_default();
+        self.write("report", |held| {
+            let is_asked =
+                |entry: &&Entry| (entry.assignment.generation, entry.assignment.unassigned) == (generation, false);
+            let Some(entry) = held.get(id).filter(is_asked) else { return ((), None) };
+            let last = entry.last_report.as_deref();
+            if last.is_some_and(|last| (last.generation, &last.report) == (generation, report)) {
+                return ((), None);
+            }
+            let sequence = last.map_or(now, |last| now.max(last.sequence + 1));
+            let reported = StoredReport { generation, sequence, report: report.clone() };
+            ((), Some(Change::StoreReport(id.to_owned(), reported.into())))
+        })
+    }
+
+    /// The last report of an assignment, whatever its generation.
+    #[must_use]
+    pub fn last_report(&self, id: &str) -> Option<StoredReport> {
+        self.state().get(id).and_then(|entry| entry.last_report.as_deref().cloned())
+    }
+
+    /// Returns up to `limit` reports that the hub has not stored, ordered by id. The assignments in `busy` are skipped.
+    #[must_use]
+    pub fn unsent(&self, limit: usize, busy: &HashSet<String>) -> Vec<Unsent> {
+        let held = self.state();
+        let free = held.unsent().filter(|entry| !busy.contains(&entry.assignment.id));
+        let reported = free.filter_map(|entry| Some((entry.assignment.id.clone(), entry.last_report.as_deref()?)));
+        let unsent = reported.map(|(id, StoredReport { generation, sequence, report })| Unsent {
+            id,
+            generation: *generation,
+            sequence: *sequence,
+            report: report.to_json().expect("reports serialize to JSON").into_bytes(),
+        });
+        unsent.take(limit).collect()
+    }
+
+    /// Whether the hub has yet to store an assignment's last report.
+    #[must_use]
+    pub fn is_unsent(&self, id: &str) -> bool {
+        self.state().unsent().any(|entry| entry.assignment.id == id)
+    }
+
+    /// Records that the hub stored a report. A newer report stays pending.
+    ///
+    /// # Errors
+    /// If the database write fails.
+    pub fn stored(&self, id: &str, generation: u64, sequence: u64) -> Result<(), Error> {
+        self.write("note stored report", |held| {
+            let reported = held.get(id).and_then(|entry| entry.last_report.as_deref());
+            let is_it =
+                reported.is_some_and(|reported| (reported.generation, reported.sequence) == (generation, sequence));
+            ((), is_it.then(|| Change::Stored(id.to_owned())))
+        })
+    }
+
+    /// Marks all reports as unsent, for a hub that may have lost them.
+    ///
+    /// # Errors
+    /// If the database write fails.
+    pub fn resend_reports(&self) -> Result<(), Error> {
+        self.write("repeat reports", |_| ((), Some(Change::Resend)))
+    }
+}
+
+/// The old secret values of the assignment that a change replaces or removes, if the values differ afterwards.
+fn dropped_secrets(held: &LedgerState, change: &Change) -> Vec<String> {
+    let (id, kept) = match change {
+        Change::Assign(new) => (&new.id, Some(&new.secrets)),
+        Change::Forget(id) => (id, None),
+        _ => return Vec::new(),
+    };
+    let old = held.get(id).map(|entry| &entry.assignment.secrets).filter(|old| Some(*old) != kept);
+    old.into_iter().flat_map(|old| old.0.values().cloned()).collect()
+}
+
+fn as_unassigned(known: &Assignment) -> Assignment {
+    Assignment { unassigned: true, ..known.clone() }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,277 @@
+//! The ledger's tables: read whole when it is opened, written change by change.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use fluvial_model::protocol::desired::Work;
+use fluvial_model::protocol::features;
+use fluvial_model::protocol::report::{Report, StoredReport};
+use fluvial_transfer::records::database::{Durability, open_exclusive};
+use rusqlite::{Connection, params};
+
+use super::secrets::SecretStorage;
+use super::state::{Change, LedgerState};
+use super::types::{Assignment, Error, Position, Secrets};
+
+const SCHEMA: &str = "
+CREATE TABLE IF NOT EXISTS state(name TEXT PRIMARY KEY, value INTEGER NOT NULL) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS assignments(
+  id TEXT PRIMARY KEY, generation INTEGER NOT NULL, work TEXT NOT NULL, secrets TEXT NOT NULL,
+  withdrawn INTEGER NOT NULL) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS reports(
+  id TEXT PRIMARY KEY, generation INTEGER NOT NULL, sequence INTEGER NOT NULL, report TEXT NOT NULL,
+  stored INTEGER NOT NULL) WITHOUT ROWID;
+-- Work that needs features, and its reports. Agents from before feature negotiation do not read these tables: after a
+-- downgrade they would run the work without the fields that they do not know.
+CREATE TABLE IF NOT EXISTS gated_assignments(
+  id TEXT PRIMARY KEY, generation INTEGER NOT NULL, work TEXT NOT NULL, secrets TEXT NOT NULL,
+  withdrawn INTEGER NOT NULL, features TEXT NOT NULL) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS gated_reports(
+  id TEXT PRIMARY KEY, generation INTEGER NOT NULL, sequence INTEGER NOT NULL, report TEXT NOT NULL,
+  stored INTEGER NOT NULL) WITHOUT ROWID;
+DROP TABLE IF EXISTS pushed;
+";
+
+/// The table for the secret values that must not be written to disk.
+const IN_MEMORY_SCHEMA: &str = "
+PRAGMA in_memory.secure_delete = ON;
+PRAGMA in_memory.journal_mode = MEMORY;
+CREATE TABLE IF NOT EXISTS in_memory.secrets(id TEXT PRIMARY KEY, secrets TEXT NOT NULL) WITHOUT ROWID;
+";
+
+/// Keys of the `state` table.
+const EPOCH: &str = "epoch";
+const CURSOR: &str = "cursor";
+/// The cursor up to which the `gated_*` tables are current. An older agent advances only the other cursor.
+const GATED_CURSOR: &str = "gated-cursor";
+const NEWEST_EPOCH: &str = "newest-epoch";
+
+/// An error that has no operation name attached yet.
+pub(super) enum Fault {
+    Database(rusqlite::Error),
+    Content(String, serde_json::Error),
+}
+
+impl From<rusqlite::Error> for Fault {
+    fn from(error: rusqlite::Error) -> Self {
+        Self::Database(error)
+    }
+}
+
+impl Fault {
+    pub(super) fn during(self, op: &'static str) -> Error {
+        match self {
+            Self::Database(source) => Error::Database { op, source },
+            Self::Content(id, source) => Error::Content { op, id, source },
+        }
+    }
+}
+
+/// Bit-casts the wire's u64 to SQLite's i64, so that every value round-trips. Generations and revisions stay far below
+/// the sign bit.
+fn stored(number: u64) -> i64 {
+    number.cast_signed()
+}
+
+/// The inverse of [`stored`].
+fn read(number: i64) -> u64 {
+    number.cast_unsigned()
+}
+
+/// Opens the file, and reads what it holds.
+pub(super) fn open(file: &Path, storage: &SecretStorage) -> Result<(Connection, LedgerState), Fault> {
+    let mut connection = open_exclusive(file, Durability::Full)?;
+    connection.pragma_update(None, "secure_delete", "ON")?;
+    connection.execute_batch(SCHEMA)?;
+    let in_memory =
+        if let SecretStorage::Memory(Some(file)) = storage { file.to_string_lossy() } else { ":memory:".into() };
+    connection.execute("ATTACH DATABASE ?1 AS in_memory", [in_memory])?;
+    connection.execute_batch(IN_MEMORY_SCHEMA)?;
+    drop_unusable(&connection)?;
+    let mut held = LedgerState::default();
+    let exposed = assignments(&connection, &mut held, storage)?;
+    write(&mut connection, &exposed, storage)?;
+    reports(&connection, &mut held)?;
+    let mut statement = connection.prepare("SELECT name, value FROM state")?;
+    let mut rows = statement.query([])?;
+    while let Some(row) = rows.next()? {
+        let (name, value): (String, i64) = (row.get(0)?, row.get(1)?);
+        match name.as_str() {
+            EPOCH => held.position.epoch = read(value),
+            CURSOR => held.position.cursor = read(value),
+            NEWEST_EPOCH => held.newest_epoch = read(value),
+            _ => {}
+        }
+    }
+    drop(rows);
+    drop(statement);
+    if held.position != Position::default() || !exposed.is_empty() {
+        // Erase the remains of deleted secrets: earlier releases did not do that, and a crash may have prevented it.
+        erase_deleted(&connection, i64::MAX);
+    }
+    if held.all().any(|entry| entry.assignment.secrets.are_lost()) {
+        // Some secret values were lost with the previous process. Resetting the cursor makes the hub send every
+        // assignment again.
+        held.position.cursor = 0;
+    }
+    Ok((connection, held))
+}
+
+/// Erases the remains of deleted rows, which may hold secrets. SQLite overwrites the rows themselves, but the
+/// write-ahead log still has their pages, and a page that was split can keep a copy until the database is rebuilt. The
+/// log is always truncated. The database is rebuilt only if it has at most `max_pages`.
+pub(super) fn erase_deleted(connection: &Connection, max_pages: i64) {
+    let pages = connection.query_row("PRAGMA page_count", [], |row| row.get::<_, i64>(0));
+    let rebuilt = pages.and_then(|pages| if pages <= max_pages { connection.execute_batch("VACUUM") } else { Ok(()) });
+    let truncated = connection.query_row("PRAGMA main.wal_checkpoint(TRUNCATE)", [], |_| Ok(()));
+    if let Err(error) = rebuilt.and(truncated) {
+        tracing::warn!(%error, "cannot erase old Secrets from the ledger");
+    }
+}
+
+/// Deletes the assignments in the `gated_*` tables that need a feature which this build lacks. It also deletes them if
+/// an older agent has used the ledger since, because that agent may have been told that they ended. The hub sends all
+/// such assignments again in each session.
+fn drop_unusable(connection: &Connection) -> Result<(), Fault> {
+    connection.execute(
+        "DELETE FROM gated_assignments WHERE id IN (SELECT id FROM assignments)
+           OR (SELECT value FROM state WHERE name = ?1) IS NOT (SELECT value FROM state WHERE name = ?2)
+           OR EXISTS (SELECT value FROM json_each(features) EXCEPT SELECT value FROM json_each(?3))",
+        params![CURSOR, GATED_CURSOR, serde_json::json!(features::supported()).to_string()],
+    )?;
+    connection.execute("DELETE FROM gated_reports WHERE id NOT IN (SELECT id FROM gated_assignments)", [])?;
+    connection.execute("REPLACE INTO state SELECT ?2, value FROM state WHERE name = ?1", [CURSOR, GATED_CURSOR])?;
+    Ok(())
+}
+
+/// Reads the assignments into `held`. Returns changes that rewrite the assignments whose secret values an earlier
+/// release wrote to disk, but which now belong in memory.
+fn assignments(connection: &Connection, held: &mut LedgerState, storage: &SecretStorage) -> Result<Vec<Change>, Fault> {
+    let mut statement = connection.prepare(
+        "SELECT id, generation, work, on_disk.secrets, withdrawn, kept.secrets FROM (
+           SELECT id, generation, work, secrets, withdrawn FROM assignments
+           UNION ALL SELECT id, generation, work, secrets, withdrawn FROM gated_assignments
+         ) AS on_disk LEFT JOIN in_memory.secrets AS kept USING (id)",
+    )?;
+    let (mut rows, mut exposed) = (statement.query([])?, Vec::new());
+    while let Some(row) = rows.next()? {
+        let (id, work, on_disk): (String, String, String) = (row.get(0)?, row.get(2)?, row.get(3)?);
+        let content = |source| Fault::Content(id.clone(), source);
+        let on_disk: Secrets = serde_json::from_str(&on_disk).map_err(content)?;
+        let was_on_disk = !on_disk.are_lost();
+        let secrets = match row.get::<_, Option<String>>(5)? {
+            Some(kept) if !was_on_disk => serde_json::from_str(&kept).map_err(content)?,
+            _ => on_disk,
+        };
+        let work = Work::from_json(work.as_bytes()).map_err(content)?;
+        let assignment =
+            Arc::new(Assignment { generation: read(row.get(1)?), work, secrets, unassigned: row.get(4)?, id });
+        if was_on_disk && storage.keeps_in_memory(&assignment) {
+            exposed.push(Change::Assign(assignment.clone()));
+        }
+        held.apply(Change::Assign(assignment));
+    }
+    Ok(exposed)
+}
+
+fn reports(connection: &Connection, held: &mut LedgerState) -> Result<(), Fault> {
+    let mut statement = connection.prepare(
+        "SELECT id, generation, sequence, report, stored FROM reports
+         UNION ALL SELECT id, generation, sequence, report, stored FROM gated_reports",
+    )?;
+    let mut rows = statement.query([])?;
+    while let Some(row) = rows.next()? {
+        let (id, report): (String, String) = (row.get(0)?, row.get(3)?);
+        let reported = StoredReport {
+            generation: read(row.get(1)?),
+            sequence: read(row.get(2)?),
+            report: Report::from_json(report.as_bytes()).map_err(|source| Fault::Content(id.clone(), source))?,
+        };
+        held.apply(Change::StoreReport(id.clone(), Arc::new(reported)));
+        if row.get(4)? {
+            held.apply(Change::Stored(id));
+        }
+    }
+    Ok(())
+}
+
+/// Writes the changes atomically.
+pub(super) fn write(connection: &mut Connection, changes: &[Change], storage: &SecretStorage) -> Result<(), Fault> {
+    let transaction = connection.transaction()?;
+    changes.iter().try_for_each(|change| put(&transaction, change, storage))?;
+    transaction.commit()?;
+    Ok(())
+}
+
+fn put(connection: &Connection, change: &Change, storage: &SecretStorage) -> Result<(), Fault> {
+    let execute = |statement: &str, values: &[&dyn rusqlite::ToSql]| {
+        connection.prepare_cached(statement)?.execute(values).map(drop)
+    };
+    let number = |name: &str, value: u64| {
+        execute("INSERT OR REPLACE INTO state(name, value) VALUES(?1, ?2)", params![name, stored(value)])
+    };
+    let forget = |prefix: &str, id: &str| {
+        execute(&format!("DELETE FROM {prefix}assignments WHERE id = ?1"), params![id])?;
+        execute(&format!("DELETE FROM {prefix}reports WHERE id = ?1"), params![id])
+    };
+    match change {
+        Change::Assign(assignment) => {
+            let Assignment { id, generation, work, secrets, unassigned } = &**assignment;
+            let (needed, generation) = (features::needed(work), stored(*generation));
+            let (work, mut secrets) = (json(id, work.to_json())?, json(id, serde_json::to_string(secrets))?);
+            if storage.keeps_in_memory(assignment) {
+                execute("REPLACE INTO in_memory.secrets VALUES(?1, ?2)", params![id, secrets])?;
+                secrets = json(id, serde_json::to_string(&Secrets::lost()))?;
+            } else {
+                execute("DELETE FROM in_memory.secrets WHERE id = ?1", params![id])?;
+            }
+            let (to, from) = if needed.is_empty() {
+                execute(
+                    "REPLACE INTO assignments VALUES(?1, ?2, ?3, ?4, ?5)",
+                    params![id, generation, work, secrets, unassigned],
+                )?;
+                ("", "gated_")
+            } else {
+                execute(
+                    "REPLACE INTO gated_assignments VALUES(?1, ?2, ?3, ?4, ?5, ?6)",
+                    params![id, generation, work, secrets, unassigned, json(id, serde_json::to_string(&needed))?],
+                )?;
+                ("gated_", "")
+            };
+            execute(&format!("REPLACE INTO {to}reports SELECT * FROM {from}reports WHERE id = ?1"), params![id])?;
+            forget(from, id)?;
+        }
+        Change::StoreReport(id, reported) => {
+            let StoredReport { generation, sequence, report } = &**reported;
+            let is_gated = connection.prepare_cached("SELECT 1 FROM gated_assignments WHERE id = ?1")?.exists([id])?;
+            let table = if is_gated { "gated_reports" } else { "reports" };
+            execute(
+                &format!("REPLACE INTO {table} VALUES(?1, ?2, ?3, ?4, 0)"),
+                params![id, stored(*generation), stored(*sequence), json(id, report.to_json())?],
+            )?;
+        }
+        Change::Stored(id) => {
+            execute("UPDATE reports SET stored = 1 WHERE id = ?1", params![id])?;
+            execute("UPDATE gated_reports SET stored = 1 WHERE id = ?1", params![id])?;
+        }
+        Change::Resend => {
+            connection.execute_batch("UPDATE reports SET stored = 0; UPDATE gated_reports SET stored = 0")?
+        }
+        Change::Forget(id) => {
+            forget("", id)?;
+            forget("gated_", id)?;
+            execute("DELETE FROM in_memory.secrets WHERE id = ?1", params![id])?;
+        }
+        Change::Position(Position { epoch, cursor }) => {
+            number(EPOCH, *epoch)?;
+            number(CURSOR, *cursor)?;
+            number(GATED_CURSOR, *cursor)?;
+        }
+        Change::NewestEpoch(epoch) => number(NEWEST_EPOCH, *epoch)?,
+    }
+    Ok(())
+}
+
+fn json(id: &str, written: serde_json::Result<String>) -> Result<String, Fault> {
+    written.map_err(|source| Fault::Content(id.to_owned(), source))
+}

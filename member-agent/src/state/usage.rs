@@ -1,0 +1,191 @@
+//! ⑦ Sums what is read on this machine and on the cluster's nodes, and reports it.
+//!
+//! Readers only add to a [`Counter`]. Every second, the counters and the files that mounts have spooled go into the
+//! [`outbox`], from which batches are sent as the [`throttle`] allows. A node sends them to its cluster's agent, so the
+//! hub's load does not grow with the nodes.
+//!
+//! Invariant: no failure here affects a read, or stops the agent.
+
+mod outbox;
+mod throttle;
+
+use std::collections::HashMap;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use fluvial_model::causes::chain;
+use fluvial_model::protocol::desired::DatasetKey;
+use fluvial_model::usage::{Batch, Consumer, Entry, MAX_ENTRIES, REPORT_INTERVAL, decode};
+use fluvial_mount::usage::{self as spool, Counter};
+use fluvial_proto::v1::UsageReport;
+use jiff::Timestamp;
+use tokio::time::Instant;
+use tonic::{Code, Status};
+
+use self::outbox::Outbox;
+use self::throttle::Throttle;
+use crate::state::blocks::{Client, HubLink};
+
+/// How often the counters are saved. If the agent is killed, it loses the direct reads since the last save.
+const TICK: Duration = Duration::from_secs(1);
+/// How often the agent records which datasets pods have mounted.
+const MOUNTED_INTERVAL: Duration = Duration::from_secs(4);
+/// A node's equivalent of [`REPORT_INTERVAL`].
+const NODE_INTERVAL: Duration = Duration::from_secs(3);
+/// The pause after a report has failed.
+const RETRY_DELAY: Duration = Duration::from_secs(3);
+/// How long a shutdown waits for the last report.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The agent's usage accounting.
+pub struct Meter {
+    data_dir: PathBuf,
+    link: HubLink,
+    counters: Mutex<HashMap<Consumer, Arc<Counter>>>,
+    /// `None` until the database has been opened successfully.
+    outbox: Mutex<Option<Outbox>>,
+    throttle: Mutex<Throttle>,
+    /// Held from the moment a batch is taken from the outbox until the hub has confirmed it.
+    sending: tokio::sync::Mutex<()>,
+}
+
+impl std::fmt::Debug for Meter {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Meter").finish_non_exhaustive()
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Meter {
+    pub(crate) fn new(data_dir: &Path, link: HubLink, is_cluster_agent: bool) -> Arc<Self> {
+        let throttle = Mutex::new(Throttle::new(if is_cluster_agent { REPORT_INTERVAL } else { NODE_INTERVAL }));
+        let (counters, outbox, sending) = Default::default();
+        Arc::new(Self { data_dir: data_dir.to_owned(), link, counters, outbox, throttle, sending })
+    }
+
+    /// The counter for a consumer's reads.
+    pub(crate) fn counter(&self, consumer: Consumer) -> Arc<Counter> {
+        lock(&self.counters).entry(consumer).or_default().clone()
+    }
+
+    /// Saves the usage report of a node or a reader pod. A pod may report only on its own dataset, whose uid is `only`.
+    pub(crate) async fn receive(self: &Arc<Self>, report: &UsageReport, only: Option<&str>) -> Result<(), Status> {
+        let Batch { id, entries, .. } = decode(&report.batch, Timestamp::now()).map_err(Status::invalid_argument)?;
+        let is_allowed = |it: &Consumer| only.is_none_or(|uid| it.dataset.uid == uid && it.reader.is_empty());
+        if !entries.iter().all(|entry| is_allowed(&entry.consumer)) {
+            return Err(Status::invalid_argument("a pod reports only on its own dataset, and names no users"));
+        }
+        self.with_outbox(move |_, outbox| outbox.add(Some(&id), &entries)).await
+    }
+
+    /// Saves and reports until dropped. `in_pods` lists the datasets that pods on this machine have mounted.
+    pub(crate) async fn run(self: Arc<Self>, in_pods: impl Fn() -> Vec<DatasetKey> + Sync) {
+        let saving = async {
+            let (mut noted, mut is_failing) = (Instant::now(), false);
+            loop {
+                tokio::time::sleep(TICK).await;
+                let mut mounted = Vec::new();
+                if noted.elapsed() >= MOUNTED_INTERVAL {
+                    (mounted, noted) = (in_pods(), Instant::now());
+                }
+                let saved = self.with_outbox(move |meter, outbox| meter.save(outbox, &mounted)).await;
+                if let (Err(status), false) = (&saved, is_failing) {
+                    tracing::warn!("cannot save usage; it is kept in memory: {}", status.message());
+                }
+                is_failing = saved.is_err();
+            }
+        };
+        let reporting = async {
+            // Offset the reports, so that each comes shortly after a save.
+            tokio::time::sleep(TICK / 4).await;
+            loop {
+                tokio::time::sleep(TICK).await;
+                if let Err(status) = self.report().await {
+                    tracing::debug!("usage is not reported yet: {}", status.message());
+                    tokio::time::sleep(RETRY_DELAY).await;
+                }
+            }
+        };
+        tokio::join!(saving, reporting);
+    }
+
+    /// Saves and reports everything before a shutdown, because a pod's data directory is lost with the pod.
+    pub(crate) async fn flush(self: &Arc<Self>) {
+        *lock(&self.throttle) = Throttle::new(Duration::ZERO);
+        let flush = async {
+            self.with_outbox(|meter, outbox| meter.save(outbox, &[])).await?;
+            self.report().await
+        };
+        if !matches!(tokio::time::timeout(FLUSH_TIMEOUT, flush).await, Ok(Ok(()))) {
+            tracing::debug!("the remaining usage is left for the next start");
+        }
+    }
+
+    fn save(&self, outbox: &mut Outbox, mounted: &[DatasetKey]) -> Result<(), outbox::Error> {
+        let now = Timestamp::now();
+        let entry = |consumer, counts| Entry { consumer, counts, at: now };
+        let mut entries: Vec<Entry> = mounted.iter().map(|dataset| entry(Consumer::new(dataset, ""), None)).collect();
+        lock(&self.counters).retain(|consumer, counter| {
+            // Check for readers before taking the counts. In the other order, the last reader could add to a counter
+            // that is then dropped.
+            let has_readers = Arc::get_mut(counter).is_none();
+            entries.extend(counter.take().map(|counts| entry(consumer.clone(), Some(counts))));
+            has_readers
+        });
+        if !entries.is_empty()
+            && let Err(error) = outbox.add(None, &entries)
+        {
+            for (consumer, counts) in entries.into_iter().filter_map(|entry| Some((entry.consumer, entry.counts?))) {
+                self.counter(consumer).add(counts.opens, counts.bytes_read);
+            }
+            return Err(error);
+        }
+        spool::collect(&self.data_dir, |name, time, consumer, counts| {
+            outbox.add(Some(name), &[Entry { consumer, counts: Some(counts), at: time.try_into().unwrap_or(now) }])
+        })
+    }
+
+    /// Sends the batches that are due.
+    async fn report(self: &Arc<Self>) -> Result<(), Status> {
+        let _sending = self.sending.lock().await;
+        loop {
+            let now = Instant::now();
+            let next =
+                self.with_outbox(move |meter, outbox| outbox.next_batch(|it| lock(&meter.throttle).is_due(it, now)));
+            let Some(mut batch) = next.await? else { return Ok(()) };
+            batch.sent_at = Timestamp::now();
+            let report = UsageReport { batch: serde_json::json!(batch).to_string().into() };
+            let send = async |mut hub: Client| hub.report_usage(report).await;
+            match self.link.call("report usage", send).await.map_err(Status::from) {
+                Ok(_) => {}
+                Err(status) if status.code() == Code::InvalidArgument => {
+                    tracing::warn!("a usage report was refused and is dropped: {}", status.message());
+                }
+                Err(status) => return Err(status),
+            }
+            self.with_outbox(|_, outbox| outbox.confirm()).await?;
+            // A full batch means that there is a backlog, which is sent without throttling.
+            if batch.entries.len() < MAX_ENTRIES {
+                lock(&self.throttle).sent(&batch.entries, now);
+            }
+        }
+    }
+
+    async fn with_outbox<T: Send + 'static>(
+        self: &Arc<Self>,
+        call: impl FnOnce(&Self, &mut Outbox) -> Result<T, outbox::Error> + Send + 'static,
+    ) -> Result<T, Status> {
+        let meter = self.clone();
+        let done = fluvial_runtime::spawn_blocking(move || {
+            let mut slot = lock(&meter.outbox);
+            let outbox = slot.take().map_or_else(|| Outbox::open(&meter.data_dir), Ok)?;
+            call(&meter, slot.insert(outbox))
+        });
+        let done = done.await.map_err(|_| Status::unavailable("the agent is shutting down"))?;
+        done.map_err(|error| Status::unavailable(chain(&error)))
+    }
+}

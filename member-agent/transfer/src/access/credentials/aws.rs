@@ -1,0 +1,89 @@
+//! The account of an S3 store, and the order in which AWS's SDKs look for credentials ("Standardized credential
+//! providers", AWS SDKs and Tools Reference Guide).
+
+pub(crate) mod endpoints;
+mod profiles;
+pub(super) mod providers;
+
+use self::profiles::Profiles;
+use self::providers::Sts;
+use super::cache::{Provider, Source};
+use super::credential::{Failure, Keys, Secret};
+use super::host::Host;
+use super::settings::{Resolved, Role, Settings, plain};
+use super::signer::Protocol;
+
+const DEFAULT_REGION: &str = "us-east-1";
+const ADVICE: &str = "give it AWS_ACCESS_KEY_ID, a web identity, a profile in ~/.aws, or a container or instance role";
+
+pub(super) fn resolve(settings: &mut Settings<'_>) -> Result<Resolved, Failure> {
+    settings.one_identity(&["access_key_id"])?;
+    let scheme = settings.location.uri.split(':').next().unwrap_or_default();
+    let vendor = endpoints::vendor_domain(scheme);
+    if vendor.is_some() && settings.is_agent() {
+        return Err(Failure::invalid(format!("{scheme}:// takes stored keys, not `credentials=agent`")));
+    }
+    let profiles = if settings.is_agent() {
+        Profiles::load(&settings.host, settings.option("profile"))?
+    } else {
+        Profiles::default()
+    };
+    if let Some(path) = settings.host.var("AWS_CA_BUNDLE").or_else(|| profiles.get("ca_bundle")) {
+        settings.host.trust.add_file(&path).map_err(|why| Failure::refused(why).of("AWS_CA_BUNDLE or `ca_bundle`"))?;
+    }
+    let host = &settings.host;
+    let given = settings.url("endpoint")?.or(profiles.endpoint(host, "s3")?);
+    let own_region = host.any_var(&["AWS_REGION", "AWS_DEFAULT_REGION"]).or_else(|| profiles.get("region"));
+    let region = settings.option("region").or_else(|| endpoints::region_of(given.as_ref()?)).or(own_region.clone());
+    if vendor.is_some() && region.is_none() && given.is_none() {
+        return Err(Failure::invalid("option `region` or `endpoint` is needed"));
+    }
+    let region = region.map_or_else(|| DEFAULT_REGION.to_owned(), |region| region.trim().to_owned());
+    let endpoint = match (given, vendor) {
+        (Some(endpoint), _) => endpoint,
+        (None, Some(domain)) => format!("https://{scheme}.{}{domain}", plain("region", &region, "-")?),
+        (None, None) => endpoints::of_aws("s3", plain("region", &region, "-")?),
+    };
+    let mut sts = Sts {
+        url: settings.url("sts_endpoint")?.or(profiles.endpoint(host, "sts")?),
+        region: own_region.unwrap_or_else(|| region.clone()),
+    };
+    let stored = Keys::find(["access_key_id", "secret_access_key", "session_token"], |name| settings.option(name));
+    let mut source = stored.map_err(Failure::invalid)?.map(|keys| Source::Fixed(Secret::Keys(keys)));
+    if settings.option("profile").is_some() {
+        source = Some(Source::Renewed(profiles.provider(sts.clone())));
+    } else if settings.is_agent() {
+        source = Some(agent(host, &profiles, sts.clone())?);
+    }
+    if let Some((base, role)) = settings.role(source.as_ref())? {
+        if sts.url.is_none() && !endpoints::is_aws(&endpoint) {
+            // MinIO and Ceph serve STS where they serve S3, and their keys mean nothing to AWS.
+            sts = Sts { url: Some(endpoint.clone()), region: region.clone() };
+        }
+        source = Some(Source::Renewed(providers::assumed_role(base, role, None, sts)));
+    }
+    Ok(Resolved { endpoint, protocol: Protocol::aws("s3", &region), region: Some(region), name: None, source })
+}
+
+/// The first source of credentials that is configured on the agent's machine.
+fn agent(host: &Host, profiles: &Profiles, sts: Sts) -> Result<Source, Failure> {
+    const TOKEN_FILE: &str = "AWS_WEB_IDENTITY_TOKEN_FILE";
+    if let Some(keys) = providers::variables(host)? {
+        return Ok(keys);
+    }
+    Ok(Source::Renewed(if let Some(file) = host.var(TOKEN_FILE) {
+        let role = Role::new(host.required_var("AWS_ROLE_ARN", TOKEN_FILE)?, host.var("AWS_ROLE_SESSION_NAME"), None);
+        providers::web_identity(file, role, sts)
+    } else if profiles.has_credentials() {
+        profiles.provider(sts)
+    } else if let Some(container) = providers::container(host)? {
+        container
+    } else if host.is_true(providers::NO_METADATA) {
+        Provider::none(ADVICE)
+    } else {
+        match profiles.metadata_endpoint(host)? {
+            Some(url) => providers::instance(url),
+            None => providers::instance(providers::METADATA.to_owned()).unless_absent(Provider::none(ADVICE)),
+        }
+    }))
+}

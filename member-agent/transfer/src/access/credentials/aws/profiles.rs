@@ -1,0 +1,184 @@
+//! The profiles of `~/.aws/config` and `~/.aws/credentials`. `reqsign` reads only plain keys from them.
+
+use std::collections::BTreeMap;
+
+use reqsign_aws_v4::SSOCredentialProvider;
+
+use super::endpoints;
+use super::providers::{self, Sts};
+use crate::access::credentials::cache::{Provider, Source};
+use crate::access::credentials::credential::{Failure, Keys, Secret};
+use crate::access::credentials::host::Host;
+use crate::access::credentials::ini::{self, Section};
+use crate::access::credentials::settings::{Role, server_url, url_var};
+
+const KEYS: [&str; 3] = ["aws_access_key_id", "aws_secret_access_key", "aws_session_token"];
+/// Settings that show that a profile is meant to give credentials.
+const SOURCES: [&str; 8] = [
+    KEYS[0],
+    KEYS[1],
+    "role_arn",
+    "web_identity_token_file",
+    "credential_process",
+    "sso_session",
+    "sso_start_url",
+    "login_session",
+];
+
+/// The contents of both files, and the name of the chosen profile.
+#[derive(Clone, Default, Hash)]
+pub(super) struct Profiles {
+    chosen: String,
+    /// The sections by their headings, such as `profile default` and `services local`.
+    sections: BTreeMap<String, Section>,
+}
+
+impl Profiles {
+    /// A profile that is named, here or by a variable, must exist.
+    pub(super) fn load(host: &Host, named: Option<String>) -> Result<Self, Failure> {
+        let config = host.var("AWS_CONFIG_FILE").unwrap_or_else(|| "~/.aws/config".to_owned());
+        let keys = host.var("AWS_SHARED_CREDENTIALS_FILE").unwrap_or_else(|| "~/.aws/credentials".to_owned());
+        let read = |path: &str| ini::parse(path, &host.read_if_present(path)?.unwrap_or_default());
+        let mut sections = read(&config)?;
+        if let Some(default) = sections.remove("default") {
+            sections.entry("profile default".to_owned()).or_insert(default);
+        }
+        for (name, section) in read(&keys)? {
+            sections.entry(format!("profile {name}")).or_default().extend(section);
+        }
+        match named.or_else(|| host.any_var(&["AWS_PROFILE", "AWS_DEFAULT_PROFILE"])) {
+            Some(name) if !sections.contains_key(&format!("profile {name}")) => {
+                Err(Failure::refused(format!("AWS profile {name:?} is in neither {config} nor {keys}")))
+            }
+            named => Ok(Self { chosen: named.unwrap_or_else(|| "default".to_owned()), sections }),
+        }
+    }
+
+    fn setting(&self, kind: &str, section: &str, name: &str) -> Option<String> {
+        self.sections.get(&format!("{kind} {section}"))?.get(name).cloned()
+    }
+
+    /// A setting of the chosen profile.
+    pub(super) fn get(&self, name: &str) -> Option<String> {
+        self.setting("profile", &self.chosen, name)
+    }
+
+    /// A setting that the variable `AWS_NAME` overrides.
+    fn overridden(&self, host: &Host, name: &str) -> Option<String> {
+        host.var(&format!("AWS_{}", name.to_ascii_uppercase())).or_else(|| self.get(name))
+    }
+
+    /// The configured URL of a service ("Service-specific endpoints", AWS SDKs and Tools Reference Guide).
+    pub(super) fn endpoint(&self, host: &Host, service: &str) -> Result<Option<String>, Failure> {
+        if self.overridden(host, "ignore_configured_endpoint_urls").is_some_and(|it| it.eq_ignore_ascii_case("true")) {
+            return Ok(None);
+        }
+        let own = format!("AWS_ENDPOINT_URL_{}", service.to_ascii_uppercase());
+        if let Some(url) = url_var(host, &[&own, "AWS_ENDPOINT_URL"], "https")? {
+            return Ok(Some(url));
+        }
+        let nested = format!("{service}.endpoint_url");
+        let url = self.get("services").and_then(|services| self.setting("services", &services, &nested));
+        let url = url.or_else(|| self.get(&nested)).or_else(|| self.get("endpoint_url"));
+        url.map(|url| server_url("the profile's `endpoint_url`", &url, "https")).transpose()
+    }
+
+    /// The configured URL of the instance metadata service.
+    pub(super) fn metadata_endpoint(&self, host: &Host) -> Result<Option<String>, Failure> {
+        let mode = self.overridden(host, "ec2_metadata_service_endpoint_mode");
+        let ipv6 = mode.filter(|mode| mode.eq_ignore_ascii_case("ipv6")).map(|_| "[fd00:ec2::254]".to_owned());
+        let url = self.overridden(host, "ec2_metadata_service_endpoint").or(ipv6);
+        url.map(|url| server_url("AWS_EC2_METADATA_SERVICE_ENDPOINT", &url, "http")).transpose()
+    }
+
+    pub(super) fn has_credentials(&self) -> bool {
+        SOURCES.iter().any(|name| self.get(name).is_some())
+    }
+
+    /// The files are part of the identity, so that new work sees a change at once. Each renewal reads them again, so
+    /// that running work gets rotated keys.
+    pub(super) fn provider(&self, sts: Sts) -> Provider {
+        Provider::new(format!("AWS profile {:?}", self.chosen), (self.clone(), sts), |host, (opened, sts)| async move {
+            let current = Self::load(&host, Some(opened.chosen))?;
+            current.source(&host, &current.chosen, &sts, &[])?.fetch(&host).await
+        })
+    }
+
+    /// The source of credentials of a profile. `through` lists the profiles whose `source_profile` led to this one.
+    fn source(&self, host: &Host, name: &str, sts: &Sts, through: &[&str]) -> Result<Source, Failure> {
+        let get = |setting: &str| self.setting("profile", name, setting);
+        let keys = Keys::find(KEYS, get).map_err(Failure::refused)?;
+        // A source profile's keys come before its role, so a profile can be its own source.
+        let role = if through.is_empty() || keys.is_none() { get("role_arn") } else { None };
+        let Some(arn) = role else {
+            return match (keys, get("credential_process")) {
+                _ if get("sso_account_id").is_some() => self.single_sign_on(host, name).map(Source::Renewed),
+                (Some(keys), _) => Ok(Source::Fixed(Secret::Keys(keys))),
+                (None, Some(command)) => Ok(Source::Renewed(providers::process(command))),
+                (None, None) => Err(Failure::refused(format!(
+                    "{name:?} has no keys, `role_arn`, `sso_account_id` or `credential_process`"
+                ))),
+            };
+        };
+        if through.contains(&name) {
+            return Err(Failure::refused(format!("`source_profile` leads in a circle back to {name:?}")));
+        }
+        if get("mfa_serial").is_some() {
+            return Err(Failure::refused("an agent cannot ask for the code of `mfa_serial`; use `credential_process`"));
+        }
+        let role = Role::new(arn, get("role_session_name"), get("external_id"));
+        let base = match (get("web_identity_token_file"), get("source_profile"), get("credential_source")) {
+            (Some(file), None, None) => return Ok(Source::Renewed(providers::web_identity(file, role, sts.clone()))),
+            (None, Some(next), None) => self.source(host, &next, sts, &[through, &[name]].concat())?,
+            (None, None, Some(kind)) => self.credential_source(host, &kind)?,
+            _ => {
+                return Err(Failure::refused(
+                    "`role_arn` needs exactly one of `source_profile`, `credential_source` and `web_identity_token_file`",
+                ));
+            }
+        };
+        Ok(Source::Renewed(providers::assumed_role(base, role, get("duration_seconds"), sts.clone())))
+    }
+
+    fn credential_source(&self, host: &Host, kind: &str) -> Result<Source, Failure> {
+        let source = match kind {
+            "Environment" => providers::variables(host)?,
+            "EcsContainer" => providers::container(host)?.map(Source::Renewed),
+            "Ec2InstanceMetadata" => {
+                let url = self.metadata_endpoint(host)?.unwrap_or_else(|| providers::METADATA.to_owned());
+                Some(Source::Renewed(providers::instance(url)))
+            }
+            _ => {
+                return Err(Failure::refused(
+                    "`credential_source` must be Environment, EcsContainer or Ec2InstanceMetadata",
+                ));
+            }
+        };
+        source.ok_or_else(|| Failure::refused(format!("the variables of `credential_source` {kind} are not set")))
+    }
+
+    /// IAM Identity Center, with the token that `aws sso login` has left.
+    fn single_sign_on(&self, host: &Host, name: &str) -> Result<Provider, Failure> {
+        let session = self.setting("profile", name, "sso_session");
+        let need = |setting: &str| {
+            let shared = session.as_ref().and_then(|session| self.setting("sso-session", session, setting));
+            let value = shared.or_else(|| self.setting("profile", name, setting));
+            value.ok_or_else(|| Failure::refused(format!("{name:?} has no `{setting}`")))
+        };
+        let region = need("sso_region")?;
+        let portal = self.endpoint(host, "sso")?.unwrap_or_else(|| endpoints::of_aws("portal.sso", &region));
+        // The provider uses the start URL only to find the token's file. With an SSO session, that file is named after
+        // the session instead.
+        let file = session.clone().map_or_else(|| need("sso_start_url"), Ok)?;
+        let input = [need("sso_account_id")?, need("sso_role_name")?, region, file, portal];
+        Ok(Provider::new(
+            "the session of `aws sso login`",
+            input,
+            |host, [account, role, region, file, portal]| async move {
+                let provider =
+                    SSOCredentialProvider::new().with_account_id(account).with_role_name(role).with_region(region);
+                host.ask(provider.with_start_url(file).with_endpoint(format!("{portal}/federation/credentials"))).await
+            },
+        ))
+    }
+}

@@ -1,0 +1,124 @@
+//! Lists the files from which an agent may take its cloud identity, and the configuration files that choose that
+//! identity.
+
+use std::path::{Path, PathBuf};
+
+use serde_json::Value;
+
+use super::ini;
+use crate::access::connect::read_small_file;
+use crate::access::environment::Environment;
+
+const IN_HOME: [&str; 5] = [".aws", ".azure", ".config/gcloud", ".aliyun", ".alibabacloud"];
+/// The tokens that clouds project into pods.
+const PROJECTED: &str = "/var/run/secrets";
+const VARIABLES: [&str; 6] = [
+    "AWS_WEB_IDENTITY_TOKEN_FILE",
+    "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE",
+    "AZURE_FEDERATED_TOKEN_FILE",
+    "AZURE_CLIENT_CERTIFICATE_PATH",
+    "AZURE_CONFIG_DIR",
+    "ALIBABA_CLOUD_OIDC_TOKEN_FILE",
+];
+const GCLOUD_LOGIN: &str = "application_default_credentials.json";
+/// Configuration files that may name other credential files. Each has a variable that overrides its path, and a default
+/// path in the home directory.
+const SETTINGS: [(&str, &str); 5] = [
+    ("AWS_CONFIG_FILE", ".aws/config"),
+    ("AWS_SHARED_CREDENTIALS_FILE", ".aws/credentials"),
+    ("GOOGLE_APPLICATION_CREDENTIALS", ".config/gcloud/application_default_credentials.json"),
+    ("ALIBABA_CLOUD_CONFIG_FILE", ".aliyun/config.json"),
+    ("ALIBABA_CLOUD_CREDENTIALS_FILE", ".alibabacloud/credentials"),
+];
+/// The settings in those files whose value is a file, and those whose value is a command.
+const FILE_SETTINGS: [&str; 5] =
+    ["web_identity_token_file", "file", "output_file", "oidc_token_file", "oidc_token_file_path"];
+const COMMAND_SETTINGS: [&str; 2] = ["credential_process", "command"];
+/// System directories. A credential command may name programs in them, such as `/bin/sh`, but those programs are not
+/// part of the identity.
+const SYSTEM: [&str; 3] = ["/bin", "/sbin", "/usr"];
+
+/// The absolute paths of all credential files and directories, whether they exist or not.
+pub(crate) fn all(environment: &Environment, home: Option<&Path>) -> Vec<PathBuf> {
+    let (named, in_home) = (|name: &str| environment.get(name).map(PathBuf::from), |name: &str| Some(home?.join(name)));
+    let expanded = |path: PathBuf| match path.strip_prefix("~") {
+        Ok(below) => std::path::absolute(home?.join(below)).ok(),
+        Err(_) => std::path::absolute(&path).ok(),
+    };
+    let gcloud = named("CLOUDSDK_CONFIG");
+    let settings = SETTINGS.into_iter().flat_map(|(variable, default)| [named(variable), in_home(default)]);
+    let settings: Vec<_> =
+        settings.chain([gcloud.as_ref().map(|it| it.join(GCLOUD_LOGIN))]).flatten().filter_map(expanded).collect();
+    let indirect: Vec<_> = settings.iter().flat_map(|file| named_in(file)).collect();
+    let direct = IN_HOME.map(in_home).into_iter().chain(VARIABLES.map(named)).chain([gcloud, Some(PROJECTED.into())]);
+    let all = direct.flatten().chain(indirect).filter_map(expanded).chain(settings);
+    // Devices are left out, because people set a path to `/dev/null` to disable a file.
+    all.filter(|path| !path.starts_with("/dev") || path.starts_with("/dev/shm")).collect()
+}
+
+/// The files that a file of settings names.
+fn named_in(file: &Path) -> Vec<PathBuf> {
+    let Some(text) = file.to_str().and_then(|file| read_small_file(file).ok()) else { return Vec::new() };
+    let mut settings = Vec::new();
+    match serde_json::from_str(&text) {
+        Ok(json) => collect_strings(&json, &mut settings),
+        Err(_) => settings.extend(ini::parse("", &text).unwrap_or_default().into_values().flatten()),
+    }
+    let mut files = Vec::new();
+    for (name, value) in settings {
+        if FILE_SETTINGS.contains(&name.as_str()) && !value.is_empty() {
+            files.push(value.into());
+        } else if COMMAND_SETTINGS.contains(&name.as_str()) {
+            let words = shell_words::split(&value).unwrap_or_default();
+            let paths = words.iter().filter_map(|word| word.rsplit('=').next()).map(PathBuf::from);
+            let is_system = |path: &Path| SYSTEM.iter().any(|system| path.starts_with(system));
+            files.extend(paths.filter(|path| path.is_absolute() && !path.is_dir() && !is_system(path)));
+        }
+    }
+    files
+}
+
+/// Collects the JSON fields that have a string value, at any depth.
+fn collect_strings(json: &Value, found: &mut Vec<(String, String)>) {
+    for (name, value) in json.as_object().into_iter().flatten() {
+        found.extend(value.as_str().map(|text| (name.clone(), text.to_owned())));
+        collect_strings(value, found);
+    }
+    json.as_array().into_iter().flatten().for_each(|item| collect_strings(item, found));
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn files_that_profiles_and_credential_files_name_are_included() {
+        let folder = tempfile::tempdir().unwrap();
+        let (home, google) = (folder.path(), folder.path().join("google.json"));
+        let profiles = "[profile a]\nweb_identity_token_file = ~/token\n\
+                        [profile b]\ncredential_process = /bin/sh '/opt/get keys' --from=/opt/vault /\n";
+        let federated = json!({ "source_credentials": { "credential_source": { "file": "/opt/proof" } } });
+        let alibaba = json!({ "profiles": [{ "oidc_token_file": "/opt/oidc" }, { "oidc_token_file": "" }] });
+        for (name, text) in [
+            (".aws/config", profiles.to_owned()),
+            (".aliyun/config.json", alibaba.to_string()),
+            ("google.json", federated.to_string()),
+        ] {
+            fs::create_dir_all(home.join(name).parent().unwrap()).unwrap();
+            fs::write(home.join(name), text).unwrap();
+        }
+        let variables = [
+            ("GOOGLE_APPLICATION_CREDENTIALS", google.to_str().unwrap()),
+            ("AWS_SHARED_CREDENTIALS_FILE", "/dev/null"),
+        ];
+        let (inside, mut outside): (Vec<_>, Vec<_>) =
+            all(&Environment::from_iter(variables), Some(home)).into_iter().partition(|path| path.starts_with(home));
+        outside.sort();
+        assert_eq!(outside, ["/opt/get keys", "/opt/oidc", "/opt/proof", "/opt/vault", PROJECTED].map(PathBuf::from));
+        assert!(["token", "google.json", ".azure"].iter().all(|name| inside.contains(&home.join(name))), "{inside:?}");
+    }
+}

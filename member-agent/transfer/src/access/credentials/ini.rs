@@ -1,0 +1,59 @@
+//! The INI dialect of `~/.aws/config`. Unlike in other dialects, quotes and backslashes are ordinary characters, and
+//! settings nest by indentation ("Format of the config file", AWS SDKs and Tools Reference Guide).
+
+use std::collections::BTreeMap;
+
+use super::credential::Failure;
+
+/// Settings by name. A nested one is called `parent.name`.
+pub(super) type Section = BTreeMap<String, String>;
+
+/// The sections of the file at `path`, by their headings. Settings without a value are left out.
+pub(super) fn parse(path: &str, text: &str) -> Result<BTreeMap<String, Section>, Failure> {
+    let mut sections = BTreeMap::<String, Section>::new();
+    let mut heading = String::new();
+    // The last setting that was not nested: its indentation and, if it has no value, its name.
+    let mut outer: Option<(usize, Option<String>)> = None;
+    for (index, whole) in text.trim_start_matches('\u{feff}').lines().enumerate() {
+        let (line, depth) = (whole.trim(), whole.len() - whole.trim_start().len());
+        if line.is_empty() || line.starts_with(['#', ';']) {
+            continue;
+        }
+        let inside = outer.clone().filter(|(outer, _)| depth > *outer);
+        if let Some((name, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+            (heading, outer) = (name.replace(['"', '\''], "").split_whitespace().collect::<Vec<_>>().join(" "), None);
+            sections.entry(heading.clone()).or_default();
+        } else if let Some((name, value)) = line.split_once(['=', ':']) {
+            let mut name = name.trim().to_ascii_lowercase();
+            let comment = [" #", " ;", "\t#", "\t;"].iter().filter_map(|start| value.find(start)).min();
+            let value = match comment {
+                Some(start) if name != "credential_process" => value[..start].trim(),
+                _ => value.trim(),
+            };
+            match inside {
+                Some((_, Some(parent))) => name = format!("{parent}.{name}"),
+                _ => outer = Some((depth, value.is_empty().then(|| name.clone()))),
+            }
+            sections.entry(heading.clone()).or_default().extend((!value.is_empty()).then(|| (name, value.to_owned())));
+        } else if inside.is_none() {
+            return Err(Failure::refused(format!(
+                "line {} of {path} must be `[section]` or `name = value`",
+                index + 1
+            )));
+        }
+    }
+    Ok(sections)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn settings_nest_and_values_stay_as_written() {
+        let text = "# c\r\n[profile  \"a b\"] ; c\r\ns3 =\n  url = http://h#x\nRegion=r # c\nrun = \"a b\" c\\d=\n";
+        let expected = [("s3.url", "http://h#x"), ("region", "r"), ("run", "\"a b\" c\\d=")];
+        assert_eq!(parse("f", text).unwrap()["profile a b"], expected.map(|(k, v)| (k.into(), v.into())).into());
+        assert_eq!(parse("f", "[a]\nsecret").unwrap_err().why, "line 2 of f must be `[section]` or `name = value`");
+    }
+}

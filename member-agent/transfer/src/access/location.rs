@@ -1,0 +1,200 @@
+//! Where data is: a URI, options and secrets.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::PathBuf;
+
+use fluvial_base::backends;
+use fluvial_base::folder_access::FolderAccess;
+use fluvial_base::manifest::{RelativePath, Root};
+use fluvial_base::place::{self, Place};
+use fluvial_base::source_filter::SourceFilter;
+use secrecy::{ExposeSecret as _, SecretString};
+use serde::{Deserialize, Serialize};
+
+use crate::TransferError;
+use crate::access::context::TransferContext;
+use crate::access::environment::Environment;
+
+/// A tree somewhere, such as `file:///dir` or `s3://bucket/prefix`. [`backends`] has the schemes and their options.
+#[derive(Clone, Default)]
+pub struct Location {
+    /// The URI, including its scheme.
+    pub uri: String,
+    /// Non-secret options.
+    pub options: BTreeMap<String, String>,
+    /// Secret options.
+    pub secrets: BTreeMap<String, SecretString>,
+    /// Which of the location's files appear in listings.
+    pub selection: Box<Selection>,
+    /// Where `credentials=agent` looks for an identity.
+    pub environment: Environment,
+    /// The connections, tokens and other state that this location shares with the agent's other locations.
+    pub context: TransferContext,
+}
+
+/// The part of a source that belongs to its dataset; by default all of it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Selection {
+    /// The user's patterns, and whether links are followed.
+    pub filter: SourceFilter,
+    /// The paths at which other sources appear inside this one. A file there fails the listing.
+    pub nested: Vec<String>,
+    /// Whether the location is a home of its dataset. Its manifest then determines the files and modes, so inherited
+    /// ACLs and other people's special files are ignored.
+    pub is_home: bool,
+    /// For a folder: the access rights of the user who named it.
+    #[serde(skip_serializing_if = "FolderAccess::is_unrestricted")]
+    pub folder_access: FolderAccess,
+    /// The directory that followed links must not leave. Only the agent that opens the files decides it.
+    #[serde(skip)]
+    pub link_boundary: Option<PathBuf>,
+    /// A version that the home keeps, and the URI of its area. The agent opens it as a [`crate::kept::KeptVersion`].
+    #[serde(skip)]
+    pub version: Option<(Root, String)>,
+    /// Whether the home that keeps `version` is known to have damaged files.
+    #[serde(skip)]
+    pub is_damaged: bool,
+}
+
+impl fmt::Debug for Location {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // Options can also hold a secret by mistake: only their names are shown.
+        f.debug_struct("Location")
+            .field("uri", &self.redacted())
+            .field("options", &self.options.keys().collect::<Vec<_>>())
+            .field("secrets", &self.secrets.keys().collect::<Vec<_>>())
+            .finish()
+    }
+}
+
+/// The access needed to a backend.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Access {
+    /// Listing and reading.
+    Read,
+    /// Also writing and deleting.
+    Write,
+}
+
+/// A location that appears at a path of the dataset.
+#[derive(Debug, Clone)]
+pub struct SourceMount {
+    /// Where its tree appears; [`RelativePath::root`] for the dataset itself.
+    pub path: RelativePath,
+    /// The location that has the files.
+    pub location: Location,
+}
+
+impl Location {
+    /// A location without options, and with a new [`TransferContext`] that only its clones share.
+    #[must_use]
+    pub fn new(uri: impl Into<String>) -> Self {
+        Self { uri: uri.into(), ..Self::default() }
+    }
+
+    /// The URI without credentials, query and fragment, which people put secrets into.
+    #[must_use]
+    pub fn redacted(&self) -> String {
+        let end = self.uri.find(['?', '#']).unwrap_or(self.uri.len());
+        let bare = &self.uri[..end];
+        let Some((scheme, rest)) = bare.split_once("://") else { return bare.to_owned() };
+        let authority = rest.find('/').unwrap_or(rest.len());
+        let is_name =
+            |at: &usize| backends::find(scheme).is_some_and(|backend| backend.is_name_before_at(&rest[..*at]));
+        match rest[..authority].rfind('@').filter(|at| !is_name(at)) {
+            Some(at) => format!("{scheme}://{}", &rest[at + 1..]),
+            None => bare.to_owned(),
+        }
+    }
+
+    /// The place that the location's URI and options name, without resolving links or host names.
+    pub(crate) fn place(&self) -> Option<Place> {
+        let mut options = self.options.clone();
+        options.extend(self.option("endpoint").map(|endpoint| ("endpoint".to_owned(), endpoint.to_owned())));
+        let has_hidden_server = |key: &str| key != "endpoint" && self.secrets.contains_key(key);
+        Place::new(&self.uri, &place::server(&self.uri, &options, has_hidden_server))
+    }
+
+    /// Refuses an option that the backend neither reads nor ignores.
+    pub(crate) fn check_options(&self) -> Result<(), String> {
+        backends::of_uri(&self.uri).map_or(Ok(()), |backend| backend.check_options(self.option_keys()))
+    }
+
+    /// An option, secret or not.
+    pub(crate) fn option(&self, key: &str) -> Option<&str> {
+        let secret = self.secrets.get(key).map(|secret| secret.expose_secret());
+        secret.or_else(|| self.options.get(key).map(String::as_str))
+    }
+
+    /// An option that is `true` or `false`; off if absent.
+    ///
+    /// # Errors
+    /// If it has another value.
+    pub fn flag(&self, key: &str) -> Result<bool, TransferError> {
+        let value = self.option(key).unwrap_or("false");
+        value.parse().map_err(|_| self.bad(format!("option `{key}` must be true or false")))
+    }
+
+    /// Whether the option `metadata` says to take all file metadata from listings.
+    ///
+    /// # Errors
+    /// If it has an unknown value.
+    pub fn has_listed_metadata(&self) -> Result<bool, TransferError> {
+        match self.option("metadata") {
+            None | Some("objects") => Ok(false),
+            Some("listing") => Ok(true),
+            Some(_) => Err(self.bad("option `metadata` must be `objects` or `listing`")),
+        }
+    }
+
+    /// The names of all options, secret or not.
+    pub(crate) fn option_keys(&self) -> impl Iterator<Item = &str> {
+        self.options.keys().chain(self.secrets.keys()).map(String::as_str)
+    }
+
+    pub(crate) fn bad(&self, why: impl Into<String>) -> TransferError {
+        TransferError::BadLocation { uri: self.redacted(), why: why.into() }
+    }
+
+    pub(crate) fn split(&self) -> Result<(&str, &str), TransferError> {
+        self.uri
+            .split_once("://")
+            .ok_or_else(|| self.bad("it has no scheme; write `file:///dir` or `s3://bucket/prefix`"))
+    }
+
+    /// The directory of a `file` URI. It is taken as written: no percent-decoding, so that every name can be given.
+    pub(crate) fn directory(&self, rest: &str) -> Result<PathBuf, TransferError> {
+        if !rest.starts_with('/') {
+            return Err(self.bad("a file location needs an absolute path, as in `file:///dir`"));
+        }
+        if rest.contains('\0') || rest.split('/').any(|component| component == "..") {
+            return Err(self.bad("the path must not contain `..` or NUL"));
+        }
+        let trimmed = rest.trim_end_matches('/');
+        Ok(PathBuf::from(if trimmed.is_empty() { "/" } else { trimmed }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn debug_shows_no_secret() {
+        let mut location = Location::new("s3://user:pass@bucket/prefix?secret=1");
+        location.secrets.insert("secret_access_key".into(), "hidden".into());
+        location.options.insert("token".into(), "hidden".into());
+        let shown = format!("{location:?}");
+        let expected = r#"Location { uri: "s3://bucket/prefix", options: ["token"], secrets: ["secret_access_key"] }"#;
+        assert_eq!(shown, expected);
+    }
+
+    #[test]
+    fn unknown_scheme_error_lists_supported_schemes() {
+        let message = Location::new("ftp://host/dir").open().err().map(|error| error.to_string());
+        let expected = "open location: scheme \"ftp\" is not supported; supported are file, s3, oss, gs, ";
+        assert!(message.as_ref().is_some_and(|message| message.starts_with(expected)), "{message:?}");
+    }
+}

@@ -1,0 +1,34 @@
+//! Passes observations that a backend makes during a call, such as throttling, up to the flow control of the caller.
+//!
+//! The listener is task-local, so signals pass through every wrapper of a backend. Without one they are dropped.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Signal {
+    /// The store has asked for fewer requests. The call waits and tries again.
+    Throttled,
+    /// A request has failed for a reason that may be overload, and is tried again.
+    Failed,
+    /// One request to a store succeeded in this time.
+    Answered(Duration),
+    /// The call has waited this long for its share of a Link.
+    Limited(Duration),
+}
+
+tokio::task_local! {
+    static LISTENER: Arc<dyn Fn(Signal) + Send + Sync>;
+}
+
+pub(crate) fn send(signal: Signal) {
+    let _ = LISTENER.try_with(|listener| listener(signal));
+}
+
+/// Gives `listener` the signals of `call`.
+pub(crate) fn listen<F: Future>(
+    listener: impl Fn(Signal) + Send + Sync + 'static,
+    call: F,
+) -> impl Future<Output = F::Output> {
+    LISTENER.scope(Arc::new(listener), call)
+}

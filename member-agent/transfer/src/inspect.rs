@@ -1,0 +1,6 @@
+//! Examines a store or a tree without copying it: permissions, health, an inventory of copies, and comparisons.
+
+pub mod check;
+pub mod compare;
+pub mod health;
+pub mod inventory;

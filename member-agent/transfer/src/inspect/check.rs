@@ -1,0 +1,295 @@
+//! Tries every call that copies need against a store, through the same backend that copies use.
+//!
+//! Invariants: the check writes and removes files only in a new directory with a random name; a refused call stops only
+//! the calls that depend on it; anything that the check may have written and has not removed is named in the report.
+
+mod calls;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use fluvial_base::backends;
+use fluvial_base::causes::chain;
+use fluvial_base::manifest::{Digest, File, RelativePath};
+use fluvial_base::storage_check::{CheckReport, CheckedCall, Outcome};
+use futures::future::{BoxFuture, join_all};
+use tokio::time::{Instant, timeout_at};
+
+use self::calls::{CALLS, Call};
+use crate::TransferError;
+use crate::access::location::{Access, Location};
+use crate::backend::uploads::UNRECORDED_UPLOAD;
+use crate::backend::{Attributes, StorageBackend, Tag};
+
+/// These two timeouts together are shorter than the 30 s that a hub waits for an agent.
+const CALLS_TIMEOUT: Duration = Duration::from_secs(20);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(7);
+const DATA: Bytes = Bytes::from_static(b"Written by `fluvial storage check`. It can be deleted.\n");
+
+type Attempt<'a, T> = BoxFuture<'a, Result<T, TransferError>>;
+
+/// Checks a location that is to hold copies.
+///
+/// # Errors
+/// As [`Location::open`].
+pub fn check(location: &Location) -> BoxFuture<'_, Result<CheckReport, TransferError>> {
+    Box::pin(async move {
+        let (backend, scheme) = (location.open_in_place()?, location.split()?.0);
+        let mut check = Check {
+            backend: &*backend,
+            directory: format!(".fluvial-check-{:016x}", rand::random::<u64>()),
+            file: File { size: DATA.len() as u64, mtime_ns: 0, mode: 0o644, digest: Some(Digest::of(&DATA)) },
+            deadline: Instant::now() + CALLS_TIMEOUT,
+            is_unusable: false,
+            results: Vec::new(),
+            written: BTreeSet::new(),
+            uploads: Vec::new(),
+        };
+        check.run().await;
+        if backends::store(scheme).is_some_and(|store| store.finds_uploads) {
+            check.find_upload().await;
+        } else {
+            check.supports(Call::FindUploads, false);
+        }
+        let base = location.redacted();
+        let left_behind =
+            check.clean_up().await.iter().map(|it| format!("{}/{it}", base.trim_end_matches('/'))).collect();
+        Ok(CheckReport { calls: check.calls(scheme), left_behind })
+    })
+}
+
+/// Counts `NotFound` as success, for a call that proves its permission even if the file does not exist.
+fn or_missing<'a, T: 'a>(attempt: Attempt<'a, T>) -> Attempt<'a, ()> {
+    Box::pin(async move {
+        match attempt.await {
+            Ok(_) | Err(TransferError::NotFound { .. }) => Ok(()),
+            Err(error) => Err(error),
+        }
+    })
+}
+
+struct Check<'a> {
+    backend: &'a dyn StorageBackend,
+    directory: String,
+    file: File,
+    deadline: Instant,
+    /// Set once the store has failed in a way that would fail every further call too.
+    is_unusable: bool,
+    /// The results so far. A call may have several, and its first failure counts.
+    results: Vec<(Call, Outcome, String)>,
+    /// The files that the check may have written, and must remove.
+    written: BTreeSet<RelativePath>,
+    uploads: Vec<(RelativePath, String)>,
+}
+
+impl Check<'_> {
+    fn path(&self, name: &str) -> RelativePath {
+        RelativePath::parse(format!("{}/{name}", self.directory).trim_end_matches('/')).expect("the names are plain")
+    }
+
+    fn record(&mut self, call: Call, error: &TransferError) {
+        let is_denied = matches!(error, TransferError::Denied { .. });
+        let has_answered = self.results.iter().any(|(_, outcome, _)| *outcome == Outcome::Ok);
+        self.is_unusable |= match error {
+            TransferError::NoSuchBucket { .. } => true,
+            TransferError::Unreachable { .. } | TransferError::CredentialsRefused { .. } => !has_answered,
+            _ => false,
+        };
+        self.results.push((call, if is_denied { Outcome::Denied } else { Outcome::Failed }, chain(error)));
+    }
+
+    fn supports(&mut self, call: Call, does: bool) {
+        self.results.push((call, if does { Outcome::Ok } else { Outcome::Unsupported }, String::new()));
+    }
+
+    fn late(&self) -> TransferError {
+        let (backend, why) = (self.backend.name().to_owned(), "the check ran out of time".to_owned());
+        TransferError::Unreachable { op: "check", backend, why }
+    }
+
+    /// Makes a call and records its outcome. `creates` is the file that the call writes unless the store refuses it.
+    async fn attempt<T>(&mut self, call: Call, creates: Option<&RelativePath>, attempt: Attempt<'_, T>) -> Option<T> {
+        if self.is_unusable {
+            return None;
+        }
+        let result = timeout_at(self.deadline, attempt).await;
+        self.is_unusable = result.is_err();
+        let result = result.unwrap_or_else(|_| Err(self.late()));
+        if !matches!(
+            result,
+            Err(TransferError::Denied { .. } | TransferError::Refused { .. } | TransferError::ReadOnly { .. })
+        ) {
+            self.written.extend(creates.cloned());
+        }
+        match &result {
+            Ok(_) => self.supports(call, true),
+            Err(error) => self.record(call, error),
+        }
+        result.ok()
+    }
+
+    async fn run(&mut self) {
+        let (backend, file, path, plain) = (self.backend, self.file, self.path("file"), Attributes::default());
+        self.attempt(Call::List, None, or_missing(backend.probe(Access::Read))).await;
+        for directory in [RelativePath::root(), self.path("")] {
+            self.attempt(Call::Write, None, backend.make_directory(&directory, false)).await;
+        }
+        let put = || backend.put(&path, &file, &plain, DATA);
+        if let Some(written) = self.attempt(Call::Write, Some(&path), put()).await {
+            self.supports(Call::Checksums, written.checked);
+            if let Some(bucket) = backend.as_bucket() {
+                self.attempt(Call::Write, None, bucket.check_storage_class(false)).await;
+            }
+            let tag = self.attempt(Call::Replace, None, put()).await.unwrap_or(written).tag;
+            if self.read(&path, &tag).await {
+                let copy = self.path("copy");
+                let attempt = backend.rename(&path, &tag, &copy, &file, &plain);
+                if let Some(None) = self.attempt(Call::CopyInStore, Some(&copy), attempt).await {
+                    self.written.remove(&copy);
+                    self.supports(Call::CopyInStore, false);
+                }
+            }
+            self.attributes().await;
+        } else {
+            // S3 reports that an object is missing only to callers who may list the bucket.
+            if self.outcome(Call::List).0 == Outcome::Ok {
+                self.attempt(Call::Read, None, or_missing(backend.stat(&path))).await;
+            }
+            self.attempt(Call::Delete, None, backend.remove(&path)).await;
+        }
+        if self.upload("parts", false).await.is_some() {
+            self.upload("aborted", true).await;
+        }
+    }
+
+    async fn read(&mut self, path: &RelativePath, tag: &Tag) -> bool {
+        let backend = self.backend;
+        let read = Box::pin(async {
+            backend.stat(path).await?;
+            if backend.read(path, Some(tag), 3, 10).await? == DATA.slice(3..13) {
+                return Ok(());
+            }
+            Err(TransferError::DigestMismatch { backend: backend.name().to_owned(), path: path.to_string() })
+        });
+        self.attempt(Call::Read, None, read).await.is_some()
+    }
+
+    /// Checks metadata and tags. If a store refuses tags, the backend writes the object without them and reports that
+    /// afterwards.
+    async fn attributes(&mut self) -> Option<()> {
+        let (backend, file, path) = (self.backend, self.file, self.path("tagged"));
+        let pairs = || [("check".to_owned(), "1".to_owned())].into();
+        let sent = Attributes {
+            content_type: Some("text/plain".to_owned()),
+            metadata: pairs(),
+            tags: pairs(),
+            ..Attributes::default()
+        };
+        let has_tags = backend.dropped_attributes(&sent).is_none();
+        self.attempt(Call::WriteTags, Some(&path), backend.put(&path, &file, &sent, DATA)).await?;
+        let dropped = backend.dropped_attributes(&sent);
+        if !has_tags {
+            self.supports(Call::WriteTags, false);
+            self.supports(Call::ReadTags, false);
+        } else if let Some(why) = &dropped {
+            self.results.push((Call::WriteTags, Outcome::Denied, why.clone()));
+        }
+        let kept = self.attempt(Call::Metadata, None, backend.attributes(&path)).await?;
+        self.supports(Call::Metadata, (&kept.content_type, &kept.metadata) == (&sent.content_type, &sent.metadata));
+        if dropped.is_none() {
+            if kept.tags == sent.tags {
+                self.supports(Call::ReadTags, true);
+            // S3 hides even the number of tags from callers who may not read tags, so the check has to request them.
+            } else if !self.attempt(Call::ReadTags, None, backend.as_bucket()?.has_tags(&path)).await? {
+                self.supports(Call::WriteTags, false);
+                self.supports(Call::ReadTags, false);
+            }
+        }
+        Some(())
+    }
+
+    /// Checks a multipart upload with one part. If the upload cannot be aborted it is completed, because the resulting
+    /// file may be deletable.
+    async fn upload(&mut self, name: &str, aborts: bool) -> Option<()> {
+        let (backend, file, path) = (self.backend, self.file, self.path(name));
+        let id = self.attempt(Call::UploadParts, None, backend.begin(&path, &file, &Attributes::default())).await?;
+        self.uploads.push((path.clone(), id.clone()));
+        let receipt = self.attempt(Call::UploadParts, None, backend.put_part(&path, &id, 0, 0, DATA)).await?;
+        if self.attempt(Call::ResumeUpload, None, backend.can_continue(&path, &id)).await == Some(false) {
+            self.results.push((Call::ResumeUpload, Outcome::Unsupported, "an interrupted file starts over".to_owned()));
+        }
+        if !aborts || self.attempt(Call::AbortUpload, None, backend.abort(&path, &id)).await.is_none() {
+            self.attempt(Call::UploadParts, Some(&path), backend.complete(&path, &id, &file, &[receipt])).await?;
+        }
+        self.uploads.pop().map(drop)
+    }
+
+    /// Checks that an upload can be aborted without its id. A backend only logs a refusal to search for uploads, so the
+    /// check tests whether the upload still exists afterwards.
+    async fn find_upload(&mut self) -> Option<()> {
+        if [Call::ResumeUpload, Call::AbortUpload].map(|call| self.outcome(call).0) != [Outcome::Ok; 2] {
+            return None;
+        }
+        let (backend, file, path) = (self.backend, self.file, self.path("lost"));
+        let id = self.attempt(Call::FindUploads, None, backend.begin(&path, &file, &Attributes::default())).await?;
+        self.uploads.push((path.clone(), id.clone()));
+        self.attempt(Call::FindUploads, None, backend.abort(&path, UNRECORDED_UPLOAD)).await?;
+        if self.attempt(Call::FindUploads, None, backend.can_continue(&path, &id)).await? {
+            self.results.push((Call::FindUploads, Outcome::Denied, String::new()));
+        }
+        Some(())
+    }
+
+    /// Removes what the check has written. Returns what could not be removed.
+    async fn clean_up(&mut self) -> Vec<String> {
+        let (backend, deadline, mut left) = (self.backend, Instant::now() + CLEANUP_TIMEOUT, Vec::new());
+        let (files, uploads, directory) = (self.written.clone(), self.uploads.clone(), self.path(""));
+        let mut attempts: Vec<(Call, String, Attempt<'_, ()>)> = Vec::new();
+        for path in &files {
+            attempts.push((Call::Delete, path.to_string(), backend.remove(path)));
+        }
+        for (path, id) in &uploads {
+            attempts.push((Call::AbortUpload, format!("{path} (upload {id})"), backend.abort(path, id)));
+        }
+        let mut running = Vec::new();
+        for (call, what, attempt) in attempts {
+            running.push(async move { (call, what, timeout_at(deadline, attempt).await) });
+        }
+        for (call, what, result) in join_all(running).await {
+            match result.unwrap_or_else(|_| Err(self.late())) {
+                Ok(()) => self.supports(call, true),
+                Err(error) => {
+                    self.record(call, &error);
+                    left.push(what);
+                }
+            }
+        }
+        let is_emptied = left.is_empty() && !files.is_empty();
+        if is_emptied && !matches!(timeout_at(deadline, backend.remove(&directory)).await, Ok(Ok(()))) {
+            left.push(format!("{directory}/"));
+        }
+        left
+    }
+
+    fn outcome(&self, call: Call) -> (Outcome, &str) {
+        let results = self.results.iter().filter(|result| result.0 == call);
+        let worst = results.min_by_key(|(_, outcome, _)| *outcome == Outcome::Ok);
+        worst.map_or((Outcome::Skipped, "an earlier call did not work"), |(_, outcome, message)| (*outcome, message))
+    }
+
+    fn calls(&self, scheme: &str) -> Vec<CheckedCall> {
+        let line = |&(call, name, permissions): &(Call, &str, [&str; 4])| {
+            let (outcome, message) = self.outcome(call);
+            let fallback = if outcome != Outcome::Ok && message.is_empty() { call.fallback() } else { None };
+            CheckedCall {
+                name: name.to_owned(),
+                required: call.fallback().is_none() && outcome != Outcome::Unsupported,
+                outcome,
+                permission: if outcome == Outcome::Denied { calls::permission(scheme, permissions) } else { None },
+                message: fallback.unwrap_or(message).to_owned(),
+            }
+        };
+        CALLS.iter().map(line).collect()
+    }
+}

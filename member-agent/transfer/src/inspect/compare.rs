@@ -1,0 +1,156 @@
+//! Compares sources with a version that was once copied from them. It needs no access to that copy, and writes nothing.
+//!
+//! A file is read unless the journal of the copy has its digest for the revision that is listed now.
+
+use fluvial_base::causes::chain;
+use fluvial_base::file_report::{FileReason, ReportedFile, Summary};
+use fluvial_base::manifest::{Entry, RelativePath, Root, walk};
+use fluvial_base::transfer::Changes;
+use futures::{StreamExt as _, stream};
+
+use crate::backend::local::blocking;
+use crate::backend::{Detail, Tag};
+use crate::hashing::digest;
+use crate::records::listing::{Listed, Listing, OpenMount, PAGE, Rows};
+use crate::{BlockStore, Journal, TransferError};
+
+const CONCURRENT_READS: usize = 16;
+
+/// The version that the sources are compared with.
+#[derive(Clone)]
+pub struct Baseline {
+    /// A manifest with digests, whose blocks are in the store.
+    pub root: Root,
+    /// The journal and the job that copied the version. Without them every file is read.
+    pub copied_by: Option<(Journal, String)>,
+}
+
+/// Lists the sources, and counts and names the files that differ from the baseline. Without a baseline, all files count
+/// as added and none is named.
+///
+/// # Errors
+/// If a source cannot be listed, or a read fails for a reason that concerns more than its file.
+pub async fn compare_sources(
+    mounts: &[OpenMount],
+    baseline: Option<Baseline>,
+    blocks: &BlockStore,
+) -> Result<(Changes, Summary), TransferError> {
+    let scratch = blocks.scratch()?;
+    let listing = Listing::of_sources(&scratch.path().join("listed"), mounts).await?;
+    let Some(baseline) = baseline else {
+        return blocking(move || {
+            Ok((Changes { added: listing.sums()?.files, ..Changes::default() }, Summary::default()))
+        })
+        .await;
+    };
+    let details: Vec<Detail> = mounts.iter().map(|mount| mount.backend.source_detail()).collect();
+    let (listed, store, file) = (listing.clone(), blocks.clone(), scratch.path().join("unsure"));
+    let (mut changes, unsure) = blocking(move || {
+        let unsure = Listing::create(&file)?;
+        Ok((by_listing(&listed, &details, &baseline, &store, &unsure)?, unsure))
+    })
+    .await?;
+
+    let mut after = None;
+    loop {
+        let page = unsure.page(after.as_ref())?;
+        let Some(last) = page.last() else { break };
+        after = Some(last.path.clone());
+        let reads: Vec<_> = page.iter().map(|row| has_contents(&mounts[row.mount], row)).collect();
+        let results: Vec<_> = stream::iter(reads).buffered(CONCURRENT_READS).collect().await;
+        for (row, result) in page.iter().zip(results) {
+            match result {
+                Ok(true) => changes.compared += 1,
+                Ok(false) | Err(TransferError::Changed { .. } | TransferError::NotFound { .. }) => {
+                    note(&listing, &row.path, FileReason::Changed, &mut changes.changed)?;
+                }
+                Err(error) => match error.unreadable_file() {
+                    Some(reason) => listing.report(&ReportedFile::new(&row.path, reason, chain(&error)))?,
+                    None => return Err(error),
+                },
+            }
+        }
+    }
+    let blocks = blocks.clone();
+    blocking(move || Ok((changes, listing.store_report(&blocks)?))).await
+}
+
+fn note(listing: &Listing, path: &RelativePath, reason: FileReason, count: &mut u64) -> Result<(), TransferError> {
+    *count += 1;
+    listing.report(&ReportedFile::new(path, reason, ""))
+}
+
+/// Compares the files that can be judged without a request. The other files go to `unsure`, with the entries that they
+/// should have.
+fn by_listing(
+    listing: &Listing,
+    details: &[Detail],
+    baseline: &Baseline,
+    blocks: &BlockStore,
+    unsure: &Listing,
+) -> Result<Changes, TransferError> {
+    let (mut changes, mut added, mut page) = (Changes::default(), 0, Vec::new());
+    let mut new = |row: Listed| match row.entry {
+        Entry::Directory { .. } => Ok(()),
+        _ => note(listing, &row.path, FileReason::Added, &mut added),
+    };
+    let mut rows = Rows::of(listing);
+    for entry in walk(baseline.root, blocks.getter()) {
+        let (path, entry) = entry.map_err(|source| TransferError::Manifest { op: "compare a source", source })?;
+        if entry.is_directory() {
+            continue;
+        }
+        let Some(row) = rows.seek_past(&path, &mut new)?.filter(|row| !row.entry.is_directory()) else {
+            if !is_unlisted(listing, &path)? {
+                note(listing, &path, FileReason::Removed, &mut changes.removed)?;
+            }
+            continue;
+        };
+        let done = baseline.copied_by.as_ref().map(|(journal, job)| journal.done_file(job, &path)).transpose()?;
+        let (detail, expected) = (details[row.mount], Listed { entry, ..row.clone() });
+        let has_revision = |tag: &Tag| !tag.0.is_empty() && *tag == row.revision(detail);
+        if done
+            .flatten()
+            .is_some_and(|done| is_recorded_as(&done.entry, &expected.entry) && has_revision(&done.source_tag))
+        {
+            changes.unchanged += 1;
+        } else if row.size() == expected.size() {
+            page.push(expected);
+        } else {
+            note(listing, &path, FileReason::Changed, &mut changes.changed)?;
+        }
+        if page.len() == PAGE {
+            unsure.put(&std::mem::take(&mut page))?;
+        }
+    }
+    while let Some(row) = rows.next()? {
+        new(row)?;
+    }
+    unsure.put(&page)?;
+    Ok(Changes { added, ..changes })
+}
+
+/// Whether a journal record matches the expected entry. The record of a server-side copy has no digest, although the
+/// version may have got one from another copy.
+fn is_recorded_as(recorded: &Entry, expected: &Entry) -> bool {
+    recorded == expected || *recorded == expected.without_digest()
+}
+
+/// Whether a path may exist although the listing lacks it.
+fn is_unlisted(listing: &Listing, path: &RelativePath) -> Result<bool, TransferError> {
+    for path in std::iter::successors(Some(path.clone()), RelativePath::parent) {
+        if listing.reported(&path)?.is_some_and(FileReason::is_failure) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Whether the source's file or link has the contents of `expected`.
+async fn has_contents(mount: &OpenMount, expected: &Listed) -> Result<bool, TransferError> {
+    let (backend, path) = (&*mount.backend, mount.below(&expected.path));
+    match &expected.entry {
+        Entry::File(file) => digest::has_contents(backend, &path, &expected.tag, file).await,
+        link => Ok(backend.describe(&path).await?.entry == *link),
+    }
+}

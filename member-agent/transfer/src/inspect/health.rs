@@ -1,0 +1,113 @@
+//! Finds out cheaply whether a Storage answers, and whether copies in it still have any file.
+//!
+//! Invariant: nothing is written. If the file that the last health check found in a copy is still there, the copy costs
+//! one request and no listing.
+
+use std::time::Duration;
+
+use fluvial_base::manifest::RelativePath;
+use fluvial_base::storage_check::CheckedCopy;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use tokio::sync::mpsc;
+
+use crate::TransferError;
+use crate::access::location::{Access, Location};
+use crate::backend::{Detail, Found, Reader};
+use crate::gate::claims::UNMOUNTED;
+
+/// How long one request may take. The backend's own retries take longer, and would only delay reporting an outage.
+const TIMEOUT: Duration = Duration::from_secs(5);
+const CONCURRENCY: usize = 8;
+
+/// Awaits a request, and treats a timeout as an outage.
+///
+/// # Errors
+/// The request's, or [`TransferError::Unreachable`].
+pub async fn in_time<T>(
+    name: &str,
+    request: impl Future<Output = Result<T, TransferError>>,
+) -> Result<T, TransferError> {
+    let late = |_| TransferError::Unreachable {
+        op: "read",
+        backend: name.to_owned(),
+        why: format!("no answer within {TIMEOUT:?}"),
+    };
+    tokio::time::timeout(TIMEOUT, request).await.map_err(late)?
+}
+
+/// The first file that a listing shows.
+async fn any_file(backend: &dyn Reader) -> Result<Option<RelativePath>, TransferError> {
+    let (sender, mut entries) = mpsc::channel::<Found>(1);
+    let first = async move {
+        while let Some(found) = entries.recv().await {
+            if !found.entry.is_directory() {
+                return Some(found.path);
+            }
+        }
+        None
+    };
+    match tokio::join!(backend.list(Detail::Tags, sender), first) {
+        (_, Some(path)) => Ok(Some(path)),
+        (Ok(()) | Err(TransferError::NotFound { .. }), None) => Ok(None),
+        (Err(error), None) => Err(error),
+    }
+}
+
+async fn check_copy(storage: &Location, root: &dyn Reader, copy: CheckedCopy) -> Result<CheckedCopy, TransferError> {
+    let known = copy.file.as_ref().map(|file| format!("{}/{file}", copy.path));
+    if let Some(path) = known.and_then(|path| RelativePath::parse(path.trim_start_matches('/')).ok()) {
+        match in_time(root.name(), root.stat(&path)).await {
+            Ok(_) => return Ok(copy),
+            Err(error) if error.is_transient() => return Err(error),
+            Err(_) => {}
+        }
+    }
+    let uri = format!("{}/{}", storage.uri.trim_end_matches('/'), copy.path);
+    let backend = Location { uri: uri.trim_end_matches('/').to_owned(), ..storage.clone() }.open_in_place()?;
+    let file = in_time(root.name(), any_file(&*backend)).await?;
+    Ok(CheckedCopy { file: file.map(|path| path.to_string()), ..copy })
+}
+
+/// Returns each copy with one of its files, if it has any.
+///
+/// # Errors
+/// If the Storage does not answer, refuses, or is a folder without any file, as a volume is that is not mounted.
+pub async fn check_copies(storage: &Location, copies: Vec<CheckedCopy>) -> Result<Vec<CheckedCopy>, TransferError> {
+    let root = storage.open_in_place()?;
+    if copies.is_empty() {
+        return match in_time(root.name(), root.probe(Access::Read)).await {
+            Ok(()) | Err(TransferError::NotFound { .. }) => Ok(copies),
+            Err(error) => Err(error),
+        };
+    }
+    let checks: Vec<_> = copies.into_iter().map(|copy| check_copy(storage, &*root, copy)).collect();
+    let found: Vec<CheckedCopy> = stream::iter(checks).buffered(CONCURRENCY).try_collect().await?;
+    if root.capabilities().has_directories()
+        && found.iter().all(|copy| copy.file.is_none())
+        && in_time(root.name(), any_file(&*root)).await?.is_none()
+    {
+        return Err(storage.bad(UNMOUNTED));
+    }
+    Ok(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_missing_copy_is_told_from_a_missing_volume() {
+        let directory = tempfile::tempdir().unwrap();
+        let storage = Location::new(format!("file://{}", directory.path().display()));
+        std::fs::create_dir_all(directory.path().join("here/below")).unwrap();
+        std::fs::create_dir_all(directory.path().join("emptied/below")).unwrap();
+        std::fs::write(directory.path().join("here/below/new"), "1").unwrap();
+        let copies =
+            || ["here", "emptied", "gone"].map(|path| CheckedCopy { path: path.into(), file: Some("old".into()) });
+        let files: Vec<_> =
+            check_copies(&storage, copies().into()).await.unwrap().into_iter().map(|copy| copy.file).collect();
+        assert_eq!(files, [Some("below/new".to_owned()), None, None]);
+        std::fs::remove_dir_all(directory.path().join("here")).unwrap();
+        assert!(check_copies(&storage, copies().into()).await.unwrap_err().to_string().contains("mount its volume"));
+    }
+}

@@ -1,0 +1,236 @@
+//! Finds the copies in a Storage by their claims and descriptions, and compares them with their manifests. Nothing is written.
+//!
+//! Invariant: manifests from a Storage are untrusted, and are walked only after [`check_manifests`] has bounded their size.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::ops::ControlFlow;
+
+use fluvial_base::claim::{Claim, DIRECTORY};
+use fluvial_base::manifest::{
+    BlockHash, BlockRef, Change, Difference, Entry, Item, Node, ReadError, RelativePath, Root, Totals, decode, diff,
+    walk,
+};
+
+use crate::backend::local::blocking;
+use crate::backend::{Detail, check_link};
+use crate::gate::claims;
+use crate::kept::{Inventory, Keep, Keeper};
+use crate::records::description::{self, CATALOG, Series, below};
+use crate::records::listing::{Listed, Listing, OpenMount, for_each_file};
+use crate::{BlockStore, Location, TransferError};
+
+/// The most copies that are looked for in one Storage.
+const MAX_COPIES: usize = 1_000_000;
+/// The most series of one copy that are remembered. Normally a hub leaves only one.
+const MAX_SERIES: usize = 16;
+/// Limits for untrusted manifests. Equal directories share their blocks, so a few blocks could describe more entries
+/// than can ever be walked.
+const MAX_SHARING: u64 = 1000;
+const MAX_SHARED_ENTRIES: u64 = 1_000_000;
+
+/// A copy that has a claim, a description, or both.
+#[derive(Debug, Default)]
+pub struct Candidate {
+    /// The name of the directory with the copy's descriptions.
+    pub key: String,
+    /// The copy's path in the Storage, if the copy has a claim.
+    pub path: Option<String>,
+    series: Vec<Series>,
+}
+
+impl Candidate {
+    /// Returns the copy's claim if it can be read, and the copy's series, starting with the one that most likely
+    /// belongs to that claim.
+    ///
+    /// # Errors
+    /// If the Storage fails.
+    pub async fn inspect(&self, storage: &Location) -> Result<(Option<Claim>, Vec<Series>), TransferError> {
+        let claim = match &self.path {
+            Some(path) => claims::read(storage, path).await?,
+            None => None,
+        };
+        let mut series = self.series.clone();
+        series.sort_by_key(|series| std::cmp::Reverse(series.rank(claim.as_ref())));
+        Ok((claim, series))
+    }
+}
+
+/// The copies in a Storage, in the order of their paths.
+///
+/// # Errors
+/// If the Storage cannot be listed, or has too many.
+pub async fn candidates(storage: &Location) -> Result<Vec<Candidate>, TransferError> {
+    // A folder or bucket that is gone must not look like an empty one.
+    match storage.open()?.probe(crate::Access::Read).await {
+        Err(TransferError::NotFound { .. }) if !storage.open()?.capabilities().has_directories() => {}
+        probed => probed?,
+    }
+    let mut found: BTreeMap<String, Candidate> = BTreeMap::new();
+    for_each_file(&below(storage, &format!("{DIRECTORY}/{}", claims::CLAIMS)), |file| {
+        if let Some(path) = file.path.parent().filter(|path| !path.is_root() && file.path.name() == Some(claims::FILE))
+        {
+            found.entry(description::key(path.as_str())).or_default().path = Some(path.to_string());
+        }
+        found.len() <= MAX_COPIES
+    })
+    .await?;
+    for_each_file(&below(storage, &format!("{DIRECTORY}/{CATALOG}")), |file| {
+        if let [key, series, "0"] = file.path.components().collect::<Vec<_>>()[..]
+            && description::is_key(key)
+            && let Some(series) = Series::parse(series)
+        {
+            let known = &mut found.entry(key.to_owned()).or_default().series;
+            if known.len() < MAX_SERIES {
+                known.push(series);
+            }
+        }
+        found.len() <= MAX_COPIES
+    })
+    .await?;
+    if found.len() > MAX_COPIES {
+        return Err(storage.bad(format!("it has more than {MAX_COPIES} claims and descriptions")));
+    }
+    let mut found: Vec<Candidate> = found.into_iter().map(|(key, candidate)| Candidate { key, ..candidate }).collect();
+    found.sort_by(|one, other| one.path.cmp(&other.path));
+    Ok(found)
+}
+
+fn references(node: &Node) -> Vec<BlockRef> {
+    match node {
+        Node::Index { children, .. } => children.iter().map(|child| child.block).collect(),
+        Node::Page(entries) => {
+            let block = |item: &Item| if let Item::Directory { block, .. } = item { Some(*block) } else { None };
+            entries.iter().filter_map(|entry| block(&entry.item)).collect()
+        }
+    }
+}
+
+/// Checks that the manifests are complete and well formed, and returns their totals. It blocks the thread.
+///
+/// # Errors
+/// What is wrong with one.
+pub fn check_manifests(roots: &[Root], blocks: &BlockStore) -> Result<Vec<Totals>, String> {
+    let (get, mut totals, mut said) = (blocks.getter(), HashMap::new(), HashSet::new());
+    let mut waiting: Vec<BlockHash> = roots.iter().map(|root| root.block()).collect();
+    let mut entries: u64 = 0;
+    while let Some(hash) = waiting.pop() {
+        if totals.contains_key(&hash) {
+            continue;
+        }
+        let node = get(&hash).and_then(|bytes| decode(&bytes).ok());
+        let node = node.ok_or_else(|| format!("block {hash} of its manifests is missing"))?;
+        if let Node::Page(page) = &node {
+            entries += page.len() as u64;
+        }
+        totals.insert(hash, node.totals());
+        waiting.extend(references(&node).into_iter().filter(|it| said.insert((it.hash, it.totals))).map(|it| it.hash));
+    }
+    if let Some((hash, _)) = said.iter().find(|(hash, sums)| totals.get(hash) != Some(sums)) {
+        return Err(format!("block {hash} of its manifests has other totals than its parent says"));
+    }
+    let totals: Vec<Totals> = roots.iter().map(|root| totals.get(&root.block()).copied().unwrap_or_default()).collect();
+    let most = entries.saturating_mul(MAX_SHARING).saturating_add(MAX_SHARED_ENTRIES);
+    if totals.iter().any(|it| it.files.saturating_add(it.dirs) > most) {
+        return Err(format!("its manifests repeat {entries} entries more than {most} times in all"));
+    }
+    let check = |path: &RelativePath, entry: &Entry| match entry {
+        Entry::Symlink { target } => check_link(path, target).map_err(|why| format!("{path:?}: {why}")),
+        Entry::File(_) | Entry::Directory { .. } => Ok(()),
+    };
+    let invalid = |error: ReadError| fluvial_base::causes::chain(&error);
+    let Some((own, kept)) = roots.split_first() else { return Ok(totals) };
+    walk(*own, get.clone())
+        .try_for_each(|found| found.map_err(invalid).and_then(|(path, entry)| check(&path, &entry)))?;
+    for root in kept {
+        let mut checked = Ok(());
+        let mut visit = |Difference { path, change }| {
+            if let Change::Added(entry) | Change::Changed { after: entry, .. } = change {
+                checked = check(&path, &entry);
+            }
+            if checked.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        };
+        let _ = diff(*own, *root, &get, &mut visit).map_err(invalid)?;
+        checked?;
+    }
+    Ok(totals)
+}
+
+/// The result of comparing a copy with its manifests.
+#[derive(Debug)]
+pub struct Findings {
+    /// The first file of the copy's own manifest that is missing or has another size.
+    pub differing: Option<String>,
+    pub inventory: Inventory,
+}
+
+/// Lists the copy at `path` and its `area`. `root` and `kept` have passed [`check_manifests`].
+///
+/// # Errors
+/// If the Storage fails.
+pub async fn compare(
+    storage: &Location,
+    (path, area): (&str, &str),
+    root: Root,
+    kept: &[Root],
+    blocks: &BlockStore,
+) -> Result<Findings, TransferError> {
+    let (scratch, backend) = (blocks.scratch()?, below(storage, path).open_in_place()?);
+    let (file, mount) =
+        (scratch.path().join("copy"), OpenMount { path: RelativePath::root(), backend: backend.clone() });
+    let listing = match Listing::of(&file, &[mount], Detail::Tags).await {
+        Err(TransferError::NotFound { .. }) => Listing::create(&file)?,
+        listing => listing?,
+    };
+    let get = blocks.getter();
+    let differing = blocking(move || {
+        for found in walk(root, get) {
+            let (path, entry) = found.map_err(|source| TransferError::Manifest { op: "compare a copy", source })?;
+            if entry.is_directory() {
+                continue;
+            }
+            let Some(there) = listing.get(&path)? else { return Ok(Some(path.to_string())) };
+            if there.entry.is_directory() || there.size() != (Listed { entry, ..there.clone() }).size() {
+                return Ok(Some(path.to_string()));
+            }
+        }
+        Ok(None)
+    })
+    .await?;
+    let keep = Keep { area: below(storage, &format!("{DIRECTORY}/{area}")), roots: kept.to_vec() };
+    let inventory = Keeper::open(&keep, blocks)?.inventory(&*backend, root, false).await?;
+    Ok(Findings { differing, inventory })
+}
+
+#[cfg(test)]
+mod tests {
+    use fluvial_base::manifest::{File, PageEntry};
+
+    use super::*;
+
+    #[test]
+    fn manifests_that_no_scan_would_build_are_refused() {
+        let folder = tempfile::tempdir().unwrap();
+        let blocks = BlockStore::open(folder.path()).unwrap();
+        let page = |items: Vec<Item>| {
+            let entry = |(at, item)| PageEntry { name: format!("{at:04}"), item };
+            let node = Node::Page(items.into_iter().enumerate().map(entry).collect());
+            BlockRef { hash: blocks.put(&node.encode()).unwrap(), totals: node.totals() }
+        };
+        let parent = |block, count| page(vec![Item::Directory { block, mode: 0o755 }; count]);
+        let check =
+            |all: &[BlockRef]| check_manifests(&all.iter().map(|it| it.hash.into()).collect::<Vec<_>>(), &blocks);
+        let file = page(vec![Item::File(File { size: 7, mtime_ns: 0, mode: 0o644, digest: None })]);
+        assert_eq!(check(&[parent(file, 2)]), Ok(vec![Totals { files: 2, dirs: 2, bytes: 14 }]));
+        let link = page(vec![Item::Symlink { target: "../out".into() }]);
+        for (roots, expected) in [
+            (vec![parent(BlockRef { hash: BlockHash::of(b"gone"), ..file }, 1)], "is missing"),
+            (vec![parent(BlockRef { totals: Totals::default(), ..file }, 1)], "other totals"),
+            (vec![parent(parent(parent(file, 1000), 1000), 1000)], "repeat"),
+            (vec![link], "outside the tree"),
+            (vec![file, link], "outside the tree"),
+        ] {
+            let why = check(&roots).unwrap_err();
+            assert!(why.contains(expected), "{why}");
+        }
+    }
+}

@@ -1,0 +1,8 @@
+//! What is stored about a tree: its listing, its manifest blocks, the journal of its copy, and its description.
+
+pub mod blocks;
+pub mod database;
+pub mod description;
+pub mod journal;
+pub mod listing;
+pub mod table_formats;

@@ -1,0 +1,350 @@
+//! Stores a copy's description and manifests in the copy's Storage. The model crate defines the contents of the
+//! description.
+//!
+//! `STORAGE/.fluvial-versions/catalog/KEY/SERIES/` has the entries `0`, `1`, …. Each has the whole description, and the manifest
+//! blocks that the entries before it lack. Blocks that do not fit go into parts `ENTRY.PART`, which are written first.
+//!
+//! Invariants: a series is never written by two hubs, and no entry is replaced by one that says something else; an older series is
+//! removed only after entry 0 of a newer one is durable.
+
+mod object;
+
+use std::collections::{BTreeSet, HashSet};
+use std::fmt;
+
+use bytes::Bytes;
+use fluvial_base::claim::{Claim, DIRECTORY};
+use fluvial_base::manifest::{BlockHash, File, RelativePath, Root, decode, short_hash};
+use futures::future::BoxFuture;
+
+use self::object::{MAX_OBJECT_BYTES, Object, PART_BYTES};
+use crate::backend::local::blocking;
+use crate::backend::{Attributes, StorageBackend};
+use crate::records::listing::for_each_file;
+use crate::{BlockStore, Location, TransferError};
+
+/// The name of the directory of descriptions inside Fluvial's own directory.
+pub(crate) const CATALOG: &str = "catalog";
+/// Enough for the manifests of some hundred million files.
+const MAX_PARTS: u32 = 4096;
+/// More entries than any hub puts into a series.
+const MAX_ENTRIES: u32 = 256;
+/// How many earlier series a new one removes.
+const MAX_REMOVED: usize = 64;
+
+/// Returns a manifest block, from the hub if necessary.
+pub type Fetch<'a> = &'a (dyn Fn(BlockHash) -> BoxFuture<'a, Result<Bytes, TransferError>> + Sync);
+
+/// The name of a series of entries. Among the series of one owner, a greater name is newer.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Series {
+    /// A hash of the fleet and the copy.
+    owner: String,
+    epoch: u64,
+    number: u64,
+}
+
+impl Series {
+    pub(crate) fn new(claim: &Claim, number: u64) -> Self {
+        Self { owner: short_hash(&format!("{} {}", claim.fleet.id, claim.copy), 16), epoch: claim.fleet.epoch, number }
+    }
+
+    pub(crate) fn parse(name: &str) -> Option<Self> {
+        let (owner, rest) = name.split_once('.')?;
+        let (epoch, number) = rest.split_once('.')?;
+        let series = Self { owner: owner.to_owned(), epoch: epoch.parse().ok()?, number: number.parse().ok()? };
+        (is_key(owner) && series.to_string() == name).then_some(series)
+    }
+
+    /// Ranks the series that may describe the copy with this claim. The series with the greatest rank is the most
+    /// likely one.
+    pub(crate) fn rank(&self, claim: Option<&Claim>) -> (Option<u64>, u64) {
+        let is_own = claim.is_some_and(|claim| Self::new(claim, 0).owner == self.owner);
+        (is_own.then_some(self.epoch), self.number)
+    }
+}
+
+impl fmt::Display for Series {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}.{}", self.owner, self.epoch, self.number)
+    }
+}
+
+/// The directory name for the descriptions of the copy at a path of its Storage.
+#[must_use]
+pub fn key(path: &str) -> String {
+    short_hash(path, 32)
+}
+
+pub(crate) fn is_key(name: &str) -> bool {
+    !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+/// A location in a Storage.
+pub(crate) fn below(storage: &Location, path: &str) -> Location {
+    Location { uri: format!("{}/{path}", storage.uri.trim_end_matches('/')), ..storage.clone() }
+}
+
+/// The location of the journal backup of the copy at `path`. The backup is removed together with the copy's
+/// descriptions.
+pub(crate) fn journal_of(storage: &Location, path: &str) -> Location {
+    below(storage, &format!("{}/journal", directory(&key(path))))
+}
+
+fn directory(key: &str) -> String {
+    format!("{DIRECTORY}/{CATALOG}/{key}")
+}
+
+/// An entry that is to be written.
+#[derive(Debug, Clone)]
+pub struct Update {
+    /// The description, as one line of JSON.
+    pub text: String,
+    pub series: u64,
+    pub number: u32,
+    /// The roots of the manifests that the entry describes, starting with the copy's own.
+    pub roots: Vec<Root>,
+    /// The roots that the previous entry described.
+    pub written_roots: Vec<Root>,
+}
+
+/// The objects of one entry.
+struct Entry<'a> {
+    backend: &'a dyn StorageBackend,
+    name: String,
+}
+
+impl Entry<'_> {
+    fn path(&self, part: Option<u32>) -> Result<RelativePath, TransferError> {
+        let path = part.map_or_else(|| self.name.clone(), |part| format!("{}.{part}", self.name));
+        RelativePath::parse(&path).map_err(|error| TransferError::Build { why: error.to_string() })
+    }
+
+    /// Writes one object. Only the agent may read it, because it names files that their directories may hide from other
+    /// users.
+    async fn put(&self, part: Option<u32>, object: &Object) -> Result<(), TransferError> {
+        let (path, data) = (self.path(part)?, object.encode());
+        let mtime_ns = i64::try_from(jiff::Timestamp::now().as_nanosecond()).unwrap_or_default();
+        let file = File { size: data.len() as u64, mtime_ns, mode: 0o600, digest: None };
+        match self.backend.put(&path, &file, &Attributes::default(), data.clone()).await {
+            // Removing another copy may have just removed a parent directory, so try once more.
+            Err(TransferError::NotFound { .. }) => self.backend.put(&path, &file, &Attributes::default(), data).await?,
+            written => written?,
+        };
+        self.backend.sync(&[path]).await
+    }
+
+    /// Reads an object, and stores its blocks. The inner error says how it is damaged.
+    async fn get(&self, part: Option<u32>, blocks: &BlockStore) -> Result<Result<Object, String>, TransferError> {
+        let (path, blocks) = (self.path(part)?, blocks.clone());
+        let (_, data) = self.backend.fetch(&path, MAX_OBJECT_BYTES).await?;
+        blocking(move || {
+            let object = Object::decode(&data).map_err(|why| format!("{path} {why}"));
+            object.iter().flat_map(|object| &object.blocks).try_for_each(|block| blocks.put(block).map(drop))?;
+            Ok(object)
+        })
+        .await
+    }
+
+    /// Stores the blocks of all parts, and returns the description. `None` if the entry does not exist.
+    async fn read(&self, blocks: &BlockStore) -> Result<Option<Result<String, String>>, TransferError> {
+        let head = match self.get(None, blocks).await {
+            Err(TransferError::NotFound { .. }) => return Ok(None),
+            Ok(Err(why)) => return Ok(Some(Err(why))),
+            Ok(Ok(head)) => head,
+            Err(error) => return Err(error),
+        };
+        if head.parts > MAX_PARTS {
+            return Ok(Some(Err(format!("{} has {} parts; at most {MAX_PARTS} are allowed", self.name, head.parts))));
+        }
+        for part in 0..head.parts {
+            match self.get(Some(part), blocks).await {
+                Err(TransferError::NotFound { .. }) => {
+                    return Ok(Some(Err(format!("{}.{part} is missing", self.name))));
+                }
+                Ok(Err(why)) => return Ok(Some(Err(why))),
+                Ok(Ok(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(Some(Ok(head.text)))
+    }
+}
+
+/// Writes an entry for the copy with this claim. The first entry of a series also removes the earlier series.
+pub(crate) async fn write(
+    storage: &Location,
+    claim: &Claim,
+    update: &Update,
+    blocks: &BlockStore,
+    fetch: Fetch<'_>,
+) -> Result<(), TransferError> {
+    let (backend, series) = (storage.open_in_place()?, Series::new(claim, update.series));
+    let entry =
+        Entry { backend: &*backend, name: format!("{}/{series}/{}", directory(&key(&claim.path)), update.number) };
+    let (mut object, mut bytes, mut parts) = (Object::default(), 0, 0);
+    // The new trees and the copy's earlier one are opened level by level, and only where they differ.
+    let mut known: HashSet<BlockHash> = update.written_roots.iter().map(|root| root.block()).collect();
+    let mut old = Vec::from_iter(update.written_roots.first().map(|root| root.block()));
+    let mut new: Vec<BlockHash> = update.roots.iter().map(|root| root.block()).collect();
+    while !new.is_empty() {
+        let mut next = Vec::new();
+        for hash in new {
+            if !known.insert(hash) {
+                continue;
+            }
+            let block = fetch(hash).await?;
+            let node = decode(&block).map_err(|error| TransferError::Build { why: error.to_string() })?;
+            next.extend(node.below());
+            bytes += block.len() + size_of::<u32>();
+            object.blocks.push(block);
+            if bytes >= PART_BYTES {
+                entry.put(Some(parts), &std::mem::take(&mut object)).await?;
+                (bytes, parts) = (0, parts + 1);
+            }
+        }
+        // If an earlier block is gone from this machine, the entry only becomes larger than necessary.
+        let get = blocks.getter();
+        let children =
+            move || Ok(old.iter().filter_map(|hash| decode(&get(hash)?).ok()).flat_map(|it| it.below()).collect());
+        old = blocking(children).await?;
+        let shared: HashSet<&BlockHash> = next.iter().collect();
+        old.retain(|hash| known.insert(*hash) && !shared.contains(hash));
+        new = next;
+    }
+    let head = Object { text: update.text.clone(), parts, ..object };
+    if let Some(why) = head.excess().or_else(|| (parts > MAX_PARTS).then(|| format!("it has over {MAX_PARTS} parts"))) {
+        return Err(TransferError::Build { why: format!("the description is too large: {why}") });
+    }
+    entry.put(None, &head).await?;
+    if update.number == 0
+        && let Err(error) = remove_earlier(storage, &claim.path, &series).await
+    {
+        tracing::warn!(error = &error as &dyn std::error::Error, "cannot remove an earlier description of a copy");
+    }
+    Ok(())
+}
+
+async fn remove_earlier(storage: &Location, path: &str, own: &Series) -> Result<(), TransferError> {
+    let (all, mut earlier) = (below(storage, &directory(&key(path))), BTreeSet::new());
+    for_each_file(&all, |found| {
+        let series = found.path.components().next().and_then(Series::parse);
+        earlier.extend(series.filter(|series| series.owner != own.owner || series < own));
+        earlier.len() < MAX_REMOVED
+    })
+    .await?;
+    for series in earlier {
+        below(&all, &series.to_string()).open_in_place()?.remove_all().await?;
+    }
+    Ok(())
+}
+
+/// Removes all descriptions of the copy at a path.
+pub(crate) async fn remove(storage: &Location, path: &str) -> Result<(), TransferError> {
+    below(storage, &directory(&key(path))).open_in_place()?.remove_all().await?;
+    let backend = storage.open_in_place()?;
+    if let Ok(catalog) = RelativePath::parse(&format!("{DIRECTORY}/{CATALOG}"))
+        && backend.capabilities().has_directories()
+    {
+        // This removes the catalog directory only if it is empty.
+        let _ = backend.remove(&catalog).await;
+    }
+    Ok(())
+}
+
+/// The result of reading a series.
+#[derive(Debug, Default)]
+pub struct Stored {
+    /// The description in its last intact entry.
+    pub text: Option<String>,
+    /// Why the entry after the last intact one cannot be read, if there is such an entry.
+    pub damage: Option<String>,
+}
+
+/// Reads a series, and puts its blocks into `blocks`.
+///
+/// # Errors
+/// If the Storage or the block store fails.
+pub async fn read(
+    storage: &Location,
+    key: &str,
+    series: &Series,
+    blocks: &BlockStore,
+) -> Result<Stored, TransferError> {
+    let (backend, mut stored) = (storage.open_in_place()?, Stored::default());
+    for number in 0..MAX_ENTRIES {
+        match (Entry { backend: &*backend, name: format!("{}/{series}/{number}", directory(key)) }).read(blocks).await?
+        {
+            Some(Ok(text)) => stored.text = Some(text),
+            Some(Err(why)) => return Ok(Stored { damage: Some(why), ..stored }),
+            None => break,
+        }
+    }
+    Ok(stored)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use fluvial_base::manifest::{self, TreeBuilder, walk};
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    /// Twenty directories with long names, and one file whose size is given.
+    fn version(blocks: &BlockStore, files: u64, size: u64) -> Root {
+        let mut tree = TreeBuilder::new(|_, bytes: Vec<u8>| blocks.put(&bytes).map(drop));
+        for number in 0..files {
+            let file = File { size: if number == 0 { size } else { number }, mtime_ns: 0, mode: 0o644, digest: None };
+            let path = RelativePath::parse(&format!("{:02}/{number:0250}", number * 20 / files)).unwrap();
+            tree.push(&path, manifest::Entry::File(file)).unwrap();
+        }
+        tree.finish().unwrap().root
+    }
+
+    #[tokio::test]
+    async fn entry_has_only_new_blocks_and_a_series_replaces_the_earlier() {
+        const FILES: u64 = 18_000;
+        let folder = tempfile::tempdir().unwrap();
+        let [blocks, read_blocks] = ["blocks", "read"].map(|name| BlockStore::open(folder.path().join(name)).unwrap());
+        let storage = Location::new(format!("file://{}/st", folder.path().display()));
+        let (claim, fetched) = (Claim { path: "d".into(), ..Claim::default() }, AtomicUsize::new(0));
+        let fetch = |hash: BlockHash| {
+            fetched.fetch_add(1, Ordering::Relaxed);
+            std::future::ready(blocks.get(&hash).map(Option::unwrap)).boxed()
+        };
+        let update = |series, number: u32, roots: &[Root], written: &[Root]| Update {
+            text: number.to_string(),
+            series,
+            number,
+            roots: roots.to_vec(),
+            written_roots: written.to_vec(),
+        };
+        let [first, second] = [1, 2].map(|size| version(&blocks, FILES, size));
+        write(&storage, &claim, &update(5, 0, &[first], &[]), &blocks, &fetch).await.unwrap();
+        fetched.store(0, Ordering::Relaxed);
+        write(&storage, &claim, &update(5, 1, &[second, first], &[first]), &blocks, &fetch).await.unwrap();
+        assert!(fetched.load(Ordering::Relaxed) <= 4, "{fetched:?} blocks for one changed file");
+
+        let (series, all) = (Series::new(&claim, 5), folder.path().join("st").join(directory(&key("d"))));
+        let stored = read(&storage, &key("d"), &series, &read_blocks).await.unwrap();
+        assert_eq!((stored.text.as_deref(), stored.damage), (Some("1"), None));
+        for root in [first, second] {
+            assert_eq!(walk(root, read_blocks.getter()).map(Result::unwrap).count() as u64, FILES + 20);
+        }
+        fs::write(all.join(format!("{series}/1")), "cut off").unwrap();
+        let stored = read(&storage, &key("d"), &series, &read_blocks).await.unwrap();
+        assert_eq!((stored.text.as_deref(), stored.damage.is_some()), (Some("0"), true));
+        fs::remove_file(all.join(format!("{series}/0.0"))).unwrap();
+        assert_eq!(read(&storage, &key("d"), &series, &read_blocks).await.unwrap().text, None);
+
+        let small = version(&blocks, 1, 1);
+        for number in [7, 6] {
+            write(&storage, &claim, &update(number, 0, &[small], &[]), &blocks, &fetch).await.unwrap();
+        }
+        let exists = |number| all.join(Series::new(&claim, number).to_string()).exists();
+        assert_eq!([5, 7].map(exists), [false, true], "a late write leaves a newer series alone");
+    }
+}

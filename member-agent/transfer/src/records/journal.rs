@@ -1,0 +1,494 @@
+//! The copy progress journal: a SQLite file in WAL mode, synced on every commit.
+//!
+//! A row is written only after its data is durable at the target; target data without a row is compared or copied
+//! again. One file holds all of an agent's jobs. A mirror is one job that never ends: its rows say which files are Fluvial's.
+
+mod backup;
+mod claims;
+mod ownership;
+
+use std::collections::HashMap;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+
+use blake3::hazmat::ChainingValue;
+use fluvial_base::manifest::{Digest, Entry, RelativePath, Root};
+use rusqlite::{Connection, OptionalExtension, params};
+
+use crate::TransferError;
+use crate::backend::Tag;
+use crate::records::database::{Durability, open_exclusive};
+use crate::records::listing::scope::Scope;
+use crate::records::listing::{Cursor, HasPath, PAGE, columns, entry_at, path_at};
+
+/// The journal of an agent. Clones share one connection, and calls block the thread briefly.
+#[derive(Clone)]
+pub struct Journal {
+    file: PathBuf,
+    connection: Arc<Mutex<Connection>>,
+    /// The locks of the jobs that are running.
+    locks: Arc<Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>>,
+}
+
+/// How far a job is.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Stage {
+    Copying,
+    /// The job has failed, and its files are kept for the next job with the same target.
+    Kept,
+    /// A mirror has been written to since its last recorded pass.
+    Updating,
+    /// The copy is verified and its commit has started. The value is the report as JSON.
+    Committing(String),
+    /// Committed, with its report as JSON.
+    Done(String),
+}
+
+/// A file, link or directory that is at the target, verified.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct DoneFile {
+    pub(crate) path: RelativePath,
+    /// A file's entry includes its digest, unless the store copied the file server-side.
+    pub(crate) entry: Entry,
+    pub(crate) source_tag: Tag,
+    pub(crate) target_tag: Tag,
+}
+
+impl HasPath for DoneFile {
+    fn path(&self) -> &RelativePath {
+        &self.path
+    }
+}
+
+/// An in-flight multipart upload.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Upload {
+    pub(crate) path: RelativePath,
+    pub(crate) upload: String,
+    /// 0 while the id is a placeholder.
+    pub(crate) part_size: u64,
+    pub(crate) source_tag: Tag,
+}
+
+/// A part that is at the target.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct DonePart {
+    pub(crate) path: RelativePath,
+    pub(crate) number: u32,
+    pub(crate) value: ChainingValue,
+    pub(crate) receipt: String,
+}
+
+/// A completed file or part.
+#[derive(Debug)]
+pub(crate) enum Done {
+    File(DoneFile),
+    Part(DonePart),
+}
+
+const SCHEMA: &str = "
+CREATE TABLE IF NOT EXISTS jobs (
+  job TEXT PRIMARY KEY, target TEXT NOT NULL, source_root TEXT NOT NULL, stage TEXT NOT NULL, report TEXT NOT NULL
+) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS files (
+  job TEXT NOT NULL, key BLOB NOT NULL, path TEXT NOT NULL, kind INTEGER NOT NULL, size INTEGER NOT NULL,
+  mtime INTEGER NOT NULL, mode INTEGER NOT NULL, target TEXT NOT NULL, digest BLOB NOT NULL,
+  source_tag TEXT NOT NULL, target_tag TEXT NOT NULL, PRIMARY KEY (job, key)
+) WITHOUT ROWID;
+CREATE INDEX IF NOT EXISTS undigested ON files (job) WHERE kind = 0 AND length(digest) = 0;
+CREATE TABLE IF NOT EXISTS uploads (
+  job TEXT NOT NULL, key BLOB NOT NULL, path TEXT NOT NULL, upload TEXT NOT NULL, part_size INTEGER NOT NULL,
+  source_tag TEXT NOT NULL, PRIMARY KEY (job, key)
+) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS parts (
+  job TEXT NOT NULL, key BLOB NOT NULL, number INTEGER NOT NULL, value BLOB NOT NULL, receipt TEXT NOT NULL,
+  PRIMARY KEY (job, key, number)
+) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS intents (job TEXT NOT NULL, key BLOB NOT NULL, PRIMARY KEY (job, key)) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS replaced (
+  job TEXT NOT NULL, key BLOB NOT NULL, path TEXT NOT NULL, PRIMARY KEY (job, key)
+) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS claims (place TEXT PRIMARY KEY, kept_in TEXT NOT NULL, claim TEXT NOT NULL) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS series (name TEXT PRIMARY KEY, job TEXT NOT NULL, finished INTEGER NOT NULL) WITHOUT ROWID;";
+
+/// The tables with rows for single files.
+const FILE_TABLES: [&str; 5] = ["files", "uploads", "parts", "intents", "replaced"];
+
+/// How long the rows of the last copy of a series are kept, at about 250 bytes per file. They expire because the agent
+/// is not told when a series has ended.
+const SERIES_SECONDS: i64 = 180 * 24 * 3600;
+
+impl Journal {
+    /// Opens the journal, making it when it does not exist.
+    ///
+    /// # Errors
+    /// When the file cannot be opened or is not a journal.
+    pub fn open(file: impl Into<PathBuf>) -> Result<Self, TransferError> {
+        let file = file.into();
+        let open = || {
+            let connection = open_exclusive(&file, Durability::Full)?;
+            connection.execute_batch(SCHEMA)?;
+            Ok(connection)
+        };
+        let connection = open().map_err(|source| TransferError::Journal {
+            op: "open journal",
+            file: file.display().to_string(),
+            source,
+        })?;
+        Ok(Self { file, connection: Arc::new(Mutex::new(connection)), locks: Arc::default() })
+    }
+
+    /// The journal's file. The listings of running jobs are kept beside it.
+    #[must_use]
+    pub fn file(&self) -> &Path {
+        &self.file
+    }
+
+    fn with<T>(
+        &self,
+        op: &'static str,
+        call: impl FnOnce(&mut Connection) -> rusqlite::Result<T>,
+    ) -> Result<T, TransferError> {
+        let mut connection = self.connection.lock().unwrap_or_else(PoisonError::into_inner);
+        call(&mut connection).map_err(|source| TransferError::Journal {
+            op,
+            file: self.file.display().to_string(),
+            source,
+        })
+    }
+
+    /// A job's target, source root and stage, or `None` if it is new.
+    pub(crate) fn job(&self, job: &str) -> Result<Option<(String, Option<Root>, Stage)>, TransferError> {
+        self.with("read job", |connection| {
+            connection
+                .query_row("SELECT target, source_root, stage, report FROM jobs WHERE job = ?1", [job], |row| {
+                    let stage = match row.get::<_, String>(2)?.as_str() {
+                        "committing" => Stage::Committing(row.get(3)?),
+                        "kept" => Stage::Kept,
+                        "updating" => Stage::Updating,
+                        "done" => Stage::Done(row.get(3)?),
+                        _ => Stage::Copying,
+                    };
+                    Ok((row.get(0)?, row.get::<_, String>(1)?.parse().ok(), stage))
+                })
+                .optional()
+        })
+    }
+
+    /// The jobs whose ids begin with `prefix`.
+    ///
+    /// # Errors
+    /// When the journal cannot be read.
+    pub fn jobs_beginning_with(&self, prefix: &str) -> Result<Vec<String>, TransferError> {
+        self.with("read jobs", |connection| {
+            let mut statement = connection.prepare_cached("SELECT job FROM jobs WHERE job >= ?1 AND job < ?2")?;
+            statement.query_map([prefix, &format!("{prefix}{}", char::MAX)], |row| row.get(0))?.collect()
+        })
+    }
+
+    pub(crate) fn start(&self, job: &str, target: &str, source_root: Option<Root>) -> Result<(), TransferError> {
+        let root = source_root.map(|root| root.to_string()).unwrap_or_default();
+        self.with("start job", |connection| {
+            connection
+                .execute("REPLACE INTO jobs VALUES (?1, ?2, ?3, 'copying', '')", params![job, target, root])
+                .map(drop)
+        })
+    }
+
+    pub(crate) fn set_stage(&self, job: &str, stage: &Stage) -> Result<(), TransferError> {
+        let (stage, report) = match stage {
+            Stage::Copying => ("copying", ""),
+            Stage::Kept => ("kept", ""),
+            Stage::Updating => ("updating", ""),
+            Stage::Committing(report) => ("committing", report.as_str()),
+            Stage::Done(report) => ("done", report.as_str()),
+        };
+        self.with("update job", |connection| {
+            let sql = "UPDATE jobs SET stage = ?2, report = ?3 WHERE job = ?1";
+            connection.execute(sql, params![job, stage, report]).map(drop)
+        })
+    }
+
+    /// Deletes a job or, with `keep_job`, only its progress.
+    pub(crate) fn forget(&self, job: &str, keep_job: bool) -> Result<(), TransferError> {
+        self.with("forget job", |connection| {
+            let transaction = connection.transaction()?;
+            for table in FILE_TABLES {
+                transaction.execute(&format!("DELETE FROM {table} WHERE job = ?1"), [job])?;
+            }
+            if !keep_job {
+                transaction.execute("DELETE FROM jobs WHERE job = ?1", [job])?;
+            }
+            transaction.commit()
+        })
+    }
+
+    /// Forgets the finished files of a job whose target has turned out to be empty, but keeps the job's uploads.
+    pub(crate) fn forget_written(&self, job: &str) -> Result<(), TransferError> {
+        self.with("forget files", |connection| {
+            let transaction = connection.transaction()?;
+            for table in ["files", "intents"] {
+                transaction.execute(&format!("DELETE FROM {table} WHERE job = ?1"), [job])?;
+            }
+            transaction.commit()
+        })
+    }
+
+    /// Drops the rows of a complete job. If the job is in a series, its rows are kept instead, and replace those of the
+    /// series' previous job.
+    pub(crate) fn finish(&self, job: &str, series: Option<&str>) -> Result<(), TransferError> {
+        let Some(series) = series else { return self.forget(job, true) };
+        self.with("finish job", |connection| {
+            let transaction = connection.transaction()?;
+            let old = "FROM series WHERE (name = ?1 OR finished < unixepoch() - ?2) AND job <> ?3";
+            for sql in [format!("DELETE FROM files WHERE job IN (SELECT job {old})"), format!("DELETE {old}")] {
+                transaction.execute(&sql, params![series, SERIES_SECONDS, job])?;
+            }
+            transaction.execute("REPLACE INTO series VALUES (?1, ?2, unixepoch())", [series, job])?;
+            transaction.commit()
+        })
+    }
+
+    /// Id and target of the last complete job of a series.
+    pub(crate) fn last_of(&self, series: &str) -> Result<Option<(String, String)>, TransferError> {
+        self.with("read series", |connection| {
+            let sql = "SELECT job, target FROM series JOIN jobs USING (job) WHERE name = ?1";
+            connection.query_row(sql, [series], |row| row.try_into()).optional()
+        })
+    }
+
+    /// Whether the job may have written to its target.
+    ///
+    /// # Errors
+    /// When the journal cannot be read.
+    pub fn has_started(&self, job: &str) -> Result<bool, TransferError> {
+        Ok(self.job(job)?.is_some())
+    }
+
+    /// Whether the job's copy is complete and visible.
+    ///
+    /// # Errors
+    /// When the journal cannot be read.
+    pub fn is_done(&self, job: &str) -> Result<bool, TransferError> {
+        Ok(matches!(self.job(job)?, Some((_, _, Stage::Done(_)))))
+    }
+
+    /// The manifest root of a job whose copy is verified.
+    ///
+    /// # Errors
+    /// When the journal cannot be read.
+    pub fn verified_root(&self, job: &str) -> Result<Option<Root>, TransferError> {
+        let Some((_, _, Stage::Committing(report) | Stage::Done(report))) = self.job(job)? else { return Ok(None) };
+        let report: serde_json::Value = serde_json::from_str(&report).unwrap_or_default();
+        Ok(report["root"].as_str().and_then(|root| root.parse().ok()))
+    }
+
+    /// Whether the job has a file or an upload at its target.
+    ///
+    /// # Errors
+    /// When the journal cannot be read.
+    pub fn has_progress(&self, job: &str) -> Result<bool, TransferError> {
+        self.with("read progress", |connection| {
+            let sql = "SELECT EXISTS (SELECT 1 FROM files WHERE job = ?1 AND kind <> 1
+                       UNION ALL SELECT 1 FROM uploads WHERE job = ?1 AND part_size > 0)";
+            connection.query_row(sql, [job], |row| row.get(0))
+        })
+    }
+
+    pub(crate) fn has_undigested_files(&self, job: &str) -> Result<bool, TransferError> {
+        let sql = "SELECT 1 FROM files INDEXED BY undigested WHERE job = ?1 AND kind = 0 AND length(digest) = 0";
+        self.with("read progress", |connection| connection.prepare_cached(sql)?.exists([job]))
+    }
+
+    /// Records things that are durable at the target, in one commit.
+    pub(crate) fn record(&self, job: &str, done: &[Done]) -> Result<(), TransferError> {
+        self.with("record progress", |connection| {
+            let transaction = connection.transaction()?;
+            // The tables whose rows a file's record replaces. Most copies of small files have no uploads, so empty
+            // tables are skipped.
+            let mut deletes = Vec::new();
+            for table in ["uploads", "parts", "intents"] {
+                if transaction.prepare_cached(&format!("SELECT 1 FROM {table} WHERE job = ?1"))?.exists([job])? {
+                    deletes
+                        .push(transaction.prepare_cached(&format!("DELETE FROM {table} WHERE job = ?1 AND key = ?2"))?);
+                }
+            }
+            for done in done {
+                match done {
+                    Done::File(file) => {
+                        let (kind, size, mtime, mode, target) = columns(&file.entry);
+                        let digest = file.entry.digest().map(|digest| digest.as_bytes().to_vec());
+                        let key = file.path.sort_key();
+                        transaction
+                            .prepare_cached(
+                                "INSERT OR REPLACE INTO files VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11)",
+                            )?
+                            .execute(params![
+                                job,
+                                key,
+                                file.path.as_str(),
+                                kind,
+                                size,
+                                mtime,
+                                mode,
+                                target,
+                                digest.unwrap_or_default(),
+                                file.source_tag.0,
+                                file.target_tag.0
+                            ])?;
+                        for delete in &mut deletes {
+                            delete.execute(params![job, key])?;
+                        }
+                    }
+                    Done::Part(part) => {
+                        transaction
+                            .prepare_cached("INSERT OR REPLACE INTO parts VALUES (?1, ?2, ?3, ?4, ?5)")?
+                            .execute(params![
+                                job,
+                                part.path.sort_key(),
+                                part.number,
+                                part.value.as_slice(),
+                                part.receipt
+                            ])?;
+                    }
+                }
+            }
+            drop(deletes);
+            transaction.commit()
+        })
+    }
+
+    /// A file that is done.
+    pub(crate) fn done_file(&self, job: &str, path: &RelativePath) -> Result<Option<DoneFile>, TransferError> {
+        self.with("read progress", |connection| {
+            connection
+                .prepare_cached(
+                    "SELECT path, kind, size, mtime, mode, target, digest, source_tag, target_tag
+                     FROM files WHERE job = ?1 AND key = ?2",
+                )?
+                .query_row(params![job, path.sort_key()], done_file)
+                .optional()
+        })
+    }
+
+    /// The files of a scope that are done, in path order.
+    pub(crate) fn done_files<'a>(&'a self, job: &'a str, scope: &'a Scope) -> Cursor<'a, DoneFile> {
+        let all = Cursor::new(None, move |after| {
+            self.with("read progress", |connection| {
+                let sql = "SELECT path, kind, size, mtime, mode, target, digest, source_tag, target_tag
+                           FROM files WHERE job = ?1 AND key > ?2 ORDER BY key LIMIT ?3";
+                let key = after.map(RelativePath::sort_key).unwrap_or_default();
+                connection.prepare_cached(sql)?.query_map(params![job, key, PAGE as i64], done_file)?.collect()
+            })
+        });
+        scope.narrow(all, move |path| self.done_file(job, path))
+    }
+
+    pub(crate) fn forget_files(&self, job: &str, paths: &[RelativePath]) -> Result<(), TransferError> {
+        self.delete(&FILE_TABLES, job, paths)
+    }
+
+    /// Forgets an upload, but not the file that it would have replaced.
+    pub(crate) fn forget_upload(&self, job: &str, path: &RelativePath) -> Result<(), TransferError> {
+        self.delete(&["uploads", "parts"], job, std::slice::from_ref(path))
+    }
+
+    fn delete(&self, tables: &[&str], job: &str, paths: &[RelativePath]) -> Result<(), TransferError> {
+        self.with("forget files", |connection| {
+            let transaction = connection.transaction()?;
+            for table in tables {
+                let mut delete =
+                    transaction.prepare_cached(&format!("DELETE FROM {table} WHERE job = ?1 AND key = ?2"))?;
+                paths.iter().try_for_each(|path| delete.execute(params![job, path.sort_key()]).map(drop))?;
+            }
+            transaction.commit()
+        })
+    }
+
+    /// Makes the next pass compare a file's contents, whatever its tag at the source.
+    pub(crate) fn forget_source_tag(&self, job: &str, path: &RelativePath) -> Result<(), TransferError> {
+        let sql = "UPDATE files SET source_tag = '' WHERE job = ?1 AND key = ?2";
+        self.with("record progress", |connection| connection.execute(sql, params![job, path.sort_key()]).map(drop))
+    }
+
+    /// The number of files and links that a job has recorded.
+    pub(crate) fn count_files(&self, job: &str) -> Result<u64, TransferError> {
+        let sql = "SELECT COUNT(*) FROM files WHERE job = ?1 AND kind <> 1";
+        self.with("read progress", |connection| {
+            connection.query_row(sql, [job], |row| row.get(0).map(i64::cast_unsigned))
+        })
+    }
+
+    /// Records a new multipart upload, discarding the parts of any earlier one.
+    pub(crate) fn begin(&self, job: &str, upload: &Upload) -> Result<(), TransferError> {
+        self.with("record upload", |connection| {
+            let transaction = connection.transaction()?;
+            let key = upload.path.sort_key();
+            transaction.execute("DELETE FROM parts WHERE job = ?1 AND key = ?2", params![job, key])?;
+            transaction.execute(
+                "INSERT OR REPLACE INTO uploads VALUES (?1, ?2, ?3, ?4, ?5, ?6)",
+                params![
+                    job,
+                    key,
+                    upload.path.as_str(),
+                    upload.upload,
+                    upload.part_size.cast_signed(),
+                    upload.source_tag.0
+                ],
+            )?;
+            transaction.commit()
+        })
+    }
+
+    /// The job's unfinished multipart uploads.
+    pub(crate) fn uploads(&self, job: &str) -> Result<Vec<Upload>, TransferError> {
+        self.with("read uploads", |connection| {
+            connection
+                .prepare_cached("SELECT path, upload, part_size, source_tag FROM uploads WHERE job = ?1 ORDER BY key")?
+                .query_map([job], upload)?
+                .collect()
+        })
+    }
+
+    /// The unfinished multipart upload for `path`.
+    pub(crate) fn upload(&self, job: &str, path: &RelativePath) -> Result<Option<Upload>, TransferError> {
+        self.with("read upload", |connection| {
+            connection
+                .prepare_cached("SELECT path, upload, part_size, source_tag FROM uploads WHERE job = ?1 AND key = ?2")?
+                .query_row(params![job, path.sort_key()], upload)
+                .optional()
+        })
+    }
+
+    /// The parts of a file that are done, in order.
+    pub(crate) fn parts(&self, job: &str, path: &RelativePath) -> Result<Vec<DonePart>, TransferError> {
+        self.with("read parts", |connection| {
+            connection
+                .prepare_cached("SELECT number, value, receipt FROM parts WHERE job = ?1 AND key = ?2 ORDER BY number")?
+                .query_map(params![job, path.sort_key()], |row| {
+                    Ok(DonePart { path: path.clone(), number: row.get(0)?, value: row.get(1)?, receipt: row.get(2)? })
+                })?
+                .collect()
+        })
+    }
+}
+
+fn done_file(row: &rusqlite::Row<'_>) -> rusqlite::Result<DoneFile> {
+    let digest = row.get::<_, Vec<u8>>(6)?;
+    let digest = <[u8; 32]>::try_from(digest.as_slice()).ok().map(Digest::from_bytes);
+    Ok(DoneFile {
+        path: path_at(row, 0)?,
+        entry: entry_at(row, 1, digest)?,
+        source_tag: Tag(row.get(7)?),
+        target_tag: Tag(row.get(8)?),
+    })
+}
+
+fn upload(row: &rusqlite::Row<'_>) -> rusqlite::Result<Upload> {
+    Ok(Upload {
+        path: path_at(row, 0)?,
+        upload: row.get(1)?,
+        part_size: row.get::<_, i64>(2)?.cast_unsigned(),
+        source_tag: Tag(row.get(3)?),
+    })
+}

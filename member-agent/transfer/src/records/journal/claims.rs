@@ -1,0 +1,37 @@
+//! The claims that this agent has written, by place.
+
+use fluvial_base::claim::Claim;
+use rusqlite::params;
+
+use super::Journal;
+use crate::TransferError;
+
+impl Journal {
+    /// The claims at, above and below a place. Each comes with the Storage directory that also holds the claim, or with
+    /// an empty string.
+    pub(crate) fn claims_around(&self, place: &str) -> Result<Vec<(String, Claim)>, TransferError> {
+        let place = place.trim_end_matches('/');
+        let above: Vec<&str> = place.match_indices('/').map(|(end, _)| &place[..end]).chain([place]).collect();
+        // `0` is the character after `/`, so the range covers exactly the paths below the place.
+        let sql = "SELECT kept_in, claim FROM claims WHERE place IN (SELECT value FROM json_each(?1))
+                   UNION ALL SELECT kept_in, claim FROM claims WHERE place > ?2 || '/' AND place < ?2 || '0'";
+        let rows: Vec<(String, String)> = self.with("read claims", |connection| {
+            let mut statement = connection.prepare_cached(sql)?;
+            let above = serde_json::json!(above).to_string();
+            statement.query_map(params![above, place], |row| Ok((row.get(0)?, row.get(1)?)))?.collect()
+        })?;
+        Ok(rows.into_iter().filter_map(|(kept_in, json)| Some((kept_in, serde_json::from_str(&json).ok()?))).collect())
+    }
+
+    pub(crate) fn record_claim(&self, place: &str, kept_in: &str, claim: &Claim) -> Result<(), TransferError> {
+        let row = params![place.trim_end_matches('/'), kept_in, serde_json::json!(claim).to_string()];
+        self.with("record claim", |connection| {
+            connection.execute("REPLACE INTO claims VALUES (?1, ?2, ?3)", row).map(drop)
+        })
+    }
+
+    pub(crate) fn forget_claim(&self, place: &str) -> Result<(), TransferError> {
+        let sql = "DELETE FROM claims WHERE place = ?1";
+        self.with("forget claim", |connection| connection.execute(sql, [place.trim_end_matches('/')]).map(drop))
+    }
+}

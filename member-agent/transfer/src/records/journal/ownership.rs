@@ -1,0 +1,148 @@
+//! Tracks who may write to a target and which of its files are Fluvial's: locks, write intents, and handing a failed
+//! job's files to the next job.
+
+use std::sync::{Arc, PoisonError, Weak};
+
+use fluvial_base::manifest::{RelativePath, Root};
+use rusqlite::{OptionalExtension as _, params};
+use tokio::sync::Mutex;
+
+use super::{FILE_TABLES, Journal, Stage};
+use crate::TransferError;
+use crate::records::listing::{PAGE, path_at};
+
+impl Journal {
+    /// The lock that a run of the job holds. Successive operations share a mirror's job.
+    pub(crate) fn lock(&self, job: &str) -> Arc<Mutex<()>> {
+        let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
+        locks.retain(|_, lock| lock.strong_count() > 0);
+        let lock = locks.get(job).and_then(Weak::upgrade).unwrap_or_default();
+        locks.insert(job.to_owned(), Arc::downgrade(&lock));
+        lock
+    }
+
+    /// Records that these paths are about to be written. Otherwise a file that was written just before a kill would look
+    /// like somebody else's, and never be removed.
+    pub(crate) fn record_intents(&self, job: &str, paths: &[RelativePath]) -> Result<(), TransferError> {
+        self.with("record intents", |connection| {
+            let transaction = connection.transaction()?;
+            for path in paths {
+                let sql = "INSERT OR IGNORE INTO intents VALUES (?1, ?2)";
+                transaction.prepare_cached(sql)?.execute(params![job, path.sort_key()])?;
+            }
+            transaction.commit()
+        })
+    }
+
+    pub(crate) fn has_intent(&self, job: &str, path: &RelativePath) -> Result<bool, TransferError> {
+        let sql = "SELECT 1 FROM intents WHERE job = ?1 AND key = ?2";
+        self.with("read intents", |connection| connection.prepare_cached(sql)?.exists(params![job, path.sort_key()]))
+    }
+
+    /// Drops the intents whose paths were not written after all.
+    pub(crate) fn retain_intents(
+        &self,
+        job: &str,
+        is_written: impl Fn(&RelativePath) -> bool,
+    ) -> Result<(), TransferError> {
+        self.with("forget intents", |connection| {
+            let transaction = connection.transaction()?;
+            let next = "SELECT key FROM intents WHERE job = ?1 AND key > ?2 ORDER BY key LIMIT 1";
+            let mut key: Vec<u8> = Vec::new();
+            while let Some(found) = transaction.query_row(next, params![job, key], |row| row.get(0)).optional()? {
+                key = found;
+                let path = RelativePath::parse(&String::from_utf8_lossy(&key).replace('\0', "/"));
+                if !path.is_ok_and(|path| is_written(&path)) {
+                    transaction.execute("DELETE FROM intents WHERE job = ?1 AND key = ?2", params![job, key])?;
+                }
+            }
+            transaction.commit()
+        })
+    }
+
+    /// Records that somebody else's file was replaced. The record stays until a report has named the file.
+    pub(crate) fn record_replaced(&self, job: &str, path: &RelativePath) -> Result<(), TransferError> {
+        let sql = "REPLACE INTO replaced VALUES (?1, ?2, ?3)";
+        self.with("record progress", |connection| {
+            connection.prepare_cached(sql)?.execute(params![job, path.sort_key(), path.as_str()]).map(drop)
+        })
+    }
+
+    /// Returns a page of the paths that `record_replaced` has recorded, starting after `after`.
+    pub(crate) fn replaced(&self, job: &str, after: Option<&RelativePath>) -> Result<Vec<RelativePath>, TransferError> {
+        let sql = "SELECT path FROM replaced WHERE job = ?1 AND key > ?2 ORDER BY key LIMIT ?3";
+        let key = after.map(RelativePath::sort_key).unwrap_or_default();
+        self.with("read progress", |connection| {
+            connection.prepare_cached(sql)?.query_map(params![job, key, PAGE as i64], |row| path_at(row, 0))?.collect()
+        })
+    }
+
+    pub(crate) fn forget_replaced(&self, job: &str) -> Result<(), TransferError> {
+        self.with("forget files", |connection| {
+            connection.execute("DELETE FROM replaced WHERE job = ?1", [job]).map(drop)
+        })
+    }
+
+    /// Leaves the files of a failed job to the next one with the same target. Returns whether there are any.
+    ///
+    /// # Errors
+    /// When the journal cannot be used.
+    pub fn keep(&self, job: &str) -> Result<bool, TransferError> {
+        let keeps = matches!(self.job(job)?, Some((_, _, Stage::Copying | Stage::Kept))) && self.has_progress(job)?;
+        if keeps {
+            self.set_stage(job, &Stage::Kept)?;
+        }
+        Ok(keeps)
+    }
+
+    /// Whether [`Journal::keep`] has kept the job's files.
+    ///
+    /// # Errors
+    /// When the journal cannot be read.
+    pub fn is_kept(&self, job: &str) -> Result<bool, TransferError> {
+        Ok(matches!(self.job(job)?, Some((_, _, Stage::Kept))))
+    }
+
+    /// Whether a mirror may have been written to since the pass that ended with the manifest `root`.
+    ///
+    /// # Errors
+    /// When the journal cannot be read.
+    pub fn has_written_since(&self, job: &str, root: Option<Root>) -> Result<bool, TransferError> {
+        Ok(self.job(job)?.is_some_and(|(_, last, stage)| stage == Stage::Updating || last != root))
+    }
+
+    /// The failed job whose files wait at `target`.
+    pub(crate) fn kept_at(&self, target: &str) -> Result<Option<String>, TransferError> {
+        let sql = "SELECT job FROM jobs WHERE stage = 'kept' AND target = ?1";
+        self.with("read job", |connection| connection.query_row(sql, [target], |row| row.get(0)).optional())
+    }
+
+    /// Forgets the files of a copy that has been removed, so that no plan counts on them.
+    ///
+    /// # Errors
+    /// When the journal cannot be written.
+    pub fn forget_copies_at(&self, target: &str) -> Result<(), TransferError> {
+        let sql = "DELETE FROM files WHERE job IN (SELECT job FROM jobs WHERE target = ?1)";
+        self.with("forget copy", |connection| connection.execute(sql, [target]).map(drop))
+    }
+
+    /// Whether the job has unfinished uploads.
+    ///
+    /// # Errors
+    /// When the journal cannot be read.
+    pub fn has_uploads(&self, job: &str) -> Result<bool, TransferError> {
+        Ok(!self.uploads(job)?.is_empty())
+    }
+
+    /// Gives a job's rows to another.
+    pub(crate) fn hand_over(&self, from: &str, to: &str) -> Result<(), TransferError> {
+        self.with("hand over job", |connection| {
+            let transaction = connection.transaction()?;
+            for table in FILE_TABLES {
+                transaction.execute(&format!("UPDATE OR REPLACE {table} SET job = ?2 WHERE job = ?1"), [from, to])?;
+            }
+            transaction.execute("DELETE FROM jobs WHERE job = ?1", [from])?;
+            transaction.commit()
+        })
+    }
+}

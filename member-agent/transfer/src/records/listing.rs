@@ -1,0 +1,634 @@
+//! A point-in-time listing of a dataset's sources in path order, stored in SQLite to bound memory.
+
+mod cursor;
+mod hash_index;
+pub(crate) mod kept;
+pub(crate) mod partial;
+mod reported;
+pub(crate) mod scope;
+pub mod tables;
+pub(crate) mod version;
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use fluvial_base::file_report::{FileReason, ReportedFile};
+use fluvial_base::manifest::{
+    BuildError, Built, DIRECTORY_MODE, Digest, Entry, File, RelativePath, Totals, TreeBuilder,
+};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use rusqlite::{Connection, OpenFlags, OptionalExtension, Row, params};
+use tokio::sync::mpsc;
+
+pub(crate) use self::cursor::{Cursor, HasPath, PAGE};
+use self::hash_index::HashIndex;
+use crate::backend::local::blocking;
+use crate::backend::objects::Objects;
+use crate::backend::{Detail, Found, LISTING_QUEUE, Reader, Tag};
+use crate::{BlockStore, Location, TransferError};
+
+const SUMS: &str = "SELECT COALESCE(SUM(kind <> 1), 0) AS files, COALESCE(SUM(kind = 1), 0) AS dirs,
+                    COALESCE(SUM(size), 0) AS bytes FROM entries";
+
+/// Iterates over the entries of a listing in path order.
+pub(crate) type Rows<'a> = Cursor<'a, Listed>;
+
+impl<'a> Rows<'a> {
+    pub(crate) fn of(listing: &'a Listing) -> Self {
+        Self::after(listing, None)
+    }
+
+    pub(crate) fn after(listing: &'a Listing, last: Option<RelativePath>) -> Self {
+        Self::new(last, |after| listing.page(after))
+    }
+}
+
+impl HasPath for Listed {
+    fn path(&self) -> &RelativePath {
+        &self.path
+    }
+}
+
+/// An opened backend and its path in the dataset.
+#[derive(Clone)]
+pub struct OpenMount {
+    /// The path in the dataset at which the backend's tree appears.
+    pub path: RelativePath,
+    /// The backend that has the files.
+    pub backend: Arc<dyn Reader>,
+}
+
+impl OpenMount {
+    /// A path of the dataset as the backend knows it.
+    #[must_use]
+    pub fn below(&self, path: &RelativePath) -> RelativePath {
+        path.strip_prefix(&self.path).unwrap_or_else(|| path.clone())
+    }
+}
+
+impl std::fmt::Debug for OpenMount {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("OpenMount").field("path", &self.path).field("place", &self.backend.name()).finish()
+    }
+}
+
+/// The mode of the dataset's top directory, which no manifest describes, if a source is mounted there and records one.
+///
+/// # Errors
+/// Backend errors.
+pub async fn top_mode(mounts: &[OpenMount]) -> Result<Option<u32>, TransferError> {
+    let Some(top) = mounts.iter().find(|mount| mount.path.is_root()) else { return Ok(None) };
+    top.backend.directory_mode(&top.path).await
+}
+
+/// One entry of a listing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Listed {
+    /// The path in the dataset.
+    pub path: RelativePath,
+    /// The entry's metadata. A backend lists no digests.
+    pub entry: Entry,
+    /// The version token.
+    pub tag: Tag,
+    /// The index of its mount.
+    pub mount: usize,
+}
+
+impl Listed {
+    /// The value of [`Listed::mount`] for a file of a version that no mount has.
+    pub(crate) const NOWHERE: usize = usize::MAX;
+
+    /// The size as an object store lists it, where a link is an object that holds its target.
+    pub(crate) fn size(&self) -> u64 {
+        match &self.entry {
+            Entry::Symlink { target } => target.len() as u64,
+            entry => entry.totals().bytes,
+        }
+    }
+
+    /// A token that changes with the contents and with the metadata. An ETag covers only the contents, so a listing of
+    /// [`Detail::Tags`] adds the time of the upload.
+    pub(crate) fn revision(&self, detail: Detail) -> Tag {
+        match (&self.entry, detail) {
+            (Entry::File(file), Detail::Tags) if !self.tag.is_revision() => self.tag.revision(file.mtime_ns),
+            _ => self.tag.clone(),
+        }
+    }
+}
+
+/// The tag within a [`Listed::revision`].
+pub(crate) fn tag_in(revision: &Tag) -> &str {
+    revision.0.rsplit_once('@').map_or(&revision.0, |(tag, _)| tag)
+}
+
+/// A listing on disk. Calls block the thread briefly.
+#[derive(Clone)]
+pub struct Listing {
+    file: PathBuf,
+    connection: Arc<Mutex<Connection>>,
+    /// Whether the listing was [`kept`]. It then records which paths are written, and maintains running totals.
+    tracks_changes: bool,
+    /// If set, entries that this index already knows are not written again.
+    hash_index: Option<Arc<HashIndex>>,
+    /// Whether buckets are listed with [`Objects::list_described`], which includes metadata.
+    takes_metadata: bool,
+}
+
+impl Listing {
+    /// A new, empty listing in `file`, replacing any existing one.
+    ///
+    /// # Errors
+    /// When the file cannot be created.
+    pub fn create(file: &Path) -> Result<Self, TransferError> {
+        match std::fs::remove_file(file) {
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+                return Err(TransferError::Blocks {
+                    op: "replace listing",
+                    file: file.display().to_string(),
+                    source: error,
+                });
+            }
+            _ => {}
+        }
+        let listing = Self::open(file)?;
+        listing.with("create listing", |connection| {
+            connection.execute_batch(
+                "CREATE TABLE entries (
+                   key BLOB PRIMARY KEY, path TEXT NOT NULL, kind INTEGER NOT NULL, size INTEGER NOT NULL,
+                   mtime INTEGER NOT NULL, mode INTEGER NOT NULL, target TEXT NOT NULL, tag TEXT NOT NULL,
+                   mount INTEGER NOT NULL, digest BLOB
+                 ) WITHOUT ROWID;
+                 CREATE TABLE changed (path TEXT PRIMARY KEY) WITHOUT ROWID;
+                 CREATE TABLE reported (path TEXT PRIMARY KEY, reason TEXT NOT NULL, message TEXT NOT NULL) WITHOUT ROWID;",
+            )
+        })?;
+        listing.with_tables()
+    }
+
+    /// Opens an existing listing.
+    ///
+    /// # Errors
+    /// When the file cannot be opened.
+    pub fn open(file: &Path) -> Result<Self, TransferError> {
+        let open = || {
+            // Only one connection writes a listing, so no statement needs to lock the file or to look for changes in it.
+            let connection = Connection::open_with_flags_and_vfs(file, OpenFlags::default(), "unix-none")?;
+            connection.execute_batch("PRAGMA locking_mode = EXCLUSIVE")?;
+            // No syncing: a listing lost in a crash is rebuilt.
+            connection.execute_batch("PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF")?;
+            Ok(connection)
+        };
+        let connection = open().map_err(|source| TransferError::Journal {
+            op: "open listing",
+            file: file.display().to_string(),
+            source,
+        })?;
+        Ok(Self {
+            file: file.to_owned(),
+            connection: Arc::new(Mutex::new(connection)),
+            tracks_changes: false,
+            hash_index: None,
+            takes_metadata: false,
+        })
+    }
+
+    /// The listing's database file.
+    #[must_use]
+    pub fn file(&self) -> &Path {
+        &self.file
+    }
+
+    pub(crate) fn with<T>(
+        &self,
+        op: &'static str,
+        call: impl FnOnce(&mut Connection) -> rusqlite::Result<T>,
+    ) -> Result<T, TransferError> {
+        let mut connection = self.connection.lock().unwrap_or_else(PoisonError::into_inner);
+        call(&mut connection).map_err(|source| TransferError::Journal {
+            op,
+            file: self.file.display().to_string(),
+            source,
+        })
+    }
+
+    /// Lists all mounts into a new listing.
+    ///
+    /// # Errors
+    /// Backend errors, or [`TransferError::MountConflict`].
+    pub fn of<'a>(
+        file: &'a Path,
+        mounts: &'a [OpenMount],
+        detail: Detail,
+    ) -> BoxFuture<'a, Result<Self, TransferError>> {
+        Self::list(file, mounts, Some(detail))
+    }
+
+    /// Lists each mount with its `source_detail`, which needs no request for single objects.
+    ///
+    /// # Errors
+    /// As [`Listing::of`].
+    pub fn of_sources<'a>(file: &'a Path, mounts: &'a [OpenMount]) -> BoxFuture<'a, Result<Self, TransferError>> {
+        Self::list(file, mounts, None)
+    }
+
+    /// Like [`Listing::of_sources`], but also takes any metadata that the stores include in their listings. A row with
+    /// such metadata has its revision as its tag.
+    pub(crate) async fn to_scan(file: &Path, mounts: &[OpenMount]) -> Result<Self, TransferError> {
+        let listing = Self { takes_metadata: true, ..Self::create(file)? };
+        Box::pin(listing.receive_all(mounts, None)).await?;
+        blocking(move || listing.make_tree().map(|()| listing)).await
+    }
+
+    fn list<'a>(
+        file: &'a Path,
+        mounts: &'a [OpenMount],
+        detail: Option<Detail>,
+    ) -> BoxFuture<'a, Result<Self, TransferError>> {
+        async move {
+            let path = file.to_owned();
+            let listing = blocking(move || Self::create(&path)).await?;
+            listing.receive_all(mounts, detail).await?;
+            blocking(move || listing.make_tree().map(|()| listing)).await
+        }
+        .boxed()
+    }
+
+    /// Lists all mounts again. A listing that was kept is updated in place with the help of the file `scratch`; any other is
+    /// replaced by one in that file.
+    pub(crate) fn list_again<'a>(
+        self,
+        scratch: &'a Path,
+        mounts: &'a [OpenMount],
+        detail: Option<Detail>,
+    ) -> BoxFuture<'a, Result<Self, TransferError>> {
+        async move {
+            let count = self.tracks_changes.then(|| self.sums()).transpose()?.map(|sums| sums.files + sums.dirs);
+            let Some(count) = count.filter(|count| *count <= hash_index::MAX_ENTRIES) else {
+                return Self::list(scratch, mounts, detail).await;
+            };
+            let known = self.clone();
+            let read = move || known.with("read listing", |connection| HashIndex::read(connection, count as usize));
+            let hash_index = Arc::new(blocking(read).await?);
+            let fresh = Self { hash_index: Some(hash_index.clone()), ..Self::create(scratch)? };
+            fresh.receive_all(mounts, detail).await?;
+            // The listing of a single local directory is already a tree: it has every directory, and no name twice.
+            let is_tree = matches!(mounts, [only] if only.path.depth() <= 1 && only.backend.capabilities().is_local);
+            blocking(move || {
+                self.with("write listing", |connection| {
+                    connection.execute_batch("DELETE FROM reported; DELETE FROM tables")?;
+                    hash_index.remove_unseen(connection)
+                })?;
+                self.add_report_of(&fresh)?;
+                let mut page = fresh.page(None)?;
+                while let Some(last) = page.last() {
+                    self.insert(&page)?;
+                    page = fresh.page(Some(&last.path))?;
+                }
+                if is_tree { Ok(self) } else { self.make_tree().map(|()| self) }
+            })
+            .await
+        }
+        .boxed()
+    }
+
+    async fn receive_all(&self, mounts: &[OpenMount], detail: Option<Detail>) -> Result<(), TransferError> {
+        for (number, mount) in mounts.iter().enumerate() {
+            if !mount.path.is_root() {
+                let mode = mount.backend.directory_mode(&RelativePath::root()).await?.unwrap_or(DIRECTORY_MODE);
+                let own =
+                    Found { path: RelativePath::root(), entry: Entry::Directory { mode }, tag: Tag(String::new()) };
+                self.clone().store(mount, number, vec![own]).await?;
+            }
+            let (sender, receiver) = mpsc::channel(LISTING_QUEUE);
+            let list = match Objects::behind(&*mount.backend) {
+                Some(bucket) if self.takes_metadata && !bucket.capabilities().has_listed_metadata => {
+                    bucket.list_described(sender).boxed()
+                }
+                _ => mount.backend.list(detail.unwrap_or_else(|| mount.backend.source_detail()), sender),
+            };
+            futures::try_join!(list, self.receive(mount, number, receiver))?;
+        }
+        Ok(())
+    }
+
+    /// Stores what a mount's backend lists.
+    async fn receive(
+        &self,
+        mount: &OpenMount,
+        number: usize,
+        mut found: mpsc::Receiver<Found>,
+    ) -> Result<(), TransferError> {
+        let mut batch = Vec::new();
+        while found.recv_many(&mut batch, LISTING_QUEUE).await > 0 {
+            if batch.len() >= PAGE {
+                self.clone().store(mount, number, std::mem::take(&mut batch)).await?;
+            }
+        }
+        self.clone().store(mount, number, batch).await
+    }
+
+    /// Stores a batch of entries, and what the backend has skipped so far.
+    async fn store(self, mount: &OpenMount, number: usize, batch: Vec<Found>) -> Result<(), TransferError> {
+        let (skipped, mount) = (mount.backend.take_skipped(), mount.path.clone());
+        blocking(move || {
+            for file in skipped {
+                let path = if mount.is_root() { file.path } else { format!("{mount}/{}", file.path) };
+                self.report(&ReportedFile { path, ..file })?;
+            }
+            let mut rows = Vec::with_capacity(batch.len());
+            for Found { path, entry, tag } in batch {
+                let path = mount.join_path(&path).map_err(|error| TransferError::BadEntry {
+                    backend: mount.to_string(),
+                    name: path.to_string(),
+                    why: error.to_string(),
+                })?;
+                let row = Listed { path, entry, tag, mount: number };
+                if let Some(hash_index) = &self.hash_index {
+                    self.note_table(&row)?;
+                    if hash_index.mark_seen((row.path.as_str(), columns(&row.entry), &row.tag.0, number as i64)) {
+                        continue;
+                    }
+                }
+                rows.push(row);
+            }
+            self.insert(&rows)
+        })
+        .await
+    }
+
+    fn insert(&self, rows: &[Listed]) -> Result<(), TransferError> {
+        let conflict = self.with("write listing", |connection| insert(connection, rows))?;
+        conflict.map_or(Ok(()), |path| Err(TransferError::MountConflict { path }))
+    }
+
+    /// Turns the listing into a tree. Adds the directories that only their contents imply, with an empty tag, and drops
+    /// an object `a` if the store also has `a/b`. In path order these two are adjacent, in whatever order the store
+    /// lists them.
+    fn make_tree(&self) -> Result<(), TransferError> {
+        let mut rows = Rows::of(self);
+        let mut last: Option<Listed> = None;
+        while let Some(row) = rows.next()? {
+            let is_shadowed =
+                |last: &&Listed| !last.entry.is_directory() && row.path.strip_prefix(&last.path).is_some();
+            if let Some(file) = last.as_ref().filter(is_shadowed) {
+                if file.mount != row.mount {
+                    return Err(TransferError::MountConflict { path: row.path.to_string() });
+                }
+                self.with("write listing", |connection| {
+                    record_shadowed(connection, file.path.as_str(), file.size().cast_signed())?;
+                    put_directory(connection, &file.path, DIRECTORY_MODE, row.mount)
+                })?;
+            }
+            let is_new = |above: &RelativePath| !above.is_root() && last.as_ref().is_none_or(|last| last.path < *above);
+            for above in std::iter::successors(row.path.parent(), RelativePath::parent).take_while(is_new) {
+                self.with("write listing", |connection| put_directory(connection, &above, DIRECTORY_MODE, row.mount))?;
+            }
+            self.note_table(&row)?;
+            last = Some(row);
+        }
+        Ok(())
+    }
+
+    /// Adds or replaces entries.
+    ///
+    /// # Errors
+    /// When the file cannot be written.
+    pub fn put(&self, rows: &[Listed]) -> Result<(), TransferError> {
+        self.with("write listing", |connection| {
+            let transaction = connection.transaction()?;
+            rows.iter().try_for_each(|row| put_row(&transaction, row))?;
+            transaction.commit()
+        })
+    }
+
+    /// Up to a page of the directories before `before`, in reverse path order: children come before their parents.
+    pub(crate) fn directories(&self, before: Option<&RelativePath>) -> Result<Vec<Listed>, TransferError> {
+        self.with("read listing", |connection| {
+            let mut statement = connection.prepare_cached(
+                "SELECT path, kind, size, mtime, mode, target, tag, mount, digest FROM entries
+                 WHERE key < ?1 AND kind = ?2 ORDER BY key DESC LIMIT ?3",
+            )?;
+            // UTF-8 has no byte 0xff.
+            let key = before.map_or_else(|| vec![0xff], RelativePath::sort_key);
+            statement.query_map(params![key, DIRECTORY, PAGE as i64], listed)?.collect()
+        })
+    }
+
+    /// Up to a page of entries after `after` in path order.
+    ///
+    /// # Errors
+    /// When the file cannot be read.
+    pub fn page(&self, after: Option<&RelativePath>) -> Result<Vec<Listed>, TransferError> {
+        self.with("read listing", |connection| {
+            let mut statement = connection.prepare_cached(
+                "SELECT path, kind, size, mtime, mode, target, tag, mount, digest FROM entries WHERE key > ?1 ORDER BY key LIMIT ?2",
+            )?;
+            let key = after.map(RelativePath::sort_key).unwrap_or_default();
+            statement.query_map(params![key, PAGE as i64], listed)?.collect()
+        })
+    }
+
+    /// One entry.
+    ///
+    /// # Errors
+    /// When the file cannot be read.
+    pub fn get(&self, path: &RelativePath) -> Result<Option<Listed>, TransferError> {
+        self.with("read listing", |connection| {
+            connection
+                .prepare_cached(
+                    "SELECT path, kind, size, mtime, mode, target, tag, mount, digest FROM entries WHERE key = ?1",
+                )?
+                .query_row([path.sort_key()], listed)
+                .optional()
+        })
+    }
+
+    /// How many files and links are listed, and their bytes.
+    ///
+    /// # Errors
+    /// When the file cannot be read.
+    pub fn sums(&self) -> Result<Totals, TransferError> {
+        self.with("read listing", |connection| {
+            let sql = if self.tracks_changes { "SELECT * FROM sums" } else { SUMS };
+            let number = |row: &Row<'_>, at| row.get::<_, i64>(at).map(i64::cast_unsigned);
+            connection.query_row(sql, [], |row| {
+                Ok(Totals { files: number(row, 0)?, dirs: number(row, 1)?, bytes: number(row, 2)? })
+            })
+        })
+    }
+
+    /// Whether something is listed below `path`.
+    ///
+    /// # Errors
+    /// When the file cannot be read.
+    pub fn has_children(&self, path: &RelativePath) -> Result<bool, TransferError> {
+        Ok(self.path_after(path)?.is_some_and(|next| next.strip_prefix(path).is_some()))
+    }
+
+    /// The first listed path after `path`.
+    pub(crate) fn path_after(&self, path: &RelativePath) -> Result<Option<RelativePath>, TransferError> {
+        self.with("read listing", |connection| {
+            let mut statement =
+                connection.prepare_cached("SELECT path FROM entries WHERE key > ?1 ORDER BY key LIMIT 1")?;
+            statement.query_row([path.sort_key()], |row| path_at(row, 0)).optional()
+        })
+    }
+
+    /// Builds the manifest, asking `entry` for what each listed entry is.
+    ///
+    /// # Errors
+    /// When a block cannot be stored, or a mount has a file where another has a directory.
+    pub fn build(
+        &self,
+        blocks: &BlockStore,
+        mut entry: impl FnMut(Listed) -> Result<Entry, TransferError>,
+    ) -> Result<Built, TransferError> {
+        blocks.in_batches(|put| {
+            let mut builder = TreeBuilder::new(|_, bytes: Vec<u8>| put(bytes));
+            let mut rows = Rows::of(self);
+            while let Some(row) = rows.next()? {
+                let path = row.path.clone();
+                builder.push(&path, entry(row)?).map_err(built)?;
+            }
+            builder.finish().map_err(built)
+        })
+    }
+}
+
+/// Calls `each` with the files of a location until it returns false. A location that does not exist has no files.
+pub(crate) async fn for_each_file(
+    location: &Location,
+    mut each: impl FnMut(Found) -> bool + Send,
+) -> Result<(), TransferError> {
+    let backend = location.open_in_place()?;
+    let (sender, mut found) = mpsc::channel::<Found>(LISTING_QUEUE);
+    let visit = async move {
+        while let Some(entry) = found.recv().await {
+            if !entry.entry.is_directory() && !each(entry) {
+                return;
+            }
+        }
+    };
+    match tokio::join!(backend.list(Detail::Tags, sender), visit) {
+        (Err(TransferError::NotFound { .. } | TransferError::NoSuchBucket { .. }), ()) => Ok(()),
+        (listed, ()) => listed,
+    }
+}
+
+pub(crate) fn built(error: BuildError<TransferError>) -> TransferError {
+    match error {
+        BuildError::Sink(error) => error,
+        BuildError::NotADirectory { path } => TransferError::MountConflict { path: path.to_string() },
+        error => TransferError::Build { why: error.to_string() },
+    }
+}
+
+/// Inserts rows. Returns a path that another mount already has, unless that path is a directory in both.
+fn insert(connection: &mut Connection, rows: &[Listed]) -> rusqlite::Result<Option<String>> {
+    let transaction = connection.transaction()?;
+    {
+        let mut statement = transaction.prepare_cached(
+            "INSERT INTO entries (key, path, kind, size, mtime, mode, target, tag, mount)
+             VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9) ON CONFLICT DO NOTHING",
+        )?;
+        let mut kind_of = transaction.prepare_cached("SELECT kind, size, mount FROM entries WHERE key = ?1")?;
+        for row in rows {
+            let (kind, size, mtime, mode, target) = columns(&row.entry);
+            let key = row.path.sort_key();
+            let path = row.path.as_str();
+            let written =
+                statement.execute(params![key, path, kind, size, mtime, mode, target, row.tag.0, row.mount as i64])?;
+            if written == 0 {
+                let (old_kind, old_size, old_mount): (i64, i64, i64) =
+                    kind_of.query_row([&key], |row| row.try_into())?;
+                match (old_kind == DIRECTORY, kind == DIRECTORY) {
+                    (true, true) => {}
+                    _ if old_mount != row.mount as i64 => return Ok(Some(row.path.to_string())),
+                    // The file was listed twice, because it was replaced during the listing.
+                    (false, false) => {}
+                    (true, false) => record_shadowed(&transaction, path, size)?,
+                    (false, true) => {
+                        record_shadowed(&transaction, path, old_size)?;
+                        put_row(&transaction, row)?;
+                    }
+                }
+            }
+        }
+    }
+    transaction.commit()?;
+    Ok(None)
+}
+
+fn put_directory(connection: &Connection, path: &RelativePath, mode: u32, mount: usize) -> rusqlite::Result<()> {
+    put_row(
+        connection,
+        &Listed { path: path.clone(), entry: Entry::Directory { mode }, tag: Tag(String::new()), mount },
+    )
+}
+
+fn put_row(connection: &Connection, Listed { path, entry, tag, mount }: &Listed) -> rusqlite::Result<()> {
+    let (kind, size, mtime, mode, target) = columns(entry);
+    let digest = entry.digest().map(|digest| *digest.as_bytes());
+    let values = params![path.sort_key(), path.as_str(), kind, size, mtime, mode, target, tag.0, *mount as i64, digest];
+    connection
+        .prepare_cached("REPLACE INTO entries VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10)")?
+        .execute(values)?;
+    Ok(())
+}
+
+/// Reports an object that is hidden by a directory of the same name. An empty object is not reported, because it is
+/// just another tool's marker for the directory.
+fn record_shadowed(connection: &Connection, path: &str, size: i64) -> rusqlite::Result<()> {
+    if size == 0 {
+        return Ok(());
+    }
+    put_reported(connection, &ReportedFile::new(path, FileReason::Unsupported, "a directory has the same name"))
+}
+
+fn put_reported(connection: &Connection, file: &ReportedFile) -> rusqlite::Result<()> {
+    let values = [&file.path, &format!("{:?}", file.reason), &file.message];
+    connection.prepare_cached("REPLACE INTO reported VALUES (?1, ?2, ?3)")?.execute(values).map(drop)
+}
+
+pub(crate) const FILE: i64 = 0;
+pub(crate) const DIRECTORY: i64 = 1;
+pub(crate) const SYMLINK: i64 = 2;
+
+/// An entry as columns: kind, size, mtime, mode, target. SQLite's integers are signed: a size keeps its bits.
+pub(crate) fn columns(entry: &Entry) -> (i64, i64, i64, u32, &str) {
+    match entry {
+        Entry::File(file) => (FILE, file.size.cast_signed(), file.mtime_ns, file.mode, ""),
+        Entry::Directory { mode } => (DIRECTORY, 0, 0, *mode, ""),
+        Entry::Symlink { target } => (SYMLINK, 0, 0, 0, target),
+    }
+}
+
+/// Decodes an entry from the five columns starting at `at`.
+pub(crate) fn entry_at(row: &Row<'_>, at: usize, digest: Option<Digest>) -> rusqlite::Result<Entry> {
+    Ok(match row.get::<_, i64>(at)? {
+        FILE => Entry::File(File {
+            size: row.get::<_, i64>(at + 1)?.cast_unsigned(),
+            mtime_ns: row.get(at + 2)?,
+            mode: row.get(at + 3)?,
+            digest,
+        }),
+        SYMLINK => Entry::Symlink { target: row.get(at + 4)? },
+        _ => Entry::Directory { mode: row.get(at + 3)? },
+    })
+}
+
+/// Decodes a path column, which was valid when written.
+pub(crate) fn path_at(row: &Row<'_>, at: usize) -> rusqlite::Result<RelativePath> {
+    RelativePath::try_from(row.get::<_, String>(at)?)
+        .map_err(|error| rusqlite::Error::FromSqlConversionFailure(at, rusqlite::types::Type::Text, Box::new(error)))
+}
+
+fn listed(row: &Row<'_>) -> rusqlite::Result<Listed> {
+    Ok(Listed {
+        path: path_at(row, 0)?,
+        entry: entry_at(row, 1, row.get::<_, Option<[u8; 32]>>(8)?.map(Digest::from_bytes))?,
+        tag: Tag(row.get(6)?),
+        mount: row.get::<_, i64>(7)? as usize,
+    })
+}

@@ -1,0 +1,203 @@
+//! Brings a kept listing up to date by listing only the paths that begin with some prefixes.
+
+use std::path::Path;
+
+use fluvial_base::manifest::{DIRECTORY_MODE, RelativePath};
+use rusqlite::{Connection, params};
+use tokio::sync::mpsc;
+
+use super::{FILE, Listed, Listing, OpenMount, PAGE, listed, put_directory};
+use crate::TransferError;
+use crate::backend::LISTING_QUEUE;
+use crate::backend::local::{EXACT, blocking};
+
+/// Up to this many prefixes are listed one by one, even if a full listing has fewer pages.
+const FEW_PREFIXES: usize = 8;
+/// How many of a folder's first files, and of its last files, are checked to see that the folder has not been replaced.
+const SAMPLED_FILES: usize = 8;
+/// The condition for a key of `entries` within [`bounds`]. UTF-8 has no byte 0xff.
+const WITHIN: &str = "key >= ?1 AND key < ?2";
+
+fn bounds(prefix: &str) -> [Vec<u8>; 2] {
+    let (start, end) = prefix.strip_suffix(EXACT).map_or((prefix, 0xff), |path| (path, 1));
+    let first = start.replace('/', "\0").into_bytes();
+    [first.clone(), [first, vec![end]].concat()]
+}
+
+fn start_of(prefix: &str) -> &str {
+    prefix.strip_suffix(EXACT).unwrap_or(prefix)
+}
+
+/// Prefixes that cover the reported ones without overlapping, and that all mounts understand: only folders know [`EXACT`].
+pub(crate) fn disjoint(reported: &[String], mounts: &[OpenMount]) -> Vec<String> {
+    let are_folders = mounts.iter().all(|mount| mount.backend.capabilities().is_local);
+    let prefixes = reported.iter().map(|prefix| if are_folders { prefix } else { prefix.trim_end_matches(EXACT) });
+    let mut ranges: Vec<_> = prefixes.map(|prefix| (bounds(prefix), prefix)).collect();
+    ranges.sort_by(|(one, _), (other, _)| (&one[0], &other[1]).cmp(&(&other[0], &one[1])));
+    ranges.dedup_by(|(later, _), (earlier, _)| later[0] < earlier[1]);
+    ranges.into_iter().map(|(_, prefix)| prefix.to_owned()).collect()
+}
+
+/// The directories above a path or prefix, from the innermost outwards.
+fn directories_above(path: &str) -> impl Iterator<Item = RelativePath> {
+    path.rmatch_indices('/').filter_map(move |(at, _)| RelativePath::parse(&path[..at]).ok())
+}
+
+impl Listing {
+    /// Whether each folder among `mounts` still has one of a few listed files, with the same inode and change time. A
+    /// folder that was replaced, unmounted or emptied has none of them, and that can happen without any notification.
+    pub(crate) async fn has_same_folders(&self, mounts: &[OpenMount]) -> Result<bool, TransferError> {
+        'mounts: for (number, mount) in mounts.iter().enumerate() {
+            if !mount.backend.capabilities().is_local {
+                continue;
+            }
+            for order in ["ASC", "DESC"] {
+                for row in self.sample(&mount.path, number, order)? {
+                    if mount.backend.stat(&mount.below(&row.path)).await.is_ok_and(|found| found.tag == row.tag) {
+                        continue 'mounts;
+                    }
+                }
+            }
+            return Ok(false);
+        }
+        Ok(true)
+    }
+
+    fn sample(&self, top: &RelativePath, mount: usize, order: &str) -> Result<Vec<Listed>, TransferError> {
+        self.with("read listing", |connection| {
+            let mut statement = connection.prepare(&format!(
+                "SELECT path, kind, size, mtime, mode, target, tag, mount, digest FROM entries
+                 WHERE {WITHIN} AND kind = {FILE} AND mount = {mount} ORDER BY key {order} LIMIT {SAMPLED_FILES}"
+            ))?;
+            statement.query_map(bounds(top.as_str()), listed)?.collect()
+        })
+    }
+
+    /// Lists the paths that begin with one of `prefixes`, to replace those paths in `self`. Returns `None` if a mount
+    /// cannot list by prefix, or if a full listing takes fewer requests.
+    pub(crate) async fn list_prefixes(
+        &self,
+        file: &Path,
+        mounts: &[OpenMount],
+        prefixes: &[String],
+    ) -> Result<Option<Self>, TransferError> {
+        let requests = prefixes.iter().filter(|prefix| !prefix.ends_with(EXACT)).count();
+        if requests > FEW_PREFIXES && !self.has_more_than((requests * PAGE) as u64)? {
+            return Ok(None);
+        }
+        let listing = Self::create(file)?;
+        for (number, mount) in mounts.iter().enumerate() {
+            let top = if mount.path.is_root() { String::new() } else { format!("{}/", mount.path) };
+            if prefixes.iter().any(|prefix| top.starts_with(start_of(prefix))) {
+                return Ok(None);
+            }
+            let below: Vec<&str> = prefixes.iter().filter_map(|prefix| prefix.strip_prefix(&top)).collect();
+            let (sender, receiver) = mpsc::channel(LISTING_QUEUE);
+            let list = mount.backend.list_prefixes(&below, sender);
+            if !futures::try_join!(list, listing.receive(mount, number, receiver))?.0 {
+                return Ok(None);
+            }
+        }
+        blocking(move || listing.make_tree().map(|()| Some(listing))).await
+    }
+
+    /// Takes from `fresh` the entries and the report for the paths that begin with one of `prefixes`. Returns `false` if only a
+    /// full listing can tell the result: a file and a directory have one name, a folder above a prefix is gone, or a mount
+    /// has nothing left.
+    pub(crate) fn replace_prefixes(
+        &self,
+        prefixes: &[String],
+        fresh: &Self,
+        mounts: &[OpenMount],
+    ) -> Result<bool, TransferError> {
+        let is_folder = |row: &Listed| mounts.get(row.mount).is_some_and(|mount| mount.backend.capabilities().is_local);
+        for above in prefixes.iter().flat_map(|prefix| directories_above(start_of(prefix))) {
+            let is_listed = fresh.get(&above)?.is_some();
+            let is_wrong =
+                |row: Listed| !row.entry.is_directory() || (!is_listed && !row.tag.0.is_empty() && is_folder(&row));
+            if self.get(&above)?.is_some_and(is_wrong) || self.reported(&above)?.is_some() {
+                return Ok(false);
+            }
+        }
+        self.with_other(fresh, |connection| {
+            // Rows that stay as they are must not count as changed.
+            let columns = |row| {
+                ["key", "kind", "size", "mtime", "mode", "target", "tag", "mount", "digest"]
+                    .map(|it| format!("{row}.{it}"))
+                    .join(", ")
+            };
+            let same = format!("({}) IS ({})", columns("known"), columns("found"));
+            let mut remove = connection.prepare(&format!(
+                "DELETE FROM main.entries AS known
+                 WHERE {WITHIN} AND NOT EXISTS (SELECT 1 FROM other.entries AS found WHERE {same})"
+            ))?;
+            let mut clear =
+                connection.prepare("DELETE FROM main.reported WHERE substr(path || '/', 1, length(?1)) = ?1")?;
+            for prefix in prefixes {
+                remove.execute(bounds(prefix))?;
+                clear
+                    .execute([prefix.strip_suffix(EXACT).map_or_else(|| prefix.clone(), |path| format!("{path}/"))])?;
+            }
+            // A directory above a prefix that `fresh` only implies must not replace a directory that is already known.
+            connection.execute_batch(&format!(
+                "REPLACE INTO main.entries SELECT * FROM other.entries AS found WHERE NOT EXISTS (
+                   SELECT 1 FROM main.entries AS known WHERE known.key = found.key AND (found.tag = '' OR {same}))"
+            ))
+        })?;
+        self.add_report_of(fresh)?;
+        prefixes.iter().try_for_each(|prefix| self.prune_above(start_of(prefix)))?;
+        mounts.iter().try_fold(true, |all, mount| Ok(all && self.has_children(&mount.path)?))
+    }
+
+    /// Adds the rows of another listing's report, and its tables.
+    pub(crate) fn add_report_of(&self, other: &Self) -> Result<(), TransferError> {
+        let sql = "REPLACE INTO main.reported SELECT * FROM other.reported;
+                   REPLACE INTO main.tables SELECT * FROM other.tables";
+        self.with_other(other, |connection| connection.execute_batch(sql))
+    }
+
+    /// Removes an entry.
+    pub(crate) fn remove(&self, path: &RelativePath) -> Result<(), TransferError> {
+        let sql = "DELETE FROM entries WHERE key = ?1";
+        self.with("write listing", |connection| connection.execute(sql, [path.sort_key()]).map(drop))
+    }
+
+    /// Adds the directories that an object implies.
+    pub(crate) fn imply_above(&self, path: &RelativePath) -> Result<(), TransferError> {
+        for above in directories_above(path.as_str()) {
+            if self.get(&above)?.is_none() {
+                self.with("write listing", |connection| put_directory(connection, &above, DIRECTORY_MODE, 0))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the implied directories above a path or prefix that no longer have any contents.
+    pub(crate) fn prune_above(&self, path: &str) -> Result<(), TransferError> {
+        for above in directories_above(path) {
+            if self.get(&above)?.is_some_and(|row| row.tag.0.is_empty()) && !self.has_children(&above)? {
+                self.remove(&above)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether there are more than `count` entries. It reads no further than that.
+    pub(crate) fn has_more_than(&self, count: u64) -> Result<bool, TransferError> {
+        let sql = "SELECT EXISTS (SELECT 1 FROM entries LIMIT 1 OFFSET ?1)";
+        self.with("read listing", |connection| connection.query_row(sql, params![count as i64], |row| row.get(0)))
+    }
+
+    /// Runs statements that also see the tables of another listing, as `other`.
+    fn with_other<T>(
+        &self,
+        other: &Self,
+        call: impl FnOnce(&Connection) -> rusqlite::Result<T>,
+    ) -> Result<T, TransferError> {
+        self.with("merge listings", |connection| {
+            connection.execute("ATTACH ?1 AS other", [other.file.as_os_str().as_encoded_bytes()])?;
+            let result = call(connection);
+            connection.execute_batch("DETACH other").and(result)
+        })
+    }
+}

@@ -1,0 +1,121 @@
+//! The report of a listing: the files that the listing or the work on it could not handle normally. Each path has one
+//! row, with the latest message about it.
+
+use fluvial_base::file_report::{self, FileReason, ReportedFile, Summary};
+use fluvial_base::manifest::RelativePath;
+use rusqlite::types::Type;
+use rusqlite::{OptionalExtension as _, Row};
+
+use super::{Listing, built, put_reported};
+use crate::{BlockStore, TransferError};
+
+impl Listing {
+    /// Adds a row to the report.
+    ///
+    /// # Errors
+    /// When the file cannot be written.
+    pub fn report(&self, file: &ReportedFile) -> Result<(), TransferError> {
+        self.with("write report", |connection| put_reported(connection, file))
+    }
+
+    /// Adds a row to the report. If its path already has a row, the message is appended to that row.
+    pub(crate) fn add_to_report(&self, file: &ReportedFile) -> Result<(), TransferError> {
+        let sql = "INSERT INTO reported VALUES (?1, ?2, ?3) ON CONFLICT DO UPDATE SET message = message || '; ' || ?3";
+        let values = (&file.path, format!("{:?}", file.reason), &file.message);
+        self.with("write report", |connection| connection.prepare_cached(sql)?.execute(values).map(drop))
+    }
+
+    /// Takes a path out of the report.
+    ///
+    /// # Errors
+    /// When the file cannot be written.
+    pub fn clear_report(&self, path: &RelativePath) -> Result<(), TransferError> {
+        let sql = "DELETE FROM reported WHERE path = ?1";
+        self.with("write report", |connection| connection.prepare_cached(sql)?.execute([path.as_str()]).map(drop))
+    }
+
+    /// Keeps only the rows of the report that have this reason.
+    pub(crate) fn retain_reported(&self, reason: FileReason) -> Result<(), TransferError> {
+        let sql = "DELETE FROM reported WHERE reason <> ?1";
+        self.with("write report", |connection| connection.execute(sql, [format!("{reason:?}")]).map(drop))
+    }
+
+    /// Why a path is in the report, if it is.
+    ///
+    /// # Errors
+    /// When the file cannot be read.
+    pub fn reported(&self, path: &RelativePath) -> Result<Option<FileReason>, TransferError> {
+        self.with("read report", |connection| {
+            let mut statement = connection.prepare_cached("SELECT * FROM reported WHERE path = ?1")?;
+            Ok(statement.query_row([path.as_str()], reported_file).optional()?.map(|file| file.reason))
+        })
+    }
+
+    /// The first `limit` rows with this reason.
+    pub(crate) fn reported_as(&self, reason: FileReason, limit: u32) -> Result<Vec<ReportedFile>, TransferError> {
+        self.with("read report", |connection| {
+            let mut statement = connection.prepare_cached("SELECT * FROM reported WHERE reason = ?1 LIMIT ?2")?;
+            statement.query_map((format!("{reason:?}"), limit), reported_file)?.collect()
+        })
+    }
+
+    /// Up to `limit` of the rows with this reason whose paths come after `after`.
+    pub(crate) fn reported_after(
+        &self,
+        reason: FileReason,
+        after: &str,
+        limit: u32,
+    ) -> Result<Vec<ReportedFile>, TransferError> {
+        self.with("read report", |connection| {
+            let sql = "SELECT * FROM reported WHERE reason = ?1 AND path > ?2 ORDER BY path LIMIT ?3";
+            connection.prepare_cached(sql)?.query_map((format!("{reason:?}"), after, limit), reported_file)?.collect()
+        })
+    }
+
+    /// The first row below a directory that `matches`.
+    pub(crate) fn find_reported_below(
+        &self,
+        directory: &RelativePath,
+        matches: impl Fn(&ReportedFile) -> bool,
+    ) -> Result<Option<ReportedFile>, TransferError> {
+        let prefix = if directory.is_root() { String::new() } else { format!("{directory}/") };
+        self.with("read report", |connection| {
+            let mut statement = connection.prepare_cached("SELECT * FROM reported WHERE path >= ?1 ORDER BY path")?;
+            for file in statement.query_map([&prefix], reported_file)? {
+                let file = file?;
+                if !file.path.starts_with(&prefix) {
+                    break;
+                } else if matches(&file) {
+                    return Ok(Some(file));
+                }
+            }
+            Ok(None)
+        })
+    }
+
+    pub(crate) fn has_report(&self) -> Result<bool, TransferError> {
+        let sql = "SELECT EXISTS (SELECT 1 FROM reported)";
+        self.with("read report", |connection| connection.query_row(sql, [], |row| row.get(0)))
+    }
+
+    /// Stores the report in the block store, and returns its summary. An empty report has the default summary.
+    ///
+    /// # Errors
+    /// When the file cannot be read or a block cannot be stored.
+    pub fn store_report(&self, blocks: &BlockStore) -> Result<Summary, TransferError> {
+        const OP: &str = "read report";
+        let failed = |source| TransferError::Journal { op: OP, file: self.file.display().to_string(), source };
+        let written = self.with(OP, |connection| {
+            let mut statement = connection.prepare("SELECT * FROM reported ORDER BY path")?;
+            let files = statement.query_map([], reported_file)?.map(|file| file.map_err(failed));
+            Ok(file_report::write(files, |_, bytes| blocks.put(&bytes).map(drop)))
+        })?;
+        Ok(written.map_err(built)?.unwrap_or_default())
+    }
+}
+
+fn reported_file(row: &Row<'_>) -> rusqlite::Result<ReportedFile> {
+    let reason = serde_json::from_value(row.get::<_, String>(1)?.into())
+        .map_err(|error| rusqlite::Error::FromSqlConversionFailure(1, Type::Text, Box::new(error)))?;
+    Ok(ReportedFile { path: row.get(0)?, reason, message: row.get(2)? })
+}

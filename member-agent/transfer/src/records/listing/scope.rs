@@ -1,0 +1,63 @@
+//! The paths at which a pass compares its listings and its journal.
+
+use std::collections::BTreeSet;
+
+use fluvial_base::manifest::RelativePath;
+
+use super::{Cursor, HasPath, Listing, PAGE, Rows};
+use crate::TransferError;
+
+/// With more changed paths, reading all rows in order is about as fast as looking each one up, and needs no memory.
+pub(crate) const MAX_CHANGES: usize = 50_000;
+
+pub(crate) enum Scope {
+    All,
+    /// Only these paths. They are sorted, and include all their parent directories.
+    Only(Vec<RelativePath>),
+}
+
+impl Scope {
+    /// The paths that have changed in either listing.
+    pub(crate) fn of(source: &Listing, target: &Listing) -> Result<Self, TransferError> {
+        let Some((one, other)) = source.changed(MAX_CHANGES)?.zip(target.changed(MAX_CHANGES)?) else {
+            return Ok(Self::All);
+        };
+        let mut paths = BTreeSet::new();
+        for path in one.into_iter().chain(other) {
+            for path in std::iter::successors(Some(path), RelativePath::parent) {
+                if path.is_root() || !paths.insert(path) {
+                    break;
+                }
+            }
+        }
+        Ok(Self::Only(paths.into_iter().collect()))
+    }
+
+    pub(crate) fn rows<'a>(&'a self, listing: &'a Listing) -> Rows<'a> {
+        self.narrow(Rows::of(listing), |path| listing.get(path))
+    }
+
+    /// Restricts the cursor `all` to the rows in the scope. `get` looks up a single row.
+    pub(crate) fn narrow<'a, T: HasPath>(
+        &'a self,
+        all: Cursor<'a, T>,
+        get: impl Fn(&RelativePath) -> Result<Option<T>, TransferError> + Send + 'a,
+    ) -> Cursor<'a, T> {
+        let Self::Only(paths) = self else { return all };
+        Cursor::new(None, move |after| {
+            let rest = &paths[paths.partition_point(|path| Some(path) <= after)..];
+            rest.iter().filter_map(|path| get(path).transpose()).take(PAGE).collect()
+        })
+    }
+}
+
+impl Listing {
+    /// The valid paths in the listing's report. It returns at most one more than a scope can hold.
+    pub(crate) fn reported_paths(&self) -> Result<Vec<RelativePath>, TransferError> {
+        self.with("read report", |connection| {
+            let mut statement = connection.prepare("SELECT path FROM reported")?;
+            let paths = statement.query_map([], |row| Ok(RelativePath::try_from(row.get::<_, String>(0)?).ok()))?;
+            paths.filter_map(Result::transpose).take(MAX_CHANGES + 1).collect()
+        })
+    }
+}

@@ -1,0 +1,118 @@
+//! Finds the tables, such as Delta Lake or Iceberg tables, in a listing. They are noted during the walk that every
+//! listing needs anyway.
+
+use std::collections::BTreeMap;
+
+use fluvial_base::manifest::{Entry, RelativePath};
+
+use super::{Listed, Listing, Rows};
+use crate::TransferError;
+use crate::records::table_formats::metadata::described_directory;
+use crate::records::table_formats::{Commit, DELTA, ICEBERG, Role, table_path};
+
+/// A table of Iceberg or Delta Lake, whose commits may name files by absolute paths.
+pub struct TableLog {
+    pub directory: RelativePath,
+    pub is_iceberg: bool,
+    /// The paths of its metadata files, or of its commits and checkpoints.
+    pub commits: Vec<String>,
+}
+
+/// The files of a listing that may name others by absolute paths.
+#[derive(Default)]
+pub struct Metadata {
+    /// One for each directory of commits.
+    pub logs: Vec<TableLog>,
+    /// The other files, by the directory that they describe.
+    pub others: BTreeMap<RelativePath, Vec<Listed>>,
+    /// How many more files there are than `others` lists.
+    pub unlisted: u64,
+}
+
+impl Listing {
+    /// Finds the metadata files whose absolute paths may break when the dataset moves, skipping the paths for which
+    /// `is_foreign` is true. Besides commits, it returns the last `most` such files of each directory.
+    ///
+    /// # Errors
+    /// When the file cannot be read.
+    pub fn metadata(&self, most: usize, is_foreign: impl Fn(&str) -> bool) -> Result<Metadata, TransferError> {
+        let (mut rows, mut logs) = (Rows::of(self), BTreeMap::<_, TableLog>::new());
+        while let Some(row) = rows.next()? {
+            if let Some(Commit { table, format, role: Role::Snapshot(_) | Role::Log(_) }) = Commit::at(&row.path)
+                && [DELTA, ICEBERG].contains(&format.name)
+                && !row.entry.is_directory()
+            {
+                let new = || TableLog { directory: table, is_iceberg: format.name == ICEBERG, commits: Vec::new() };
+                logs.entry(row.path.parent()).or_insert_with(new).commits.push(row.path.to_string());
+            }
+        }
+        let (mut rows, mut found) = (Rows::of(self), Metadata::default());
+        while let Some(row) = rows.next()? {
+            let is_of_log = || {
+                std::iter::successors(row.path.parent(), RelativePath::parent).any(|above| {
+                    // Iceberg's metadata files may lie beside other things.
+                    logs.get(&Some(above.clone()))
+                        .is_some_and(|log| log.directory != above || Commit::at(&row.path).is_some())
+                })
+            };
+            let Some(directory) = described_directory(&row.path) else { continue };
+            if matches!(row.entry, Entry::File(file) if file.size > 0) && !is_of_log() && !is_foreign(row.path.as_str())
+            {
+                let files = found.others.entry(directory).or_default();
+                files.push(row);
+                if files.len() == 2 * most {
+                    found.unlisted += files.drain(..most).count() as u64;
+                }
+            }
+        }
+        found.logs = logs.into_values().filter(|log| !log.commits.iter().all(|path| is_foreign(path))).collect();
+        Ok(found)
+    }
+
+    /// Whether [`Self::metadata`] may find anything.
+    pub(crate) fn has_metadata(&self) -> Result<bool, TransferError> {
+        self.with("read listing", |connection| connection.prepare("SELECT 1 FROM has_metadata")?.exists([]))
+    }
+
+    /// Adds the SQL tables that this module needs. A listing kept by an earlier release lacks them.
+    pub(super) fn with_tables(self) -> Result<Self, TransferError> {
+        let sql = "CREATE TABLE IF NOT EXISTS tables (
+                     path TEXT, format TEXT, requires TEXT, PRIMARY KEY (path, format)
+                   ) WITHOUT ROWID;
+                   CREATE TABLE IF NOT EXISTS has_metadata (one INTEGER PRIMARY KEY)";
+        self.with("create listing", |connection| connection.execute_batch(sql)).map(|()| self)
+    }
+
+    /// Records the table that a row belongs to if the row is a commit, and records whether the row is a metadata file.
+    pub(super) fn note_table(&self, row: &Listed) -> Result<(), TransferError> {
+        if row.entry.is_directory() {
+            return Ok(());
+        }
+        if described_directory(&row.path).is_some() {
+            let sql = "INSERT OR IGNORE INTO has_metadata VALUES (1)";
+            self.with("write listing", |connection| connection.prepare_cached(sql)?.execute([]))?;
+        }
+        let Some(commit) = Commit::at(&row.path) else { return Ok(()) };
+        self.with("write listing", |connection| {
+            let values = (commit.table.as_str(), commit.format.name, commit.format.requires);
+            connection.prepare_cached("INSERT OR IGNORE INTO tables VALUES (?1, ?2, ?3)")?.execute(values).map(drop)
+        })
+    }
+
+    /// The directory and format of each table. A listing that was updated in place may also return tables that no
+    /// longer exist.
+    pub(crate) fn tables(&self) -> Result<Vec<(RelativePath, String)>, TransferError> {
+        let noted: Vec<(String, String, Option<String>)> = self.with("read listing", |connection| {
+            connection.prepare("SELECT * FROM tables")?.query_map([], |row| row.try_into())?.collect()
+        })?;
+        let mut tables = Vec::new();
+        for (path, format, requires) in noted {
+            let path = table_path(&path);
+            let required = requires.and_then(|name| path.join(&name).ok());
+            if required.map_or(Ok(true), |directory| self.has_children(&directory))? {
+                tables.push((path, format));
+            }
+        }
+        Ok(tables)
+    }
+}

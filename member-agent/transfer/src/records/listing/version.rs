@@ -1,0 +1,79 @@
+//! Reads a known version from a copy. The manifest, not the listing, determines the files, modes and times, because a
+//! mirror may hold other people's files and objects that another tool wrote. Whoever reads a file checks it against its
+//! digest.
+
+use std::path::Path;
+
+use fluvial_base::manifest::{Entry, File, RelativePath, Root, walk};
+
+use super::{Listed, Listing, OpenMount, PAGE, Rows, path_at};
+use crate::backend::local::blocking;
+use crate::backend::{Detail, Tag};
+use crate::error::NAMED_PATHS;
+use crate::{BlockStore, TransferError};
+
+/// Whether any file of a version has no digest.
+pub(crate) async fn lacks_digests(root: Root, blocks: &BlockStore) -> Result<bool, TransferError> {
+    let mut entries = walk(root, blocks.getter()).flatten();
+    blocking(move || Ok(entries.any(|(_, entry)| matches!(entry, Entry::File(File { digest: None, .. }))))).await
+}
+
+impl Listing {
+    /// Lists sources in order to read all their files, or the files of the version `root`. Files without digests are
+    /// recognised by their times, so for such a version the full metadata is fetched, which an object store's listing
+    /// lacks.
+    ///
+    /// # Errors
+    /// As [`Listing::of`].
+    pub async fn to_read(
+        file: &Path,
+        mounts: &[OpenMount],
+        root: Option<Root>,
+        blocks: &BlockStore,
+    ) -> Result<Self, TransferError> {
+        let is_partial = match root {
+            Some(root) => lacks_digests(root, blocks).await?,
+            None => false,
+        };
+        Self::list(file, mounts, is_partial.then_some(Detail::Full)).await
+    }
+
+    /// Creates a listing in `file` that has the entries of a version, each file with the tag that it has in `self`.
+    ///
+    /// # Errors
+    /// When a listing cannot be used or a block is missing.
+    pub fn of_version(&self, file: &Path, root: Root, blocks: &BlockStore) -> Result<Self, TransferError> {
+        let (version, mut found, mut page) = (Self::create(file)?, Rows::of(self), Vec::new());
+        for entry in walk(root, blocks.getter()) {
+            let (path, entry) = entry.map_err(|source| TransferError::Manifest { op: "list a version", source })?;
+            let mut row = Listed { path, entry, tag: Tag(String::new()), mount: 0 };
+            if let Entry::File(wanted) = row.entry {
+                let has_time = |file: File| wanted.digest.is_some() || file.mtime_ns == wanted.mtime_ns;
+                let fits = |there: &Listed| matches!(there.entry, Entry::File(file) if file.size == wanted.size && has_time(file));
+                match found.seek(&row.path)?.filter(fits) {
+                    Some(there) => (row.tag, row.mount) = (there.tag, there.mount),
+                    None => row.mount = Listed::NOWHERE,
+                }
+            }
+            version.note_table(&row)?;
+            page.push(row);
+            if page.len() == PAGE {
+                version.put(&std::mem::take(&mut page))?;
+            }
+        }
+        version.put(&page)?;
+        Ok(version)
+    }
+
+    /// Checks that every file of a [`Listing::of_version`] was found.
+    ///
+    /// # Errors
+    /// [`TransferError::SourceDiffers`], or when the file cannot be read.
+    pub fn require_all_files(&self) -> Result<(), TransferError> {
+        let paths: Vec<RelativePath> = self.with("read listing", |connection| {
+            let mut statement = connection.prepare("SELECT path FROM entries WHERE mount = ?1 LIMIT ?2")?;
+            statement.query_map([Listed::NOWHERE as i64, NAMED_PATHS as i64], |row| path_at(row, 0))?.collect()
+        })?;
+        if paths.is_empty() { Ok(()) } else { Err(TransferError::SourceDiffers { paths }) }
+    }
+}

@@ -1,0 +1,111 @@
+//! Orders the writing and the removal of table commits into *waves*: groups of files, of which each must be done before
+//! the next begins. Pure.
+//!
+//! Tables at the same depth share their waves. A nested table is written before the table that encloses it, and removed
+//! after it.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use fluvial_base::manifest::RelativePath;
+
+use super::{Commit, DELTA, Role};
+
+/// This many snapshots of a table are written one at a time, for readers that search upwards from a hint. Older
+/// snapshots share one wave.
+const ORDERED_SNAPSHOTS: usize = 32;
+
+pub(crate) type Planned = (RelativePath, Commit);
+pub(crate) type Waves = Vec<Vec<RelativePath>>;
+
+/// Calls `of_table` with each table's commits, sorted by role, and merges the resulting waves.
+fn by_table(mut commits: Vec<Planned>, mut of_table: impl FnMut(&[Planned]) -> Waves) -> Waves {
+    commits.sort_by(|(_, one), (_, other)| (&one.table, one.role).cmp(&(&other.table, other.role)));
+    let mut waves = BTreeMap::<_, Vec<_>>::new();
+    for table in commits.chunk_by(|(_, one), (_, other)| one.table == other.table) {
+        for (number, wave) in of_table(table).into_iter().filter(|wave| !wave.is_empty()).enumerate() {
+            waves.entry((Reverse(table[0].1.table.depth()), number)).or_default().extend(wave);
+        }
+    }
+    waves.into_values().collect()
+}
+
+fn paths<'a>(commits: impl IntoIterator<Item = &'a Planned>) -> Vec<RelativePath> {
+    commits.into_iter().map(|(path, _)| path.clone()).collect()
+}
+
+/// One wave for each role.
+fn in_turn<'a>(commits: impl IntoIterator<Item = &'a Planned>) -> Waves {
+    let (mut waves, mut previous) = (Waves::new(), None);
+    for (path, commit) in commits {
+        let is_old_snapshot = matches!((previous, commit.role), (Some(Role::Snapshot(_)), Role::Snapshot(_)))
+            && waves.len() > ORDERED_SNAPSHOTS;
+        match waves.last_mut() {
+            Some(wave) if is_old_snapshot || previous == Some(commit.role) => wave.push(path.clone()),
+            _ => waves.push(vec![path.clone()]),
+        }
+        previous = Some(commit.role);
+    }
+    waves
+}
+
+/// The waves in which commits are written. `exists` says whether the target has a path.
+pub(crate) fn to_write(commits: Vec<Planned>, exists: impl Fn(&RelativePath) -> bool) -> Waves {
+    by_table(commits, |table| {
+        if table.iter().all(|(_, commit)| commit.format.name == DELTA) { delta(table, &exists) } else { in_turn(table) }
+    })
+}
+
+/// Orders the commits of a Delta table. A checkpoint comes after its commit. If the target's log can be continued, it
+/// is written without gaps, because streaming readers fail on a gap. Otherwise the newest checkpoint makes the table
+/// readable, and the commits before it need no order.
+///
+/// The exception is a log that has fallen too far behind to be continued. There the checkpoint goes just before its commit, since no
+/// reader can cross the gap without it.
+fn delta(table: &[Planned], exists: &impl Fn(&RelativePath) -> bool) -> Waves {
+    let of = |role: fn(Role) -> bool| table.iter().filter(move |(_, commit)| role(commit.role));
+    let (logs, checkpoints) = (of(|it| matches!(it, Role::Log(_))), of(|it| matches!(it, Role::Snapshot(_))));
+    let version = |(_, commit): &Planned| commit.role.version();
+    let first_new = logs.clone().find(|(path, _)| !exists(path));
+    let newest = checkpoints.clone().next().and_then(version);
+    let mut waves = if first_new.is_none_or(|(path, _)| predecessor(path).is_some_and(|it| exists(&it))) {
+        let (present, new): (Vec<_>, Vec<_>) = logs.partition(|(path, _)| exists(path));
+        [vec![paths(present)], in_turn(new), vec![paths(checkpoints)]].concat()
+    } else {
+        let (is_newest, is_older) = (|it: &&Planned| version(it) == newest, |it: &&Planned| version(it) < newest);
+        let mut base = [logs.clone().filter(is_newest), checkpoints.clone().filter(is_newest)].map(paths);
+        let has_older_log = first_new.and_then(|(path, _)| path.parent()).is_some_and(|log| exists(&log));
+        if has_older_log {
+            base.reverse();
+        }
+        let older = [logs.clone().filter(is_older), checkpoints.filter(is_older)].map(paths);
+        [base.into(), older.into(), in_turn(logs.filter(|it| version(it) > newest))].concat()
+    };
+    waves.extend(in_turn(of(|it| it.version().is_none())));
+    waves
+}
+
+/// The commit before this one in a Delta log.
+fn predecessor(path: &RelativePath) -> Option<RelativePath> {
+    let digits = path.as_str().rsplit('/').next()?.strip_suffix(".json")?;
+    let (version, width) =
+        (digits.parse::<u64>().ok()?.checked_sub(1)?, if digits.starts_with('0') { digits.len() } else { 0 });
+    path.parent()?.join(&format!("{version:0width$}.json")).ok()
+}
+
+/// The waves in which commits are removed. `newest` is the newest version that a table keeps.
+///
+/// Newer commits are removed newest first, so that the table goes back in time. The older part of a log is removed
+/// oldest first, as the formats' own cleaners do it, because Hudi's readers skip the files of a hole in the timeline.
+pub(crate) fn to_remove(commits: Vec<Planned>, newest: impl Fn(&Commit) -> Option<u128>) -> Waves {
+    let mut waves = by_table(commits, |table| {
+        let is_expired = |(_, commit): &&Planned| matches!(commit.role, Role::Log(it) if Some(it) < newest(commit));
+        let (expired, others): (Vec<_>, Vec<_>) = table.iter().partition(is_expired);
+        // A checkpoint replaces a Delta log's earlier commits, so they can be removed in one wave.
+        let expired = if table[0].1.format.name == DELTA { vec![paths(expired)] } else { in_turn(expired) };
+        // This order is backwards, because all waves are reversed below.
+        expired.into_iter().rev().chain(in_turn(others)).collect()
+    });
+    waves.reverse();
+    waves
+}

@@ -1,0 +1,16 @@
+//! ⑧ Copies that have left the catalog while their files stayed, because their Storage was deleted or their place is in
+//! use.
+
+use fluvial_base::reason::Reason;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// A copy that Fluvial no longer tracks, and whose files it has not removed.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct UntrackedCopy {
+    pub uri: String,
+    /// `StorageDeleted`, or `InUse` if the place belongs to another dataset or fleet.
+    pub reason: Reason,
+    pub message: String,
+}

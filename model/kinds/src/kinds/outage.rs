@@ -1,0 +1,30 @@
+//! ⑧ Why a Storage, a copy or a source cannot be read at present.
+
+use fluvial_base::reason::Reason;
+use jiff::Timestamp;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// An outage of a Storage, a copy or a source. The place does not count as holding the data until the outage ends.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Outage {
+    /// For a copy or a source: `Unreachable`, or `Missing` if a copy's Storage answers but has none of the copy's
+    /// files. For a Storage: the cause of the failure, such as `AccessDenied` or `NoAgent`.
+    pub reason: Reason,
+    pub message: String,
+    #[schemars(with = "crate::schema::Time")]
+    pub since: Timestamp,
+}
+
+impl Outage {
+    #[must_use]
+    pub fn unreachable(message: impl Into<String>, since: Timestamp) -> Self {
+        Self { reason: Reason::Unreachable, message: message.into(), since }
+    }
+
+    #[must_use]
+    pub fn is_missing(&self) -> bool {
+        self.reason == Reason::Missing
+    }
+}

@@ -1,0 +1,225 @@
+//! ③ When a Placement expires.
+//!
+//! An expired Placement chooses no cluster. The object is not deleted, because a GitOps tool would create it again.
+//!
+//! Invariant: a cluster counts as idle only if it would have reported a read.
+
+use std::collections::BTreeMap;
+
+use jiff::{SignedDuration, Timestamp};
+
+use crate::kinds::placement::EXPIRED;
+use crate::kinds::{Cluster, ClusterState, DatasetMount, Placement, PlacementStatus};
+use crate::meta::{Condition, ConditionStatus, set_condition};
+use crate::protocol::features;
+use crate::usage::REPORT_INTERVAL;
+
+/// How long a read on a node, or a backlog after a reconnect, may take to reach the hub.
+const REPORT_DELAY: SignedDuration = SignedDuration::from_secs(15);
+/// The shortest idle time. A shorter silence may only be the pause between two usage reports.
+const MIN_IDLE: SignedDuration = SignedDuration::from_secs(REPORT_INTERVAL.as_secs().cast_signed());
+/// How often the status of a Placement that may become idle is refreshed.
+const REFRESH_INTERVAL: SignedDuration = SignedDuration::from_mins(5);
+
+/// What the expiry of a Placement depends on.
+#[derive(Debug, Clone, Copy)]
+pub struct Inputs<'a> {
+    /// The Placement, with its previous status.
+    pub placement: &'a Placement,
+    pub clusters: &'a BTreeMap<String, Cluster>,
+    /// The last reported use of the Placement's datasets in its clusters. The caller may omit it until
+    /// `status.expiresAt`.
+    pub last_active: Option<Timestamp>,
+    /// A mount of one of the Placement's datasets in one of its clusters. The caller may omit it until
+    /// `status.expiresAt`.
+    pub mount: Option<&'a DatasetMount>,
+    /// Since when this hub has been judging the liveness of clusters.
+    pub leading_since: Timestamp,
+    pub now: Timestamp,
+}
+
+/// Fills in the expiry fields of a new status that already has its chosen clusters, and clears the clusters if the
+/// Placement has expired. Returns when to decide again.
+pub fn apply(inputs: &Inputs<'_>, status: &mut PlacementStatus) -> Option<Timestamp> {
+    let Inputs { placement, now, .. } = *inputs;
+    let previous = placement.status.as_ref().filter(|it| it.observed_generation == placement.metadata.generation);
+    // An expired Placement stays expired, unless its expiry time is far in the future, which means that a wrong clock
+    // has been corrected since.
+    if let Some(previous) = previous.filter(|it| it.expired_at.is_some_and(|at| at <= after(now, REFRESH_INTERVAL))) {
+        *status = PlacementStatus { datasets: status.datasets, ..previous.clone() };
+        return None;
+    }
+    let may_idle = status.datasets > 0 && !status.clusters.is_empty();
+    let idle_limit = if may_idle { placement.expire_after_idle() } else { None };
+    status.idle_since = if idle_limit.is_some() {
+        let unchanged = previous.filter(|it| it.clusters == status.clusters && it.datasets >= status.datasets);
+        let since = unchanged.and_then(|it| it.idle_since).unwrap_or(now);
+        Some(whole_seconds(since.max(inputs.last_active.unwrap_or(since)).min(now)))
+    } else {
+        None
+    };
+    let idle_end = status.idle_since.zip(idle_limit).map(|(at, limit)| after(at, limit.max(MIN_IDLE) + REPORT_DELAY));
+    status.expires_at = placement.spec.expires_at.into_iter().chain(idle_end).min();
+
+    let (has_expired, reason, message) = if let Some(date) = placement.spec.expires_at.filter(|date| *date <= now) {
+        (true, "DatePassed", format!("it expired at {date}; change spec.expiresAt to renew it"))
+    } else if idle_end.is_some_and(|end| end <= now)
+        && let Some(since) = status.idle_since
+    {
+        match obstacle(inputs, &status.clusters) {
+            Some(Obstacle { reason, message }) => (false, reason, message),
+            None => (true, "Idle", format!("it expired, being unused since {since}; change its spec to renew it")),
+        }
+    } else {
+        status.conditions.retain(|condition| condition.kind != EXPIRED);
+        return status.expires_at.into_iter().chain(idle_end.map(|_| after(now, REFRESH_INTERVAL))).min();
+    };
+    if has_expired {
+        status.expired_at = Some(whole_seconds(now));
+        status.clusters.clear();
+        status.reasons = [("*".to_owned(), message.clone())].into();
+    }
+    let condition = Condition {
+        kind: EXPIRED.to_owned(),
+        status: if has_expired { ConditionStatus::True } else { ConditionStatus::False },
+        observed_generation: placement.metadata.generation,
+        reason: reason.to_owned(),
+        message,
+        last_transition_time: whole_seconds(now),
+    };
+    set_condition(&mut status.conditions, condition);
+    (!has_expired).then(|| after(now, REPORT_DELAY).min(placement.spec.expires_at.unwrap_or(Timestamp::MAX)))
+}
+
+/// The reason and message of the `Expired` condition while a Placement cannot be taken for idle.
+struct Obstacle {
+    reason: &'static str,
+    message: String,
+}
+
+/// Why a Placement does not count as idle although no reads were reported.
+fn obstacle(inputs: &Inputs<'_>, chosen: &[String]) -> Option<Obstacle> {
+    if let Some(DatasetMount { spec, .. }) = inputs.mount {
+        let message = format!("dataset \"{}\" is mounted in cluster \"{}\"", spec.dataset, spec.cluster);
+        return Some(Obstacle { reason: "InUse", message });
+    }
+    chosen.iter().find_map(|name| {
+        let cluster = inputs.clusters.get(name)?;
+        let ready_since = cluster.status.as_ref().and_then(|status| status.state_since).unwrap_or_default();
+        let why = if cluster.state() != ClusterState::Ready {
+            format!("is {}", cluster.state().as_str())
+        } else if !features::supports(cluster, features::USAGE) {
+            "has an agent that is too old to count them".to_owned()
+        } else if inputs.now < after(ready_since.max(inputs.leading_since), REPORT_DELAY) {
+            "has only just connected".to_owned()
+        } else {
+            return None;
+        };
+        let message = format!("no reads were reported, but cluster \"{name}\" {why}");
+        Some(Obstacle { reason: "UsageUnknown", message })
+    })
+}
+
+fn after(time: Timestamp, duration: SignedDuration) -> Timestamp {
+    time.checked_add(duration).unwrap_or(Timestamp::MAX)
+}
+
+fn whole_seconds(time: Timestamp) -> Timestamp {
+    Timestamp::from_second(time.as_second()).unwrap_or(time)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kinds::{ClusterSpec, ClusterStatus, PlacementSpec};
+
+    fn day(number: i64) -> Timestamp {
+        Timestamp::from_second(number * 86_400).unwrap()
+    }
+
+    struct World {
+        placement: Placement,
+        cluster: ClusterStatus,
+        datasets: u64,
+        last_active: Option<Timestamp>,
+        leading_since: Timestamp,
+    }
+
+    impl World {
+        /// A Placement that was made on day 0 and expires after 30 idle days.
+        fn new() -> Self {
+            let spec = PlacementSpec { expire_after_idle: Some("30d".into()), ..PlacementSpec::default() };
+            let cluster =
+                ClusterStatus { state: ClusterState::Ready, features: features::supported(), ..Default::default() };
+            let placement = Placement::new("n", "p", spec);
+            let mut world = Self { placement, cluster, datasets: 1, last_active: None, leading_since: day(0) };
+            assert_eq!(world.reason_on(0), "");
+            world
+        }
+
+        fn reason_on(&mut self, number: i64) -> String {
+            let cluster =
+                Cluster { status: Some(self.cluster.clone()), ..Cluster::new("", "a", ClusterSpec::default()) };
+            let mut status = PlacementStatus {
+                observed_generation: self.placement.metadata.generation,
+                clusters: vec!["a".into()],
+                datasets: self.datasets,
+                ..PlacementStatus::default()
+            };
+            let inputs = Inputs {
+                placement: &self.placement,
+                clusters: &[("a".to_owned(), cluster)].into(),
+                last_active: self.last_active,
+                mount: None,
+                leading_since: self.leading_since,
+                now: day(number),
+            };
+            assert!(apply(&inputs, &mut status).is_none_or(|again| again > day(number)));
+            let reason = status.conditions.first().map(|condition| condition.reason.clone()).unwrap_or_default();
+            assert_eq!(status.clusters.is_empty(), ["Idle", "DatePassed"].contains(&reason.as_str()));
+            self.placement.status = Some(status);
+            reason
+        }
+    }
+
+    #[test]
+    fn reads_postpone_expiry_and_only_a_new_spec_undoes_it() {
+        let mut world = World::new();
+        world.last_active = Some(day(20));
+        assert_eq!([31, 50, 51].map(|day| world.reason_on(day)), ["", "", "Idle"]);
+        world.last_active = Some(day(52));
+        assert_eq!(world.reason_on(53), "Idle");
+        world.placement.metadata.generation += 1;
+        assert_eq!([100, 130, 131].map(|day| world.reason_on(day)), ["", "", "Idle"]);
+    }
+
+    #[test]
+    fn a_cluster_that_cannot_report_is_not_idle() {
+        let changes: [fn(&mut World); 4] = [
+            |world| world.cluster.state = ClusterState::Unreachable,
+            |world| world.cluster.features.clear(),
+            |world| world.cluster.state_since = Some(day(40)),
+            |world| world.leading_since = day(40),
+        ];
+        for change in changes {
+            let mut world = World::new();
+            change(&mut world);
+            assert_eq!(world.reason_on(40), "UsageUnknown");
+            world.placement.spec.expires_at = Some(day(40));
+            assert_eq!(world.reason_on(40), "DatePassed");
+        }
+    }
+
+    #[test]
+    fn a_new_dataset_gets_the_whole_period() {
+        let mut world = World::new();
+        world.datasets = 2;
+        assert_eq!([29, 59, 60].map(|day| world.reason_on(day)), ["", "", "Idle"]);
+    }
+
+    #[test]
+    fn an_expiry_by_a_wrong_clock_is_undone() {
+        let mut world = World::new();
+        assert_eq!([365, 1].map(|day| world.reason_on(day)), ["Idle", ""]);
+    }
+}

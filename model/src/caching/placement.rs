@@ -1,0 +1,229 @@
+//! ③ Placement: a pure function that selects clusters and gives a reason for each.
+//!
+//! Invariants: it is deterministic; passing the result back as `previous` changes nothing; a cluster that holds the
+//! data keeps it while merely unresponsive, because nothing is removed on suspicion.
+
+pub mod health;
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+
+use jiff::{SignedDuration, Timestamp};
+
+use crate::kinds::cluster::{CLOUD_LABEL, REGION_LABEL, ZONE_LABEL};
+use crate::kinds::placement::ClusterChoice;
+use crate::kinds::{Cluster, ClusterState};
+
+/// The chosen clusters, sorted by name, and for every cluster the reason why it was or was not chosen.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Decision {
+    pub clusters: Vec<String>,
+    pub reasons: BTreeMap<String, String>,
+    /// When to re-evaluate even if no input changes.
+    pub requeue_at: Option<Timestamp>,
+}
+
+impl Decision {
+    /// At most `max` reasons, with rejected clusters first because users ask about those. The entry `*` counts the
+    /// omitted ones.
+    #[must_use]
+    pub fn top_reasons(&self, max: usize) -> BTreeMap<String, String> {
+        if self.reasons.len() <= max {
+            return self.reasons.clone();
+        }
+        let is_chosen = |name: &&String| self.clusters.binary_search(name).is_ok();
+        let (chosen, other): (Vec<&String>, Vec<&String>) = self.reasons.keys().partition(is_chosen);
+        let named = other.iter().chain(&chosen).take(max).map(|name| ((*name).clone(), self.reasons[*name].clone()));
+        let mut reported: BTreeMap<String, String> = named.collect();
+        let omitted_chosen = chosen.len() - max.saturating_sub(other.len()).min(chosen.len());
+        let omitted_rejected = other.len().saturating_sub(max);
+        reported.insert(
+            "*".to_owned(),
+            format!("{omitted_chosen} more clusters are chosen, {omitted_rejected} more are not"),
+        );
+        reported
+    }
+}
+
+/// When an unreachable cluster is replaced.
+#[derive(Debug, Clone, Copy)]
+pub struct Failover {
+    /// How long the cluster must be Unreachable, and how long it must be back before its cache may be dropped.
+    pub after: SignedDuration,
+    pub now: Timestamp,
+}
+
+impl Failover {
+    /// When the grace period for the cluster's current state ends; may be in the past.
+    fn grace_period_end(&self, cluster: &Cluster) -> Timestamp {
+        let since = cluster.status.as_ref().and_then(|status| status.state_since);
+        since.and_then(|since| since.checked_add(self.after).ok()).unwrap_or(Timestamp::MIN)
+    }
+}
+
+/// Selects clusters. `previous` is the last selection. Without `failover`, an unresponsive cluster is not replaced.
+///
+/// With `failover`, a cluster that stays Unreachable past the grace period keeps its data, and a replacement is added.
+/// If it recovers there is one cluster too many: the one that became available most recently is dropped, after the same
+/// grace period.
+#[must_use]
+pub fn place<'a>(
+    choice: &ClusterChoice,
+    clusters: impl IntoIterator<Item = &'a Cluster>,
+    previous: &[String],
+    failover: Option<Failover>,
+) -> Decision {
+    let mut decision = Decision::default();
+    let previous: BTreeSet<&str> = previous.iter().map(String::as_str).collect();
+    let mut fitting: Vec<&Cluster> = Vec::new();
+    for cluster in clusters {
+        match filter_reason(choice, cluster, &previous) {
+            Some(reason) => {
+                decision.reasons.insert(cluster.metadata.name.clone(), format!("not chosen: {reason}"));
+            }
+            None => fitting.push(cluster),
+        }
+    }
+    let desired = choice.count.map_or(fitting.len(), |n| usize::try_from(n).unwrap_or(usize::MAX));
+    if let Some(failover) = &failover {
+        fitting.retain(|cluster| {
+            let is_lost =
+                cluster.state() == ClusterState::Unreachable && failover.grace_period_end(cluster) <= failover.now;
+            if is_lost {
+                let reason = "keeps its cache, but has been Unreachable too long: another cluster takes its place";
+                decision.keep(cluster, reason.to_owned());
+            } else if cluster.state() == ClusterState::Unreachable {
+                decision.requeue_by(failover.grace_period_end(cluster));
+            }
+            !is_lost
+        });
+    }
+    let (spread_label, eligible) = (spread_label(&choice.spread_by), fitting.len());
+    for (place, (cluster, domain)) in ranked(fitting, spread_label, &previous).into_iter().enumerate() {
+        let holds = previous.contains(cluster.metadata.name.as_str());
+        if place < desired {
+            let reason = chosen_reason(cluster, spread_label, domain, holds);
+            decision.keep(cluster, reason);
+            continue;
+        }
+        match &failover {
+            Some(failover) if holds && failover.grace_period_end(cluster) > failover.now => {
+                decision.requeue_by(failover.grace_period_end(cluster));
+                let reason = format!(
+                    "keeps its cache until it has been {} for {:#}, although {desired} others are enough",
+                    cluster.state().as_str(),
+                    failover.after
+                );
+                decision.keep(cluster, reason);
+            }
+            _ => {
+                let reason = format!("not chosen: eligible, but only {desired} of {eligible} are needed");
+                decision.reasons.insert(cluster.metadata.name.clone(), reason);
+            }
+        }
+    }
+    decision.clusters.sort();
+    decision
+}
+
+/// The sort key within a domain: current holders first, then Ready before Suspect, then longest in that state, then by
+/// name.
+type Rank<'a> = (bool, ClusterState, Option<Timestamp>, &'a str);
+
+fn rank<'a>(cluster: &'a Cluster, previous: &BTreeSet<&str>) -> Rank<'a> {
+    let name = cluster.metadata.name.as_str();
+    let holds = previous.contains(name);
+    let since = if holds { cluster.status.as_ref().and_then(|status| status.state_since) } else { None };
+    (!holds, cluster.state(), since, name)
+}
+
+/// The clusters in the order in which they are chosen, each with its failure domain. The next cluster always comes from
+/// the domain that has had the fewest chosen so far.
+fn ranked<'a>(
+    fitting: Vec<&'a Cluster>,
+    label: Option<&str>,
+    previous: &BTreeSet<&str>,
+) -> Vec<(&'a Cluster, &'a str)> {
+    let mut domains: BTreeMap<&str, Vec<&Cluster>> = BTreeMap::new();
+    for cluster in &fitting {
+        let domain = label.and_then(|label| cluster.labels().get(label)).map_or("", String::as_str);
+        domains.entry(domain).or_default().push(cluster);
+    }
+    let mut heads = BinaryHeap::new();
+    for (domain, clusters) in &mut domains {
+        // Sort the best one last, so that `pop` returns it.
+        clusters.sort_by_cached_key(|cluster| Reverse(rank(cluster, previous)));
+        heads.extend(clusters.last().map(|best| Reverse((0_usize, rank(best, previous), *domain))));
+    }
+    let mut order = Vec::with_capacity(fitting.len());
+    while let Some(Reverse((used, _, domain))) = heads.pop() {
+        let clusters = domains.entry(domain).or_default();
+        order.extend(clusters.pop().map(|cluster| (cluster, domain)));
+        heads.extend(clusters.last().map(|best| Reverse((used + 1, rank(best, previous), domain))));
+    }
+    order
+}
+
+impl Decision {
+    fn keep(&mut self, cluster: &Cluster, reason: String) {
+        self.reasons.insert(cluster.metadata.name.clone(), reason);
+        self.clusters.push(cluster.metadata.name.clone());
+    }
+
+    fn requeue_by(&mut self, at: Timestamp) {
+        self.requeue_at = Some(self.requeue_at.map_or(at, |requeue_at| requeue_at.min(at)));
+    }
+}
+
+fn chosen_reason(cluster: &Cluster, label: Option<&str>, domain: &str, holds: bool) -> String {
+    let mut reason = "chosen".to_owned();
+    if let Some(label) = label {
+        reason.push_str(&format!(": {label}={domain}"));
+    }
+    if holds {
+        reason.push_str(", holds it already");
+    }
+    if cluster.state() != ClusterState::Ready {
+        reason.push_str(&format!(", although it is {}: a suspected failure removes nothing", cluster.state().as_str()));
+    }
+    reason
+}
+
+/// Why a cluster is ineligible, if it is.
+fn filter_reason(choice: &ClusterChoice, cluster: &Cluster, previous: &BTreeSet<&str>) -> Option<String> {
+    exclusion(choice, cluster).or_else(|| match cluster.state() {
+        ClusterState::Ready => None,
+        ClusterState::Suspect | ClusterState::Unreachable if previous.contains(cluster.metadata.name.as_str()) => None,
+        state => Some(format!("it is {}", state.as_str())),
+    })
+}
+
+/// Why a cluster is ineligible whatever its state, if it is.
+fn exclusion(choice: &ClusterChoice, cluster: &Cluster) -> Option<String> {
+    let name = &cluster.metadata.name;
+    if !choice.names.is_empty() && !choice.names.contains(name) {
+        return Some("it is not among the named clusters".to_owned());
+    }
+    if choice.selector.as_ref().is_some_and(|s| !s.matches(cluster.labels())) {
+        return Some("its labels do not match the selector".to_owned());
+    }
+    if cluster.spec.drain || cluster.metadata.deletion_timestamp.is_some() {
+        return Some("it is being drained or removed".to_owned());
+    }
+    let taint = cluster.spec.taints.iter().find(|t| !choice.tolerations.contains(&t.key));
+    taint.map(|taint| format!("taint {} is not tolerated", taint.key))
+}
+
+/// The label key that `spreadBy` refers to.
+fn spread_label(spread_by: &str) -> Option<&str> {
+    match spread_by {
+        "" => None,
+        "cloud" => Some(CLOUD_LABEL),
+        "region" => Some(REGION_LABEL),
+        "zone" => Some(ZONE_LABEL),
+        label => Some(label),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,152 @@
+//! ⑧ Whether a Placement is ready: all that it names exists, it has its clusters, and their caches are filled.
+
+use std::collections::BTreeMap;
+
+use jiff::{SignedDuration, Timestamp};
+
+use super::Decision;
+use crate::kinds::{CacheLocationStatus, Cluster, ClusterState, Placement, PlacementStatus};
+use crate::protocol::report::CachePhase;
+use crate::readiness::{Health, Readiness};
+
+/// For this long after its creation, a Placement is not stalled by missing objects, because the same chart may still
+/// create them.
+const GRACE: SignedDuration = SignedDuration::from_secs(5);
+/// How many missing objects are named.
+const MAX_NAMED: usize = 10;
+
+/// The inputs for judging a Placement's readiness, besides its caches.
+#[derive(Debug, Clone, Copy)]
+pub struct Inputs<'a> {
+    pub placement: &'a Placement,
+    /// The Placement's new status.
+    pub status: &'a PlacementStatus,
+    pub decision: &'a Decision,
+    pub clusters: &'a BTreeMap<String, Cluster>,
+    /// The datasets that the Placement names and that do not exist.
+    pub missing_datasets: &'a [&'a String],
+    pub now: Timestamp,
+}
+
+/// The named clusters that do not exist, each with its reason.
+pub fn missing_clusters<'a>(
+    placement: &'a Placement,
+    clusters: &'a BTreeMap<String, Cluster>,
+) -> impl Iterator<Item = (String, String)> {
+    let missing = placement.spec.clusters.names.iter().filter(|name| !clusters.contains_key(*name));
+    missing.take(MAX_NAMED).map(|name| (name.clone(), format!("no cluster {name}")))
+}
+
+/// Whether the Placement is still in its grace period, at whose end the result of [`obstacle`] may turn into `Stalled`
+/// without any other change.
+#[must_use]
+pub fn is_new(placement: &Placement, now: Timestamp) -> bool {
+    placement.metadata.creation_timestamp.is_some_and(|created| now.duration_since(created).abs() < GRACE)
+}
+
+/// Why a Placement is not ready, whatever its caches hold.
+#[must_use]
+pub fn obstacle(inputs: &Inputs<'_>) -> Option<Readiness> {
+    let Inputs { placement, status, decision, clusters, missing_datasets, now } = *inputs;
+    let needs_user = if is_new(placement, now) { Health::Reconciling } else { Health::Stalled };
+    if let Some(time) = status.expired_at {
+        return Some(Readiness::new(Health::Stalled, "Expired", format!("it expired at {time}")));
+    }
+    let datasets = missing_datasets.iter().take(MAX_NAMED).map(|name| format!("no dataset {name}"));
+    let missing: Vec<String> = missing_clusters(placement, clusters).map(|(_, why)| why).chain(datasets).collect();
+    if !missing.is_empty() {
+        return Some(Readiness::new(needs_user, "NotFound", missing.join("; ")));
+    }
+    if status.datasets == 0 {
+        return Some(Readiness::new(needs_user, "NoDatasets", "no dataset matches the selector"));
+    }
+    let choice = &placement.spec.clusters;
+    let is_chosen = |name: &String| decision.clusters.binary_search(name).is_ok();
+    let has_enough = match choice.count {
+        Some(count) => u32::try_from(decision.clusters.len()).is_ok_and(|chosen| chosen >= count),
+        None if choice.selector.is_some() => !decision.clusters.is_empty(),
+        None => !decision.clusters.is_empty() && choice.names.iter().all(is_chosen),
+    };
+    if has_enough {
+        return None;
+    }
+    let is_wanted = |name: &String| !is_chosen(name) && (choice.names.is_empty() || choice.names.contains(name));
+    let refused = || decision.reasons.iter().filter(|(name, _)| is_wanted(name));
+    // A cluster that is rejected only because it is not Ready is waited for, since its agent may be about to connect.
+    let is_awaited = |name: &String| {
+        let is_only_away = |cluster: &Cluster| super::exclusion(choice, cluster).is_none();
+        clusters.get(name).is_some_and(|cluster| cluster.state() != ClusterState::Ready && is_only_away(cluster))
+    };
+    let health = if refused().any(|(name, _)| is_awaited(name)) { Health::Reconciling } else { needs_user };
+    let chosen = format!("too few clusters, {} chosen", decision.clusters.len());
+    let reasons = refused().take(MAX_NAMED).map(|(name, why)| format!("{name}: {why}"));
+    Some(Readiness::new(health, "TooFewClusters", [chosen].into_iter().chain(reasons).collect::<Vec<_>>().join("; ")))
+}
+
+/// Whether a cache that holds a whole dataset in this phase satisfies the Placement, whatever else its status says.
+#[must_use]
+pub fn is_satisfied_by(placement: &Placement, phase: CachePhase) -> bool {
+    placement.spec.version.is_empty() && phase >= needed_phase(placement)
+}
+
+fn needed_phase(placement: &Placement) -> CachePhase {
+    if placement.spec.is_on_demand() { CachePhase::OnDemand } else { CachePhase::Ready }
+}
+
+/// Why the cache of one dataset in one cluster does not satisfy the Placement. `status` is that of the CacheLocation.
+#[must_use]
+pub fn cache_problem(
+    placement: &Placement,
+    dataset: &str,
+    cluster: &str,
+    status: Option<CacheLocationStatus>,
+) -> Option<Readiness> {
+    let status = status.and_then(|status| status.for_placement(placement)).unwrap_or_default();
+    let (health, reason) = match CachePhase::parse(&status.phase) {
+        Some(phase) if phase >= needed_phase(placement) => return None,
+        Some(CachePhase::Failed) => (Health::Stalled, "CacheFailed"),
+        Some(CachePhase::Partial) => (Health::Stalled, "CacheIncomplete"),
+        _ => (Health::Reconciling, "Filling"),
+    };
+    let phase = if status.phase.is_empty() { "Pending" } else { &status.phase };
+    let separator = if status.message.is_empty() { "" } else { ": " };
+    Some(Readiness::new(health, reason, format!("{dataset} in {cluster} is {phase}{separator}{}", status.message)))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::caching::placement::place;
+    use crate::resource::Resource as _;
+
+    fn judged(choice: Value, missing_datasets: &[&String], age: i64) -> Option<(Health, String)> {
+        let cluster = |(name, state): (&str, &str)| {
+            let cluster = json!({ "metadata": { "name": name }, "status": { "state": state } });
+            (name.to_owned(), Cluster::from_value(&cluster).unwrap())
+        };
+        let clusters = BTreeMap::from([("a", "Ready"), ("joining", "Pending")].map(cluster));
+        let placement =
+            json!({ "metadata": { "creationTimestamp": Timestamp::UNIX_EPOCH }, "spec": { "clusters": choice } });
+        let placement = &Placement::from_value(&placement).unwrap();
+        let decision = &place(&placement.spec.clusters, clusters.values(), &[], None);
+        let (status, now) =
+            (&PlacementStatus { datasets: 1, ..Default::default() }, Timestamp::from_second(age).unwrap());
+        let found = obstacle(&Inputs { placement, status, decision, clusters: &clusters, missing_datasets, now });
+        found.map(|found| (found.health, found.message))
+    }
+
+    #[test]
+    fn placement_is_stalled_only_by_what_no_agent_can_mend() {
+        let health = |choice| judged(choice, &[], 60).map(|(health, _)| health);
+        assert_eq!(health(json!({ "names": ["a"] })), None);
+        assert_eq!(health(json!({})), None);
+        assert_eq!(health(json!({ "names": ["a", "joining"] })), Some(Health::Reconciling));
+        assert_eq!(health(json!({ "count": 2 })), Some(Health::Reconciling));
+        assert_eq!(health(json!({ "selector": { "matchLabels": { "no": "such" } } })), Some(Health::Stalled));
+        let misspelt = |age| judged(json!({ "names": ["a", "zz"] }), &[&"x".to_owned()], age).unwrap();
+        assert_eq!(misspelt(60), (Health::Stalled, "no cluster zz; no dataset x".to_owned()));
+        assert_eq!(misspelt(1).0, Health::Reconciling);
+    }
+}

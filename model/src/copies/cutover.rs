@@ -1,0 +1,75 @@
+//! ③ Maintains a cutover that is in force: what the dataset may read of the Storage, and how the cutover ends.
+//! [`crate::operations::migration`] performs the cutover itself.
+//!
+//! Invariants: a cutover ends when its mirror is transferred to another dataset; the dataset never shows Fluvial's own
+//! directories.
+
+use std::collections::BTreeMap;
+
+pub use fluvial_base::own_names::CATALOG_DIRECTORY;
+use jiff::SignedDuration;
+
+use crate::copies::kept;
+use crate::endpoint::RESERVED_PATTERNS;
+use crate::kinds::dataset::Cutover;
+use crate::kinds::{DatasetStatus, Home, Mount, Storage};
+use crate::source_filter::literal_path;
+use crate::uri::contains;
+
+/// The directories at the top of a Storage that are Fluvial's own.
+pub const RESERVED: [&str; 2] = [kept::DIRECTORY, CATALOG_DIRECTORY];
+/// Creation timestamps are rounded down to this precision.
+const CREATION_TIME_PRECISION: SignedDuration = SignedDuration::from_secs(1);
+
+/// Whether this copy is the mirror that the cutover has made the dataset's source.
+pub(crate) fn is_mirror(cutover: &Cutover, home: &Home) -> bool {
+    home.storage == cutover.storage && home.uri == cutover.source.mount_point
+}
+
+/// The names of Fluvial's own directories inside a mirror at `uri`. Only a mirror that takes up its whole Storage
+/// contains them.
+pub(crate) fn reserved_in(storage: &Storage, uri: &str) -> &'static [&'static str] {
+    if contains(uri, &storage.spec.uri) { &RESERVED } else { &[] }
+}
+
+/// Makes the dataset read the sources of its spec again. The mirror remembers which of its files were not the
+/// dataset's.
+pub(crate) fn end(status: &mut DatasetStatus) {
+    let Some(ended) = status.cutover.take() else { return };
+    for home in status.homes.iter_mut().filter(|home| is_mirror(&ended, home)) {
+        home.keeping.excluded_as_source = Some(ended.excluded_paths().collect());
+    }
+    status.source_cluster = ended.previous_cluster;
+}
+
+/// Updates a cutover with the current options and Secrets of its Storage. Ends the cutover if its mirror was
+/// transferred to another dataset.
+pub(crate) fn reconcile(status: &mut DatasetStatus, storages: &BTreeMap<String, Storage>) {
+    let Some(cutover) = &mut status.cutover else { return };
+    let Some(storage) = storages.get(&cutover.storage) else { return };
+    let is_recorded = status.homes.iter().any(|home| is_mirror(cutover, home));
+    let is_same_storage = |created| cutover.time.duration_since(created) > CREATION_TIME_PRECISION;
+    if !is_recorded && storage.metadata.creation_timestamp.is_some_and(is_same_storage) {
+        // The Storage still exists but the mirror's record is gone, which only a transfer to another dataset causes.
+        end(status);
+        status.scan.request();
+        return;
+    }
+    if status.homes.iter().any(|home| is_mirror(cutover, home) && home.is_in(storage)) {
+        cutover.source.options.clone_from(&storage.spec.options);
+        cutover.source.encrypt_options.clone_from(&storage.spec.encrypt_options);
+    }
+    if exclude_reserved(&mut cutover.source, storage) {
+        status.scan.request();
+    }
+}
+
+/// Excludes Fluvial's own directories from a mirror that is a source. Returns whether `source` was changed.
+pub(crate) fn exclude_reserved(source: &mut Mount, storage: &Storage) -> bool {
+    let reserved = reserved_in(storage, &source.mount_point).iter().zip(RESERVED_PATTERNS);
+    let missing = reserved.filter(|(name, _)| !source.exclude.iter().any(|pattern| literal_path(pattern) == **name));
+    let missing: Vec<String> = missing.map(|(_, pattern)| pattern.to_owned()).collect();
+    let has_changed = !missing.is_empty();
+    source.exclude.extend(missing);
+    has_changed
+}

@@ -1,0 +1,445 @@
+//! ③ Copies of datasets in Storages (homes): which Storage each belongs to, and when they may be removed.
+//!
+//! Invariants: a copy belongs to the Storage object in which it was made, and not to a later Storage of the same name;
+//! if a copy's record is dropped while its files stay, the status notes where the files are.
+
+use std::collections::BTreeMap;
+
+use jiff::{SignedDuration, Timestamp};
+use thiserror::Error;
+
+use crate::copies::claims::Hold;
+use crate::copies::versions::{self, Found, Keeping, keeping_in};
+use crate::copies::{cutover, home_state, kept};
+use crate::kinds::dataset::history::Version;
+use crate::kinds::dataset::{Removal, UntrackedCopy, scanned};
+use crate::kinds::{Cluster, ClusterState, Dataset, DatasetStatus, Home, HomeState, Storage};
+use crate::reason::Reason;
+
+/// How recently another copy must have been verified for a removal to rely on it.
+const VERIFICATION_VALIDITY: SignedDuration = SignedDuration::from_mins(10);
+/// How long a removal request may wait for the scan of the sources.
+const SCAN_TIMEOUT: SignedDuration = SignedDuration::from_hours(6);
+
+/// Updates every copy with its Storage's uid, server and cluster, and lists the copies whose Storage is gone as
+/// untracked. Also updates a cutover with the options and Secrets of its Storage.
+pub fn reconcile(status: &mut DatasetStatus, storages: &BTreeMap<String, Storage>, now: Timestamp) {
+    cutover::reconcile(status, storages);
+    let mut untracked = Vec::new();
+    status.homes.retain_mut(|home| {
+        let storage = storages.get(&home.storage).filter(|storage| home.is_in(storage));
+        match storage {
+            Some(storage) => {
+                (home.storage_uid, home.server) = (storage.metadata.uid.clone(), storage.server());
+                home.cluster.clone_from(&storage.spec.cluster);
+            }
+            None => {
+                let area =
+                    if home.kept_bytes > 0 { format!(", with files in {}", kept::DIRECTORY) } else { String::new() };
+                let message = format!("{} (Storage {}, cluster {}{area})", home.uri, home.storage, home.cluster);
+                untracked.push(UntrackedCopy { uri: home.uri.clone(), reason: Reason::StorageDeleted, message });
+            }
+        }
+        storage.is_some()
+    });
+    status.add_untracked(untracked, now);
+}
+
+/// Makes a version that was copied or restored the dataset's current one.
+pub fn make_current(status: &mut DatasetStatus, found: &Found<'_>) {
+    versions::start_history(status, found.time);
+    let previous = status.version;
+    versions::make_current(status, found);
+    if status.version != previous
+        && let Some(scanned) = &mut status.scanned_root
+    {
+        // Without this, a scan that finds the sources unchanged would leave the copied or restored version current.
+        scanned.clone_from(&found.manifest.root);
+    }
+}
+
+/// Selects copies of a dataset; all of them by default.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Filter<'a> {
+    pub storage: Option<&'a str>,
+    pub cluster: Option<&'a str>,
+}
+
+impl Filter<'_> {
+    fn matches(self, home: &Home) -> bool {
+        self.storage.is_none_or(|name| name == home.storage) && self.cluster.is_none_or(|name| name == home.cluster)
+    }
+}
+
+/// Why copies are not removed or transferred.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub enum Refusal {
+    #[error("it is already being deleted: remove the files of its copies by hand")]
+    Deleting,
+    #[error("it is in use by {0}: wait for that operation, or cancel it")]
+    InUse(String),
+    #[error("{0} is its only copy and it has no other source: migrate it to another Storage, or delete the dataset")]
+    OnlyCopy(String),
+    #[error(
+        "{0} is the last copy that keeps {1}: migrate that version to another Storage, or untag it and stop using it"
+    )]
+    KeepsVersion(String, String),
+    #[error(
+        "rule {1} keeps its copy in {0}: drain that Storage, or change the rule or delete it (`fluvial delete copyrule {1}`)"
+    )]
+    Protected(String, String),
+    #[error("{0}; or keep the copies")]
+    NotOwner(String),
+    #[error("the copy {0} is its source, which is never removed: cut over to another Storage, or keep the copies")]
+    IsSource(String),
+    #[error(
+        "dataset {0} cannot take its copies: it must be an idle dataset of the hub with the same sources and no copies"
+    )]
+    UnfitRecipient(String),
+}
+
+/// Requests the removal of the copies that `filter` selects, and returns them. The default filter selects all copies
+/// except one that is the source, and is used before a dataset is deleted. With any other filter, the dataset's files
+/// and kept versions must remain available elsewhere.
+///
+/// The request must then pass [`check_removal`] and the agents' checks. With `check_only`, nothing is removed after
+/// these checks, and the next request for the same copies relies on their result.
+///
+/// # Errors
+/// See [`Refusal`]; nothing is changed then.
+pub fn remove(
+    dataset: &mut Dataset,
+    filter: Filter<'_>,
+    check_only: bool,
+    now: Timestamp,
+) -> Result<Vec<Home>, Refusal> {
+    let Some(mut status) = dataset.status.clone() else { return Ok(Vec::new()) };
+    let is_all = filter == Filter::default();
+    let is_chosen = |home: &&Home| if is_all { !dataset.has_source_in(home) } else { filter.matches(home) };
+    let chosen: Vec<Home> = status.homes.iter().filter(is_chosen).cloned().collect();
+    let Some(first) = chosen.first() else { return Ok(chosen) };
+    let earlier = status.removal.take();
+    let pending = earlier.as_deref().filter(|earlier| earlier.refusal.is_none() && earlier.approved_time.is_none());
+    let is_leaving = |home: &&Home| {
+        let is_pending = pending.is_some_and(|it| !it.check_only && !check_only && it.copies.contains(&home.id()));
+        home.state != HomeState::Removing && (chosen.contains(home) || is_pending)
+    };
+    let leaving: Vec<Home> = status.homes.iter().filter(is_leaving).cloned().collect();
+    check_removable(dataset, &status, &leaving)?;
+    if !is_all {
+        check_versions(dataset, &status, &leaving)?;
+    }
+    let copies: Vec<String> = leaving.iter().map(Home::id).collect();
+    let is_same = |earlier: &&Removal| earlier.copies == copies && earlier.is_all == is_all;
+    let is_recent = |time: Timestamp| now.duration_since(time) <= VERIFICATION_VALIDITY;
+    let is_fresh = |time: Timestamp| earlier.as_ref().is_some_and(|it| time > it.requested_time) && is_recent(time);
+    let is_approved = earlier.as_deref().filter(is_same).is_some_and(|earlier| {
+        earlier.approved_time.is_some_and(is_recent) && unverified(dataset, &status, &leaving, earlier).is_none()
+    });
+    if leaving.is_empty() || (is_approved && !check_only) {
+        mark(&mut status, &leaving);
+    } else if !is_all && dataset.sources().is_empty() && substitutes(&status, &leaving).next().is_none() {
+        return Err(Refusal::OnlyCopy(first.uri.clone()));
+    } else if let Some(pending) = pending.filter(is_same) {
+        // A request that is repeated must not restart a long scan.
+        status.removal = Some(Box::new(Removal { check_only: check_only && pending.check_only, ..pending.clone() }));
+    } else {
+        let fresh = status.homes.iter().filter(|home| home.keeping.verified_time.is_some_and(is_fresh));
+        let mut verified: Vec<String> = fresh.map(Home::id).collect();
+        // A user may verify several copies one after another, and repeat the request in between. So the verifications
+        // for the previous request still count.
+        let before = earlier.as_deref().filter(|it| is_same(it) && !it.verify.is_empty() && !verified.is_empty());
+        verified.extend(before.iter().flat_map(|earlier| earlier.verified.clone()));
+        let stands_in = |home: &Home| is_fresh(home.verified_time) || verified.contains(&home.id());
+        let needs_scan = !is_all && !substitutes(&status, &leaving).any(stands_in);
+        let scan = if needs_scan { status.scan.request() } else { 0 };
+        let removal = Removal { copies, scan, requested_time: now, is_all, verified, check_only, ..Removal::default() };
+        status.removal = Some(Box::new(removal));
+    }
+    dataset.status = Some(status);
+    Ok(chosen)
+}
+
+/// A removal request that has passed the hub's checks, and whose copies the agents have yet to check.
+pub(crate) struct PendingRemoval {
+    pub(crate) leaving: Vec<Home>,
+    pub(crate) requested_time: Timestamp,
+}
+
+/// Runs the hub's checks on the pending removal request, once its scan has ended. Returns the request if it passes, so
+/// that the agents can check its copies. Otherwise records the refusal in the status.
+pub(crate) fn check_removal(
+    dataset: &Dataset,
+    status: &mut DatasetStatus,
+    clusters: &BTreeMap<String, Cluster>,
+    is_scanning: bool,
+    now: Timestamp,
+) -> Option<PendingRemoval> {
+    let mut removal = status.removal.clone().filter(|it| it.refusal.is_none() && it.approved_time.is_none())?;
+    let is_late = now.duration_since(removal.requested_time) > SCAN_TIMEOUT;
+    let is_answered = status.scan.has_answered(removal.scan);
+    if !is_answered && is_scanning && !is_late {
+        return None;
+    }
+    let leaving: Vec<Home> = status.homes.iter().filter(|home| removal.copies.contains(&home.id())).cloned().collect();
+    let is_away = |home: &&Home| {
+        !matches!(clusters.get(&home.cluster).map(Cluster::state), Some(ClusterState::Ready | ClusterState::Suspect))
+    };
+    let checked = check_removable(dataset, status, &leaving)
+        .and_then(|()| if removal.is_all { Ok(()) } else { check_versions(dataset, status, &leaving) });
+    let (problem, stand_ins) = if let Err(refusal) = checked {
+        (refusal.to_string(), None)
+    } else if let Some(home) = leaving.iter().find(is_away) {
+        (format!("cluster {} is not connected", home.cluster), None)
+    } else if removal.scan > 0
+        && let Some(problem) = source_problem(dataset, status, &leaving, is_answered && !is_late)
+    {
+        (problem, Some(substitutes(status, &leaving).collect()))
+    } else if let Some(AtStake { version, keepers, .. }) = unverified(dataset, status, &leaving, &removal) {
+        (format!("no copy that stays is known to still have {}", kept::label(version)), Some(keepers))
+    } else {
+        return Some(PendingRemoval { leaving, requested_time: removal.requested_time });
+    };
+    removal.verify = stand_ins.iter().flat_map(|homes: &Vec<&Home>| homes).map(|home| home.storage.clone()).collect();
+    removal.refusal = Some(match (removal.verify.first(), stand_ins) {
+        (Some(storage), _) => format!(
+            "{problem}; check the copy that stays with `fluvial verify {} --storage {storage} -n {}`, then try again",
+            dataset.metadata.name, dataset.metadata.namespace
+        ),
+        (None, Some(_)) => {
+            format!("{problem}, and no intact copy would stay: migrate it to another Storage, or delete the dataset")
+        }
+        (None, None) => problem,
+    });
+    status.removal = Some(removal);
+    None
+}
+
+/// Records why the pending removal request is refused.
+pub(crate) fn refuse_removal(status: &mut DatasetStatus, why: &str) {
+    status.removal.iter_mut().for_each(|removal| removal.refusal = Some(why.to_owned()));
+}
+
+/// Approves a removal request that has passed all checks, and marks its copies for removal unless the request was only
+/// a check.
+pub(crate) fn approve_removal(status: &mut DatasetStatus, now: Timestamp) {
+    status.removal.iter_mut().for_each(|removal| removal.approved_time = Some(now));
+    if let Some(removal) = status.removal.take_if(|removal| !removal.check_only) {
+        status.homes.iter_mut().filter(|home| removal.copies.contains(&home.id())).for_each(home_state::retired);
+    }
+}
+
+/// Why the sources cannot be relied on to have the files of the copies that are to be removed.
+fn source_problem(dataset: &Dataset, status: &DatasetStatus, leaving: &[Home], is_answered: bool) -> Option<String> {
+    Some(if dataset.sources().is_empty() {
+        "it has no other source".to_owned()
+    } else if !is_answered {
+        "no cluster has listed its sources".to_owned()
+    } else if !status.is_scanned() {
+        let condition = status.conditions.iter().find(|it| it.kind == scanned::CONDITION);
+        format!("its sources could not be listed ({})", condition.map_or("", |it| &it.message))
+    } else if status.files == 0 && leaving.iter().any(|home| home.files > 0) {
+        "its sources are empty".to_owned()
+    } else if status.has_unreadable_files() && leaving.iter().any(|home| home.state != HomeState::Incomplete) {
+        "some files of its sources cannot be read".to_owned()
+    } else {
+        return None;
+    })
+}
+
+/// A version that must be kept, and of which a copy that is to be removed has files.
+struct AtStake<'a> {
+    version: &'a Version,
+    /// One of the leaving copies that have the version.
+    holder: &'a Home,
+    /// The copies that stay and keep the version.
+    keepers: Vec<&'a Home>,
+}
+
+/// The tagged, pinned and rolled-back versions of which the `leaving` copies have files. An untagged version that is
+/// still at the sources is left out, because it needs no copy.
+fn at_stake<'a>(
+    dataset: &'a Dataset,
+    status: &'a DatasetStatus,
+    leaving: &'a [Home],
+) -> impl Iterator<Item = AtStake<'a>> {
+    let needed = status.kept_versions().filter(|it| !it.tags.is_empty() || status.version_at_sources() != Some(it));
+    needed.filter_map(move |version| {
+        let keeps = |home: &&Home| matches!(keeping_in(dataset, home, version), Some(Keeping::Kept(_)));
+        let holder = leaving.iter().find(|home| keeping_in(dataset, home, version).is_some())?;
+        let keepers = status.homes.iter().filter(|home| !leaving.contains(home)).filter(keeps).collect();
+        Some(AtStake { version, holder, keepers })
+    })
+}
+
+/// Refuses to remove the last copy that keeps a version.
+fn check_versions(dataset: &Dataset, status: &DatasetStatus, leaving: &[Home]) -> Result<(), Refusal> {
+    match at_stake(dataset, status, leaving).find(|it| it.keepers.is_empty()) {
+        Some(lost) => Err(Refusal::KeepsVersion(lost.holder.uri.clone(), kept::label(lost.version))),
+        None => Ok(()),
+    }
+}
+
+/// The first version at stake for which none of the remaining copies was verified for this request. `None` for a
+/// request that gives up all copies.
+fn unverified<'a>(
+    dataset: &'a Dataset,
+    status: &'a DatasetStatus,
+    leaving: &'a [Home],
+    removal: &Removal,
+) -> Option<AtStake<'a>> {
+    if removal.is_all {
+        return None;
+    }
+    at_stake(dataset, status, leaving).find(|it| !it.keepers.iter().any(|home| removal.verified.contains(&home.id())))
+}
+
+fn check_removable(dataset: &Dataset, status: &DatasetStatus, leaving: &[Home]) -> Result<(), Refusal> {
+    if dataset.metadata.deletion_timestamp.is_some() {
+        return Err(Refusal::Deleting);
+    }
+    for rule in status.protection.iter().flat_map(|it| &it.rules).filter(|state| !state.rule.is_empty()) {
+        if let Some(home) = leaving.iter().find(|home| home.mirror && rule.storages.contains(&home.storage)) {
+            return Err(Refusal::Protected(home.storage.clone(), rule.rule.clone()));
+        }
+    }
+    if let Some((kind, names)) = status.operation_ref.iter().next() {
+        return Err(Refusal::InUse(format!("{kind} {names}")));
+    }
+    if let Some(home) = leaving.iter().find(|home| dataset.has_source_in(home)) {
+        return Err(Refusal::IsSource(home.uri.clone()));
+    }
+    leaving.iter().find_map(Hold::of).map_or(Ok(()), |hold| Err(Refusal::NotOwner(hold.into_message())))
+}
+
+/// The Ready copies that stay and can replace the leaving ones, because they have the current version or the same
+/// version as all leaving copies.
+fn substitutes<'a>(status: &'a DatasetStatus, leaving: &'a [Home]) -> impl Iterator<Item = &'a Home> {
+    let staying = status.homes.iter().filter(|home| home.state == HomeState::Ready && !leaving.contains(home));
+    staying.filter(|home| status.is_current(home) || leaving.iter().all(|other| other.root == home.root))
+}
+
+fn mark(status: &mut DatasetStatus, leaving: &[Home]) {
+    status.homes.iter_mut().filter(|home| leaving.contains(home)).for_each(home_state::retired);
+}
+
+/// Transfers the copies and the version history of `from` to the dataset `to`, which replaces it under another name. No
+/// file is moved, and the sources need not exist any more.
+///
+/// # Errors
+/// See [`Refusal`]; nothing is changed then.
+pub fn transfer(from: &mut Dataset, to: &mut Dataset) -> Result<(), Refusal> {
+    let is_fit = from.spec.locations() == to.spec.locations()
+        && to.metadata.name != from.metadata.name
+        && to.metadata.deletion_timestamp.is_none()
+        && crate::registration::cluster_of(to).is_none()
+        && to.status.as_ref().is_none_or(|status| status.homes.is_empty() && status.operation_ref.is_empty());
+    if !is_fit {
+        return Err(Refusal::UnfitRecipient(to.metadata.name.clone()));
+    }
+    if from.metadata.deletion_timestamp.is_some() {
+        return Err(Refusal::Deleting);
+    }
+    let Some(status) = from.status.as_mut().filter(|status| !status.homes.is_empty() || !status.versions.is_empty())
+    else {
+        return Ok(());
+    };
+    if let Some((kind, names)) = status.operation_ref.iter().next() {
+        return Err(Refusal::InUse(format!("{kind} {names}")));
+    }
+    let is_current = status.observed_generation == from.metadata.generation;
+    let observed_generation = if is_current { to.metadata.generation } else { 0 };
+    let engines = to.status.take().unwrap_or_default().engines;
+    let mut moved = DatasetStatus { observed_generation, engines, removal: None, protection: None, ..status.clone() };
+    for condition in &mut moved.conditions {
+        condition.observed_generation = observed_generation;
+    }
+    moved.earlier_uids.push(from.metadata.uid.clone());
+    to.status = Some(moved);
+    status.homes.clear();
+    // The old dataset's cutover ends with the transfer. Otherwise the dataset would keep the Storage's credentials for
+    // a mirror that it no longer owns.
+    if status.cutover.is_some() {
+        status.scan.request();
+    }
+    cutover::end(status);
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::kinds::{DatasetSpec, StorageSpec};
+
+    /// A status as earlier versions wrote it.
+    fn status(storages: &[&str]) -> DatasetStatus {
+        let home = |storage: &&str| {
+            let home = json!({
+                "storage": storage, "cluster": "a", "uri": format!("file:///{storage}/default/d/1"), "root": "r",
+                "bytes": 1, "files": 1, "state": "Ready", "verifiedTime": "2026-01-01T00:00:00Z",
+            });
+            serde_json::from_value(home).unwrap()
+        };
+        DatasetStatus { root: Some("r".into()), homes: storages.iter().map(home).collect(), ..Default::default() }
+    }
+
+    fn storages(uid: &str, cluster: &str, uri: &str) -> BTreeMap<String, Storage> {
+        let spec = StorageSpec { uri: uri.into(), cluster: cluster.into(), ..StorageSpec::default() };
+        let mut storage = Storage::new("", "st", spec);
+        storage.metadata.uid = uid.into();
+        BTreeMap::from([("st".to_owned(), storage)])
+    }
+
+    #[test]
+
+    fn a_copy_counts_for_its_own_storage_and_old_records_stay_valid() {
+        let mut bound = status(&["st"]);
+        reconcile(&mut bound, &storages("one", "a", "file:///st/"), Timestamp::UNIX_EPOCH);
+        assert_eq!((bound.homes[0].storage_uid.as_str(), bound.conditions.len()), ("one", 0));
+        for (mut status, storages) in [
+            (bound.clone(), storages("two", "a", "file:///st")),
+            (bound, BTreeMap::new()),
+            (status(&["st"]), storages("two", "a", "file:///elsewhere")),
+            (status(&["st"]), storages("two", "b", "file:///st")),
+        ] {
+            for _ in 0..2 {
+                reconcile(&mut status, &storages, Timestamp::UNIX_EPOCH);
+                assert!(status.homes.is_empty(), "{storages:?}");
+                assert_eq!(status.conditions[0].message, "file:///st/default/d/1 (Storage st, cluster a)");
+            }
+        }
+    }
+
+    #[test]
+    fn transferred_copies_have_one_owner_and_keep_their_version() {
+        let [mut old, mut new] = ["old", "new"].map(|name| Dataset::new("default", name, DatasetSpec::default()));
+        (old.metadata.generation, new.metadata.generation) = (3, 1);
+        old.status = Some(DatasetStatus { observed_generation: 3, ..status(&["one"]) });
+        let with_copy = Dataset { status: Some(status(&["two"])), ..new.clone() };
+        let mut other_source = new.clone();
+        other_source.spec.mounts.push(crate::kinds::Mount::default());
+        for mut unfit in [old.clone(), with_copy, other_source] {
+            assert!(matches!(transfer(&mut old, &mut unfit), Err(Refusal::UnfitRecipient(_))));
+        }
+        transfer(&mut old, &mut new).unwrap();
+        let earlier_uids = vec![old.metadata.uid.clone()];
+        assert_eq!(new.status, Some(DatasetStatus { observed_generation: 1, earlier_uids, ..status(&["one"]) }));
+        assert!(old.status.unwrap().homes.is_empty());
+    }
+
+    #[test]
+    fn the_only_copy_and_copies_in_use_are_not_removed() {
+        let mut dataset = Dataset::new("default", "d", DatasetSpec::default());
+        dataset.status = Some(status(&["one", "two"]));
+        let remove = |dataset: &mut Dataset, filter| remove(dataset, filter, false, Timestamp::UNIX_EPOCH);
+        let of = |storage| Filter { storage: Some(storage), cluster: None };
+        assert_eq!(remove(&mut dataset, of("other")), Ok(Vec::new()));
+        assert_eq!(remove(&mut dataset, of("one")).unwrap().len(), 1);
+        assert_eq!(remove(&mut dataset, of("two")), Err(Refusal::OnlyCopy("file:///two/default/d/1".into())));
+        assert_eq!(remove(&mut dataset.clone(), Filter::default()).unwrap().len(), 2);
+        dataset.status.as_mut().unwrap().operation_ref.insert("DataMigrate".into(), "m".into());
+        assert_eq!(remove(&mut dataset, Filter::default()), Err(Refusal::InUse("DataMigrate m".into())));
+    }
+}

@@ -1,0 +1,305 @@
+//! ③ Checks whether the target of a write overlaps a source, a repository or a copy that the hub knows.
+//!
+//! The hub refuses a target if its address alone shows an overlap. Places that might be the target under another
+//! address go into the assignment's [`Preconditions`], for the agent to check.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use jiff::Timestamp;
+
+use crate::claim::Fleet;
+use crate::endpoint::{Endpoint, home_endpoint, mount_endpoints};
+use crate::grants::Grants;
+use crate::kinds::dataset::{SOURCE_IS_MIRROR, annotations};
+use crate::kinds::{Cluster, Dataset, DatasetStatus, Home, Storage};
+use crate::meta::{Condition, ConditionStatus, set_condition};
+use crate::place::{Overlap, Place, StoreKind};
+use crate::protocol::preconditions::{NearbyPlace, Preconditions};
+use crate::registration;
+use crate::tenancy::folders;
+
+/// The most nearby places that an assignment lists. Any further places are compared by their addresses only.
+pub const MAX_NEARBY_PLACES: usize = 1000;
+
+/// What a place is used for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Role {
+    Source,
+    Repository,
+    Copy,
+}
+
+/// A source, repository or copy, and the place that it occupies.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Occupant {
+    pub role: Role,
+    /// The namespace of the dataset; empty for a repository.
+    pub namespace: String,
+    pub name: String,
+    /// For a copy: [`Home::id`].
+    pub copy: String,
+    pub endpoint: Endpoint,
+    /// The cluster that has the folder; empty if the folder may be in any cluster.
+    pub cluster: String,
+    /// The folder's location in its file system, if an agent has reported it.
+    pub found_at: Option<Place>,
+}
+
+/// What a decision about one dataset needs to know about the rest of the fleet.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Registry {
+    pub fleet: Fleet,
+    pub grants: Arc<Grants>,
+    /// For each namespace name, the uid of the last deleted namespace that had it.
+    pub deleted_namespaces: Arc<BTreeMap<String, String>>,
+    /// The repositories, and those places of other datasets that are near the targets being checked.
+    pub occupants: Vec<Occupant>,
+}
+
+/// The sources of a dataset as occupants. Sources in read-only backends are left out, because no target can overlap
+/// them.
+#[must_use]
+pub fn sources(dataset: &Dataset) -> Vec<Occupant> {
+    let (meta, status) = (&dataset.metadata, dataset.status.as_ref());
+    let is_shared = annotations::source_clusters(meta).next().is_some();
+    let occupant = |endpoint: Endpoint| {
+        let uri = endpoint.uri.to_string();
+        let folder = status.iter().flat_map(|status| &status.source_folders).find(|folder| folder.uri == uri);
+        let (cluster, folder) = match dataset.cutover() {
+            Some(_) => (status.and_then(|status| status.source_cluster.as_deref()), None),
+            None if is_shared || folder.is_some_and(|folder| folder.is_network) => (None, folder),
+            None => (folder.map(|folder| &*folder.cluster).or(registration::cluster_of(dataset)), folder),
+        };
+        Occupant {
+            role: Role::Source,
+            namespace: meta.namespace.clone(),
+            name: meta.name.clone(),
+            copy: String::new(),
+            cluster: cluster.unwrap_or_default().to_owned(),
+            found_at: folder.and_then(|folder| folder.place.clone()),
+            endpoint,
+        }
+    };
+    mount_endpoints(dataset).into_iter().filter(|source| !source.uri.is_read_only()).map(occupant).collect()
+}
+
+/// A dataset's sources and copies.
+#[must_use]
+pub fn of_dataset(dataset: &Dataset, storages: &BTreeMap<String, Storage>) -> Vec<Occupant> {
+    let copy = |home: &Home| {
+        Some(Occupant {
+            role: Role::Copy,
+            namespace: dataset.metadata.namespace.clone(),
+            name: dataset.metadata.name.clone(),
+            copy: home.id(),
+            endpoint: home_endpoint(home, storages.get(&home.storage)?)?,
+            cluster: home.cluster.clone(),
+            found_at: None,
+        })
+    };
+    let homes = dataset.status.iter().flat_map(|status| &status.homes);
+    sources(dataset).into_iter().chain(homes.filter_map(copy)).collect()
+}
+
+impl Occupant {
+    /// Whether this is a source or a copy of the given dataset.
+    #[must_use]
+    pub fn is_of(&self, namespace: &str, name: &str) -> bool {
+        self.role != Role::Repository && (&*self.namespace, &*self.name) == (namespace, name)
+    }
+
+    /// Whether this is a source whose address shows that it lies inside or around the target. An overlap through a link
+    /// does not count.
+    #[must_use]
+    pub fn is_source_on(&self, target: Target<'_>, clusters: &BTreeMap<String, Cluster>) -> bool {
+        self.role == Role::Source && preconditions(target, [self], clusters).is_err()
+    }
+
+    /// Describes the occupant in a message for the users of the target's dataset. Names from other namespaces are not
+    /// revealed.
+    fn describe(&self, target: Target<'_>) -> String {
+        let Self { name, endpoint: Endpoint { uri, .. }, .. } = self;
+        let (namespace, dataset) = target.dataset;
+        let is_own = self.is_of(namespace, dataset);
+        // A target without a namespace belongs to an administrator, who may see all names.
+        let is_visible = self.namespace == namespace || namespace.is_empty();
+        match self.role {
+            Role::Repository => format!("the backup repository {name}"),
+            Role::Source if is_own => format!("the dataset's source {uri}"),
+            Role::Copy if is_own => format!("the dataset's copy at {uri}"),
+            Role::Source if is_visible => format!("the source of dataset {name}, {uri}"),
+            Role::Copy if is_visible => format!("a copy of dataset {name}"),
+            Role::Source => "the source of a dataset in another namespace".to_owned(),
+            Role::Copy => "a copy of a dataset in another namespace".to_owned(),
+        }
+    }
+
+    /// Whether this source's filter excludes all of `target`, so that the target is not part of the source.
+    fn excludes(&self, place: &Place, target: &Place) -> bool {
+        if !place.contains_path(target) {
+            return false;
+        }
+        let below = target.path.strip_prefix(&place.path).unwrap_or_default();
+        let filter = &self.endpoint.filter;
+        !below.is_empty()
+            && !filter.exclude.is_empty()
+            && filter.compile().is_ok_and(|matcher| matcher.skips(below.trim_start_matches('/'), true))
+    }
+}
+
+/// Whether a copy is a mirror that has completed a pass and is not missing. Any source that overlaps such a mirror was
+/// created later, because the first pass would have been refused otherwise. The mirror is therefore still synced, for
+/// the datasets that read it.
+#[must_use]
+pub fn is_established_mirror(home: &Home) -> bool {
+    home.mirror && !home.root.is_empty() && !home.outage.as_ref().is_some_and(|outage| outage.is_missing())
+}
+
+/// The places of a dataset's sources. Folders are placed in the cluster that has scanned them.
+#[must_use]
+pub fn source_places(dataset: &Dataset, status: &DatasetStatus) -> Vec<Place> {
+    let cluster = status.source_cluster.as_deref().unwrap_or_default();
+    mount_endpoints(dataset).iter().filter_map(|source| source.place(cluster)).collect()
+}
+
+/// Sets or clears the condition which warns that a dataset's source lies in another dataset's mirror. `nearby` lists
+/// the datasets with a copy that may contain one of the sources.
+pub fn note_mirrored_source(dataset: &Dataset, status: &mut DatasetStatus, nearby: &[Dataset], now: Timestamp) {
+    let (meta, places) = (&dataset.metadata, source_places(dataset, status));
+    let has_source = |home: &Home| {
+        is_established_mirror(home) && home.place().is_some_and(|own| places.iter().any(|place| own.contains(place)))
+    };
+    let mut others = nearby.iter().filter(|other| other.metadata.uid != meta.uid);
+    let owner = others.find(|other| other.status.iter().flat_map(|status| &status.homes).any(has_source));
+    let Some(Dataset { metadata: owner, .. }) = owner else {
+        return status.conditions.retain(|condition| condition.kind != SOURCE_IS_MIRROR);
+    };
+    let whose = if owner.namespace == meta.namespace {
+        format!("dataset {}", owner.name)
+    } else {
+        "a dataset in another namespace".to_owned()
+    };
+    let condition = Condition {
+        kind: SOURCE_IS_MIRROR.to_owned(),
+        status: ConditionStatus::True,
+        observed_generation: meta.generation,
+        reason: "Mirrored".to_owned(),
+        message: format!("its source is a mirror of {whose}, whose syncs replace and remove files there"),
+        last_transition_time: now,
+    };
+    set_condition(&mut status.conditions, condition);
+}
+
+/// A place that is about to be changed.
+#[derive(Debug, Clone, Copy)]
+pub struct Target<'a> {
+    pub endpoint: &'a Endpoint,
+    /// The cluster that has the target, if the target is a folder.
+    pub cluster: &'a str,
+    /// The namespace and name of the dataset for which the target is changed.
+    pub dataset: (&'a str, &'a str),
+    /// Advice that is added to the message about an overlap.
+    pub advice: &'a str,
+}
+
+/// The preconditions for a target, without a claim.
+///
+/// # Errors
+/// The refusal, if the addresses alone show that the target overlaps one of the occupants.
+pub fn preconditions<'a>(
+    target: Target<'_>,
+    occupants: impl IntoIterator<Item = &'a Occupant>,
+    clusters: &BTreeMap<String, Cluster>,
+) -> Result<Preconditions, String> {
+    let mut nearby_places = Vec::new();
+    let Some(own) = target.endpoint.place(target.cluster) else { return Ok(Preconditions::default()) };
+    for occupant in occupants {
+        let is_here = folders::share_machine(&occupant.cluster, target.cluster, clusters);
+        let Some(place) = occupant.endpoint.place(if is_here { target.cluster } else { &occupant.cluster }) else {
+            continue;
+        };
+        let owner = || occupant.describe(target);
+        let (endpoint, place) = match (own.overlap(&place), own.kind) {
+            _ if own.kind != place.kind || occupant.excludes(&place, &own) => continue,
+            (Overlap::Yes, _) => {
+                return Err(format!("{} overlaps {}; {}", target.endpoint.uri, owner(), target.advice));
+            }
+            // The paths differ, but containers and the clients of one file server can see the same folder at different
+            // paths, so the agent checks.
+            (Overlap::No, StoreKind::Folder) if occupant.found_at.is_some() => (None, occupant.found_at.clone()),
+            (Overlap::No, _) => continue,
+            (Overlap::Possible, StoreKind::Folder) => {
+                let found_at = if is_here { None } else { occupant.found_at.clone() };
+                (Some(Endpoint::new(occupant.endpoint.uri.clone())), found_at)
+            }
+            (Overlap::Possible, _) => (own.is_nested_with(&place).then(|| occupant.endpoint.clone()), Some(place)),
+        };
+        nearby_places.push((occupant.role, NearbyPlace { owner: owner(), endpoint, place }));
+    }
+    nearby_places.sort_by_key(|(role, _)| *role);
+    let nearby_places: Vec<_> = nearby_places.into_iter().map(|(_, nearby)| nearby).take(MAX_NEARBY_PLACES).collect();
+    let advice = if nearby_places.is_empty() { "" } else { target.advice };
+    Ok(Preconditions { nearby_places, advice: advice.to_owned(), claim: None })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::uri::Uri;
+
+    fn endpoint(text: &str) -> Endpoint {
+        let (uri, server) = text.split_once(' ').map_or((text, None), |(uri, server)| (uri, Some(server)));
+        let options = server.map(|server| ("endpoint".to_owned(), server.to_owned())).into_iter().collect();
+        Endpoint { options, ..Endpoint::new(Uri::parse(uri).unwrap()) }
+    }
+
+    fn occupant(role: Role, namespace: &str, text: &str, cluster: &str) -> Occupant {
+        let (namespace, name, copy, cluster) = (namespace.into(), "other".into(), String::new(), cluster.into());
+        Occupant { role, namespace, name, copy, endpoint: endpoint(text), cluster, found_at: None }
+    }
+
+    fn judge(text: &str, occupant: &Occupant) -> Result<Preconditions, String> {
+        let target = Target { endpoint: &endpoint(text), cluster: "a", dataset: ("ns", "own"), advice: "go elsewhere" };
+        preconditions(target, [occupant], &BTreeMap::new())
+    }
+
+    #[test]
+    fn refusal_names_the_owner_but_nothing_of_another_namespace() {
+        for (role, namespace, whose) in [
+            (Role::Source, "ns", "the source of dataset other, s3://lake/sales"),
+            (Role::Source, "team", "the source of a dataset in another namespace"),
+            (Role::Copy, "ns", "a copy of dataset other"),
+            (Role::Copy, "team", "a copy of a dataset in another namespace"),
+            (Role::Repository, "", "the backup repository other"),
+        ] {
+            let refusal = judge("s3://lake", &occupant(role, namespace, "s3://lake/sales", "b"));
+            assert_eq!(refusal, Err(format!("s3://lake overlaps {whose}; go elsewhere")));
+        }
+    }
+
+    #[test]
+    fn agent_is_told_what_only_it_can_tell_apart() {
+        for (target, other, cluster, expected) in [
+            ("file:///disk/mirror", "file:///old", "a", Some(true)),
+            ("file:///disk/mirror", "file:///disk/mirror", "b", None),
+            ("file:///disk/mirror", "file:///disk/mirror", "", Some(true)),
+            ("s3://bin/data http://new", "s3://bin/data http://old", "b", Some(true)),
+            ("s3://bin/data http://new", "s3://bin/more http://old", "b", None),
+            ("sftp://host/srv/data", "sftp://host/~/data", "b", Some(false)),
+            ("s3://bin/data", "file:///bin/data", "a", None),
+        ] {
+            let preconditions = judge(target, &occupant(Role::Source, "ns", other, cluster)).unwrap();
+            let may_open = preconditions.nearby_places.first().map(|nearby| nearby.endpoint.is_some());
+            assert_eq!(may_open, expected, "{target} beside {other} in {cluster:?}");
+        }
+    }
+
+    #[test]
+    fn what_a_source_excludes_is_not_part_of_it() {
+        let mut source = occupant(Role::Source, "ns", "s3://lake", "a");
+        source.endpoint.filter.exclude.push("/copies/".into());
+        assert_eq!(judge("s3://lake/copies/own", &source), Ok(Preconditions::default()));
+        assert!(judge("s3://lake/raw", &source).is_err() && judge("s3://lake", &source).is_err());
+    }
+}

@@ -1,0 +1,115 @@
+//! ③ Decides whether the files of a tagged version survive changes of the dataset's sources.
+
+use std::collections::BTreeSet;
+
+use super::record::is_held;
+use crate::kinds::dataset::history::Version;
+use crate::kinds::{Dataset, DatasetStatus, Home, HomeState};
+
+/// How many times a copy is searched for the files of a tagged version. One search is not enough, because the first
+/// pass after the tag may have listed the sources too early.
+const COMPARISONS: usize = 2;
+
+/// Whether the files of a tagged version are safe in a copy.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Keeping {
+    /// The files are kept, in the Storages with these names.
+    Kept(Vec<String>),
+    /// It is not known yet. The message says what the answer waits for.
+    Pending(String),
+    /// The files are not kept. The message says why, and what to do.
+    NotKept(String),
+}
+
+/// Whether a version's files are kept if the version is tagged.
+#[must_use]
+pub fn keeping(dataset: &Dataset, version: &Version) -> Keeping {
+    const NO_COPY: &str = "no Storage has a copy of it";
+    let Some(status) = &dataset.status else { return Keeping::NotKept(NO_COPY.to_owned()) };
+    let (mut storages, mut pending, mut obstacle) = (BTreeSet::new(), None, None);
+    for answer in status.homes.iter().filter_map(|home| keeping_in(dataset, home, version)) {
+        match answer {
+            Keeping::Kept(names) => storages.extend(names),
+            Keeping::Pending(_) => pending = Some(answer),
+            Keeping::NotKept(_) => obstacle = Some(answer),
+        }
+    }
+    if !storages.is_empty() {
+        return Keeping::Kept(storages.into_iter().collect());
+    }
+    let is_at_sources = status.version_at_sources().is_some_and(|it| it.number == version.number);
+    let mut homes = status.homes.iter().filter(|home| home.state == HomeState::Ready && !dataset.has_source_in(home));
+    if !version.tags.is_empty()
+        && let Some(home) = homes.find(|home| may_have_files_of(status, home, version))
+    {
+        return Keeping::Pending(format!("the copy in {} is being searched for its files", home.storage));
+    }
+    let rules = status.protection.iter().flat_map(|protection| &protection.rules);
+    let working_rule =
+        rules.filter(|state| !state.rule.is_empty() && !state.stalled).map(|it| format!("rule {}", it.rule));
+    let mut copiers = status.operation_ref.values().cloned().chain(working_rule);
+    pending.or(obstacle).unwrap_or_else(|| match copiers.next() {
+        Some(names) if is_at_sources => {
+            Keeping::Pending(format!("{NO_COPY} yet; it is kept if {names} copies it before the source changes"))
+        }
+        None if is_at_sources => Keeping::NotKept(format!(
+            "{NO_COPY}: run `fluvial sync {} --to STORAGE` before the source changes",
+            argument(dataset, version)
+        )),
+        _ => Keeping::NotKept(format!("{NO_COPY}, and the source has changed since: only a backup can bring it back")),
+    })
+}
+
+/// Whether a copy should be searched for the files of `version`. That is so if the copy has a later version that may
+/// only have added files, and has not been compared with `version` yet.
+pub(crate) fn may_have_files_of(status: &DatasetStatus, home: &Home, version: &Version) -> bool {
+    let has_grown =
+        |own: &Version| own.number > version.number && own.files >= version.files && own.bytes >= version.bytes;
+    let compared = home.keeping.lacking.get(&version.root).map_or(&[][..], Vec::as_slice);
+    status.version_of(&home.root).is_some_and(has_grown)
+        && !home.has_files_of(version)
+        && !version.lacks_manifest
+        && (version.digested || !is_held(status, version))
+        && !home.keeping.fills_storage
+        && home.outage.is_none()
+        && home.claim.conflict.is_none()
+        && compared.len() < COMPARISONS
+        && !compared.contains(&home.root)
+}
+
+/// Like [`keeping`], for one copy. `None` if the copy has nothing of the version.
+pub(crate) fn keeping_in(dataset: &Dataset, home: &Home, version: &Version) -> Option<Keeping> {
+    let (root, storage) = (&version.root, &home.storage);
+    if home.state == HomeState::Removing || !(home.root == *root || home.kept.contains(root)) {
+        return None;
+    }
+    let elsewhere = || format!("run `fluvial migrate {} --to STORAGE` before it changes", argument(dataset, version));
+    Some(Keeping::NotKept(if let Some(path) = home.keeping.damaged.get(root) {
+        format!(
+            "the copy in {storage} lacks files of it, such as {path:?}: only another copy or a backup can bring them back"
+        )
+    } else if home.state == HomeState::Damaged && home.claim.conflict.is_some() {
+        format!("the copy in {storage} has changed without this hub: see what it has with `fluvial verify --take-over`")
+    } else if home.state == HomeState::Damaged {
+        format!("the copy in {storage} is damaged: repair it with `fluvial verify --repair`")
+    } else if dataset.has_source_in(home) {
+        format!("the copy in {storage} is the dataset's source, whose writers set nothing aside: {}", elsewhere())
+    } else if home.keeping.fills_storage {
+        format!("the copy takes up all of Storage {storage}, which leaves no place for earlier files: {}", elsewhere())
+    } else if home.kept.contains(root) || (home.state == HomeState::Ready && home.keeping.pass.is_none()) {
+        return Some(Keeping::Kept(vec![storage.clone()]));
+    } else if let Some(operation) = &home.keeping.pass {
+        return Some(Keeping::Pending(format!(
+            "{operation} is updating the copy in {storage}; the end of its pass shows whether it had replaced any file yet"
+        )));
+    } else {
+        format!("an unfinished sync has changed the copy in {storage}: the next sync keeps what is left of it")
+    }))
+}
+
+/// The version as a command-line argument, such as `NAME@3 -n NAMESPACE`.
+fn argument(dataset: &Dataset, version: &Version) -> String {
+    let (namespace, name) = (&dataset.metadata.namespace, &dataset.metadata.name);
+    let namespace = if namespace == "default" { String::new() } else { format!(" -n {namespace}") };
+    format!("{name}@{}{namespace}", version.number)
+}

@@ -1,0 +1,54 @@
+//! ⑧ Jobs as run events of OpenLineage 2.0.2: one `START`, and one of `COMPLETE`, `FAIL` and `ABORT`.
+
+use jiff::Timestamp;
+use serde_json::{Value, json};
+
+use crate::kinds::dataset::history::VersionId;
+use crate::kinds::{DataProcess, OperationPhase};
+use crate::resource::Resource as _;
+
+const SPECIFICATION: &str = "https://openlineage.io/spec";
+const PRODUCER: &str = concat!("urn:fluvial:", env!("CARGO_PKG_VERSION"));
+
+/// The event for a change of a job's status, if that change starts or ends the run.
+#[must_use]
+pub fn event(before: &DataProcess, after: &DataProcess, now: Timestamp) -> Option<Value> {
+    let (meta, status) = (&after.metadata, after.status.as_ref().filter(|status| !status.inputs.is_empty())?);
+    let previous = before.status.as_ref().map(|status| status.operation.phase).unwrap_or_default();
+    let kind = match (previous, status.operation.phase) {
+        (OperationPhase::Pending, OperationPhase::Executing) => "START",
+        _ if previous == OperationPhase::Pending || previous.is_final() => return None,
+        (_, OperationPhase::Complete) => "COMPLETE",
+        (_, OperationPhase::Failed) => "FAIL",
+        (_, OperationPhase::Cancelled) => "ABORT",
+        _ => return None,
+    };
+    let namespace = format!("fluvial://{}", meta.namespace);
+    let dataset = |id: &VersionId| {
+        let version = facet("DatasetVersionDatasetFacet", json!({ "datasetVersion": id.version.to_string() }));
+        json!({ "namespace": namespace, "name": id.dataset, "facets": { "version": version } })
+    };
+    let mut run = json!({ "runId": meta.uid });
+    if kind == "FAIL" {
+        let error = json!({ "message": status.operation.message, "programmingLanguage": "unknown" });
+        run["facets"] = json!({ "errorMessage": facet("ErrorMessageRunFacet", error) });
+    }
+    // All runs of a schedule are reported under the schedule's name, as one OpenLineage job.
+    let schedule = meta.owner_references.iter().find(|owner| owner.kind == DataProcess::INFO.kind);
+    Some(json!({
+        "eventType": kind,
+        "eventTime": now,
+        "producer": PRODUCER,
+        "schemaURL": format!("{SPECIFICATION}/2-0-2/OpenLineage.json#/$defs/RunEvent"),
+        "run": run,
+        "job": { "namespace": namespace, "name": schedule.map_or(&meta.name, |owner| &owner.name) },
+        "inputs": status.inputs.iter().map(dataset).collect::<Vec<_>>(),
+        "outputs": status.outputs.iter().map(dataset).collect::<Vec<_>>(),
+    }))
+}
+
+fn facet(name: &str, mut fields: Value) -> Value {
+    fields["_producer"] = json!(PRODUCER);
+    fields["_schemaURL"] = json!(format!("{SPECIFICATION}/facets/1-0-1/{name}.json#/$defs/{name}"));
+    fields
+}

@@ -1,0 +1,179 @@
+//! ⑧ Records manifests as versions in a dataset's history.
+//!
+//! A scan's manifest lacks the digests that a copy's manifest has, so the same content can have several roots. They
+//! share a *listing*, which is the root computed without any digest.
+//!
+//! Invariants: a root names at most one version; two different roots that both have all digests never name the same
+//! version.
+
+use jiff::Timestamp;
+
+use crate::kinds::DatasetStatus;
+use crate::kinds::dataset::history::{Cause, UnscannedBackup, Version, listing_hash};
+use crate::protocol::report;
+
+/// A manifest that an agent has made.
+#[derive(Debug, Clone, Copy)]
+pub struct Found<'a> {
+    pub manifest: &'a report::Version,
+    /// The manifest's root without digests, if the agent has reported it.
+    pub listed_as: Option<&'a str>,
+    pub cause: Cause,
+    pub time: Timestamp,
+}
+
+/// Creates the first history entry for a dataset whose current version was recorded by a release without histories.
+pub fn start_history(status: &mut DatasetStatus, now: Timestamp) {
+    if !status.versions.is_empty() {
+        return;
+    }
+    let Some(root) = status.root.clone() else { return };
+    let scanned = status.scanned_root.clone().filter(|scanned| *scanned != root);
+    status.version = 1;
+    status.versions.push(Version {
+        number: 1,
+        time: status.scanned_time.unwrap_or(now),
+        listing: listing_hash(scanned.as_ref().unwrap_or(&root)),
+        root,
+        aliases: scanned.into_iter().collect(),
+        digested: status.digested,
+        files: status.files,
+        directories: status.directories,
+        bytes: status.total_bytes,
+        ..Version::default()
+    });
+}
+
+/// The version that has the manifest's content.
+fn find<'a>(status: &'a DatasetStatus, found: &Found<'_>) -> Option<&'a Version> {
+    let report::Version { root, totals, digested } = found.manifest;
+    if !digested && found.cause == Cause::Sync {
+        // A copy that the store made by itself has no digests. `share_root` has already matched its root to a version.
+        return status.version_of(root);
+    } else if !digested {
+        // A scan adds digests only where a listing would hide a change. Such a root matches no listing, so it is looked
+        // up as a root.
+        return status.version_listed_as(root).or_else(|| status.version_of(root));
+    }
+    let similar = match found.listed_as {
+        Some(listing) => status.version_listed_as(listing),
+        // An older agent does not report the listing, so only the totals can be compared.
+        None if matches!(found.cause, Cause::Migration | Cause::Restore) => {
+            status.current_version().filter(|it| (it.files, it.bytes) == (totals.files, totals.bytes))
+        }
+        None => None,
+    };
+    status.version_of(root).or(similar.filter(|it| !it.digested && it.aliases.is_empty() && !is_held(status, it)))
+}
+
+/// Records the manifest's root as a name of the version with the same content, and adds a new version if there is none.
+/// Returns the version's number.
+pub fn add_alias(status: &mut DatasetStatus, found: &Found<'_>) -> u64 {
+    start_history(status, found.time);
+    let report::Version { root, totals, digested } = found.manifest;
+    let is_named = status.versions.iter().any(|version| version.has_root(root));
+    let number = find(status, found).map(|version| version.number);
+    if let Some(version) = status.versions.iter_mut().find(|version| Some(version.number) == number) {
+        if !is_named {
+            version.aliases.push(root.clone());
+        }
+        if std::mem::take(&mut version.lacks_manifest) {
+            version.aliases.iter_mut().filter(|alias| *alias == root).for_each(|alias| alias.clone_from(&version.root));
+            (version.root, version.digested) = (root.clone(), *digested);
+        }
+        return version.number;
+    }
+    if status.version_listed_as(found.listed_as.unwrap_or(root)).is_some() {
+        record_rewrite(status);
+    }
+    let number = status.versions.last().map_or(1, |last| last.number + 1).max(status.next_version);
+    let listing = listing_hash(found.listed_as.unwrap_or(root));
+    let backup = status.unscanned_backup.take_if(|backup| backup.listing == listing);
+    let alias = backup.map(|backup| backup.alias).filter(|alias| !digested && status.version_of(alias).is_none());
+    status.versions.push(Version {
+        number,
+        time: found.time,
+        root: root.clone(),
+        aliases: alias.into_iter().collect(),
+        listing,
+        digested: *digested,
+        files: totals.files,
+        directories: totals.directories,
+        bytes: totals.bytes,
+        cause: found.cause,
+        rewrites: status.rewrites,
+        ..Version::default()
+    });
+    number
+}
+
+/// Records a backup snapshot's root as an alias of the version that the snapshot holds. It never adds a version,
+/// because the hubs do not have the snapshot's manifest. If no scan has seen these files yet, the alias is added when a
+/// scan does.
+pub fn record_backup(status: &mut DatasetStatus, root: &str, listed_as: &str) {
+    if status.version_of(root).is_some() {
+        return;
+    }
+    let Some(number) = status.version_listed_as(listed_as).map(|version| version.number) else {
+        status.unscanned_backup = Some(UnscannedBackup { listing: listing_hash(listed_as), alias: root.to_owned() });
+        return;
+    };
+    // If the version already has a root with digests, that root differs from the snapshot's, so the contents differ
+    // too.
+    let lacks_digests = |it: &&mut Version| it.number == number && !it.digested && it.aliases.is_empty();
+    if let Some(version) = status.versions.iter_mut().find(lacks_digests) {
+        version.aliases.push(root.to_owned());
+    }
+}
+
+/// Records that a file has changed while its size and time have not. Versions that are added from now on give their
+/// files different ETags.
+pub fn record_rewrite(status: &mut DatasetStatus) {
+    status.rewrites = Some(status.rewrites.map_or(1, |count| count.wrapping_add(1)));
+}
+
+/// Like [`add_alias`]. In addition, a manifest with all digests becomes the version's main root, by which the version
+/// is read.
+pub fn record(status: &mut DatasetStatus, found: &Found<'_>) -> u64 {
+    let number = add_alias(status, found);
+    if let Some(version) = status.versions.iter_mut().find(|it| it.number == number && found.manifest.digested) {
+        if let Some(alias) = version.aliases.iter_mut().find(|alias| **alias == found.manifest.root) {
+            std::mem::swap(alias, &mut version.root);
+        }
+        version.digested = true;
+    }
+    number
+}
+
+/// [`record`]s the manifest, and makes it the current one unless the dataset is rolled back to another version.
+pub fn make_current(status: &mut DatasetStatus, found: &Found<'_>) {
+    let number = record(status, found);
+    if status.rollback.is_some() {
+        switch_to(status, status.version, found.time);
+    } else {
+        switch_to(status, number, found.time);
+        // Readers get exactly this manifest, and not the version's main root, because equal listings do not prove that
+        // an earlier copy has the same bytes.
+        (status.root, status.digested) = (Some(found.manifest.root.clone()), found.manifest.digested);
+    }
+}
+
+/// Makes a version of the history the current one.
+pub(crate) fn switch_to(status: &mut DatasetStatus, number: u64, now: Timestamp) {
+    for version in &mut status.versions {
+        if version.number == number {
+            version.replaced_time = None;
+            (status.root, status.digested) = (Some(version.root.clone()), version.digested);
+            (status.files, status.directories, status.total_bytes) =
+                (version.files, version.directories, version.bytes);
+        } else if version.number == status.version {
+            version.replaced_time = Some(now);
+        }
+    }
+    status.version = number;
+}
+
+/// Whether any copy holds or keeps a version under the version's main root.
+pub(super) fn is_held(status: &DatasetStatus, version: &Version) -> bool {
+    status.homes.iter().any(|home| home.root == version.root || home.kept.contains(&version.root))
+}

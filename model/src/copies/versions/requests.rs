@@ -1,0 +1,182 @@
+//! ① Users' requests that change a dataset's history: tags and rollbacks.
+
+use jiff::Timestamp;
+use thiserror::Error;
+
+use super::keeping::{Keeping, keeping};
+use super::record::switch_to;
+use super::restore_points::silently_changed_in;
+use crate::copies::claims;
+use crate::display::human_bytes;
+use crate::kinds::dataset::history::{Rollback, Version, VersionInfo};
+use crate::kinds::dataset::reference::{UnknownVersion, tag_problem};
+use crate::kinds::{Dataset, DatasetMount, DatasetStatus};
+use crate::manifest::Root;
+use crate::names::printable;
+
+/// The most tags of one dataset. This keeps the Dataset well below the size limit of an object.
+const MAX_TAGS: usize = 1000;
+
+/// Why a request is refused.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub enum Refusal {
+    #[error(transparent)]
+    Unknown(#[from] UnknownVersion),
+    #[error("tag \"{}\" {why}", printable(.tag))]
+    InvalidTag { tag: String, why: &'static str },
+    #[error("tag \"{tag}\" names version {number}: move it with --force, or choose another name")]
+    TagTaken { tag: String, number: u64 },
+    #[error("it has {MAX_TAGS} tags, which is the limit: remove some with `fluvial dataset untag`")]
+    TooManyTags,
+    #[error("it has no version yet: wait until its sources are listed")]
+    NotScanned,
+    #[error("it cannot go back to version {number}: {why}")]
+    CannotRollBack { number: u64, why: String },
+}
+
+/// A version together with its state for display: whether it is current and readable, where it is kept, and any
+/// warning.
+#[must_use]
+pub fn describe(dataset: &Dataset, version: &Version) -> VersionInfo {
+    let status = dataset.status.as_ref();
+    let is_readable = |status: &DatasetStatus| {
+        status.homes.iter().any(|home| home.holds_whole(&version.root))
+            || (status.is_scanned() && status.version_at_sources() == Some(version))
+    };
+    let mut info = VersionInfo {
+        version: version.clone(),
+        current: status.is_some_and(|status| status.version == version.number),
+        held: status.and_then(|status| status.rollback.as_ref()).is_some_and(|it| it.version == version.number),
+        kept_until: version.restore_point.and_then(|point| point.expiry()),
+        readable: status.is_some_and(is_readable),
+        ..VersionInfo::default()
+    };
+    let number = version.number;
+    match keeping(dataset, version) {
+        Keeping::Kept(storages) => info.kept_in = storages,
+        _ if version.tags.is_empty() => {}
+        Keeping::Pending(why) => {
+            info.warning = Some(format!("it is not yet known whether the bytes of version {number} are kept: {why}"));
+            info.pending = true;
+        }
+        Keeping::NotKept(why) => {
+            info.warning = Some(format!("the tag cannot keep the bytes of version {number}: {why}"))
+        }
+    }
+    if let Some(next) = status.and_then(|status| silently_changed_in(status, version)) {
+        info.warning.get_or_insert(format!(
+            "files have other bytes in version {} than in version {number}, but the same size and time: check the source's disk",
+            next.number
+        ));
+    }
+    if !version.tags.is_empty()
+        && let Some(status) = status
+    {
+        let keepers =
+            status.homes.iter().filter(|home| home.holds_whole(&version.root) && home.claim.conflict.is_none());
+        let behind = keepers.filter(|home| claims::is_behind(dataset, status, home));
+        info.unclaimed_in = behind.map(|home| home.storage.clone()).collect();
+    }
+    info
+}
+
+/// Why this name cannot be used as a tag, if it cannot.
+pub(crate) fn new_tag_problem(tag: &str) -> Option<&'static str> {
+    let is_number = tag.bytes().all(|byte| byte.is_ascii_digit());
+    tag_problem(tag).or(is_number.then_some("would be taken for a version's number: put a letter before it, as in v1"))
+}
+
+/// Gives a tag to a version, by default the current one, and returns its number.
+///
+/// # Errors
+/// If the tag could be mistaken for a number or a root, or names another version and `force` is not set.
+pub fn tag(status: &mut DatasetStatus, tag: &str, reference: Option<&str>, force: bool) -> Result<u64, Refusal> {
+    let invalid = |why| Err(Refusal::InvalidTag { tag: tag.to_owned(), why });
+    if let Some(why) = new_tag_problem(tag) {
+        return invalid(why);
+    }
+    let number = match reference {
+        Some(reference) => status.resolve(reference)?.number,
+        None => status.current_version().ok_or(Refusal::NotScanned)?.number,
+    };
+    match tagged(status, tag) {
+        Some(other) if other == number => return Ok(number),
+        Some(other) if !force => return Err(Refusal::TagTaken { tag: tag.to_owned(), number: other }),
+        Some(_) => _ = untag(status, tag)?,
+        None if status.resolve(tag).is_ok() || tag.parse::<Root>().is_ok() => {
+            return invalid("would be taken for a version's root: choose another name");
+        }
+        None if status.versions.iter().map(|version| version.tags.len()).sum::<usize>() >= MAX_TAGS => {
+            return Err(Refusal::TooManyTags);
+        }
+        None => {}
+    }
+    status.versions.iter_mut().filter(|it| it.number == number).for_each(|it| it.tags.push(tag.to_owned()));
+    Ok(number)
+}
+
+fn tagged(status: &DatasetStatus, tag: &str) -> Option<u64> {
+    Some(status.versions.iter().find(|version| version.tags.iter().any(|own| own == tag))?.number)
+}
+
+/// Removes a tag, and returns the number of the version that had it.
+///
+/// # Errors
+/// If there is no such tag.
+pub fn untag(status: &mut DatasetStatus, tag: &str) -> Result<u64, Refusal> {
+    let number = tagged(status, tag).ok_or_else(|| UnknownVersion::NoTag(tag.to_owned()))?;
+    status.versions.iter_mut().for_each(|version| version.tags.retain(|own| own != tag));
+    Ok(number)
+}
+
+/// Makes a version the current one until [`release`] is called, and returns its number. `mounts` are the dataset's
+/// mounts.
+///
+/// # Errors
+/// If no Storage has the version, or if some readers would go on seeing the sources.
+pub fn roll_back(
+    dataset: &mut Dataset,
+    reference: &str,
+    mounts: &[DatasetMount],
+    now: Timestamp,
+) -> Result<u64, Refusal> {
+    let status = dataset.status.as_ref().ok_or(Refusal::NotScanned)?;
+    let version = status.resolve_at(reference, now)?;
+    let number = version.number;
+    let refuse = |why| Err(Refusal::CannotRollBack { number, why });
+    if let Keeping::Pending(why) | Keeping::NotKept(why) = keeping(dataset, version) {
+        return refuse(why);
+    }
+    if let Some(engine) = status.engines.first() {
+        return refuse(format!(
+            "{} in cluster {} shows the sources: delete its runtime first",
+            engine.name, engine.cluster
+        ));
+    }
+    if let Some(mount) = mounts.iter().find(|it| it.status.as_ref().is_some_and(|status| status.mode == "read-write")) {
+        let (directory, cluster) = (&mount.spec.directory, &mount.spec.cluster);
+        return refuse(format!("it is mounted writable at {directory} in cluster {cluster}: unmount that first"));
+    }
+    let status = dataset.status.get_or_insert_default();
+    status.rollback = Some(Rollback { version: number, time: now });
+    show(status, number, now);
+    Ok(number)
+}
+
+/// Ends a rollback, and makes the version that was last seen at the sources current again. Returns the current
+/// version's number.
+pub fn release(status: &mut DatasetStatus, now: Timestamp) -> u64 {
+    if status.rollback.take().is_some() {
+        match status.version_at_sources() {
+            Some(version) => show(status, version.number, now),
+            // Clearing the scanned root makes the next scan record its result, even if the sources are unchanged.
+            None => status.scanned_root = None,
+        }
+    }
+    status.version
+}
+
+fn show(status: &mut DatasetStatus, number: u64, now: Timestamp) {
+    switch_to(status, number, now);
+    (status.ufs_total, status.file_num) = (human_bytes(status.total_bytes), status.files.to_string());
+}

@@ -1,0 +1,222 @@
+//! ③ Restore points: the earlier versions that the copies of a CopyRule keep, and when each is given up.
+//!
+//! Every version that the copies are synced to becomes a restore point. Its retention time starts only when the copies
+//! move on to the next version, so their present version stays complete during every pass, whatever `keep` is. This
+//! module does not judge whether a version is good.
+//!
+//! Invariants: thinning never removes the oldest or the newest restore point; some copy has files of every restore
+//! point.
+
+use jiff::{SignedDuration, Timestamp};
+
+use crate::kinds::DatasetStatus;
+use crate::kinds::dataset::history::{RestorePoint, Version};
+
+/// How many earlier restore points are kept, besides the version that the copies have now.
+const COUNT: usize = 10;
+/// When restore points are thinned, all gaps shorter than this count as equal.
+const RESOLUTION: SignedDuration = SignedDuration::from_mins(2);
+
+/// What the rules of a dataset ask for.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Policy {
+    /// The number of the version that the copies are to have.
+    pub accepted: u64,
+    pub keep_seconds: u32,
+}
+
+/// Makes the accepted version a restore point, and starts the retention time of all other restore points. Without a
+/// rule, existing restore points stay until their time is over.
+pub(crate) fn record(status: &mut DatasetStatus, policy: Option<Policy>, now: Timestamp) {
+    let DatasetStatus { versions, homes, .. } = status;
+    for version in versions {
+        let is_accepted = policy.is_some_and(|policy| policy.accepted == version.number);
+        if is_accepted && version.restore_point.is_none_or(|point| point.superseded_time.is_some()) {
+            version.restore_point = Some(RestorePoint { protected_time: now, ..RestorePoint::default() });
+        }
+        if version.restore_point.is_some() && !homes.iter().any(|home| home.has_files_of(version)) {
+            version.restore_point = None;
+        }
+        let Some(point) = &mut version.restore_point else { continue };
+        if let Some(policy) = policy {
+            point.keep_seconds = policy.keep_seconds;
+        }
+        if !is_accepted {
+            point.superseded_time.get_or_insert(now);
+        }
+    }
+}
+
+/// Drops the restore points whose retention time is over.
+pub(crate) fn expire(status: &mut DatasetStatus, now: Timestamp) {
+    for version in &mut status.versions {
+        version.restore_point.take_if(|point| point.expiry().is_some_and(|expiry| expiry <= now));
+    }
+}
+
+/// When the next restore point expires.
+pub(crate) fn next_expiry(status: &DatasetStatus) -> Option<Timestamp> {
+    status.restore_points().filter_map(|version| version.restore_point?.expiry()).min()
+}
+
+/// The restore point after `version`, if a file in it has other bytes but the same size and time. Programs that edit a
+/// file change its time, so the source's disk may be at fault.
+pub(crate) fn silently_changed_in<'a>(status: &'a DatasetStatus, version: &Version) -> Option<&'a Version> {
+    let since = version.restore_point?.protected_time;
+    let protected_time = |other: &Version| other.restore_point.map(|point| point.protected_time);
+    let later = status.restore_points().filter(|other| protected_time(other) > Some(since));
+    later.min_by_key(|other| protected_time(other)).filter(|next| next.rewrites > version.rewrites)
+}
+
+/// A restore point that is no longer the accepted version, so that its retention time is running.
+#[derive(Clone, Copy)]
+struct Earlier {
+    number: u64,
+    from: Timestamp,
+    until: Timestamp,
+    keep: SignedDuration,
+    precedes_silent_change: bool,
+}
+
+/// Drops restore points until [`COUNT`] are left, such that the gaps between the remaining ones grow with their age.
+pub(crate) fn thin(status: &mut DatasetStatus, now: Timestamp) {
+    let earlier = |version: &Version| {
+        let point = version.restore_point?;
+        Some(Earlier {
+            number: version.number,
+            from: point.protected_time,
+            until: point.superseded_time?,
+            keep: SignedDuration::from_secs(point.keep_seconds.into()),
+            precedes_silent_change: silently_changed_in(status, version).is_some(),
+        })
+    };
+    let mut points: Vec<Earlier> = status.versions.iter().filter_map(earlier).collect();
+    points.sort_by_key(|point| (point.until, point.number));
+    while points.len() > COUNT {
+        // Of equally valuable points the newest is dropped. Damage spreads over time, so a user will want the first
+        // versions of a burst.
+        let inner = points.windows(3).rev().map(|it| (it[1], worth(it[0], it[1], it[2], now)));
+        let least = inner.min_by(|(one, one_worth), (other, other_worth)| {
+            one.precedes_silent_change.cmp(&other.precedes_silent_change).then(one_worth.total_cmp(other_worth))
+        });
+        let Some((Earlier { number, .. }, _)) = least else { return };
+        points.retain(|point| point.number != number);
+        status.versions.iter_mut().filter(|it| it.number == number).for_each(|it| it.restore_point = None);
+    }
+}
+
+/// The value of keeping `point`: the gap that dropping it would leave between its two adjacent points, divided by its
+/// age. A version that was current for a long time, as the last one before an accident often was, thus has a high
+/// value.
+fn worth(before: Earlier, point: Earlier, after: Earlier, now: Timestamp) -> f64 {
+    let keep = point.keep.max(SignedDuration::from_secs(1));
+    let resolution = RESOLUTION.min(keep / 60);
+    let gap = after.from.duration_since(before.until).max(resolution);
+    // The upper bound on the age spaces the oldest points evenly, so that a point nearly `keep` old remains when the
+    // oldest expires.
+    let age = now.duration_since(point.until).clamp(resolution * 10, keep / 4);
+    gap.as_secs_f64() / age.as_secs_f64()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    const HOUR: i64 = 3600;
+    const DAY: i64 = 24 * HOUR;
+
+    /// A dataset with one copy, which gets each new version.
+    struct Protected {
+        status: DatasetStatus,
+        keep_seconds: u32,
+        now: Timestamp,
+    }
+
+    impl Protected {
+        fn new(keep_seconds: i64) -> Self {
+            let home = json!({
+                "storage": "st", "cluster": "a", "uri": "s3://st/d", "root": "", "bytes": 1, "files": 1, "state": "Ready",
+                "verifiedTime": "1970-01-01T00:00:00Z",
+            });
+            let status = serde_json::from_value(json!({ "homes": [home] })).unwrap();
+            Self { status, keep_seconds: keep_seconds.try_into().unwrap(), now: Timestamp::UNIX_EPOCH }
+        }
+
+        fn change_after(&mut self, seconds: i64) -> u64 {
+            self.now += SignedDuration::from_secs(seconds);
+            let status = &mut self.status;
+            status.versions.retain(|version| version.restore_point.is_some());
+            status.version += 1;
+            let (number, root) = (status.version, status.version.to_string());
+            status.versions.push(Version { number, root, rewrites: status.rewrites, ..Version::default() });
+            status.homes[0].kept = status.versions.iter().map(|version| version.root.clone()).collect();
+            record(status, Some(Policy { accepted: number, keep_seconds: self.keep_seconds }), self.now);
+            expire(status, self.now);
+            thin(status, self.now);
+            number
+        }
+
+        fn numbers(&self) -> Vec<u64> {
+            self.status.restore_points().map(|version| version.number).collect()
+        }
+
+        fn ages(&self) -> Vec<i64> {
+            let points = self.status.versions.iter().filter_map(|version| version.restore_point);
+            points.map(|point| self.now.duration_since(point.protected_time).as_secs()).collect()
+        }
+    }
+
+    #[test]
+    fn a_busy_dataset_has_restore_points_from_about_an_hour_a_day_and_a_week_ago() {
+        for pause in [120, 600, HOUR] {
+            let mut dataset = Protected::new(7 * DAY);
+            while dataset.now.as_second() < 20 * DAY {
+                dataset.change_after(pause);
+                let (ages, is_old) = (dataset.ages(), dataset.now.as_second() > 8 * DAY);
+                assert!(ages.len() <= COUNT + 1 && ages[0] <= 7 * DAY + pause, "{ages:?}");
+                for wanted in [HOUR / 2..=2 * HOUR, 10 * HOUR..=58 * HOUR, 4 * DAY..=8 * DAY] {
+                    assert!(!is_old || ages.iter().any(|age| wanted.contains(age)), "{wanted:?} is not in {ages:?}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn the_last_version_before_damage_outlasts_it_at_any_speed() {
+        for (lifetime, pause, passes) in [(3, 1, 300), (HOUR, 10, 1000), (DAY, 10, 10_000), (30 * DAY, HOUR, 160)] {
+            let mut dataset = Protected::new(7 * DAY);
+            let good = [0, lifetime, lifetime].map(|pause| dataset.change_after(pause))[2];
+            dataset.change_after(lifetime);
+            (0..passes).for_each(|_| _ = dataset.change_after(pause));
+            assert!(dataset.numbers().contains(&good), "{lifetime} {pause}: {:?}", dataset.numbers());
+        }
+    }
+
+    #[test]
+    fn the_version_before_a_silent_change_is_not_thinned() {
+        let mut dataset = Protected::new(7 * DAY);
+        let good = (0..50).map(|_| dataset.change_after(60)).max().unwrap();
+        dataset.status.rewrites = Some(1);
+        (0..2000).for_each(|_| _ = dataset.change_after(60));
+        assert!(dataset.numbers().contains(&good), "{:?}", dataset.numbers());
+    }
+
+    #[test]
+    fn time_counts_from_when_the_copies_moved_on_and_goes_on_without_a_rule() {
+        let mut dataset = Protected::new(DAY);
+        dataset.change_after(0);
+        dataset.change_after(30 * DAY);
+        assert_eq!(dataset.numbers(), [1, 2]);
+        let deleted = dataset.now + SignedDuration::from_hours(1);
+        record(&mut dataset.status, None, deleted);
+        expire(&mut dataset.status, dataset.now + SignedDuration::from_hours(24));
+        assert_eq!(dataset.numbers(), [2]);
+        assert_eq!(next_expiry(&dataset.status), Some(deleted + SignedDuration::from_hours(24)));
+
+        let mut dataset = Protected::new(0);
+        (0..3).for_each(|_| _ = dataset.change_after(1));
+        assert_eq!(dataset.numbers(), [3]);
+    }
+}

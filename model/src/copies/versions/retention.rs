@@ -1,0 +1,56 @@
+//! ③ Bounds a dataset's history by count and age.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jiff::{SignedDuration, Timestamp};
+
+use crate::kinds::DatasetStatus;
+use crate::kinds::dataset::annotations::{keep_versions, keep_versions_for};
+use crate::kinds::dataset::history::Version;
+use crate::meta::ObjectMeta;
+
+const DEFAULT_COUNT: usize = 100;
+const DEFAULT_AGE: SignedDuration = SignedDuration::from_hours(90 * 24);
+
+/// The versions that may be removed from the history. The last version always stays, because the next number is derived
+/// from it.
+fn removable(status: &DatasetStatus) -> impl Iterator<Item = &Version> {
+    let in_homes = status.homes.iter().filter_map(|home| status.version_of(&home.root));
+    let latest = [status.current_version(), status.version_at_sources(), status.versions.last()].into_iter().flatten();
+    let kept = status.kept_versions().chain(status.restore_points());
+    let needed: BTreeSet<u64> = kept.chain(in_homes).chain(latest).map(|it| it.number).collect();
+    status.versions.iter().filter(move |version| !needed.contains(&version.number))
+}
+
+fn last_current(version: &Version) -> Timestamp {
+    version.replaced_time.unwrap_or(version.time)
+}
+
+fn expiry(metadata: &ObjectMeta, version: &Version) -> Timestamp {
+    last_current(version).checked_add(keep_versions_for(metadata).unwrap_or(DEFAULT_AGE)).unwrap_or(Timestamp::MAX)
+}
+
+/// When [`apply`] next removes a version if the dataset does not change.
+#[must_use]
+pub fn due(metadata: &ObjectMeta, status: &DatasetStatus) -> Option<Timestamp> {
+    removable(status).map(|version| expiry(metadata, version)).min()
+}
+
+/// Removes the versions that are too old or exceed the count. Half of the count is reserved for the newest versions.
+/// Among the older ones, results of jobs and each day's last version are removed last, so that a dataset that changes
+/// every few seconds still has versions from last week.
+pub fn apply(metadata: &ObjectMeta, status: &mut DatasetStatus, now: Timestamp) {
+    let count = keep_versions(metadata).unwrap_or(DEFAULT_COUNT);
+    let (expired, mut others): (Vec<_>, Vec<_>) = removable(status).partition(|it| expiry(metadata, it) <= now);
+    let untagged = status.versions.iter().filter(|version| version.tags.is_empty()).count();
+    let excess = (untagged - expired.len()).saturating_sub(count);
+    if excess > 0 {
+        let day = |version: &Version| version.time.as_second().div_euclid(86_400);
+        let last_of_day: BTreeMap<i64, u64> = status.versions.iter().map(|it| (day(it), it.number)).collect();
+        others.sort_by_key(|version| last_current(version));
+        let older = others.len().saturating_sub(count / 2);
+        others[..older].sort_by_key(|it| !it.made_by.is_empty() || last_of_day[&day(it)] == it.number);
+    }
+    let removed: BTreeSet<u64> = expired.iter().chain(others.iter().take(excess)).map(|it| it.number).collect();
+    status.versions.retain(|version| !removed.contains(&version.number));
+}

@@ -1,0 +1,62 @@
+//! ⑧ Gives all copies of a version the same root, even though a server-side copy yields a manifest without digests.
+//!
+//! Routes, rules and kept versions compare the root of a copy with the root of its version. So when a new copy has more
+//! digests, the version and its other copies take the new root. The new copy takes the version's root instead if it has
+//! fewer digests, or if an area has files under the old root.
+
+use super::record::{Found, is_held};
+use crate::kinds::{DatasetStatus, Home};
+use crate::protocol::report;
+
+/// Facts about the pass that has produced a manifest.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Pass<'a> {
+    pub(crate) operation: &'a str,
+    /// The root that the pass was told to copy.
+    pub(crate) source_root: Option<&'a str>,
+    /// Whether the pass has replaced a file by one with other contents but the same size and time.
+    pub(crate) has_rewrites: bool,
+}
+
+/// Returns the manifest under which a complete copy is to be recorded. May change the root of the version and of its
+/// other copies to match.
+pub(crate) fn share_root(status: &mut DatasetStatus, found: &Found<'_>, pass: Pass<'_>) -> report::Version {
+    let manifest = found.manifest;
+    let same = pass.source_root.and_then(|root| status.version_of(root)).or_else(|| {
+        let listed = status.version_listed_as(found.listed_as?);
+        // After a rewrite, the same listing means the same version only if the version comes from a scan and no copy
+        // has it, because that scan saw the rewritten file first.
+        let listed = listed.filter(|version| !pass.has_rewrites || !(version.digested || is_held(status, version)));
+        // A root without any digest is shared by all versions with the same listing, so it cannot identify a version by
+        // itself.
+        let is_bare = found.listed_as == Some(manifest.root.as_str());
+        if is_bare { listed } else { status.version_of(&manifest.root).or(listed) }
+    });
+    let Some(version) = same.filter(|version| version.root != manifest.root) else { return manifest.clone() };
+    let is_held = is_held(status, version);
+    if manifest.digested && (version.digested || !is_held) {
+        return manifest.clone();
+    }
+    let (number, old) = (version.number, version.root.clone());
+    let depends_on_old = |home: &Home| {
+        let is_busy = home.keeping.pass.as_deref().is_some_and(|other| other != pass.operation);
+        home.kept.contains(&old) || home.keeping.written_for.contains(&old) || (home.root == old && is_busy)
+    };
+    let is_better = !version.digested && (manifest.digested || !is_held);
+    let names_another = status.versions.iter().any(|other| other.number != number && other.has_root(&manifest.root));
+    if !is_better || names_another || status.homes.iter().any(depends_on_old) {
+        return report::Version { root: old, totals: manifest.totals, digested: version.digested };
+    }
+    for version in status.versions.iter_mut().filter(|version| version.number == number) {
+        version.aliases.retain(|alias| *alias != manifest.root);
+        version.aliases.push(std::mem::replace(&mut version.root, manifest.root.clone()));
+        (version.digested, version.lacks_manifest) = (manifest.digested, false);
+    }
+    for home in status.homes.iter_mut().filter(|home| home.root == old) {
+        home.root.clone_from(&manifest.root);
+    }
+    if status.root.as_ref() == Some(&old) {
+        (status.root, status.digested) = (Some(manifest.root.clone()), manifest.digested);
+    }
+    manifest.clone()
+}

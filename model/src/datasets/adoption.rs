@@ -1,0 +1,481 @@
+//! ③ Adopts a copy that an agent has found in a Storage: recreates the copy's dataset, or adds the copy to the existing
+//! dataset.
+//!
+//! Invariants: data from a Storage never replaces what the hub knows, except the untagged history of a dataset that was
+//! just created again; one version number never names two different contents; an adopted copy is Ready only if its
+//! claim and the listing of its files agree with its description.
+
+mod history;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use serde::Serialize;
+
+use crate::claim::Claim;
+use crate::copies::claims::Hold;
+use crate::copies::description::{Contents, Description, FoundCopy};
+use crate::copies::overlaps::{self, Occupant, Role, Target};
+use crate::copies::{claims, cutover, home_state, kept};
+use crate::datasets::dataset_controller;
+use crate::kinds::dataset::history::Version;
+use crate::kinds::dataset::{ClaimStatus, Cutover, DescriptionStatus};
+use crate::kinds::{Cluster, Dataset, DatasetSpec, DatasetStatus, Home, HomeState, Mount, Storage};
+use crate::place::SourceFolder;
+use crate::routing::route;
+use crate::uri::Uri;
+
+/// The inputs of an adoption, besides the copy that was found.
+#[derive(Debug, Clone, Copy)]
+pub struct Inputs<'a> {
+    pub storage: &'a Storage,
+    /// The dataset that already has the name given in the copy's description, if there is one.
+    pub existing: Option<&'a Dataset>,
+    /// The sources, copies and repositories near the copy.
+    pub occupants: &'a [Occupant],
+    pub clusters: &'a BTreeMap<String, Cluster>,
+    pub now: Timestamp,
+}
+
+/// Whether a copy was adopted.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+pub enum Outcome {
+    Adopted,
+    /// The fleet already has a record of the copy.
+    Known,
+    #[default]
+    Skipped,
+}
+
+/// The result of the adoption for one copy, as shown to the user.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+pub struct Adoption {
+    pub path: String,
+    pub namespace: String,
+    pub dataset: String,
+    pub outcome: Outcome,
+    /// The copy's state. This field, `version`, `tags` and `sources` are empty unless the copy was adopted.
+    pub state: String,
+    /// The number of the version that the copy's own files make up.
+    pub version: Option<u64>,
+    /// The tags whose versions can be read from the copy.
+    pub tags: Vec<String>,
+    pub sources: Vec<String>,
+    /// Why the copy was skipped, or warnings and advice for the user.
+    pub notes: Vec<String>,
+}
+
+impl Adoption {
+    /// The result for a copy that is not adopted.
+    #[must_use]
+    pub fn skipped(found: &FoundCopy, why: String) -> Self {
+        let (namespace, dataset) = name_of(found).unwrap_or_default();
+        let (namespace, dataset) = (namespace.to_owned(), dataset.to_owned());
+        Self { path: found.path.clone(), namespace, dataset, notes: vec![why], ..Self::default() }
+    }
+}
+
+/// The namespace and name of a copy's dataset, as recorded in the Storage. The names have not been validated.
+#[must_use]
+pub fn name_of(found: &FoundCopy) -> Option<(&str, &str)> {
+    match (&found.contents, &found.claim) {
+        (Ok(contents), _) => Some((&contents.description.namespace, &contents.description.name)),
+        (Err(_), Some(claim)) => Some((&claim.namespace, &claim.dataset)),
+        (Err(_), None) => None,
+    }
+}
+
+/// The location of a copy.
+#[must_use]
+pub fn uri_of(storage: &Storage, found: &FoundCopy) -> Option<Uri> {
+    Uri::parse(&storage.spec.uri).ok()?.join(&found.path).ok()
+}
+
+/// How a copy's description relates to the dataset that adopts the copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Relation {
+    /// The dataset is new, or has no copies and no kept versions, so the description replaces its history.
+    Replaces,
+    /// The description is newer than all those from which the dataset was adopted. The value is the time of the newest
+    /// of those.
+    Newer(Timestamp),
+    /// The dataset was already adopted from a description that is at least as new.
+    Older,
+    /// The description was written for this very dataset, so the hub's own record takes precedence.
+    Original,
+}
+
+/// Decides whether to adopt one copy. Also returns the dataset to store, if it has changed. The caller must give a new
+/// dataset its uid and creation time.
+#[must_use]
+pub fn adopt(inputs: &Inputs<'_>, found: &FoundCopy) -> (Adoption, Option<Dataset>) {
+    let uri = uri_of(inputs.storage, found).map(|uri| uri.to_string());
+    let mut homes = inputs.existing.iter().flat_map(|dataset| &dataset.status).flat_map(|status| &status.homes);
+    if let Some(home) = homes.find(|home| home.is_in(inputs.storage) && Some(&home.uri) == uri.as_ref())
+        && (!home.root.is_empty() || found.contents.is_err())
+        && !is_ahead(inputs, home, found)
+    {
+        let notes = Vec::from_iter(home.claim.conflict.clone());
+        return (Adoption { outcome: Outcome::Known, notes, ..Adoption::skipped(found, String::new()) }, None);
+    }
+    match adopt_unknown(inputs, found) {
+        Ok((adoption, dataset)) => (adoption, Some(dataset)),
+        Err(why) => (Adoption::skipped(found, why), None),
+    }
+}
+
+/// Whether a known copy was written after the snapshot from which this hub was restored, so that its claim is ahead of
+/// the hub's record.
+fn is_ahead(inputs: &Inputs<'_>, home: &Home, found: &FoundCopy) -> bool {
+    let (Ok(contents), Some(claim)) = (&found.contents, &found.claim) else { return false };
+    let Description { uids, copy, .. } = &contents.description;
+    Hold::of(home).is_some()
+        && claim.counter > home.claim.counter
+        && copy.operation == home.operation
+        && inputs.existing.is_some_and(|dataset| uids.first() == Some(&dataset.metadata.uid))
+}
+
+/// Takes over the versions and tags of a copy that is ahead of a restored hub, so that they can be read. The claim is
+/// left unchanged, so nothing is written to the copy until a user adopts it. Returns `None` if the copy shows a cutover
+/// that the hub does not know, which is also left to the user.
+#[must_use]
+pub fn catch_up(inputs: &Inputs<'_>, found: &FoundCopy) -> Option<Dataset> {
+    let (uri, existing) = (uri_of(inputs.storage, found)?.to_string(), inputs.existing?);
+    let old = existing.status.as_ref()?.homes.iter().find(|home| home.is_in(inputs.storage) && home.uri == uri)?;
+    let cutover_time = found.contents.as_ref().ok()?.description.cutover.as_ref().map(|cutover| cutover.time);
+    let has_other_source = found.claim.as_ref()?.is_source || cutover_time != existing.cutover().map(|it| it.time);
+    if old.claim.conflict.is_none() || old.claim.caught_up || has_other_source || !is_ahead(inputs, old, found) {
+        return None;
+    }
+    let (_, mut dataset) = adopt_unknown(inputs, found).ok()?;
+    let conflict = format!(
+        "{uri} has been written since this hub's snapshot; its versions and tags can be read, and it is written again after \
+         `fluvial storage adopt {}`",
+        old.storage
+    );
+    let home = dataset.status.as_mut()?.homes.last_mut()?;
+    home.claim = ClaimStatus { conflict: Some(conflict), caught_up: true, ..old.claim.clone() };
+    Some(dataset)
+}
+
+fn adopt_unknown(inputs: &Inputs<'_>, found: &FoundCopy) -> Result<(Adoption, Dataset), String> {
+    let contents = found.contents.as_ref().map_err(Clone::clone)?;
+    let mut description =
+        contents.description.clone().checked().map_err(|why| format!("its description is not valid: {why}"))?;
+    let uri = match uri_of(inputs.storage, found) {
+        Some(uri) if description.copy.path == found.path => uri,
+        _ => return Err("its description is that of another path".to_owned()),
+    };
+    let mut notes = Vec::from_iter(contents.warning.clone());
+    if let Some(claim) = found.claim.as_ref().filter(|claim| claim.counter > description.copy.counter) {
+        follow_claim(&mut description, claim, &uri, &mut notes);
+    }
+    let mut dataset = inputs.existing.cloned().unwrap_or_else(|| new_dataset(&description));
+    let mut status = dataset.status.take().unwrap_or_default();
+    // A copy whose Storage was deleted stays in the status until the dataset is reconciled.
+    status.homes.retain(|home| home.storage != inputs.storage.metadata.name || home.is_in(inputs.storage));
+    let known = status.homes.iter().position(|home| home.uri == uri.to_string() && is_ahead(inputs, home, found));
+    let relation = match known.map(|at| status.homes.remove(at)) {
+        Some(_) => Relation::Newer(description.time),
+        None => relation(&dataset, &status, &description)?,
+    };
+    if known.is_none() {
+        check_place(inputs, &status, &description, &uri)?;
+    }
+
+    let mut home = new_home(inputs, &description, contents, found.claim.as_ref(), &uri, &mut notes);
+    if relation == Relation::Replaces {
+        reset(&dataset, &mut status, &description);
+    }
+    history::merge(
+        &mut status,
+        &description,
+        relation != Relation::Original,
+        matches!(relation, Relation::Newer(_)),
+        &mut notes,
+    );
+    take_cutover(inputs, &dataset, &mut status, &description, relation, &mut home, &mut notes);
+    status.homes.push(home.clone());
+    let is_later_than_scan = known.is_some() && status.scanned_time < Some(description.time);
+    if is_later_than_scan {
+        status.scanned_root = None;
+    }
+    if relation == Relation::Replaces || is_later_than_scan || (relation != Relation::Original && !status.is_scanned())
+    {
+        history::choose_current(&mut status);
+        status.observed_generation = dataset.metadata.generation;
+        status.scan.request();
+        notes.extend(source_advice(inputs, &status, &description));
+    }
+    let new_uids =
+        description.uids.iter().filter(|uid| **uid != dataset.metadata.uid && !status.earlier_uids.contains(uid));
+    status.earlier_uids.extend(new_uids.cloned().collect::<Vec<_>>());
+    status.forget_untracked(&home.uri);
+    dataset_controller::derive_phase_and_sizes(&mut status, dataset.metadata.generation);
+
+    let tags = status.versions.iter().filter(|it| home.holds_whole(&it.root)).flat_map(|it| it.tags.clone()).collect();
+    let version = status.version_of(&home.root).map(|it| it.number);
+    dataset.status = Some(status);
+    let adoption = Adoption {
+        outcome: Outcome::Adopted,
+        state: home.state.as_str().to_owned(),
+        version,
+        tags,
+        sources: dataset.sources().iter().map(|mount| mount.mount_point.clone()).collect(),
+        notes,
+        ..Adoption::skipped(found, String::new())
+    };
+    Ok((adoption, dataset))
+}
+
+/// Updates a description from a claim that is newer: adds the claim's tags, and records whether the copy is the
+/// dataset's source.
+fn follow_claim(description: &mut Description, claim: &Claim, uri: &Uri, notes: &mut Vec<String>) {
+    history::add_claimed_tags(description, claim, notes);
+    // A claim also says `is_source` without a cutover, if one of the sources in the spec lies inside the copy.
+    let has_source = description.sources.iter().any(|it| Uri::parse(&it.mount_point).is_ok_and(|it| uri.contains(&it)));
+    if description.copy.is_source && !claim.is_source {
+        (description.cutover, description.copy.is_source) = (None, false);
+        description.copy.state = HomeState::Incomplete;
+        notes.push(
+            "it has stopped being the source since it was described, so the next sync compares its files".to_owned(),
+        );
+    } else if claim.is_source && description.copy.mirror && !description.copy.is_source && !has_source {
+        // If the copy were treated as an ordinary mirror, the next sync would overwrite what users have written to it.
+        let source = Mount { mount_point: uri.to_string(), path: "/".to_owned(), ..Mount::default() };
+        description.cutover = Some(Cutover {
+            storage: String::new(),
+            source,
+            replaces: Vec::new(),
+            previous_cluster: None,
+            time: description.time,
+            old_sources: None,
+        });
+        description.copy.is_source = true;
+        notes.push(
+            "its claim shows a cutover that was not described, so it is the source with all files at its path; `fluvial \
+             cutover --undo` goes back"
+                .to_owned(),
+        );
+    }
+}
+
+fn new_dataset(description: &Description) -> Dataset {
+    let (mounts, access_modes) = (description.sources.clone(), description.access_modes.clone());
+    let spec = DatasetSpec { mounts, access_modes, ..DatasetSpec::default() };
+    let mut dataset = Dataset::new(&description.namespace, &description.name, spec);
+    dataset.metadata.labels.clone_from(&description.labels);
+    dataset.metadata.annotations.clone_from(&description.annotations);
+    dataset.metadata.generation = 1;
+    dataset
+}
+
+fn relation(dataset: &Dataset, status: &DatasetStatus, description: &Description) -> Result<Relation, String> {
+    let meta = &dataset.metadata;
+    if meta.deletion_timestamp.is_some() {
+        return Err("the dataset of that name is being deleted; adopt the Storage again afterwards".to_owned());
+    }
+    if description.uids.contains(&meta.uid) {
+        return Ok(Relation::Original);
+    }
+    if status.earlier_uids.iter().any(|uid| description.uids.contains(uid)) {
+        let newest = status.homes.iter().filter_map(|home| home.claim.description.as_ref()?.adopted_from).max();
+        return Ok(newest.filter(|time| *time < description.time).map_or(Relation::Older, Relation::Newer));
+    }
+    let obstacle = if !description.has_sources_of(&dataset.spec) {
+        "other sources"
+    } else if !status.homes.is_empty() || status.cutover.is_some() {
+        "copies of its own"
+    } else if status.kept_versions().next().is_some() {
+        "tagged or pinned versions of its own"
+    } else {
+        return Ok(Relation::Replaces);
+    };
+    Err(format!("another dataset of that name has {obstacle}; rename or delete it, and adopt the Storage again"))
+}
+
+/// Refuses a copy that the dataset already has, or that overlaps another source, copy or repository. The dataset's own
+/// sources may lie inside the copy.
+fn check_place(
+    inputs: &Inputs<'_>,
+    status: &DatasetStatus,
+    description: &Description,
+    uri: &Uri,
+) -> Result<(), String> {
+    if let Some(same) = status.homes.iter().find(|home| kept::area_name(home) == description.copy.area) {
+        return Err(format!("the dataset has this copy already, as {} in Storage {}", same.uri, same.storage));
+    }
+    let dataset = (description.namespace.as_str(), description.name.as_str());
+    let target = Target {
+        endpoint: &route::storage_endpoint(inputs.storage, uri.clone()),
+        cluster: &inputs.storage.spec.cluster,
+        dataset,
+        advice: "it is not adopted while that is so",
+    };
+    let others = inputs.occupants.iter().filter(|it| it.role != Role::Source || !it.is_of(dataset.0, dataset.1));
+    overlaps::preconditions(target, others, inputs.clusters).map(drop)
+}
+
+fn new_home(
+    inputs: &Inputs<'_>,
+    description: &Description,
+    contents: &Contents,
+    claim: Option<&Claim>,
+    uri: &Uri,
+    notes: &mut Vec<String>,
+) -> Home {
+    let (copy, now) = (&description.copy, inputs.now);
+    let mut home = Home {
+        root: copy.root.clone(),
+        bytes: copy.bytes,
+        files: copy.files,
+        state: copy.state,
+        verified_time: copy.verified_time.min(now),
+        seen_time: Some(now),
+        rule: copy.rule.clone(),
+        kept: copy.kept.clone(),
+        kept_bytes: contents.inventory.bytes,
+        ..Home::new(inputs.storage, uri, &copy.operation, copy.mirror, now)
+    };
+    home.keeping.area.clone_from(&copy.area);
+    home.keeping.excluded_as_source.clone_from(&copy.excluded_as_source);
+    let lacking = contents.inventory.versions.iter().filter_map(|(root, path)| Some((root.clone(), path.clone()?)));
+    home.keeping.damaged =
+        copy.damaged.clone().into_iter().chain(lacking).filter(|it| copy.kept.contains(&it.0)).collect();
+    for version in description.versions.iter().filter(|it| copy.kept.contains(&it.root)) {
+        let path = home.keeping.damaged.get(&version.root);
+        notes.extend(path.map(|path| format!("it lacks files of {}, such as {path:?}", kept::label(version))));
+    }
+    if claim.is_some_and(|claim| claim.changed_at > copy.counter) {
+        // A pass has changed the copy since the description was written. If the described version is tagged or a
+        // restore point, that pass has set aside the files that it replaced, so the copy still keeps the version.
+        let is_kept = |it: &Version| it.root == copy.root && (!it.tags.is_empty() || it.restore_point.is_some());
+        if contents.description.versions.iter().any(is_kept) && home.state == HomeState::Ready {
+            kept::add(&mut home.kept, &copy.root);
+        }
+        home_state::may_have_changed(&mut home);
+        notes.push("a pass has changed it since it was described; the next sync completes it".to_owned());
+    } else if let Some(path) = &contents.differing {
+        if copy.is_source {
+            home_state::may_have_changed(&mut home);
+        } else if home.state == HomeState::Ready {
+            home_state::distrusted(&mut home);
+            notes.push(format!("{path:?} is missing or has another size; `fluvial verify --repair` repairs the copy"));
+        }
+    }
+    home.keeping.written_for.clone_from(&home.kept);
+    if home.kept_bytes > 0 && home.kept.is_empty() {
+        // The area holds files that no version needs any more. A root in `written_for` makes the next maintenance
+        // remove them.
+        home.keeping.written_for.push(home.root.clone());
+    }
+    let adopted = DescriptionStatus { adopted_from: Some(description.time), ..DescriptionStatus::default() };
+    home.claim.description = Some(Box::new(adopted));
+    claims::take_over(&mut home, now);
+    home
+}
+
+/// Clears the scanned history of a dataset that was created again, so that the description's history can take its
+/// place.
+fn reset(dataset: &Dataset, status: &mut DatasetStatus, description: &Description) {
+    (status.root, status.scanned_root, status.version) = (None, None, 0);
+    (status.rewrites, status.rollback) = (description.rewrites, description.rollback.clone());
+    status.versions.clear();
+    status.placed_versions.clear();
+    if status.source_cluster.is_some() {
+        return;
+    }
+    let Some(cluster) = &description.source_cluster else { return };
+    let folders = dataset.spec.readable_mounts().into_iter().filter(|(_, uri)| uri.is_folder());
+    let folder = |(_, uri): (Mount, Uri)| SourceFolder {
+        uri: uri.to_string(),
+        cluster: cluster.clone(),
+        ..SourceFolder::default()
+    };
+    status.source_folders = folders.map(folder).collect();
+    status.source_cluster = Some(cluster.clone());
+}
+
+/// Applies the cutover in a description, so that the dataset reads the mirror that it was cut over to. If that mirror's
+/// Storage is not adopted yet, the cutover has no credentials, but it still keeps the dataset from reading its former
+/// sources.
+fn take_cutover(
+    inputs: &Inputs<'_>,
+    dataset: &Dataset,
+    status: &mut DatasetStatus,
+    description: &Description,
+    relation: Relation,
+    home: &mut Home,
+    notes: &mut Vec<String>,
+) {
+    let is_same = |known: &Cutover| description.cutover.as_ref().is_some_and(|it| it.time == known.time);
+    let overrides = match relation {
+        Relation::Replaces => true,
+        Relation::Newer(_) if !description.has_sources_of(&dataset.spec) => {
+            notes
+                .push("it was described with other sources than the dataset has; those of the dataset stay".to_owned());
+            false
+        }
+        Relation::Newer(adopted) => {
+            status.cutover.as_deref().is_none_or(|known| known.time <= adopted && !is_same(known))
+        }
+        Relation::Older | Relation::Original => false,
+    };
+    if overrides {
+        if let Some(ended) = status.cutover.clone() {
+            status.homes.iter_mut().filter(|it| cutover::is_mirror(&ended, it)).for_each(home_state::may_have_changed);
+            cutover::end(status);
+            status.scan.request();
+        }
+        if let Some(described) = description.cutover.clone() {
+            let previous_cluster = std::mem::replace(&mut status.source_cluster, description.cutover_cluster.clone());
+            status.cutover =
+                Some(Box::new(Cutover { replaces: dataset.spec.locations(), previous_cluster, ..described }));
+            status.scan.request();
+        }
+    }
+    if !description.copy.is_source {
+        return;
+    }
+    let Some(described) = &description.cutover else { return };
+    let homes = &status.homes;
+    let is_this = |known: &&mut Box<Cutover>| {
+        (is_same(known) || known.source.mount_point == home.uri)
+            && !homes.iter().any(|it| cutover::is_mirror(known, it))
+    };
+    if let Some(known) = status.cutover.as_mut().filter(is_this) {
+        let storage = inputs.storage;
+        known.storage.clone_from(&storage.metadata.name);
+        known.source.mount_point.clone_from(&home.uri);
+        known.source.options.clone_from(&storage.spec.options);
+        known.source.encrypt_options.clone_from(&storage.spec.encrypt_options);
+        status.source_cluster = Some(storage.spec.cluster.clone());
+        status.scan.request();
+    } else {
+        home_state::may_have_changed(home);
+        home.keeping.excluded_as_source = Some(described.excluded_paths().collect());
+        notes.push("it was the dataset's source, and is a copy now, which the next sync overwrites".to_owned());
+    }
+}
+
+/// Advice for the user if the hub can tell that the adopted dataset will be unable to read its sources.
+fn source_advice(inputs: &Inputs<'_>, status: &DatasetStatus, description: &Description) -> Option<String> {
+    let lost = format!("if it is lost, run `fluvial cutover --source-lost --to {}`", inputs.storage.metadata.name);
+    match (&status.cutover, &status.source_cluster) {
+        (Some(cutover), _) if cutover.storage.is_empty() => Some(format!(
+            "its source is the copy {} since a cutover: adopt that Storage too, or {lost}",
+            cutover.source.mount_point
+        )),
+        (Some(_), _) => None,
+        (None, Some(cluster)) if !inputs.clusters.contains_key(cluster) => Some(format!(
+            "its source is in cluster {cluster}, which this fleet lacks: name another with `fluvial dataset set-source \
+             --cluster`, or {lost}"
+        )),
+        (None, _) if description.lacks_options && inputs.existing.is_none() => Some(format!(
+            "the keys and most options of its source are not in the Storage: give them with `fluvial dataset set-source`, or {lost}"
+        )),
+        (None, _) => None,
+    }
+}

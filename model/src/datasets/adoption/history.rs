@@ -1,0 +1,123 @@
+//! ③ Merges the version history in a copy's description into the history of a dataset.
+//!
+//! Invariants: a version that the dataset already has keeps its number; each root and each tag names one version; no
+//! tag is removed.
+
+use jiff::Timestamp;
+
+use crate::claim::Claim;
+use crate::copies::description::Description;
+use crate::copies::versions::requests::new_tag_problem;
+use crate::kinds::DatasetStatus;
+use crate::kinds::dataset::history::Version;
+
+/// How many version numbers are skipped, because the lost hub may have assigned them after it wrote its last
+/// description.
+const NUMBER_JUMP: u64 = 1000;
+
+/// Adds the tags that are in a newer claim but not in the description. Tags of versions that the description lacks are
+/// reported in `notes` as lost.
+pub(super) fn add_claimed_tags(description: &mut Description, claim: &Claim, notes: &mut Vec<String>) {
+    const MAX_TAGS: usize = 1000;
+    let mut lost = Vec::new();
+    for claimed in claim.tags.iter().take(MAX_TAGS) {
+        let is_valid = new_tag_problem(&claimed.tag).is_none();
+        if !is_valid || description.versions.iter().any(|it| it.tags.contains(&claimed.tag)) {
+            continue;
+        }
+        match description.versions.iter_mut().find(|it| it.root == claimed.root) {
+            Some(version) => version.tags.push(claimed.tag.clone()),
+            None => lost.push(claimed.tag.as_str()),
+        }
+    }
+    if !lost.is_empty() {
+        notes.push(format!(
+            "its claim has tags of versions that were not described, which are lost: {}",
+            lost.join(", ")
+        ));
+    }
+}
+
+/// Adds the described versions and their tags to the dataset's history. `is_lost` means that another hub assigned the
+/// description's version numbers. `is_newer` means that the description is more recent than the dataset's history.
+pub(super) fn merge(
+    status: &mut DatasetStatus,
+    description: &Description,
+    is_lost: bool,
+    is_newer: bool,
+    notes: &mut Vec<String>,
+) {
+    let (held, takes_all) = (description.roots(), is_newer || status.versions.is_empty());
+    if is_lost {
+        let last = description.versions.last().map_or(0, |it| it.number).max(description.next_version);
+        status.next_version = status.next_version.max(last + NUMBER_JUMP);
+    }
+    for described in description.versions.iter().filter(|it| takes_all || held.contains(&it.root)) {
+        let number = enter(status, described, held.contains(&described.root), is_newer);
+        if number != described.number {
+            notes.push(format!("its version {} is version {number} here", described.number));
+        }
+        for tag in &described.tags {
+            if is_newer || !status.versions.iter().any(|it| it.tags.contains(tag)) {
+                for version in &mut status.versions {
+                    version.tags.retain(|own| own != tag);
+                    if version.number == number {
+                        version.tags.push(tag.clone());
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Adds a version to the history, without its tags, unless the history already has it. Returns the version's number in
+/// the history.
+fn enter(status: &mut DatasetStatus, described: &Version, has_manifest: bool, is_newer: bool) -> u64 {
+    let is_same = |it: &Version| it.number == described.number && described.roots().any(|root| it.has_root(root));
+    let by_root = status.versions.iter().position(|it| it.has_root(&described.root));
+    if let Some(at) = by_root.or_else(|| status.versions.iter().position(is_same)) {
+        let known = &mut status.versions[at];
+        if has_manifest && (known.root == described.root || known.lacks_manifest || !known.digested) {
+            // The version takes the root that the copy holds, because reads find a copy by that root.
+            let earlier = std::mem::replace(&mut known.root, described.root.clone());
+            known.aliases.push(earlier);
+            known.aliases.retain(|alias| *alias != described.root);
+            (known.digested, known.lacks_manifest) = (described.digested, false);
+        }
+        if is_newer {
+            known.replaced_time = described.replaced_time;
+            known.restore_point = described.restore_point.or(known.restore_point);
+        }
+        return known.number;
+    }
+    let next = status.versions.last().map_or(1, |last| last.number + 1).max(status.next_version);
+    let number = if status.version_numbered(described.number).is_some() { next } else { described.number };
+    let aliases = described.aliases.iter().filter(|alias| status.version_of(alias).is_none()).cloned().collect();
+    let version = Version {
+        number,
+        aliases,
+        tags: Vec::new(),
+        in_use: false,
+        lacks_manifest: !has_manifest,
+        ..described.clone()
+    };
+    status.versions.insert(status.versions.partition_point(|it| it.number < number), version);
+    number
+}
+
+/// Chooses the current version. Versions that a copy holds come first, and among them the one that the dataset is
+/// rolled back to, or else the latest.
+pub(super) fn choose_current(status: &mut DatasetStatus) {
+    let rolled_back = status.rollback.as_ref().map(|rollback| rollback.version);
+    let rank = |it: &&Version| {
+        let is_readable = status.homes.iter().any(|home| home.holds(&it.root));
+        (is_readable, Some(it.number) == rolled_back, it.replaced_time.unwrap_or(Timestamp::MAX), it.number)
+    };
+    let Some(chosen) = status.versions.iter().filter(|it| !it.lacks_manifest).max_by_key(rank).cloned() else {
+        status.rollback = None;
+        return;
+    };
+    status.rollback.take_if(|rollback| rollback.version != chosen.number);
+    (status.version, status.root, status.digested) = (chosen.number, Some(chosen.root), chosen.digested);
+    (status.files, status.directories, status.total_bytes) = (chosen.files, chosen.directories, chosen.bytes);
+}

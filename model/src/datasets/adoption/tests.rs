@@ -1,0 +1,184 @@
+//! Tests of what is described, and of what an adoption makes of it.
+
+use jiff::SignedDuration;
+use serde_json::json;
+
+use super::*;
+use crate::claim::TaggedVersion;
+use crate::kinds::StorageSpec;
+use crate::kinds::dataset::history::Version;
+use crate::protocol::report::Inventory;
+
+const NOW: Timestamp = Timestamp::constant(1_000_000, 0);
+
+fn root(number: u64) -> String {
+    format!("{number:064x}")
+}
+
+fn storage(name: &str) -> Storage {
+    let spec = StorageSpec { uri: format!("s3://{name}"), cluster: "a".into(), ..StorageSpec::default() };
+    Storage::new("", name, spec)
+}
+
+/// A dataset with the versions 1 (tagged `v1`) to `last`, and its mirror in a Storage, which has the first and the last.
+fn lost(name: &str, last: u64) -> (Dataset, Home) {
+    let secret = json!([{ "name": "secret_access_key", "valueFrom": { "secretKeyRef": { "name": "hunter2" } } }]);
+    let options = json!({ "region": "north", "credentials": "agent", "endpoint": "https://ann:hunter2@host" });
+    let mounts = json!([
+        { "mountPoint": "s3://lake/d", "path": "/", "options": options, "encryptOptions": secret },
+        { "mountPoint": "redis://ann:hunter2@host/1", "name": "other" },
+    ]);
+    let mut dataset = Dataset::new("ns", "d", serde_json::from_value(json!({ "mounts": mounts })).unwrap());
+    dataset.metadata.uid = "old".into();
+    dataset.metadata.labels = [("team", "x"), ("fluvial.io/cluster", "a")].map(|(k, v)| (k.into(), v.into())).into();
+    let version = |number| Version {
+        number,
+        root: root(number),
+        digested: true,
+        tags: Vec::from_iter((number == 1).then(|| "v1".to_owned())),
+        replaced_time: (number < last).then(|| Timestamp::UNIX_EPOCH + SignedDuration::from_secs(number.cast_signed())),
+        ..Version::default()
+    };
+    dataset.status = Some(DatasetStatus { versions: (1..=last).map(version).collect(), ..DatasetStatus::default() });
+    let new = Home::new(&storage(name), &Uri::parse(&format!("s3://{name}/d")).unwrap(), name, true, NOW);
+    (dataset, Home { root: root(last), state: HomeState::Ready, kept: vec![root(1)], ..new })
+}
+
+fn described((dataset, home): &(Dataset, Home)) -> FoundCopy {
+    let status = dataset.status.as_ref().unwrap();
+    let time = Timestamp::UNIX_EPOCH + SignedDuration::from_secs(status.versions.len().try_into().unwrap());
+    let description =
+        Description { versions: status.versions.clone(), ..Description::of(dataset, status, home, "d", time) };
+    let contents = Contents { description, warning: None, differing: None, inventory: Inventory::default() };
+    FoundCopy { path: "d".into(), claim: None, contents: Ok(Box::new(contents)) }
+}
+
+fn contents(found: &mut FoundCopy) -> &mut Contents {
+    found.contents.as_mut().unwrap()
+}
+
+fn run(name: &str, existing: Option<&Dataset>, found: &FoundCopy) -> (Adoption, Option<Dataset>) {
+    adopt(&Inputs { storage: &storage(name), existing, occupants: &[], clusters: &BTreeMap::new(), now: NOW }, found)
+}
+
+fn adopted(name: &str, existing: Option<&Dataset>, found: &FoundCopy) -> Dataset {
+    let (adoption, dataset) = run(name, existing, found);
+    let mut dataset = dataset.unwrap_or_else(|| panic!("{adoption:?}"));
+    dataset.metadata.uid = existing.map_or("new", |it| &it.metadata.uid).to_owned();
+    dataset
+}
+
+#[test]
+fn nothing_that_signs_in_is_written_or_read() {
+    let world = lost("one", 2);
+    let mut found = described(&world);
+    let text = json!(found).to_string();
+    assert!(!["hunter2", "agent", "fluvial.io/cluster"].iter().any(|it| text.contains(it)), "{text}");
+    let description = &mut contents(&mut found).description;
+    (description.sources, description.labels) = (world.0.spec.mounts, world.0.metadata.labels);
+    let text = json!(adopted("one", None, &found)).to_string();
+    assert!(!["hunter2", "agent", "fluvial.io/cluster"].iter().any(|it| text.contains(it)), "{text}");
+    assert!(text.contains("north") && text.contains("team"), "{text}");
+}
+
+#[test]
+fn invalid_descriptions_are_skipped_with_the_value() {
+    type Row = (fn(&mut Description), &'static str);
+    let table: [Row; 8] = [
+        (|it| it.namespace = "../x".into(), "the namespace \"../x\""),
+        (|it| it.copy.path = "../d".into(), "not a path that a copy may have"),
+        (|it| it.copy.path = "other".into(), "another path"),
+        (|it| it.copy.area = "../../d".into(), "directory of kept files"),
+        (|it| it.copy.kept.push("r".into()), "not the root of a manifest"),
+        (|it| it.versions[1].number = u64::MAX, "out of order"),
+        (|it| it.versions[1].tags.push("v1".into()), "names two versions"),
+        (|it| it.copy.is_source = true, "without a cutover"),
+    ];
+    for (change, expected) in table {
+        let mut found = described(&lost("one", 2));
+        change(&mut contents(&mut found).description);
+        let (adoption, dataset) = run("one", None, &found);
+        assert!(dataset.is_none() && adoption.notes[0].contains(expected), "{adoption:?}");
+    }
+}
+
+#[test]
+fn storages_merge_in_either_order_and_only_once() {
+    let (older, newer) = (("one", described(&lost("one", 2))), ("two", described(&lost("two", 4))));
+    for [first, second] in [[&older, &newer], [&newer, &older]] {
+        let dataset = adopted(second.0, Some(&adopted(first.0, None, &first.1)), &second.1);
+        let status = dataset.status.as_ref().unwrap();
+        let history: Vec<_> = status.versions.iter().map(|it| (it.number, it.lacks_manifest)).collect();
+        assert_eq!(history, [(1, false), (2, false), (3, true), (4, false)]);
+        assert_eq!((status.version, status.next_version, status.resolve("v1").unwrap().number), (4, 1004, 1));
+        assert!(status.homes.iter().all(|home| home.holds(&root(1)) && home.claim.taken_over));
+        let (again, changed) = run(first.0, Some(&dataset), &first.1);
+        assert_eq!((again.outcome, changed), (Outcome::Known, None));
+    }
+
+    let mut dataset = adopted("one", None, &older.1);
+    dataset.status.as_mut().unwrap().versions.push(Version { number: 4, root: root(99), ..Version::default() });
+    let status = adopted("two", Some(&dataset), &newer.1).status.unwrap();
+    assert_eq!([99, 4].map(|it| status.version_of(&root(it)).unwrap().number), [4, 1004]);
+}
+
+#[test]
+fn dataset_of_the_same_name_takes_the_history_only_if_it_has_nothing_to_lose() {
+    let (found, mut again) = (described(&lost("one", 3)), lost("one", 1).0);
+    again.metadata.uid = "new".into();
+    assert!(run("one", Some(&again), &found).0.notes[0].contains("tagged or pinned versions of its own"));
+    again.status.as_mut().unwrap().versions[0] = Version { number: 1, root: root(99), ..Version::default() };
+    let taken = adopted("one", Some(&again), &found);
+    assert_eq!((&taken.spec, taken.status.as_ref().unwrap().versions.len()), (&again.spec, 3));
+    again.spec.mounts.pop();
+    assert!(run("one", Some(&again), &found).0.notes[0].contains("other sources"));
+}
+
+#[test]
+fn claim_and_listing_decide_the_state() {
+    let found = described(&lost("one", 1));
+    let home = |found: &FoundCopy| adopted("one", None, found).status.unwrap().homes.remove(0);
+    let mut shorter = found.clone();
+    contents(&mut shorter).differing = Some("file".into());
+    assert_eq!((home(&found).state, home(&shorter).state), (HomeState::Ready, HomeState::Damaged));
+
+    let tags = [("late", 1), ("unknown", 7)].map(|(tag, it)| TaggedVersion { tag: tag.into(), root: root(it) }).into();
+    shorter.claim = Some(Claim { counter: 1, changed_at: 1, tags, ..Claim::default() });
+    let adoption = run("one", None, &shorter).0;
+    assert_eq!((&*adoption.state, adoption.tags.join(" ")), ("Incomplete", "v1 late".to_owned()));
+    assert!(adoption.notes[0].ends_with("lost: unknown"), "{adoption:?}");
+
+    shorter.claim = Some(Claim { counter: 1, is_source: true, ..Claim::default() });
+    assert_eq!(run("one", None, &shorter).0.sources, ["s3://one/d"]);
+}
+
+#[test]
+fn dataset_that_was_cut_over_never_reads_its_old_sources() {
+    let cut_over = |name| {
+        let (mut dataset, home) = lost(name, 2);
+        let source = json!({ "mountPoint": "s3://two/d", "path": "/", "exclude": ["/theirs"] });
+        let cutover = json!({ "storage": "two", "source": source, "replaces": dataset.spec.locations(), "time": NOW });
+        dataset.status.as_mut().unwrap().cutover = serde_json::from_value(cutover).unwrap();
+        described(&(dataset, home))
+    };
+    let first = adopted("one", None, &cut_over("one"));
+    assert_eq!((&*first.sources()[0].mount_point, &*first.cutover().unwrap().storage), ("s3://two/d", ""));
+    let both = adopted("two", Some(&first), &cut_over("two"));
+    assert!(both.has_source_in(&both.status.as_ref().unwrap().homes[1]));
+    assert_eq!(both.sources()[0].exclude, ["/theirs"]);
+}
+
+#[test]
+fn copy_at_the_place_of_another_dataset_is_skipped() {
+    let mounts = vec![Mount { mount_point: "s3://one/d/inner".into(), ..Mount::default() }];
+    let occupants = overlaps::sources(&Dataset::new("ns", "heir", DatasetSpec { mounts, ..DatasetSpec::default() }));
+    let inputs = Inputs {
+        storage: &storage("one"),
+        existing: None,
+        occupants: &occupants,
+        clusters: &BTreeMap::new(),
+        now: NOW,
+    };
+    let (adoption, dataset) = adopt(&inputs, &described(&lost("one", 2)));
+    assert!(dataset.is_none() && adoption.notes[0].contains("overlaps the source of dataset heir"), "{adoption:?}");
+}

@@ -1,0 +1,161 @@
+//! ③⑧ The dataset controller: computes the scans, caches and removals that one dataset needs, and its status.
+//!
+//! A pure function of the dataset, related objects and agent reports, so a lost write is repaired by reconciling again.
+//!
+//! Invariants: one cluster at a time scans a source, and the next is tried only after the previous one found nothing; a
+//! version is replaced only by one that a scan found; a copy leaves the status only after its data is removed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+pub use self::caches::cache_status;
+use self::caches::fraction;
+pub use self::context::{Inputs, JobInput, Plan, WorkById};
+pub use self::mounts::paused_mount;
+pub use self::removals::leaving;
+pub(crate) use self::removals::removal_problem;
+use crate::copies::{homes, versions};
+use crate::display::human_bytes;
+use crate::kinds::{CacheLocation, CacheLocationStatus, DatasetPhase, DatasetStatus};
+use crate::protocol::report::CachePhase;
+use crate::routing::availability;
+use crate::tenancy::folders;
+
+mod areas;
+mod caches;
+mod candidates;
+pub(crate) mod changes;
+mod context;
+pub mod descriptions;
+mod eligible;
+pub(crate) mod first_sync;
+mod granted;
+pub mod hold;
+mod identities;
+mod mountable;
+mod mounts;
+mod old_agents;
+mod ownership;
+mod pins;
+mod removals;
+pub mod rescan;
+mod runtimes;
+mod scan;
+mod scanners;
+mod watches;
+pub mod writes;
+
+/// The key in `status.operationRef` for the unfinished migrations, whose names are joined by commas.
+const MIGRATIONS: &str = "DataMigrate";
+/// The key in `status.operationRef` for syncs and other DataMigrates that work in place. They may run for ever, so they
+/// do not affect the dataset's phase.
+const SYNCS: &str = "Sync";
+
+/// Computes the dataset's next status and its assignments.
+#[must_use]
+pub fn plan(inputs: &Inputs<'_>) -> Plan {
+    let mut next = Plan {
+        status: inputs.dataset.status.clone().unwrap_or_default(),
+        assignments: BTreeSet::new(),
+        cache_locations: Vec::new(),
+        mounts: BTreeMap::new(),
+    };
+    if inputs.dataset.metadata.deletion_timestamp.is_some() {
+        return next;
+    }
+    if inputs.dataset.cutover().is_none() {
+        crate::copies::cutover::end(&mut next.status);
+    }
+    next.status.write_hold.take_if(|hold| !inputs.active.contains(&hold.operation.as_str()));
+    next.status.first_sync.take_if(|sync| !inputs.active.contains(&sync.as_str()));
+    versions::start_history(&mut next.status, inputs.now);
+    writes::record_change(inputs, &mut next.status);
+    runtimes::plan(inputs, &mut next);
+    folders::reconcile(inputs.dataset, &mut next.status);
+    watches::read_queues(inputs, &mut next, |sources| scanners::in_order(inputs, sources).ok()?.into_iter().next());
+    scan::plan(inputs, &mut next);
+    homes::reconcile(&mut next.status, inputs.storages, inputs.now);
+    availability::reconcile(inputs.dataset, &mut next.status, inputs.storages, inputs.clusters, inputs.now);
+    ownership::plan(inputs, &mut next);
+    removals::decide(inputs, &mut next);
+    areas::plan(inputs, &mut next);
+    removals::carry_out(inputs, &mut next);
+    descriptions::plan(inputs, &mut next);
+    let pins = pins::resolve(inputs, &mut next);
+    caches::plan(inputs, &pins, &mut next);
+    mounts::plan(inputs, &pins, &mut next);
+    watches::plan(inputs, &mut next);
+    identities::explain(inputs, &mut next);
+    granted::enforce(inputs, &mut next);
+    hold::confirm(inputs, &mut next);
+    old_agents::explain(inputs, &mut next);
+    versions::retention::apply(&inputs.dataset.metadata, &mut next.status, inputs.now);
+    summary(inputs, &mut next.status, &next.cache_locations);
+    next
+}
+
+fn summary(inputs: &Inputs<'_>, status: &mut DatasetStatus, locations: &[CacheLocation]) {
+    if runtimes::holds_objects(status) {
+        status.files = status.engines.iter().filter_map(|engine| engine.objects).sum();
+        status.total_bytes = locations.iter().flat_map(|location| &location.status).map(|held| held.cached_bytes).sum();
+    }
+    status.source_sites = crate::routing::sites::of_sources(inputs.dataset, inputs.storages, inputs.clusters);
+    status.operation_ref.clear();
+    for (key, names) in [(MIGRATIONS, inputs.migrations), (SYNCS, inputs.syncs)] {
+        if !names.is_empty() {
+            status.operation_ref.insert(key.to_owned(), names.join(","));
+        }
+    }
+    derive_phase_and_sizes(status, inputs.dataset.metadata.generation);
+    status.cache_states = cache_states(locations.iter().filter_map(|location| location.status.as_ref()));
+    if runtimes::holds_objects(status) {
+        status.cache_states.remove("cachedPercentage");
+    }
+}
+
+/// Removes a finished migration from the status, so that its result and the dataset's phase change together.
+pub fn record_migration_end(status: &mut DatasetStatus, migration: &str, generation: i64) {
+    status.operation_ref.retain(|_, names| {
+        *names = names.split(',').filter(|name| *name != migration).collect::<Vec<_>>().join(",");
+        !names.is_empty()
+    });
+    derive_phase_and_sizes(status, generation);
+}
+
+/// Derives the phase and the size texts from the rest of the status. Code that records a version must call this
+/// function, so that no reader sees the version with an outdated phase or size.
+pub(crate) fn derive_phase_and_sizes(status: &mut DatasetStatus, generation: i64) {
+    let is_down = status.engines.first().is_some_and(|engine| engine.ready_workers == 0);
+    status.phase = match status.root {
+        _ if status.operation_ref.contains_key(MIGRATIONS) => DatasetPhase::DataMigrating,
+        Some(_) if !is_down && status.observed_generation == generation => DatasetPhase::Bound,
+        _ if rescan::failure(status).is_some() => DatasetPhase::Failed,
+        _ => DatasetPhase::NotBound,
+    };
+    derive_size_texts(status);
+}
+
+/// Sets Fluid's `ufsTotal` and `fileNum` from the numeric totals.
+pub fn derive_size_texts(status: &mut DatasetStatus) {
+    let known = status.root.is_some();
+    status.ufs_total = if known { human_bytes(status.total_bytes) } else { "[Calculating]".to_owned() };
+    status.file_num = if known { status.files.to_string() } else { "[Calculating]".to_owned() };
+}
+
+/// The totals of all caches in Fluid's `cacheStates` format; empty if there are no caches.
+pub fn cache_states<'a>(held: impl Iterator<Item = &'a CacheLocationStatus>) -> BTreeMap<String, String> {
+    let held: Vec<_> = held.collect();
+    if held.is_empty() {
+        return BTreeMap::new();
+    }
+    let cached: u64 = held.iter().map(|s| s.cached_bytes).sum();
+    let total: u64 = held.iter().map(|s| s.total_bytes).sum();
+    let capacity: u64 = held.iter().flat_map(|s| &s.nodes).flat_map(|n| &n.media).map(|m| m.capacity_bytes).sum();
+    let complete = held.iter().all(|s| CachePhase::parse(&s.phase) == Some(CachePhase::Ready));
+    let percentage = format!("{:.1}%", fraction(cached, total, complete) * 100.0);
+    let states =
+        [("cached", human_bytes(cached)), ("cacheCapacity", human_bytes(capacity)), ("cachedPercentage", percentage)];
+    states.into_iter().map(|(name, text)| (name.to_owned(), text)).collect()
+}
+
+#[cfg(test)]
+mod tests;

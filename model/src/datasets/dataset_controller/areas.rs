@@ -1,0 +1,272 @@
+//! ③⑧ Maintains the *area* of each copy: the directory in which replaced files are set aside for kept versions.
+//!
+//! Maintenance removes the files that no version needs any more. It also moves the kept versions of a replaced copy to
+//! its successor, before the replaced copy is removed.
+
+use super::context::{Inputs, Plan, WorkById, condition, key, report};
+use super::{candidates, ownership};
+use crate::copies::claims::Hold;
+use crate::copies::versions::{Keeping, keeping};
+use crate::copies::{home_state, kept};
+use crate::kinds::dataset::{Maintenance, MaintenanceFailure};
+use crate::kinds::{Dataset, DatasetStatus, Home, HomeState, Storage};
+use crate::manifest::short_hash;
+use crate::meta::ConditionStatus;
+use crate::protocol::desired::{Endpoint, KeepWork, Work};
+use crate::protocol::features;
+use crate::protocol::preconditions::Preconditions;
+use crate::protocol::report::{Inventory, KeepReport, Report};
+use crate::routing::route;
+
+/// The types of two conditions, which are in the dataset's status only while they are false.
+const VERSIONS_KEPT: &str = "VersionsKept";
+const AREAS_MAINTAINED: &str = "KeptFilesMaintained";
+
+pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
+    let mut problems = Vec::new();
+    for at in 0..next.status.homes.len() {
+        let mut home = next.status.homes[at].clone();
+        let Some(storage) = inputs.storages.get(&home.storage) else { continue };
+        home.keeping.fills_storage = home.mirror && kept::area(&home, storage).is_none();
+        home.keeping.pass.take_if(|operation| !inputs.syncs.contains(operation));
+        // Until a user's take-over is written to the claim, the agent would refuse maintenance because of the old
+        // claim.
+        let is_taking_over = home.claim.taken_over && home.claim.writing.is_some();
+        if home.state == HomeState::Removing || home.claim.conflict.is_some() {
+            home.keeping.maintenance = None;
+        } else if home.keeping.pass.is_none() && Hold::of(&home).is_none() && !is_taking_over {
+            let problem = maintain(inputs, next, &mut home, storage).err();
+            problems.extend(problem.map(|why| format!("{}: {why}", home.uri)));
+        }
+        next.status.homes[at] = home;
+    }
+    problems.extend(release_replaced(inputs, &mut next.status));
+    show(inputs, &mut next.status, AREAS_MAINTAINED, "Blocked", &problems);
+    let unkept = unkept(inputs, &next.status);
+    show(inputs, &mut next.status, VERSIONS_KEPT, "NoCopy", &unkept);
+}
+
+fn show(inputs: &Inputs<'_>, status: &mut DatasetStatus, kind: &str, reason: &str, problems: &[String]) {
+    const NAMED: usize = 5;
+    if problems.is_empty() {
+        status.conditions.retain(|condition| condition.kind != kind);
+    } else {
+        condition(
+            inputs,
+            status,
+            kind,
+            ConditionStatus::False,
+            reason,
+            &problems[..problems.len().min(NAMED)].join("; "),
+        );
+    }
+}
+
+/// One message for each tagged version that no copy keeps, newest first.
+fn unkept(inputs: &Inputs<'_>, status: &DatasetStatus) -> Vec<String> {
+    let dataset = std::cell::LazyCell::new(|| Dataset { status: Some(status.clone()), ..inputs.dataset.clone() });
+    let tagged = status.versions.iter().rev().filter(|version| !version.tags.is_empty());
+    let unkept = tagged.filter_map(|version| match keeping(&dataset, version) {
+        Keeping::NotKept(why) => Some(format!("{}: {why}", kept::label(version))),
+        _ => None,
+    });
+    unkept.collect()
+}
+
+/// Records the result of a copy's maintenance task, and assigns the next task if one is due. The error says what blocks
+/// the maintenance.
+fn maintain(inputs: &Inputs<'_>, next: &mut Plan, home: &mut Home, storage: &Storage) -> Result<(), String> {
+    if let Some(task) = home.keeping.maintenance.take()
+        && let Some(work) = work(inputs, &next.status, home, storage, &task)
+    {
+        let nothing = KeepReport::default();
+        let reported = if let Some(Report::Keep(it)) = report(inputs, &task.cluster, &work) { it } else { &nothing };
+        let message = reported.problem.as_ref().map(|it| format!("{}: {}", it.reason, it.message));
+        let has_failed = reported.problem.as_ref().is_some_and(|it| !it.retrying);
+        if reported.inventory.is_none() && !has_failed {
+            next.assignments.insert((task.cluster.clone(), WorkById(work)));
+            home.keeping.maintenance = Some(task);
+            return message.map_or(Ok(()), Err);
+        }
+        let failure = if !task.candidates.is_empty() {
+            candidates::record(&mut next.status.versions, home, &task.candidates, &reported.covered);
+            None
+        } else if let Some(inventory) = &reported.inventory {
+            finish(&next.status, home, &task, inventory)
+        } else {
+            message
+        };
+        let attempt = fingerprint(home, storage, &task);
+        home.keeping.failure = failure.map(|message| MaintenanceFailure { attempt, message });
+    }
+    if inputs.clusters.get(&home.cluster).is_some_and(|it| !features::supports(it, features::KEPT_IMPORTS)) {
+        // An older agent cannot compare manifests. The candidates are recorded as not found, so that their tags do not
+        // stay pending.
+        let candidates = candidates::due(inputs.dataset, &next.status, home);
+        candidates::record(&mut next.status.versions, home, &candidates, &[]);
+    }
+    let Some(task) = due(inputs, &next.status, home) else {
+        home.keeping.failure = None;
+        return Ok(());
+    };
+    if let Some(failure) = home.keeping.failure.as_ref().filter(|it| it.attempt == fingerprint(home, storage, &task)) {
+        return Err(format!("{}; it is tried again after the next sync or verification", failure.message));
+    }
+    // Syncs wait for maintenance, so a task is started only if its cluster is connected and supports it.
+    let cluster = inputs.clusters.get(&task.cluster).filter(|cluster| route::is_available(cluster));
+    let cluster = cluster.ok_or_else(|| format!("cluster {} is not connected", task.cluster))?;
+    features::cluster_too_old(cluster, &[features::KEPT_VERSIONS.to_owned()]).map_or(Ok(()), Err)?;
+    if let Some(work) = work(inputs, &next.status, home, storage, &task) {
+        if task.candidates.is_empty() {
+            kept::retain(home, &task.roots);
+        }
+        task.imports.iter().for_each(|root| kept::add(&mut home.keeping.written_for, root));
+        next.assignments.insert((task.cluster.clone(), WorkById(work)));
+        home.keeping.maintenance = Some(task);
+    }
+    Ok(())
+}
+
+/// A hash of a task's circumstances. A failed task is tried again only when this hash changes.
+fn fingerprint(home: &Home, storage: &Storage, task: &Maintenance) -> String {
+    let mut roots = task.roots.clone();
+    roots.sort();
+    short_hash(&format!("{roots:?} {} {} {}", task.from, home.verified_time, storage.metadata.generation), 16)
+}
+
+/// Records the result of a finished task. Returns a message if a version could not be imported from the replaced copy.
+fn finish(status: &DatasetStatus, home: &mut Home, task: &Maintenance, inventory: &Inventory) -> Option<String> {
+    home.kept_bytes = inventory.bytes;
+    home.keeping.written_for.clone_from(&task.roots);
+    let mut failure = None;
+    for (root, missing) in &inventory.versions {
+        if let Some(path) = missing {
+            let version = kept::describe(status, std::slice::from_ref(root));
+            failure = Some(format!("the previous copy lacks {path:?} of {version}, and stays while that is kept"));
+        } else {
+            kept::add(&mut home.kept, root);
+            home.keeping.damaged.remove(root);
+        }
+    }
+    failure
+}
+
+/// The next maintenance task for a copy: importing versions from a copy that it replaces, removing files that no
+/// version needs, or else searching its files for tagged versions.
+fn due(inputs: &Inputs<'_>, status: &DatasetStatus, home: &Home) -> Option<Maintenance> {
+    let mut roots = home.keeping.written_for.clone();
+    roots.retain(|root| (home.root == *root || home.kept.contains(root)) && kept::is_wanted(status, home, root));
+    let mut replaced =
+        status.homes.iter().filter(|old| old.keeping.replaced_by.as_ref().is_some_and(|id| *id == home.id()));
+    let handover = replaced.find_map(|old| {
+        let imports = outstanding(status, old, home);
+        if home.state != HomeState::Ready || old.state == HomeState::Removing || imports.is_empty() {
+            return None;
+        }
+        Some((executor(inputs, old, home)?, old.id(), imports))
+    });
+    let (cluster, from, imports) = match handover {
+        Some(handover) => handover,
+        None if roots != home.keeping.written_for => (home.cluster.clone(), String::new(), Vec::new()),
+        None => return comparison(inputs, status, home),
+    };
+    imports.iter().for_each(|root| kept::add(&mut roots, root));
+    let id = short_hash(&format!("{} {roots:?} {from} {}", home.id(), inputs.now), 16);
+    Some(Maintenance { id, cluster, roots, from, imports, candidates: Vec::new() })
+}
+
+/// The task that searches a copy's files for tagged versions. It does not change the area.
+fn comparison(inputs: &Inputs<'_>, status: &DatasetStatus, home: &Home) -> Option<Maintenance> {
+    let candidates = candidates::due(inputs.dataset, status, home);
+    let cluster = inputs.clusters.get(&home.cluster)?;
+    if candidates.is_empty() || !route::is_available(cluster) {
+        return None;
+    }
+    let id = short_hash(&format!("{} {candidates:?} {}", home.id(), inputs.now), 16);
+    let (cluster, roots) = (home.cluster.clone(), home.keeping.written_for.clone());
+    Some(Maintenance { id, cluster, roots, candidates, ..Maintenance::default() })
+}
+
+/// The roots of the versions for which the replaced copy `old` must stay. A version does not count if it was migrated
+/// to the successor's Storage as a separate copy.
+fn outstanding(status: &DatasetStatus, old: &Home, new: &Home) -> Vec<String> {
+    let stays_beside = |it: &&Home| it.storage == new.storage && !it.mirror && it.keeping.replaced_by.is_none();
+    let mut roots = kept::to_hand_over(status, old, new);
+    roots.retain(|root| !status.homes.iter().filter(stays_beside).any(|home| home.is_ready_with(root)));
+    roots
+}
+
+/// A cluster whose agent can reach both copies.
+fn executor(inputs: &Inputs<'_>, old: &Home, new: &Home) -> Option<String> {
+    let ends = [route::home_source(old, inputs.storages)?, route::home_source(new, inputs.storages)?];
+    // A folder is reachable only from its own cluster. If both copies are in buckets, only a granted cluster is used.
+    let (scope, has_folder) = (inputs.scope(), ends.iter().any(|end| end.endpoints.iter().any(|it| it.uri.is_local())));
+    let mut names = vec![&new.cluster, &old.cluster];
+    if !scope.may_choose(&new.cluster) {
+        names.extend(inputs.clusters.iter().filter(|(_, it)| route::is_available(it)).map(|(name, _)| name));
+    }
+    names
+        .into_iter()
+        .filter(|name| has_folder || scope.may_choose(name))
+        .find(|name| ends.iter().all(|end| end.opened_by(name, inputs.clusters)))
+        .cloned()
+}
+
+/// The assignment for a maintenance task. `None` if the task's cluster, or the copy that it imports from, no longer
+/// exists.
+fn work(
+    inputs: &Inputs<'_>,
+    status: &DatasetStatus,
+    home: &Home,
+    storage: &Storage,
+    task: &Maintenance,
+) -> Option<Work> {
+    inputs.clusters.get(&task.cluster)?;
+    let origin = status.homes.iter().find(|old| old.id() == task.from && old.state != HomeState::Removing);
+    let import = |root: &String| route::version_source(origin?, inputs.storages, root)?.endpoints.pop();
+    Some(Work::Keep(KeepWork {
+        dataset: key(inputs.dataset),
+        request: task.id.clone(),
+        area: route::storage_endpoint(storage, kept::area(home, storage)?),
+        root: home.root.clone(),
+        roots: task.roots.clone(),
+        imports: task.imports.iter().map(import).collect::<Option<Vec<Endpoint>>>()?,
+        candidates: task.candidates.clone(),
+        preconditions: Some(Box::new(ownership::preconditions(inputs, status, home, Preconditions::default()))),
+    }))
+}
+
+/// Marks replaced copies for removal once their successors have all their kept versions. Returns a message for each
+/// copy whose versions no agent can move.
+fn release_replaced(inputs: &Inputs<'_>, status: &mut DatasetStatus) -> Vec<String> {
+    let mut problems = Vec::new();
+    for at in 0..status.homes.len() {
+        let old = &status.homes[at];
+        if old.state == HomeState::Removing {
+            continue;
+        }
+        let Some(id) = &old.keeping.replaced_by else { continue };
+        let successor = status.homes.iter().find(|new| new.id() == *id && new.state != HomeState::Removing);
+        let new = match successor {
+            Some(new) if !inputs.dataset.has_source_in(old) => new,
+            _ => {
+                status.homes[at].keeping.replaced_by = None;
+                continue;
+            }
+        };
+        let roots = outstanding(status, old, new);
+        if !roots.is_empty() && executor(inputs, old, new).is_none() {
+            problems.push(format!(
+                "{} stays for {}, because no agent reaches both it and Storage {storage}: run `fluvial migrate {}@VERSION --to {storage}`",
+                old.uri,
+                kept::describe(status, &roots),
+                inputs.dataset.metadata.name,
+                storage = new.storage,
+            ));
+        } else if roots.is_empty() && new.state == HomeState::Ready && inputs.migrations.is_empty() {
+            // The copy is retired only while no migration runs, because a migration may be reading it.
+            home_state::retired(&mut status.homes[at]);
+        }
+    }
+    problems
+}

@@ -1,0 +1,355 @@
+//! ③⑧ The cache assignment and the CacheLocation of each cluster that holds a dataset.
+//!
+//! One assignment lists all versions that a cluster holds. When the current version changes, a pinned version therefore
+//! takes over the cached files in the same step, and they are not evicted in between.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jiff::Timestamp;
+
+use super::context::{Inputs, Limits, Plan, WorkById, key};
+use super::pins::{self, Pins};
+use super::writes::{self, Refusal, WriteTargets};
+use super::{mountable, runtimes};
+use crate::datasets::unlisted;
+use crate::engines::{Access, NATIVE};
+use crate::file_report::Summary;
+use crate::kinds::cachelocation::{CacheLocationSpec, VersionCacheStatus};
+use crate::kinds::dataset::annotations;
+use crate::kinds::{CacheLocation, CacheLocationStatus, ClusterState, Dataset, Placement};
+use crate::owner::Owner;
+use crate::protocol::desired::{CacheWork, ExternalCache, PinnedVersion, Work};
+use crate::protocol::features;
+use crate::protocol::report::{CachePhase, CacheReport, Report};
+use crate::registration;
+use crate::routing::fallbacks;
+use crate::routing::route::{self, Source};
+
+/// The phase of a cache until its agent has reported.
+const PENDING: &str = "Pending";
+
+/// What a cluster's cache should hold.
+#[derive(Default)]
+struct DesiredCache<'a> {
+    /// Whether the cache must hold the dataset's current version, whichever that is.
+    follows: bool,
+    /// The Placements that ask for the current version.
+    placements: Vec<&'a Placement>,
+    limits: Limits,
+    versions: BTreeMap<u64, DesiredVersion<'a>>,
+    /// The Placements whose version cannot be served.
+    refused: Vec<VersionCacheStatus>,
+}
+
+#[derive(Default)]
+struct DesiredVersion<'a> {
+    pin: PinnedVersion,
+    placements: Vec<&'a Placement>,
+    references: BTreeSet<String>,
+    is_mounted_by_alias: bool,
+}
+
+impl<'a> DesiredCache<'a> {
+    fn version(&mut self, pin: &PinnedVersion) -> &mut DesiredVersion<'a> {
+        self.versions
+            .entry(pin.number)
+            .or_insert_with(|| DesiredVersion { pin: pin.clone(), ..DesiredVersion::default() })
+    }
+}
+
+/// Plans a cache in every cluster that a Placement selected, that mounts the dataset, or whose own runtime serves it.
+pub(super) fn plan<'a>(inputs: &Inputs<'a>, pins: &Pins<'a>, next: &mut Plan) {
+    let dataset = Dataset { status: Some(next.status.clone()), ..inputs.dataset.clone() };
+    let sources = route::sources(&dataset, inputs.storages);
+    for (cluster, desired) in desired_caches(inputs, pins, next) {
+        let sources = route::lent_to(&sources, inputs.clusters.get(&cluster));
+        let is_wanted = desired.follows || desired.versions.contains_key(&next.status.version);
+        let current = if is_wanted { current_version(inputs, next, &sources, &cluster) } else { None };
+        let is_unreachable = desired.follows && current.is_none();
+        let work =
+            current.or_else(|| newest_pin(&desired)).map(|main| cache_work(inputs, next, &cluster, &desired, main));
+        let mut status = work.as_ref().map_or_else(pending, |work| location_status(inputs, &cluster, &desired, work));
+        if next.status.root.is_none() {
+            status.message = unlisted::waiting_message(&next.status);
+        } else if is_unreachable {
+            CachePhase::Failed.as_str().clone_into(&mut status.phase);
+            "the cluster can reach neither the dataset's sources nor a copy in a Storage"
+                .clone_into(&mut status.message);
+        } else if let (None, Some(refused)) = (&work, desired.refused.first()) {
+            (status.phase, status.message) = (refused.phase.clone(), refused.message.clone());
+        }
+        status.versions.extend(desired.refused);
+        let meta = &dataset.metadata;
+        let spec = CacheLocationSpec { dataset: meta.name.clone(), cluster: cluster.clone() };
+        let location = CacheLocation::new(&meta.namespace, &format!("{}.{cluster}", meta.name), spec);
+        next.cache_locations.push(CacheLocation { status: Some(status), ..location });
+        next.assignments.extend(work.map(|work| (cluster, WorkById(Work::Cache(work)))));
+    }
+}
+
+fn desired_caches<'a>(inputs: &Inputs<'a>, pins: &Pins<'a>, next: &Plan) -> BTreeMap<String, DesiredCache<'a>> {
+    let mut desired: BTreeMap<String, DesiredCache<'a>> = BTreeMap::new();
+    for engine in &next.status.engines {
+        desired.entry(engine.cluster.clone()).or_default().follows = true;
+    }
+    // Writable mounts read directly from the source and need no cache.
+    for mount in mountable::live(inputs).filter(|mount| !writes::wants_to_write(inputs, mount)) {
+        let cache = desired.entry(mount.spec.cluster.clone());
+        match pins.mounts.get(mount.metadata.name.as_str()) {
+            None => cache.or_default().follows = true,
+            Some(Ok(pin)) => {
+                cache.or_default().version(pin).is_mounted_by_alias |= *pins::mounted_root(mount, pin) != pin.root
+            }
+            Some(Err(_)) => {}
+        }
+    }
+    if let Some(cluster) = registration::cluster_of(inputs.dataset)
+        && !inputs.dataset.spec.runtimes.is_empty()
+        && inputs.clusters.get(cluster).is_some_and(|known| known.state() != ClusterState::Leaving)
+    {
+        let cache = desired.entry(cluster.to_owned()).or_default();
+        (cache.follows, cache.limits) = (true, Limits::of(&inputs.dataset.spec));
+    }
+    for (placement, decision) in inputs.placements.iter().filter(|(placement, _)| placement.spec.version.is_empty()) {
+        for cluster in &decision.clusters {
+            let cache = desired.entry(cluster.clone()).or_default();
+            cache.follows = true;
+            cache.placements.push(placement);
+        }
+    }
+    for (placement, cluster, pin) in &pins.placements {
+        let cache = desired.entry((*cluster).to_owned()).or_default();
+        let refused = |phase: &str, message: &str| VersionCacheStatus {
+            placements: vec![placement.metadata.name.clone()],
+            phase: phase.to_owned(),
+            message: message.to_owned(),
+            ..VersionCacheStatus::default()
+        };
+        let is_external = runtimes::assigned(next, cluster).is_some_and(|(_, access)| access != Access::Cached);
+        match pin {
+            Ok(_) if is_external && !placement.spec.is_on_demand() => {
+                let why = "beside an external engine, a version is cached only as it is read: set onDemand";
+                cache.refused.push(refused(CachePhase::Failed.as_str(), why));
+            }
+            Ok(pin) => {
+                // A Kubernetes cluster also gets the claim that follows the dataset.
+                cache.follows |= inputs.clusters.get(*cluster).is_some_and(|known| !mountable::can_mount(known));
+                let version = cache.version(pin);
+                version.placements.push(placement);
+                version.references.extend([pin.number.to_string(), placement.spec.version.clone()]);
+            }
+            Err(Refusal::Waits(why)) => cache.refused.push(refused(PENDING, why)),
+            Err(Refusal::Fails(why) | Refusal::NoVersion(_, why)) => {
+                cache.refused.push(refused(CachePhase::Failed.as_str(), why))
+            }
+        }
+    }
+    for (cluster, pin) in &pins.jobs {
+        desired.entry((*cluster).to_owned()).or_default().version(pin).references.insert(pin.number.to_string());
+    }
+    desired
+}
+
+/// A partial cache assignment with the root and sources of the current version. `None` if the cluster cannot read that
+/// version.
+fn current_version(inputs: &Inputs<'_>, next: &Plan, sources: &[Source], cluster: &str) -> Option<CacheWork> {
+    let root = next.status.root.clone()?;
+    if let Some((_, Access::Socket)) = runtimes::assigned(next, cluster) {
+        return Some(CacheWork { root, sources_may_change: next.status.digested, ..CacheWork::default() });
+    }
+    let source = route::nearest(sources, cluster)?;
+    Some(CacheWork {
+        root: source.root.clone().unwrap_or(root),
+        current_version: Some(next.status.version),
+        sources: source.endpoints.clone(),
+        sources_may_change: source.is_mirror || (next.status.digested && source.root.is_none()),
+        fallbacks: inputs.clusters.get(cluster).map(|it| fallbacks::choose(source, sources, it)).unwrap_or_default(),
+        ..CacheWork::default()
+    })
+}
+
+/// A partial cache assignment with the root and sources of the newest pinned version, for a cache that does not hold
+/// the current version.
+fn newest_pin(desired: &DesiredCache<'_>) -> Option<CacheWork> {
+    let PinnedVersion { root, sources, sources_may_change, fallbacks, .. } =
+        desired.versions.last_key_value()?.1.pin.clone();
+    Some(CacheWork { root, sources, sources_may_change, fallbacks, only_pinned: true, ..CacheWork::default() })
+}
+
+/// The paths that these Placements prefetch. An empty list means all paths, and `None` means that nothing is
+/// prefetched.
+fn placed_paths(placements: &[&Placement]) -> Option<Vec<String>> {
+    let mut paths = BTreeSet::new();
+    for placement in placements.iter().filter(|placement| !placement.spec.is_on_demand()) {
+        paths.extend(placement.spec.paths.iter().map(|path| path.trim_matches('/').to_owned()));
+        if placement.spec.paths.is_empty() || paths.contains("") {
+            return Some(Vec::new());
+        }
+    }
+    (!paths.is_empty()).then(|| paths.into_iter().collect())
+}
+
+/// Fills in the remaining fields of the cache assignment `main`, which has its root and sources already.
+fn cache_work(
+    inputs: &Inputs<'_>,
+    next: &Plan,
+    cluster: &str,
+    desired: &DesiredCache<'_>,
+    main: CacheWork,
+) -> CacheWork {
+    let mut placements = if main.only_pinned { Vec::new() } else { desired.placements.clone() };
+    let mut versions = Vec::new();
+    for DesiredVersion { pin, placements: own, references, is_mounted_by_alias } in desired.versions.values().rev() {
+        if pin.root == main.root {
+            placements.extend(own);
+            // A pin that adds no references or sources to the cache of the current version, as for most jobs, is left
+            // out so that the assignment does not change.
+            if !main.only_pinned && pin.sources == main.sources && references.is_empty() && !is_mounted_by_alias {
+                continue;
+            }
+        }
+        let (paths, references) = (placed_paths(own), references.iter().cloned().collect());
+        versions.push(PinnedVersion {
+            on_demand: paths.is_none(),
+            paths: paths.unwrap_or_default(),
+            references,
+            ..pin.clone()
+        });
+    }
+    let paths = placed_paths(&placements);
+    let is_placed = paths.is_some() || versions.iter().any(|version| !version.on_demand);
+    let engine = runtimes::assigned(next, cluster);
+    let external = engine.filter(|(_, access)| *access != Access::Cached).map(|(work, _)| ExternalCache {
+        engine: work.engine.clone(),
+        workers: work.topology.clone().unwrap_or_default().workers,
+    });
+    // A placed dataset is cached in full on every node, and an external engine has its own limits.
+    let Limits { replicas, worker_nodes, quota_bytes } =
+        if is_placed || external.is_some() { Limits::default() } else { desired.limits.clone() };
+    let WriteTargets { endpoints: write_targets, read_only_paths } =
+        writes::volume_write_targets(inputs.dataset, &next.status, engine.map(|(work, _)| work));
+    let hold = if engine.is_none() && !write_targets.is_empty() { next.status.write_hold.as_ref() } else { None };
+    let own = registration::cluster_of(inputs.dataset) == Some(cluster);
+    let shows_owners = inputs.clusters.get(cluster).is_some_and(|it| features::supports(it, features::VOLUME_OWNERS));
+    let unreadable = next.status.report.as_ref().filter(|report| shows_owners && own && report.failed > 0);
+    CacheWork {
+        dataset: key(inputs.dataset),
+        versions,
+        on_demand: paths.is_none(),
+        paths: paths.unwrap_or_default(),
+        pinned: placements.iter().any(|placement| placement.spec.pinned),
+        own,
+        owner: if shows_owners { owner(inputs) } else { None },
+        unreadable: unreadable.map(Summary::line).unwrap_or_default(),
+        served_by_fluid: !is_placed && registration::is_served_by_fluid(inputs.dataset, cluster),
+        replicas,
+        worker_nodes,
+        quota_bytes,
+        load_first: if external.is_none() { annotations::load_first(&inputs.dataset.metadata) } else { None },
+        external,
+        write_targets,
+        read_only_paths,
+        hold: hold.map(|hold| hold.id.clone()),
+        ..main
+    }
+}
+
+/// The dataset's `owner`, if it has a valid user id or group id. A missing id defaults to that of root.
+fn owner(inputs: &Inputs<'_>) -> Option<Owner> {
+    let named = inputs.dataset.spec.owner.as_ref()?;
+    let [uid, gid] = [named.uid, named.gid].map(|id| u32::try_from(id?).ok().filter(|id| *id != u32::MAX));
+    if uid.is_none() && gid.is_none() {
+        return None;
+    }
+    Some(Owner { uid: uid.unwrap_or(0), gid: gid.unwrap_or(0) })
+}
+
+fn pending() -> CacheLocationStatus {
+    CacheLocationStatus { engine: NATIVE.to_owned(), phase: PENDING.to_owned(), ..Default::default() }
+}
+
+fn location_status(
+    inputs: &Inputs<'_>,
+    cluster: &str,
+    desired: &DesiredCache<'_>,
+    work: &CacheWork,
+) -> CacheLocationStatus {
+    let stored = inputs.reports.get(&(cluster.to_owned(), work.dataset.cache_id()));
+    let reported =
+        if let Some(Report::Cache(reported)) = stored.map(|stored| &stored.report) { Some(reported) } else { None };
+    let has_other_paths = reported.is_some_and(|reported| reported.describes_other_paths(&work.paths_digest()));
+    let describe = |held: Option<&CacheReport>, root: &str, on_demand: bool| {
+        let Some(held) = held else { return pending() };
+        let mut status = cache_status(held, inputs.now);
+        // The agent has not seen the new paths or the new version yet.
+        if has_other_paths || (held.phase == CachePhase::Ready && !held.root.is_empty() && held.root != root) {
+            let phase = if on_demand { CachePhase::OnDemand } else { CachePhase::Filling };
+            phase.as_str().clone_into(&mut status.phase);
+        }
+        status
+    };
+    let of_version = |DesiredVersion { pin, placements, .. }: &DesiredVersion<'_>| {
+        // An external engine reports figures for its whole cache, and not for each version.
+        let unknown = CacheReport { phase: CachePhase::OnDemand, ..CacheReport::default() };
+        let held =
+            reported.and_then(|all| if work.external.is_some() { Some(&unknown) } else { all.of_root(&pin.root) });
+        VersionCacheStatus {
+            version: Some(pin.number),
+            root: Some(pin.root.clone()),
+            placements: placements.iter().map(|placement| placement.metadata.name.clone()).collect(),
+            ..version_status(&describe(held, &pin.root, placed_paths(placements).is_none()))
+        }
+    };
+    let mut status = describe(reported, &work.root, work.on_demand);
+    status.versions = desired.versions.values().map(of_version).collect();
+    // While the cache fills, the paths are left out, because a long list would be stored again with each progress
+    // report.
+    if status.phase != CachePhase::Filling.as_str() {
+        status.paths.clone_from(&work.paths);
+    }
+    status
+}
+
+fn version_status(held: &CacheLocationStatus) -> VersionCacheStatus {
+    let CacheLocationStatus { root, phase, cached_bytes, total_bytes, cached_files, total_files, message, .. } =
+        held.clone();
+    VersionCacheStatus {
+        root,
+        phase,
+        cached_bytes,
+        total_bytes,
+        cached_files,
+        total_files,
+        message,
+        ..Default::default()
+    }
+}
+
+/// Converts a cache report received at `now` to a CacheLocation status.
+#[must_use]
+pub fn cache_status(reported: &CacheReport, now: Timestamp) -> CacheLocationStatus {
+    CacheLocationStatus {
+        engine: if reported.engine.is_empty() { NATIVE.to_owned() } else { reported.engine.clone() },
+        phase: reported.phase.as_str().to_owned(),
+        paths: Vec::new(),
+        versions: reported.versions.iter().map(|held| version_status(&cache_status(held, now))).collect(),
+        cached_bytes: reported.cached_bytes,
+        total_bytes: reported.total_bytes,
+        cached_files: reported.cached_files,
+        total_files: reported.total_files,
+        cached_fraction: fraction(reported.cached_bytes, reported.total_bytes, reported.phase == CachePhase::Ready),
+        nodes: reported.nodes.clone(),
+        root: Some(reported.root.clone()).filter(|root| !root.is_empty()),
+        message: reported.problem.as_ref().map_or_else(String::new, |p| format!("{}: {}", p.reason, p.message)),
+        reported_time: Some(now),
+    }
+}
+
+#[allow(clippy::cast_precision_loss, reason = "the fraction is for display only")]
+pub(super) fn fraction(part: u64, whole: u64, complete: bool) -> f64 {
+    match whole {
+        // A dataset of empty files is fully cached once its cache reports that.
+        0 => f64::from(u8::from(complete)),
+        _ => (part as f64 / whole as f64).min(1.0),
+    }
+}

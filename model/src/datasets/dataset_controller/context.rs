@@ -1,0 +1,143 @@
+//! ③⑧ The inputs and the plan that all steps of the dataset controller share.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jiff::Timestamp;
+
+use crate::caching::placement::Decision;
+use crate::copies::overlaps::Registry;
+use crate::engines::Runtime;
+use crate::kinds::{
+    CacheLocation, Cluster, DataMigrate, Dataset, DatasetMount, DatasetMountStatus, DatasetSpec, DatasetStatus,
+    Placement, Storage,
+};
+use crate::meta::{Condition, ConditionStatus, set_condition};
+use crate::protocol::desired::{DatasetKey, Work, WorkerNodes};
+use crate::protocol::report::{Report, StoredReport};
+use crate::tenancy::residency::Scope;
+
+/// The inputs for reconciling a dataset.
+#[derive(Debug, Clone, Copy)]
+pub struct Inputs<'a> {
+    pub dataset: &'a Dataset,
+    pub storages: &'a BTreeMap<String, Storage>,
+    pub clusters: &'a BTreeMap<String, Cluster>,
+    /// The Placements that choose the dataset, each with its decision.
+    pub placements: &'a [(&'a Placement, &'a Decision)],
+    /// Reports on this dataset's assignments, by cluster and assignment id.
+    pub reports: &'a BTreeMap<(String, String), &'a StoredReport>,
+    /// Names of unfinished migrations of the dataset.
+    pub migrations: &'a [String],
+    /// Names of the dataset's unfinished syncs, verifications and cutovers.
+    pub syncs: &'a [String],
+    /// The syncs that keep running and follow the dataset's sources.
+    pub followers: &'a [&'a DataMigrate],
+    /// The uids of the unfinished operations that are not paused, cancelled or being deleted. Only these may hold the
+    /// dataset's writers.
+    pub active: &'a [&'a str],
+    /// The mounts of the dataset.
+    pub mounts: &'a [&'a DatasetMount],
+    /// The versions that unfinished jobs read.
+    pub jobs: &'a [JobInput<'a>],
+    /// The runtimes on the hub that have the dataset's name, in order of precedence.
+    pub runtimes: &'a [&'a Runtime],
+    /// The fleet's identity, the grants, and the places near the copies that are to be removed.
+    pub registry: &'a Registry,
+    pub now: Timestamp,
+}
+
+impl<'a> Inputs<'a> {
+    pub(super) fn scope(&self) -> Scope<'a> {
+        Scope::of(&self.registry.grants, &self.dataset.metadata)
+    }
+}
+
+/// A version that a job reads.
+#[derive(Debug, Clone, Copy)]
+pub struct JobInput<'a> {
+    pub version: u64,
+    /// The cluster whose pods mount the version. `None` for a job on a host, which has a DatasetMount instead.
+    pub pods_in: Option<&'a str>,
+}
+
+/// The desired state after this reconcile.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Plan {
+    pub status: DatasetStatus,
+    /// Scan, cache and removal work, by cluster.
+    pub assignments: BTreeSet<(String, WorkById)>,
+    pub cache_locations: Vec<CacheLocation>,
+    /// The status of each mount, by name.
+    pub mounts: BTreeMap<String, DatasetMountStatus>,
+}
+
+/// Work ordered by its id, so that it can be kept in ordered sets.
+#[derive(Debug, Clone, PartialEq)]
+pub struct WorkById(pub Work);
+
+impl Eq for WorkById {}
+impl PartialOrd for WorkById {
+    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
+        Some(self.cmp(other))
+    }
+}
+impl Ord for WorkById {
+    fn cmp(&self, other: &Self) -> std::cmp::Ordering {
+        self.0.id().cmp(&other.0.id())
+    }
+}
+
+pub(super) fn key(dataset: &Dataset) -> DatasetKey {
+    DatasetKey {
+        namespace: dataset.metadata.namespace.clone(),
+        name: dataset.metadata.name.clone(),
+        uid: dataset.metadata.uid.clone(),
+    }
+}
+
+pub(super) fn report<'a>(inputs: &Inputs<'a>, cluster: &str, work: &Work) -> Option<&'a Report> {
+    inputs.reports.get(&(cluster.to_owned(), work.id())).map(|stored| &stored.report)
+}
+
+/// The node selection and per-node quota from a dataset's runtime.
+#[derive(Clone, Default)]
+pub(super) struct Limits {
+    pub(super) replicas: Option<u32>,
+    pub(super) worker_nodes: Option<WorkerNodes>,
+    pub(super) quota_bytes: Option<u64>,
+}
+
+impl Limits {
+    pub(super) fn of(dataset: &DatasetSpec) -> Self {
+        let replicas = dataset.runtimes.iter().find_map(|runtime| runtime.replicas);
+        let required = dataset.node_affinity.as_ref().and_then(|nodes| nodes.required.clone());
+        // If every node caches what its pods read, the pods' own tolerations decide the nodes.
+        let chosen = replicas.is_some() || required.is_some();
+        let exclusive = replicas.is_some() && dataset.placement == "Exclusive";
+        let worker_nodes =
+            chosen.then(|| WorkerNodes { required, tolerations: dataset.tolerations.clone(), exclusive });
+        let quota_bytes = dataset.runtimes.iter().find_map(|runtime| runtime.quota_bytes);
+        Self { replicas: replicas.map(|replicas| u32::try_from(replicas).unwrap_or(0)), worker_nodes, quota_bytes }
+    }
+}
+
+pub(super) fn condition(
+    inputs: &Inputs<'_>,
+    status: &mut DatasetStatus,
+    kind: &str,
+    is: ConditionStatus,
+    reason: &str,
+    message: &str,
+) {
+    set_condition(
+        &mut status.conditions,
+        Condition {
+            kind: kind.to_owned(),
+            status: is,
+            observed_generation: inputs.dataset.metadata.generation,
+            reason: reason.to_owned(),
+            message: message.to_owned(),
+            last_transition_time: inputs.now,
+        },
+    );
+}

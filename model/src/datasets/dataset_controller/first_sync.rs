@@ -1,0 +1,61 @@
+//! ③⑧ Lets a sync create the first version of a bucket, so that each object costs only one request.
+//!
+//! If a store's listing lacks modes and times, a scan needs one request for each object, and the sync then needs
+//! another to read it. So while a sync, and nothing else, waits for the first version, the scan only lists the bucket.
+//! The sync starts from that listing, and its pass counts as the scan. If the pass fails, or something else needs a
+//! version meanwhile, the scan continues with the objects that were not copied yet.
+
+use jiff::Timestamp;
+
+use super::context::{Inputs, condition};
+use super::rescan;
+use crate::kinds::dataset::scanned;
+use crate::kinds::{Dataset, DatasetStatus};
+use crate::meta::{Condition, ConditionStatus, set_condition};
+use crate::protocol::report::{ScanReport, Totals};
+use crate::registration;
+
+/// Whether the scan should only list the objects, and leave reading their metadata to a sync.
+pub(super) fn leaves_objects(inputs: &Inputs<'_>, status: &DatasetStatus) -> bool {
+    let has_readers = !inputs.mounts.is_empty() || !inputs.placements.is_empty() || !inputs.jobs.is_empty();
+    let is_needed = has_readers
+        || !inputs.runtimes.is_empty()
+        || !inputs.migrations.is_empty()
+        || registration::cluster_of(inputs.dataset).is_some()
+        || rescan::is_requested_by_user(inputs.dataset);
+    status.first_sync.is_some() && !is_needed
+}
+
+/// Records the totals and the cluster of the listing, which the sync needs in order to start.
+pub(super) fn record_listing(
+    inputs: &Inputs<'_>,
+    status: &mut DatasetStatus,
+    cluster: String,
+    totals: Totals,
+    report: &ScanReport,
+) {
+    if rescan::reading_metadata_since(inputs.dataset).is_none() {
+        // The condition is removed first, so that its transition time becomes the time of this listing.
+        status.conditions.retain(|condition| condition.kind != scanned::CONDITION);
+    }
+    let message = format!("{cluster} has listed {} objects, whose modes and times are being read", totals.files);
+    condition(inputs, status, scanned::CONDITION, ConditionStatus::False, scanned::READING_METADATA, &message);
+    (status.files, status.total_bytes, status.top_mode) = (totals.files, totals.bytes, report.top_mode);
+    status.source_cluster = Some(cluster);
+}
+
+/// Ends the first scan, because a pass of `operation` has made the first version.
+pub(crate) fn end_scan(dataset: &Dataset, status: &mut DatasetStatus, operation: &str, now: Timestamp) {
+    status.observed_generation = dataset.metadata.generation;
+    status.scan.finish(rescan::requested(dataset));
+    let left_out = status.report.as_ref().map(|report| format!("; {}", report.line())).unwrap_or_default();
+    let scanned = Condition {
+        kind: scanned::CONDITION.to_owned(),
+        status: ConditionStatus::True,
+        observed_generation: dataset.metadata.generation,
+        reason: "Listed".to_owned(),
+        message: format!("listed by sync {operation}{left_out}"),
+        last_transition_time: now,
+    };
+    set_condition(&mut status.conditions, scanned);
+}

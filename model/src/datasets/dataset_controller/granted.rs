@@ -1,0 +1,166 @@
+//! ③⑧ Keeps all of a dataset's work within its namespace's grants, and lists the dataset's places that lie outside the
+//! grants.
+
+use std::collections::BTreeMap;
+
+use super::context::{Inputs, Plan, WorkById, condition};
+use crate::grants::{self, Need};
+use crate::kinds::dataset::{OutsidePlace, scanned};
+use crate::kinds::{CacheLocationStatus, DatasetMount, DatasetMountPhase};
+use crate::meta::ConditionStatus;
+use crate::protocol::desired::Work;
+use crate::protocol::report::CachePhase;
+use crate::reason::Reason;
+use crate::tenancy::lending;
+use crate::tenancy::residency::{Boundary, Scope};
+
+/// Fills in the folders that each assignment may use, and withdraws the assignments that lack a grant. Later steps of
+/// the plan must not add assignments.
+pub(super) fn enforce(inputs: &Inputs<'_>, next: &mut Plan) {
+    next.status.outside.clear();
+    let grants = &*inputs.registry.grants;
+    let mut objects = inputs.mounts.iter().map(|mount| &mount.metadata).chain([&inputs.dataset.metadata]);
+    if grants.is_open()
+        && !has_users_runtime(inputs)
+        && !objects.any(|object| Boundary::of(grants, inputs.clusters, object).is_confined())
+    {
+        return;
+    }
+    // The refusal of each cluster's cache or engine. Assignments are ordered by id, so a cache or an engine is checked
+    // before the mounts that read it.
+    let mut unserved: BTreeMap<String, String> = BTreeMap::new();
+    for (cluster, WorkById(mut work)) in std::mem::take(&mut next.assignments) {
+        let is_its = |it: &&DatasetMount| matches!(&work, Work::Mount(work) if work.mount == it.metadata.uid);
+        let mount = inputs.mounts.iter().copied().find(is_its);
+        let mut boundary =
+            Boundary::of(grants, inputs.clusters, mount.map_or(&inputs.dataset.metadata, |it| &it.metadata));
+        let unwritable = confine(inputs, &boundary, &cluster, &mut work);
+        if matches!(work, Work::Cache(_) | Work::Engine(_))
+            && !grants.allows_cluster(boundary.scope.namespace, &cluster)
+        {
+            boundary.scope.trusted = Some(serves_administrator(inputs, next, &cluster));
+        }
+        match boundary.refusal(&cluster, &work).or(unwritable).or_else(|| mount.and(unserved.get(&cluster).cloned())) {
+            None => {
+                let admitted = boundary.admit(&cluster, &work, false);
+                next.assignments.extend(admitted.map(|work| (cluster, WorkById(work.into_owned()))));
+            }
+            // A refused watch is dropped without a message, because scans and passes report the missing grant.
+            Some(_) if matches!(work, Work::Watch(_)) => {}
+            Some(why) if matches!(work, Work::Scan(_)) => {
+                next.status.scan.fail();
+                condition(
+                    inputs,
+                    &mut next.status,
+                    scanned::CONDITION,
+                    ConditionStatus::False,
+                    scanned::SOURCE_UNREADABLE,
+                    &why,
+                );
+            }
+            Some(why) => match mount.and_then(|mount| next.mounts.get_mut(&mount.metadata.name)) {
+                Some(status) => {
+                    (status.phase, status.reason, status.message) = (DatasetMountPhase::Pending, Reason::Unset, why);
+                }
+                None => _ = unserved.insert(cluster, why),
+            },
+        }
+    }
+    for engine in &mut next.status.engines {
+        if let Some(why) = unserved.get(&engine.cluster) {
+            (engine.ready, engine.message) = (false, why.clone());
+        }
+    }
+    next.cache_locations.retain_mut(|location| {
+        let Some(why) = unserved.remove(&location.spec.cluster) else { return true };
+        let (engine, phase) =
+            (location.status.take().unwrap_or_default().engine, CachePhase::Failed.as_str().to_owned());
+        location.status = Some(CacheLocationStatus { engine, phase, message: why, ..Default::default() });
+        inputs.scope().may_choose(&location.spec.cluster)
+    });
+    if !grants.is_open() {
+        next.status.outside = outside(inputs, next);
+    }
+}
+
+/// Limits the paths that users have named in an assignment. Returns the refusal if the work is a writable mount or
+/// engine, and the namespace may not write to the dataset.
+fn confine(inputs: &Inputs<'_>, boundary: &Boundary<'_>, cluster: &str, work: &mut Work) -> Option<String> {
+    let unwritable = boundary.scope.write_refusal(inputs.dataset);
+    if matches!(work, Work::Scan(_) | Work::Watch(_) | Work::Cache(_) | Work::Mount(_)) {
+        boundary.confine_sources(inputs.dataset, cluster, lending::endpoints_mut(work));
+    }
+    match work {
+        Work::Mount(mount) => {
+            mount.folder_access = boundary.folder_access(cluster);
+            let writes_to_source = mount.write_targets.iter().any(|target| !target.uri.is_engine());
+            if writes_to_source { unwritable } else { None }
+        }
+        Work::Engine(engine) => {
+            let (own, native): (Vec<_>, Vec<_>) =
+                engine.mounts.iter_mut().map(|it| &mut it.endpoint).partition(|it| it.uri.is_engine());
+            let author = if has_users_runtime(inputs) { boundary.of_user() } else { *boundary };
+            own.into_iter().for_each(|endpoint| author.confine(cluster, endpoint));
+            boundary.confine_sources(inputs.dataset, cluster, native);
+            if engine.writable { unwritable } else { None }
+        }
+        Work::Cache(cache) => {
+            if unwritable.is_some() {
+                cache.write_targets.clear();
+            }
+            None
+        }
+        _ => None,
+    }
+}
+
+/// Whether an administrator's dataset has a runtime that an ordinary user has configured, even if only through the
+/// runtime's Secret.
+fn has_users_runtime(inputs: &Inputs<'_>) -> bool {
+    inputs.runtimes.iter().any(|runtime| !runtime.is_trusted) && grants::is_exempt(&inputs.dataset.metadata)
+}
+
+/// Whether an administrator's mount, Placement or runtime asks for the dataset in this cluster, which the namespace is
+/// not granted.
+fn serves_administrator(inputs: &Inputs<'_>, next: &Plan, cluster: &String) -> bool {
+    let is_mounted = |mount: &&DatasetMount| mount.spec.cluster == *cluster && grants::is_exempt(&mount.metadata);
+    inputs.mounts.iter().any(is_mounted)
+        || (next.status.engine_in(cluster).is_some() && inputs.runtimes.iter().any(|runtime| runtime.is_trusted))
+        || inputs.placements.iter().any(|(placement, _)| {
+            Scope::of(&inputs.registry.grants, &placement.metadata)
+                .may_place(cluster, placement.spec.clusters.names.contains(cluster))
+        })
+}
+
+fn outside(inputs: &Inputs<'_>, next: &Plan) -> Vec<OutsidePlace> {
+    let (scope, mut found) = (inputs.scope(), Vec::new());
+    let place = |kind: &str, cluster: &String, reason: String| OutsidePlace {
+        kind: kind.to_owned(),
+        cluster: cluster.clone(),
+        reason,
+        ..OutsidePlace::default()
+    };
+    // The old source of a dataset that was cut over still has its files.
+    let lister = next.status.cutover.as_ref().map_or(&next.status.source_cluster, |cutover| &cutover.previous_cluster);
+    for (_, uri) in inputs.dataset.spec.readable_mounts().into_iter().filter(|(_, uri)| uri.is_local()) {
+        let Some(cluster) = lister else { break };
+        let folder = Need::Folder { cluster: Some(cluster.clone()), path: uri.path().to_owned() };
+        let need = if uri.is_folder() && !scope.is_exempt() { folder } else { Need::Cluster(cluster.clone()) };
+        found.extend(
+            scope.lacks(&[need]).map(|why| OutsidePlace { uri: uri.to_string(), ..place("source", cluster, why) }),
+        );
+    }
+    for home in &next.status.homes {
+        let refusal = inputs.storages.get(&home.storage).and_then(|storage| scope.copy_refusal(storage, false));
+        found.extend(refusal.map(|why| OutsidePlace {
+            storage: home.storage.clone(),
+            uri: home.uri.clone(),
+            bytes: Some(home.bytes.saturating_add(home.kept_bytes)),
+            ..place(if home.mirror { "mirror" } else { "home" }, &home.cluster, why)
+        }));
+    }
+    for (cluster, _) in next.assignments.iter().filter(|(_, work)| matches!(work.0, Work::Cache(_))) {
+        found.extend(scope.lacks(&[Need::Cluster(cluster.clone())]).map(|why| place("cache", cluster, why)));
+    }
+    found
+}

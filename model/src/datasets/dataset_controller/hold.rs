@@ -1,0 +1,165 @@
+//! ③ Cutovers while the dataset is mounted: which writers have not paused yet, and which mounts would break if the
+//! sources changed.
+//!
+//! A *hold* is a cutover's request that all mounts and volumes pause their writes.
+//!
+//! Invariant: a mount never ends a hold by itself. The assignment that ends the hold also says where to write from then
+//! on.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use super::context::{Inputs, Plan, WorkById, report};
+use super::writes::{self, Refusal, WriteAccess};
+use crate::engines::{self, EngineMount};
+use crate::kinds::{
+    Cluster, DataMigrate, Dataset, DatasetMount, DatasetMountPhase, Operation as _, OperationPhase, Storage,
+};
+use crate::protocol::desired::{JOB_MOUNTS, Work};
+use crate::protocol::features;
+use crate::protocol::report::Report;
+use crate::routing::route;
+use crate::tenancy::lending;
+
+/// The most writers that the status names.
+const NAMED: usize = 5;
+const CANNOT_BE_HELD: &str =
+    "which cannot be held (stop the writers, and make the dataset ReadOnlyMany for the cutover)";
+
+/// Whether an unfinished operation may keep the dataset's writers paused.
+#[must_use]
+pub fn is_active(operation: &DataMigrate) -> bool {
+    operation.phase() != OperationPhase::Paused
+        && !operation.spec.common.cancel
+        && operation.metadata.deletion_timestamp.is_none()
+}
+
+/// Whether a cutover needs a hold because the dataset may have writers. A mount can still be writing after the dataset
+/// was made read-only.
+pub(crate) fn is_needed(dataset: &Dataset, mounts: &[&DatasetMount]) -> bool {
+    writes::access(&dataset.spec.access_modes) != WriteAccess::None || mounts.iter().copied().any(is_writing)
+}
+
+fn is_writing(mount: &DatasetMount) -> bool {
+    mount.status.as_ref().is_some_and(|status| status.mode == "read-write")
+}
+
+/// Whether pod volumes may be using a cluster's cache. `report` is that cache's report.
+#[must_use]
+pub fn has_volumes(cluster: &Cluster, report: Option<&Report>) -> bool {
+    cluster.status.as_ref().is_some_and(|status| status.platform == "kubernetes")
+        || matches!(report, Some(Report::Cache(cache)) if !cache.written.is_empty())
+}
+
+/// Records in the dataset's write hold which writers have not confirmed it yet.
+pub(super) fn confirm(inputs: &Inputs<'_>, next: &mut Plan) {
+    let Some(hold) = &mut next.status.write_hold else { return };
+    let mut waiting = Vec::new();
+    for (name, WorkById(work)) in &next.assignments {
+        let (cluster, reported) = (inputs.clusters.get(name), report(inputs, name, work));
+        let why = || {
+            let too_old = cluster.and_then(|it| features::cluster_too_old(it, &features::needed(work)));
+            too_old.unwrap_or_else(|| "a file is open for writing, or there is no answer".to_owned())
+        };
+        match work {
+            Work::Engine(engine) if engine.writable => {
+                waiting.push(format!("{} in cluster {name}, {CANNOT_BE_HELD}", engine.engine))
+            }
+            Work::Cache(cache) if cluster.is_some_and(|cluster| has_volumes(cluster, reported)) => {
+                let writers =
+                    if let Some(Report::Cache(reported)) = reported { reported.writers.as_deref() } else { None };
+                let writes = cache.hold.is_some() || writers.is_some();
+                hold.has_writers |= writes;
+                if writes && writers.and_then(|it| it.held.as_ref()) != Some(&hold.id) {
+                    let node = writers.and_then(|it| it.waiting_for.as_ref()).map(|node| format!(" on node {node}"));
+                    waiting.push(format!("the pod volumes{} in cluster {name} ({})", node.unwrap_or_default(), why()));
+                }
+            }
+            Work::Mount(mount) => {
+                let reported = if let Some(Report::Mount(reported)) = reported { Some(reported) } else { None };
+                let writes = mount.hold.is_some() || reported.is_some_and(|it| it.writable);
+                hold.has_writers |= writes;
+                if writes && reported.and_then(|it| it.held.as_ref()) != Some(&hold.id) {
+                    waiting.push(format!("the mount at {} in cluster {name} ({})", mount.directory, why()));
+                }
+            }
+            _ => {}
+        }
+    }
+    waiting.truncate(NAMED);
+    hold.confirmed_time = waiting.is_empty().then(|| hold.confirmed_time.unwrap_or(inputs.now));
+    hold.waiting_for = waiting;
+}
+
+/// Why a running mount would stop working if the dataset changed from `before` to `after`.
+pub(crate) fn breakage(
+    mount: &DatasetMount,
+    before: &Dataset,
+    after: &Dataset,
+    clusters: &BTreeMap<String, Cluster>,
+    storages: &BTreeMap<String, Storage>,
+) -> Option<String> {
+    mount.status.as_ref().filter(|it| matches!(it.phase, DatasetMountPhase::Mounted | DatasetMountPhase::Mounting))?;
+    let (status, cluster, endpoints) = (after.status.as_ref()?, &mount.spec.cluster, route::mount_endpoints(after));
+    if status.engine_in(cluster).is_none()
+        && !mount.spec.read_only
+        && writes::access(&after.spec.access_modes) != WriteAccess::None
+    {
+        if let Err(Refusal::Fails(why)) = writes::reachable_sources(after, status, clusters, mount) {
+            return Some(why);
+        }
+        if is_read_only(after) && !is_read_only(before) {
+            return Some("one of the sources sets readOnly, so the whole copy would be read-only".to_owned());
+        }
+        let has_owners = route::mount_endpoints(before).iter().chain(&endpoints).any(|it| it.uri.is_folder());
+        return (has_owners && Path::new(&mount.spec.directory).starts_with(JOB_MOUNTS))
+            .then(|| "its job would no longer own the files that it has written; let the job end first".to_owned());
+    }
+    unreadable(cluster, after, clusters, storages)
+}
+
+/// Like [`breakage`], for the pod volumes of a cluster.
+pub(crate) fn volume_breakage(
+    cluster: &str,
+    before: &Dataset,
+    after: &Dataset,
+    clusters: &BTreeMap<String, Cluster>,
+    storages: &BTreeMap<String, Storage>,
+) -> Option<String> {
+    let is_writable = |dataset: &Dataset| {
+        let has_targets = |status| !writes::volume_write_targets(dataset, status, None).endpoints.is_empty();
+        !is_read_only(dataset) && dataset.status.as_ref().is_some_and(has_targets)
+    };
+    if is_writable(before) && !is_writable(after) {
+        return Some("they would become read-only, since pods write only to s3:// sources without readOnly".to_owned());
+    }
+    unreadable(cluster, after, clusters, storages)
+}
+
+fn is_read_only(dataset: &Dataset) -> bool {
+    dataset.sources().iter().all(|source| source.read_only)
+}
+
+/// Why a cluster, or the engine that serves there, could not read the dataset's sources.
+fn unreadable(
+    cluster: &str,
+    after: &Dataset,
+    clusters: &BTreeMap<String, Cluster>,
+    storages: &BTreeMap<String, Storage>,
+) -> Option<String> {
+    let engine = after.status.as_ref()?.engine_in(cluster).and_then(|engine| engines::definition(&engine.name));
+    let endpoints = route::mount_endpoints(after);
+    // Only the dataset's own sources count, because a copy is outdated by the next change.
+    let sources = route::own_sources(after, storages);
+    if route::nearest(&sources, cluster).is_none() {
+        return Some(format!(
+            "the cluster does not reach {}; stop using the dataset there first",
+            endpoints.first()?.uri
+        ));
+    }
+    let too_old = features::cluster_too_old(clusters.get(cluster)?, &features::needed_to_read(&endpoints));
+    let mounts: Vec<_> = endpoints.iter().map(|endpoint| EngineMount::native(endpoint, true)).collect();
+    too_old
+        .or_else(|| lending::refusal(clusters, cluster, &endpoints, lending::Access::Read))
+        .or_else(|| engine?.check(&mounts).err())
+}

@@ -1,0 +1,43 @@
+//! ③ Reports which of a dataset's caches and mounts need a cloud identity that their cluster does not lend them.
+
+use super::context::{Inputs, Plan, WorkById};
+use crate::kinds::DatasetMountPhase;
+use crate::protocol::desired::Work;
+use crate::protocol::report::CachePhase;
+use crate::reason::Reason;
+use crate::tenancy::lending::{self, Access};
+
+/// Marks such caches and mounts as failed, and unassigns the mounts. A cache stays assigned, because its assignment is
+/// how an agent whose pods still read the cache learns that the identity was withdrawn.
+pub(super) fn explain(inputs: &Inputs<'_>, next: &mut Plan) {
+    let mut refused_mounts = Vec::new();
+    for (cluster, WorkById(work)) in &next.assignments {
+        let refusal = |endpoints, access| {
+            lending::refusal(inputs.clusters, cluster, endpoints, access).map(|why| format!("IdentityNotLent: {why}"))
+        };
+        match work {
+            Work::Cache(cache) if !cache.served_by_fluid => {
+                let Some(why) = refusal(&cache.sources, Access::Read) else { continue };
+                let at = next.cache_locations.binary_search_by(|location| location.spec.cluster.cmp(cluster));
+                if let Some(status) = at.ok().and_then(|at| next.cache_locations[at].status.as_mut()) {
+                    (status.phase, status.message) = (CachePhase::Failed.as_str().to_owned(), why.clone());
+                }
+                let readers = inputs.mounts.iter().filter(|mount| mount.spec.cluster == *cluster);
+                refused_mounts.extend(readers.map(|mount| (mount, why.clone())));
+            }
+            Work::Mount(work) => {
+                let why = work.write_targets.iter().find_map(|target| {
+                    refusal(std::slice::from_ref(target), target.mount_access(&work.read_only_paths))
+                });
+                refused_mounts.extend(inputs.mounts.iter().find(|mount| mount.metadata.uid == work.mount).zip(why));
+            }
+            _ => {}
+        }
+    }
+    for (mount, why) in refused_mounts {
+        next.assignments.retain(|(_, work)| !matches!(&work.0, Work::Mount(work) if work.mount == mount.metadata.uid));
+        if let Some(status) = next.mounts.get_mut(&mount.metadata.name) {
+            (status.phase, status.reason, status.message) = (DatasetMountPhase::Failed, Reason::Unset, why);
+        }
+    }
+}

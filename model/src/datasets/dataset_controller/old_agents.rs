@@ -1,0 +1,79 @@
+//! ③ Reports which of a dataset's work is withheld from agents that are too old to support it.
+
+use super::context::{Inputs, Plan, WorkById, condition};
+use crate::kinds::DatasetMountPhase;
+use crate::kinds::dataset::scanned;
+use crate::meta::ConditionStatus;
+use crate::protocol::desired::Work;
+use crate::protocol::features::{self};
+use crate::reason::Reason;
+use crate::routing::route;
+
+/// The type of a condition that is in the dataset's status only while it is false.
+const CONDITION: &str = "AgentsCompatible";
+/// The most agents that the condition names. A dataset may be in thousands of clusters.
+const NAMED: usize = 5;
+
+/// Moves the clusters whose agents are too old to scan the dataset to the end of `scanners`. The order is left alone
+/// for a local source whose cluster is already known.
+pub(super) fn try_last(inputs: &Inputs<'_>, scanners: &mut [String]) {
+    let sources = route::mount_endpoints(inputs.dataset);
+    let is_known = inputs.dataset.status.as_ref().is_some_and(|status| status.source_cluster.is_some());
+    let needed = features::needed_to_read(&sources);
+    if !(needed.is_empty() || (is_known && sources.iter().any(|source| source.uri.is_local()))) {
+        scanners.sort_by_cached_key(|cluster| too_old(inputs, cluster, &needed).is_some());
+    }
+}
+
+fn too_old(inputs: &Inputs<'_>, cluster: &str, needed: &[String]) -> Option<String> {
+    features::cluster_too_old(inputs.clusters.get(cluster)?, needed)
+}
+
+pub(super) fn explain(inputs: &Inputs<'_>, next: &mut Plan) {
+    let mut named = Vec::new();
+    for (cluster, WorkById(work)) in &next.assignments {
+        let Some(why) = too_old(inputs, cluster, &features::needed(work)) else { continue };
+        match work {
+            Work::Scan(_) => {
+                condition(
+                    inputs,
+                    &mut next.status,
+                    scanned::CONDITION,
+                    ConditionStatus::False,
+                    Reason::AgentTooOld.as_str(),
+                    &why,
+                );
+            }
+            Work::Cache(_) => {
+                // The cache locations are sorted by cluster.
+                let at = next.cache_locations.binary_search_by(|location| location.spec.cluster.cmp(cluster));
+                if let Some(status) = at.ok().and_then(|at| next.cache_locations[at].status.as_mut()) {
+                    (status.phase, status.message) = ("Pending".to_owned(), why.clone());
+                }
+            }
+            Work::Mount(work) => {
+                let mount = inputs.mounts.iter().find(|mount| mount.metadata.uid == work.mount);
+                if let Some(status) = mount.and_then(|mount| next.mounts.get_mut(&mount.metadata.name)) {
+                    (status.phase, status.message) = (DatasetMountPhase::Pending, why.clone());
+                    status.reason = Reason::Unset;
+                }
+            }
+            _ => {}
+        }
+        if named.len() < NAMED && !named.contains(&why) {
+            named.push(why);
+        }
+    }
+    if named.is_empty() {
+        next.status.conditions.retain(|condition| condition.kind != CONDITION);
+    } else {
+        condition(
+            inputs,
+            &mut next.status,
+            CONDITION,
+            ConditionStatus::False,
+            Reason::AgentTooOld.as_str(),
+            &named.join("; "),
+        );
+    }
+}

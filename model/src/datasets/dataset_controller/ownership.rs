@@ -1,0 +1,205 @@
+//! ③⑧ Maintains the claims of a dataset's copies. It has them compared with the hub's records after a hub restore or an
+//! outage, and has each copy's role and tags written to its claim.
+
+use super::context::{Inputs, Plan, WorkById, condition, key, report};
+use crate::claim::Claim;
+use crate::copies::{claims, home_state};
+use crate::kinds::dataset::ClaimWrite;
+use crate::kinds::{DatasetStatus, Home, HomeState};
+use crate::manifest::short_hash;
+use crate::meta::ConditionStatus;
+use crate::protocol::desired::{ClaimWork, Work};
+use crate::protocol::features;
+use crate::protocol::preconditions::Preconditions;
+use crate::protocol::report::{ClaimReport, Report};
+use crate::reason::Reason;
+use crate::routing::route;
+
+/// The type of a condition that is in the dataset's status only while it is false.
+const CONDITION: &str = "CopiesOwned";
+
+pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
+    let mut problems = Vec::new();
+    for at in 0..next.status.homes.len() {
+        let mut home = next.status.homes[at].clone();
+        let waits_for = if home.claim.unconfirmed {
+            compare(inputs, next, &mut home)
+        } else if home.claim.has_returned {
+            compare_after_return(inputs, next, &mut home);
+            None
+        } else {
+            record(inputs, next, &mut home);
+            None
+        };
+        problems.extend(waits_for.map(|why| ("Unconfirmed", why)));
+        problems.extend(home.claim.conflict.clone().map(|why| (Reason::NotOwner.as_str(), why)));
+        next.status.homes[at] = home;
+    }
+    problems.sort();
+    match problems.first() {
+        Some((reason, _)) => {
+            let messages: Vec<&str> = problems.iter().take(5).map(|(_, why)| why.as_str()).collect();
+            condition(inputs, &mut next.status, CONDITION, ConditionStatus::False, reason, &messages.join("; "));
+        }
+        None => next.status.conditions.retain(|condition| condition.kind != CONDITION),
+    }
+}
+
+fn wanted(inputs: &Inputs<'_>, status: &DatasetStatus, home: &Home) -> Claim {
+    claims::wanted(inputs.dataset, status, home, inputs.registry)
+}
+
+/// Adds a copy's claim token to `preconditions`, for work that checks the claim but does not write it.
+pub(super) fn preconditions(
+    inputs: &Inputs<'_>,
+    status: &DatasetStatus,
+    home: &Home,
+    preconditions: Preconditions,
+) -> Preconditions {
+    let storage = inputs.storages.get(&home.storage);
+    Preconditions {
+        claim: storage.and_then(|it| claims::token(home, it, wanted(inputs, status, home), None)),
+        ..preconditions
+    }
+}
+
+pub(super) fn knows_claims(inputs: &Inputs<'_>, cluster: &str) -> bool {
+    inputs.clusters.get(cluster).is_some_and(|cluster| features::supports(cluster, features::CLAIMS))
+}
+
+/// The cluster whose agent works on a copy's claim. This is the copy's own cluster, unless that is disconnected, not
+/// granted or lacks `feature`, and another cluster can reach the copy.
+pub(super) fn executor(inputs: &Inputs<'_>, home: &Home, feature: &str) -> String {
+    let source = route::home_source(home, inputs.storages);
+    let is_able = |name: &&String| {
+        inputs.clusters.get(*name).is_some_and(|it| route::is_available(it) && features::supports(it, feature))
+            && source.as_ref().is_some_and(|source| source.is_granted_to(name, inputs.clusters, inputs.scope()))
+    };
+    std::iter::once(&home.cluster).chain(inputs.clusters.keys()).find(is_able).unwrap_or(&home.cluster).clone()
+}
+
+/// A request to an agent about a copy's claim.
+#[derive(Clone, Copy)]
+pub(super) struct ClaimRequest<'a> {
+    /// Distinguishes the request from others for the same copy, so that an old report does not answer it.
+    pub(super) id: &'a str,
+    /// Whether the agent is to check that the copy could be removed, instead of comparing or writing the claim.
+    pub(super) checks_removal: bool,
+}
+
+/// Assigns a request about a copy's claim, and returns the agent's report if there is one. The work stays assigned
+/// until the report is final.
+pub(super) fn ask<'a>(
+    inputs: &Inputs<'a>,
+    next: &mut Plan,
+    cluster: &str,
+    home: &Home,
+    ClaimRequest { id, checks_removal }: ClaimRequest<'_>,
+    preconditions: Preconditions,
+) -> Option<&'a ClaimReport> {
+    let target = route::storage_endpoint(inputs.storages.get(&home.storage)?, home.uri.clone().try_into().ok()?);
+    let request = short_hash(&format!("{} {} {id}", inputs.dataset.metadata.uid, home.id()), 16);
+    let work = Work::Claim(ClaimWork {
+        dataset: key(inputs.dataset),
+        request,
+        target,
+        preconditions,
+        checks_removal,
+        describe: None,
+    });
+    let reported = if let Some(Report::Claim(it)) = report(inputs, cluster, &work) { Some(it) } else { None };
+    // A removal check stays assigned after its report, because the decision needs the reports on all copies at once.
+    let is_final = reported.is_some_and(|it| !checks_removal && !it.problem.as_ref().is_some_and(|it| it.retrying));
+    if !is_final && inputs.clusters.contains_key(cluster) {
+        next.assignments.insert((cluster.to_owned(), WorkById(work)));
+    }
+    reported
+}
+
+/// After a hub restore, has an agent compare a copy's claim with the hub's record. Returns a message while the
+/// comparison is outstanding.
+fn compare(inputs: &Inputs<'_>, next: &mut Plan, home: &mut Home) -> Option<String> {
+    let (cluster, preconditions) =
+        (executor(inputs, home, features::CLAIMS), preconditions(inputs, &next.status, home, Preconditions::default()));
+    let id = format!("compare {}", inputs.registry.fleet.epoch);
+    let request = ClaimRequest { id: &id, checks_removal: false };
+    let waiting = format!("nothing is written to {} until cluster {cluster} has compared its claim", home.uri);
+    let Some(reported) = ask(inputs, next, &cluster, home, request, preconditions) else {
+        return Some(waiting);
+    };
+    match &reported.problem {
+        Some(problem) if problem.reason == Reason::NotOwner => {
+            claims::lose(home, &problem.message, reported.has_known_files);
+        }
+        Some(problem) => return Some(format!("{waiting}: {}: {}", problem.reason, problem.message)),
+        None => {
+            home.claim.unconfirmed = false;
+            if reported.is_behind || (reported.is_missing && home.files > 0 && home.state != HomeState::Incomplete) {
+                home_state::distrusted(home);
+            }
+        }
+    }
+    None
+}
+
+/// Has an agent compare a copy's claim after an outage of its Storage. If the Storage has come back with older
+/// contents, the copy counts as damaged until it is repaired.
+fn compare_after_return(inputs: &Inputs<'_>, next: &mut Plan, home: &mut Home) {
+    let cluster = executor(inputs, home, features::CLAIMS);
+    // A running pass makes the comparison needless, because the pass lists the copy and writes the claim itself.
+    let is_needless = home.keeping.pass.is_some() || home.claim.conflict.is_some() || home.state != HomeState::Ready;
+    if is_needless || home.outage.is_some() || !knows_claims(inputs, &cluster) {
+        home.claim.has_returned = false;
+        return;
+    }
+    let returned = inputs.storages.get(&home.storage).and_then(|storage| storage.status.as_ref()?.recovered_time);
+    let id = format!("return {returned:?}");
+    let request = ClaimRequest { id: &id, checks_removal: false };
+    let preconditions = preconditions(inputs, &next.status, home, Preconditions::default());
+    let Some(reported) = ask(inputs, next, &cluster, home, request, preconditions) else { return };
+    match &reported.problem {
+        Some(problem) if problem.reason == Reason::NotOwner => {
+            claims::lose(home, &problem.message, reported.has_known_files);
+        }
+        Some(_) => return,
+        None if reported.is_behind => {
+            home_state::distrusted(home);
+            claims::outdate(home);
+        }
+        None => {}
+    }
+    home.claim.has_returned = false;
+}
+
+/// Has an agent write a copy's changed role or tags to its claim. A pass that begins meanwhile replaces this work.
+fn record(inputs: &Inputs<'_>, next: &mut Plan, home: &mut Home) {
+    let claim = wanted(inputs, &next.status, home);
+    let hash = claims::hash(&claim);
+    let is_busy = home.keeping.pass.is_some() || home.state == HomeState::Removing;
+    if is_busy || home.claim.conflict.is_some() || (hash == home.claim.recorded && home.claim.writing.is_none()) {
+        return;
+    }
+    let cluster = executor(inputs, home, features::CLAIMS);
+    if home.claim.writing.as_ref().is_none_or(|write| write.hash != hash) {
+        // The counter must not rise now: running maintenance, and a pass that continues a new copy, rely on the value
+        // that they were given.
+        let is_continued = !home.mirror && home.state == HomeState::Incomplete;
+        if home.keeping.maintenance.is_some() || is_continued || !knows_claims(inputs, &cluster) {
+            return;
+        }
+        home.claim.counter += 1;
+        home.claim.writing = Some(ClaimWrite { hash, id: format!("{} {}", home.claim.counter, inputs.now) });
+    }
+    let Some((write, storage)) = home.claim.writing.clone().zip(inputs.storages.get(&home.storage)) else { return };
+    let preconditions =
+        Preconditions { claim: claims::token(home, storage, claim, Some(&write.id)), ..Preconditions::default() };
+    let request = ClaimRequest { id: &write.id, checks_removal: false };
+    let Some(reported) = ask(inputs, next, &cluster, home, request, preconditions) else { return };
+    match &reported.problem {
+        Some(problem) if problem.reason == Reason::NotOwner => {
+            claims::lose(home, &problem.message, reported.has_known_files);
+        }
+        Some(_) => {}
+        None => (home.claim.recorded, home.claim.writing, home.claim.taken_over) = (write.hash, None, false),
+    }
+}

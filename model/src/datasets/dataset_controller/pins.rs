@@ -1,0 +1,196 @@
+//! ③ The versions that mounts, Placements and jobs pin, and where each cluster reads them.
+//!
+//! Invariants: a reference to a version is resolved only once; a new pin needs a copy of the version, but an existing
+//! pin stays when the last copy is removed, because cached and unchanged files can still be read.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::context::{Inputs, Plan, condition, key};
+use super::writes::Refusal;
+use super::{mountable, runtimes};
+use crate::datasets::unlisted;
+use crate::engines::Access;
+use crate::kinds::dataset::history::Version;
+use crate::kinds::{Cluster, DataProcess, Dataset, DatasetMount, Placement};
+use crate::meta::ConditionStatus;
+use crate::protocol::desired::{Fallback, PinnedVersion};
+use crate::protocol::features;
+use crate::protocol::report::Report;
+use crate::reason::Reason;
+use crate::registration;
+use crate::resource::Resource as _;
+use crate::routing::fallbacks::{self, MAX_FALLBACKS};
+use crate::routing::reads;
+use crate::routing::route::{self, Source};
+
+/// The type of a condition that is in the dataset's status only while it is false.
+const CONDITION: &str = "VersionsPlaced";
+
+/// The version that a cluster is to serve, or why it cannot.
+pub(super) type Pin = Result<PinnedVersion, Refusal>;
+
+/// The pins of all mounts, Placements and jobs that name a version of the dataset.
+#[derive(Default)]
+pub(super) struct Pins<'a> {
+    /// The pin of each mount, by the mount's name.
+    pub mounts: BTreeMap<&'a str, Pin>,
+    /// One pin for each Placement and each of its clusters.
+    pub placements: Vec<(&'a Placement, &'a str, Pin)>,
+    /// The pins of jobs that run in pods, each with the job's cluster.
+    pub jobs: Vec<(&'a str, PinnedVersion)>,
+}
+
+/// Resolves the version references of mounts, Placements and jobs, and marks those versions as in use.
+pub(super) fn resolve<'a>(inputs: &Inputs<'a>, next: &mut Plan) -> Pins<'a> {
+    let resolver = Resolver { inputs, plan: next };
+    let (mut pins, mut placed) = (Pins::default(), BTreeMap::new());
+    let mut in_use: BTreeSet<u64> = inputs.jobs.iter().map(|job| job.version).collect();
+    for mount in mountable::live(inputs).filter(|mount| !mount.spec.version.is_empty()) {
+        let pin = resolver.mount(mount);
+        in_use.extend(pin.as_ref().ok().map(|pin| pin.number).or_else(|| mount.status.as_ref()?.version));
+        pins.mounts.insert(&mount.metadata.name, pin);
+    }
+    for (placement, decision) in inputs.placements.iter().filter(|(placement, _)| !placement.spec.version.is_empty()) {
+        let id = format!("{}@{}", placement.metadata.uid, placement.spec.version);
+        let known = next.status.placed_versions.get(&id).copied();
+        let (version, mut number) = (resolver.version(&placement.spec.version, known), known);
+        for cluster in &decision.clusters {
+            let pin = version.clone().and_then(|version| resolver.serve(version, cluster, known.is_some()));
+            number = number.or(pin.as_ref().ok().map(|pin| pin.number));
+            in_use.extend(number);
+            pins.placements.push((placement, cluster, pin));
+        }
+        placed.extend(number.map(|number| (id, number)));
+    }
+    for job in inputs.jobs {
+        if let Some((cluster, version)) = job.pods_in.zip(next.status.version_numbered(job.version)) {
+            pins.jobs.extend(resolver.serve(version, cluster, true).ok().map(|pin| (cluster, pin)));
+        }
+    }
+    next.status.placed_versions = placed;
+    for version in &mut next.status.versions {
+        version.in_use = in_use.contains(&version.number);
+    }
+    let refused = pins.placements.iter().find_map(|(placement, _, pin)| match pin {
+        Err(Refusal::Fails(why) | Refusal::NoVersion(_, why)) => {
+            Some(format!("placement \"{}\": {why}", placement.metadata.name))
+        }
+        _ => None,
+    });
+    match refused {
+        Some(why) => condition(inputs, &mut next.status, CONDITION, ConditionStatus::False, "Refused", &why),
+        None => next.status.conditions.retain(|condition| condition.kind != CONDITION),
+    }
+    pins
+}
+
+/// The manifest root that a mount shows. A mount keeps the root that it started with, because another manifest of the
+/// same version would give its files new inodes.
+pub(super) fn mounted_root<'a>(mount: &'a DatasetMount, pin: &'a PinnedVersion) -> &'a String {
+    mount
+        .status
+        .as_ref()
+        .and_then(|status| status.root.as_ref())
+        .filter(|root| pin.aliases.contains(root))
+        .unwrap_or(&pin.root)
+}
+
+fn no_version(reason: Reason, why: &str) -> Refusal {
+    let message = format!("{reason}: {why}");
+    Refusal::NoVersion(reason, message)
+}
+
+struct Resolver<'a> {
+    inputs: &'a Inputs<'a>,
+    plan: &'a Plan,
+}
+
+impl Resolver<'_> {
+    fn mount(&self, mount: &DatasetMount) -> Pin {
+        let status = mount.status.clone().unwrap_or_default();
+        if let reason @ (Reason::NoSuchVersion | Reason::VersionGone) = status.effective_reason() {
+            return Err(Refusal::NoVersion(reason, status.message));
+        }
+        let version = self.version(&mount.spec.version, status.version)?;
+        // A job's version counts as already pinned if it was current when the mount was created. The dataset may have
+        // changed before the mount was first planned.
+        let is_of_job = mount.metadata.owner_references.iter().any(|owner| owner.kind == DataProcess::INFO.kind);
+        let was_current = is_of_job && version.replaced_time >= mount.metadata.creation_timestamp;
+        self.serve(version, &mount.spec.cluster, status.version.is_some() || was_current)
+    }
+
+    /// The version with the `known` number, or else the one that the reference names now.
+    fn version(&self, reference: &str, known: Option<u64>) -> Result<&Version, Refusal> {
+        if self.plan.status.versions.is_empty() {
+            return Err(Refusal::Waits(unlisted::waiting_message(&self.plan.status)));
+        }
+        let reference = known.map_or_else(|| reference.to_owned(), |number| number.to_string());
+        let found = self.plan.status.resolve_at(&reference, self.inputs.now);
+        let name = &self.inputs.dataset.metadata.name;
+        found.map_err(|unknown| no_version(Reason::NoSuchVersion, &format!("dataset \"{name}\" {unknown}")))
+    }
+
+    fn serve(&self, version: &Version, cluster: &str, is_existing: bool) -> Pin {
+        let Inputs { dataset, storages, clusters, .. } = *self.inputs;
+        let needed = [features::VERSIONS.to_owned()];
+        if let Some(why) = clusters.get(cluster).and_then(|known| features::cluster_too_old(known, &needed)) {
+            return Err(Refusal::Waits(why));
+        }
+        let dataset = Dataset { status: Some(self.plan.status.clone()), ..dataset.clone() };
+        let tags = if version.tags.is_empty() { String::new() } else { format!(" ({})", version.tags.join(", ")) };
+        let name = format!("version {}{tags} of dataset \"{}\"", version.number, dataset.metadata.name);
+        let holders = version.root.parse().map(|root| reads::sources(&dataset, storages, root)).unwrap_or_default();
+        let holders = route::lent_to(&holders, clusters.get(cluster));
+        // A copy is preferred to the sources, because it still has the version after the sources change.
+        let holder = nearest_preferring(&holders, cluster, |source| source.root.is_some() && !source.has_outage);
+        if holder.is_none() && !is_existing && !self.is_fully_cached(version, cluster) {
+            if holders.is_empty() {
+                return Err(no_version(Reason::VersionGone, &reads::version_gone(&dataset, version)));
+            }
+            return Err(Refusal::Fails(format!(
+                "cluster \"{cluster}\" reaches no copy of {name}: migrate it to a Storage that the cluster reaches"
+            )));
+        }
+        let sources_may_change = holder.as_ref().is_none_or(|source| source.is_mirror || source.root.is_none());
+        let fallbacks = holder.as_ref().zip(clusters.get(cluster)).map_or_else(Vec::new, |(holder, cluster)| {
+            fallbacks_of(holder, &holders, route::own_sources(&dataset, storages), cluster)
+        });
+        let unchanged_files =
+            || nearest_preferring(&route::sources(&dataset, storages), cluster, |source| source.root.is_none());
+        let sources = holder.or_else(unchanged_files).map(|source| source.endpoints).unwrap_or_default();
+        let needs_engine = sources.iter().any(|source| source.uri.is_engine());
+        let engine = runtimes::assigned(self.plan, cluster)
+            .filter(|(_, access)| *access == Access::Socket || (*access != Access::Cached && needs_engine));
+        let fluid = registration::is_served_by_fluid(&dataset, cluster).then_some("Fluid");
+        if let Some(engine) = engine.map(|(work, _)| work.engine.as_str()).or(fluid) {
+            return Err(Refusal::Fails(format!(
+                "cluster \"{cluster}\" cannot serve {name}: it reads through {engine}, which has only the newest data"
+            )));
+        }
+        let (number, root, aliases) = (version.number, version.root.clone(), version.aliases.clone());
+        Ok(PinnedVersion { number, root, aliases, sources, sources_may_change, fallbacks, ..PinnedVersion::default() })
+    }
+
+    fn is_fully_cached(&self, version: &Version, cluster: &str) -> bool {
+        let stored = self.inputs.reports.get(&(cluster.to_owned(), key(self.inputs.dataset).cache_id()));
+        let Some(Report::Cache(report)) = stored.map(|stored| &stored.report) else { return false };
+        // A cached version counts only while it is pinned. Otherwise the cache is about to drop it.
+        version.in_use && report.of_root(&version.root).is_some_and(|held| held.cached_files == version.files)
+    }
+}
+
+/// The fallbacks of a pinned version: its other holders, and then the dataset's `own` sources, which can supply the
+/// files that have not changed.
+fn fallbacks_of(first: &Source, holders: &[Source], mut own: Vec<Source>, cluster: &Cluster) -> Vec<Fallback> {
+    own.retain(|own| !holders.iter().any(|it| it == own || fallbacks::confuses_secrets(&it.endpoints, &own.endpoints)));
+    let mut all = fallbacks::choose(first, holders, cluster);
+    all.extend(fallbacks::choose(first, &own, cluster));
+    all.truncate(MAX_FALLBACKS);
+    all
+}
+
+fn nearest_preferring(sources: &[Source], cluster: &str, is_preferred: fn(&Source) -> bool) -> Option<Source> {
+    let preferred: Vec<Source> =
+        sources.iter().filter(|source| is_preferred(source) && source.reached_by(cluster)).cloned().collect();
+    route::nearest(&preferred, cluster).or_else(|| route::nearest(sources, cluster)).cloned()
+}

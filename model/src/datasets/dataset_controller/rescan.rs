@@ -1,0 +1,279 @@
+//! When a dataset's sources are rescanned: after a spec change, on request, periodically, or after a change
+//! notification.
+//!
+//! Invariants: each scan has a request ID, so a stale result is never mistaken for a new one; a change reported during
+//! a scan causes one more scan and never interrupts the running one.
+
+use std::collections::BTreeMap;
+
+use jiff::{SignedDuration, Timestamp};
+
+use super::changes;
+pub use super::changes::{record_change, record_paths};
+use crate::endpoint::mount_endpoints;
+pub use crate::kinds::dataset::annotations::{EVERY, MAX_INTERVAL, MIN_INTERVAL, REQUESTED, every};
+use crate::kinds::dataset::history::Cause;
+use crate::kinds::dataset::{ScanPhase, scanned};
+use crate::kinds::operation::{OperationStatus, RequestedScan};
+use crate::kinds::{Cluster, ClusterState, Dataset, DatasetStatus};
+use crate::meta::Condition;
+
+/// The prefix of the value of [`REQUESTED`] when a DataLoad has set the annotation.
+pub const BY_LOAD: &str = "load ";
+/// The prefix of the value of [`REQUESTED`] when a hub restore has set the annotation.
+pub const BY_HUB_RESTORE: &str = "restored-";
+/// The condition of a dataset whose sources are polled because they were empty or missing.
+pub const AWAITING_FILES: &str = "AwaitingFiles";
+/// Notifications can be lost. So after scans that listed only the notified paths, a full scan is due this long after
+/// the last full scan.
+const FULL_SCAN_INTERVAL: SignedDuration = SignedDuration::from_hours(24);
+/// How long the scan for an operation stays valid while the operation has not started.
+const SCAN_VALIDITY: SignedDuration = SignedDuration::from_mins(10);
+
+/// The request ID of the scan that is due now; `None` if none is due.
+#[must_use]
+pub fn request(dataset: &Dataset, now: Timestamp) -> Option<String> {
+    due(dataset).filter(|due| *due <= now)?;
+    let since = dataset.status.as_ref().and_then(|status| status.scanned_time);
+    let since = since.map(|time| time.to_string()).unwrap_or_default();
+    let by_operations = dataset.status.as_ref().map(|status| status.scan.scans_requested).filter(|count| *count > 0);
+    Some(format!(
+        "{since}/{}{}",
+        requested(dataset),
+        by_operations.map(|count| format!("/{count}")).unwrap_or_default()
+    ))
+}
+
+/// When [`request`] starts returning a scan if the dataset does not change; `None` if never.
+#[must_use]
+pub fn due(dataset: &Dataset) -> Option<Timestamp> {
+    full_scan_due(dataset).into_iter().chain(dataset.status.as_ref().and_then(scan_due_for_change)).min()
+}
+
+/// When a scan is due for a reason other than a reported change.
+fn full_scan_due(dataset: &Dataset) -> Option<Timestamp> {
+    const IMMEDIATELY: Option<Timestamp> = Some(Timestamp::MIN);
+    let Some(status) = &dataset.status else { return IMMEDIATELY };
+    let unknown = status.observed_generation != dataset.metadata.generation || status.root.is_none();
+    // A requested scan that has failed is still running, and stays due until it succeeds.
+    let is_asked_for = status.scan.has_open_request() || (status.scan.scans_requested > 0 && status.scan.is_running());
+    if unknown || is_asked_for || requested(dataset) != status.scan.rescan_handled {
+        return IMMEDIATELY;
+    }
+    let last = status.scan.full_scan_time.or(status.scanned_time)?;
+    let intervals =
+        [every(&dataset.metadata), poll_interval(status), status.scan.full_scan_time.map(|_| FULL_SCAN_INTERVAL)];
+    let periodic = intervals.into_iter().flatten().min().and_then(|interval| last.checked_add(interval).ok());
+    let by_rule = status.protection.as_ref().and_then(|protection| protection.scan_time).filter(|time| *time > last);
+    periodic.into_iter().chain(by_rule).min()
+}
+
+/// Decides whether the scan that has begun in `status` may be partial, because only reported changes made it due. If
+/// so, returns the root of the last scan and the prefixes of the changed paths.
+pub(super) fn partial(dataset: &Dataset, status: &DatasetStatus, now: Timestamp) -> Option<(String, Vec<String>)> {
+    let prefixes = changes::prefixes(status, status.scan.listed_changes, status.scan.listing_changes?);
+    let is_partial = !prefixes.is_empty() && status.is_scanned() && full_scan_due(dataset).is_none_or(|due| due > now);
+    if !is_partial {
+        return None;
+    }
+    Some((status.scanned_root.clone()?, prefixes))
+}
+
+/// When the dataset got the condition [`AWAITING_FILES`], if it has it.
+pub(super) fn awaiting_files_since(status: &DatasetStatus) -> Option<Timestamp> {
+    Some(status.conditions.iter().find(|condition| condition.kind == AWAITING_FILES)?.last_transition_time)
+}
+
+/// The interval at which empty or missing sources are polled. Each scan costs the hubs a few writes, so the interval
+/// grows: 5 s at first, 30 s after one hour, and 5 min after ten hours.
+fn poll_interval(status: &DatasetStatus) -> Option<SignedDuration> {
+    let waited = status.scanned_time?.duration_since(awaiting_files_since(status)?);
+    Some((waited / 120).clamp(MIN_INTERVAL, SignedDuration::from_mins(5)))
+}
+
+/// The value of the rescan annotation; empty if it is absent.
+pub(crate) fn requested(dataset: &Dataset) -> String {
+    dataset.metadata.annotations.get(REQUESTED).cloned().unwrap_or_default()
+}
+
+/// Whether a user has asked for a scan that has not finished yet.
+pub(super) fn is_requested_by_user(dataset: &Dataset) -> bool {
+    let request = requested(dataset);
+    dataset.status.as_ref().is_some_and(|status| status.scan.rescan_handled != request)
+        && ![BY_LOAD, BY_HUB_RESTORE].iter().any(|prefix| request.starts_with(prefix))
+}
+
+/// When to scan for a reported change that the last scan may have missed. Changes come in bursts, so such scans are at
+/// least [`MIN_INTERVAL`] apart.
+fn scan_due_for_change(status: &DatasetStatus) -> Option<Timestamp> {
+    if !status.scan.has_pending_change() {
+        return None;
+    }
+    let debounce_ends = status.scanned_time.and_then(|time| time.checked_add(MIN_INTERVAL).ok());
+    match status.scan.phase() {
+        ScanPhase::Running => Some(Timestamp::MIN),
+        _ => Some(debounce_ends.unwrap_or(Timestamp::MIN)),
+    }
+}
+
+/// Like [`record_change`], but the scan does not wait for the usual pause between scans. Returns the value that
+/// `listed_changes` will have once a scan covers the change.
+pub(crate) fn request_soon(status: &mut DatasetStatus) -> u64 {
+    record_change(status);
+    if !status.scan.is_running() {
+        status.scan.request();
+    }
+    status.scan.source_changes
+}
+
+/// Why the sources cannot be scanned at present.
+pub(crate) fn problem(status: &DatasetStatus, clusters: &BTreeMap<String, Cluster>) -> Option<String> {
+    scanner(status, clusters).err().or_else(|| not_scanned_message(status))
+}
+
+/// The message of the `Scanned` condition, unless the last scan has succeeded.
+fn not_scanned_message(status: &DatasetStatus) -> Option<String> {
+    if status.is_scanned() {
+        return None;
+    }
+    scanned_condition(status).map(|condition| condition.message.clone())
+}
+
+/// Requests a scan before an operation starts, so that the operation does not mistake an outdated copy for the current
+/// version. Returns a message while the operation must wait for the scan.
+///
+/// If the sources cannot be scanned, the operation goes ahead with the copies, and its remark says so.
+pub fn scan_first(
+    operation: &mut OperationStatus,
+    status: &mut DatasetStatus,
+    clusters: &BTreeMap<String, Cluster>,
+    now: Timestamp,
+) -> Option<String> {
+    // An old scan is discarded, because the operation may have been queued for hours since it ran.
+    operation.scan.take_if(|scan| scan.answered_time.is_some_and(|time| now.duration_since(time) > SCAN_VALIDITY));
+    let scanner = scanner(status, clusters).map(str::to_owned);
+    let scan = operation.scan.get_or_insert_with(|| {
+        let number = if scanner.is_ok() { status.scan.request() } else { status.scan.scans_requested };
+        RequestedScan { number, ..RequestedScan::default() }
+    });
+    if scan.answered_time.is_some() {
+        return None;
+    }
+    let problem = match scanner {
+        Ok(scanner) if !status.scan.has_answered(scan.number) => {
+            return Some(format!("waiting until {scanner} has listed the dataset's sources"));
+        }
+        Ok(_) => not_scanned_message(status),
+        Err(why) => Some(why),
+    };
+    (scan.answered_time, scan.remark) = (Some(now), Some(version_remark(status, problem.as_deref())));
+    None
+}
+
+/// A remark for an operation's status: which version it has taken from a copy, and when the sources last had that
+/// version.
+pub(crate) fn version_remark(status: &DatasetStatus, problem: Option<&str>) -> String {
+    let root: String = status.root.iter().flat_map(|root| root.chars().take(12)).collect();
+    let time = version_time(status);
+    match problem {
+        None => format!("the sources had version {root} at {time}"),
+        Some(why) => format!("took version {root} of {time}, because the sources could not be listed ({why})"),
+    }
+}
+
+/// When the sources last had the current version.
+pub(crate) fn version_time(status: &DatasetStatus) -> String {
+    let copied = || {
+        status.homes.iter().filter(|home| Some(&home.root) == status.root.as_ref()).map(|home| home.verified_time).min()
+    };
+    // Sources that are unexpectedly empty are still scanned, but the time of such a scan says nothing about this
+    // version.
+    let is_unexpectedly_empty = !status.is_scanned() && awaiting_files_since(status).is_some();
+    let scanned = if is_unexpectedly_empty { None } else { status.scanned_time };
+    scanned.or_else(copied).map_or_else(|| "an unknown time".to_owned(), |time| format!("{time:.0}"))
+}
+
+fn scanned_condition(status: &DatasetStatus) -> Option<&Condition> {
+    status.conditions.iter().find(|condition| condition.kind == scanned::CONDITION)
+}
+
+/// When the first scan listed the sources, if it is still reading the metadata of their objects.
+pub(crate) fn reading_metadata_since(dataset: &Dataset) -> Option<Timestamp> {
+    let condition = scanned_condition(dataset.status.as_ref()?)?;
+    (condition.reason == scanned::READING_METADATA && condition.observed_generation == dataset.metadata.generation)
+        .then_some(condition.last_transition_time)
+}
+
+/// The cluster that would scan the sources now, or why none would.
+fn scanner<'a>(status: &'a DatasetStatus, clusters: &BTreeMap<String, Cluster>) -> Result<&'a str, String> {
+    if let Some(engine) = status.engines.iter().find(|engine| engine.source && !engine.ready) {
+        return Err(format!("{} is not ready", engine.name));
+    }
+    if let Some(never) =
+        scanned_condition(status).filter(|it| [scanned::NO_MOUNTS, scanned::UNSUPPORTED].contains(&&*it.reason))
+    {
+        return Err(never.message.clone());
+    }
+    let name = status.source_cluster.as_deref().ok_or("no cluster has ever listed them")?;
+    match clusters.get(name).map(Cluster::state) {
+        Some(ClusterState::Ready | ClusterState::Suspect) => Ok(name),
+        _ => Err(format!("cluster {name} is not connected")),
+    }
+}
+
+/// The message for an operation that waits until the reported changes are scanned. `None` if no change is pending, or
+/// the sources cannot be scanned.
+#[must_use]
+pub fn pending_scan(status: &DatasetStatus, clusters: &BTreeMap<String, Cluster>) -> Option<String> {
+    if !status.scan.has_pending_change() || !status.is_scanned() {
+        return None;
+    }
+    let scanner = scanner(status, clusters).ok()?;
+    Some(format!("waiting until {scanner} has listed the changes to the dataset's sources"))
+}
+
+/// The message for a pass that waits for a running scan. If the pass went ahead, the scan's older listing would be
+/// recorded after the pass's newer one.
+pub(crate) fn running_scan(dataset: &Dataset, clusters: &BTreeMap<String, Cluster>, now: Timestamp) -> Option<String> {
+    let status = dataset.status.as_ref().filter(|status| status.is_scanned() && status.scan.is_running())?;
+    let scanner = request(dataset, now).and(scanner(status, clusters).ok())?;
+    Some(format!("waiting until {scanner} has listed the dataset's sources"))
+}
+
+/// Whether it is a fault to find no files at the sources. The mount point of an unmounted volume is an empty directory,
+/// and recording that as a version would replace good copies and backups.
+#[must_use]
+pub fn expects_files(dataset: &Dataset) -> bool {
+    let has_files =
+        |status: &DatasetStatus| status.files > 0 && status.observed_generation == dataset.metadata.generation;
+    dataset.status.as_ref().is_some_and(has_files)
+        && dataset.spec.access_modes.iter().all(|mode| mode == "ReadOnlyMany")
+        && mount_endpoints(dataset).iter().any(|source| source.uri.is_local())
+}
+
+/// Why the running scan was started.
+pub(super) fn cause(dataset: &Dataset) -> Cause {
+    if !dataset.status.as_ref().is_some_and(|status| status.scan.has_pending_change()) {
+        Cause::Scan
+    } else if dataset.spec.access_modes.iter().all(|mode| mode == "ReadOnlyMany") {
+        Cause::Notification
+    } else {
+        Cause::Write
+    }
+}
+
+/// Starts the scan for reported changes at once, without waiting for further changes. Returns whether the status
+/// changed.
+pub fn expedite(status: &mut DatasetStatus) -> bool {
+    let is_waiting = status.scan.has_pending_change() && !status.scan.is_running();
+    if is_waiting {
+        status.scan.begin();
+    }
+    is_waiting
+}
+
+/// Why the last scan failed, if it did.
+#[must_use]
+pub fn failure(status: &DatasetStatus) -> Option<&str> {
+    scanned_condition(status).filter(|it| it.reason == scanned::SOURCE_UNREADABLE).map(|it| it.message.as_str())
+}

@@ -1,0 +1,62 @@
+//! Scans of the keys that notifications have named, and the full scans between them.
+
+use jiff::SignedDuration;
+
+use super::*;
+
+/// The prefixes of the scan that is assigned at `second`.
+fn scan_at(world: &mut World, second: i64) -> Option<Vec<String>> {
+    world.now = Timestamp::from_second(second).unwrap();
+    world.plan().assignments.into_iter().find_map(|(_, work)| match work.0 {
+        Work::Scan(scan) => Some(scan.changes.unwrap_or_default().1),
+        _ => None,
+    })
+}
+
+fn notified() -> World {
+    let mut world = World::new("s3://bucket/x", &["a"]);
+    world.scanned();
+    rescan::record_paths(world.dataset.status.as_mut().unwrap(), &["key".to_owned()]);
+    world
+}
+
+#[test]
+fn partial_scans_do_not_postpone_the_full_one() {
+    for (every, due) in [(None, 24 * 3600), (Some("10m"), 600)] {
+        let mut world = notified();
+        world.dataset.metadata.annotations.extend(every.map(|every| (rescan::EVERY.to_owned(), every.to_owned())));
+        assert_eq!(scan_at(&mut world, 500).unwrap(), ["key"]);
+        list_again(&mut world, "other");
+        assert_eq!([scan_at(&mut world, due - 1), scan_at(&mut world, due)], [None, Some(Vec::new())]);
+        list_again(&mut world, "other");
+        assert_eq!(world.dataset.status.unwrap().scan.full_scan_time, None);
+    }
+}
+
+#[test]
+fn a_rescan_request_makes_a_running_partial_scan_a_full_one() {
+    let mut world = notified();
+    assert_eq!(scan_at(&mut world, 5).unwrap(), ["key"]);
+    world.dataset.status = Some(world.plan().status);
+    world.dataset.metadata.annotations.insert(rescan::REQUESTED.to_owned(), "now".to_owned());
+    assert_eq!(scan_at(&mut world, 6), Some(Vec::new()));
+}
+
+#[test]
+fn a_first_scan_that_reads_metadata_has_totals_but_no_version_and_keeps_the_time_of_its_listing() {
+    let mut world = World::new("s3://bucket/d", &["a"]);
+    world.dataset.status = Some(world.plan().status);
+    world.now += SignedDuration::from_secs(5);
+    let (listed_time, listed) = (world.now, Some(Totals { files: 3, directories: 1, bytes: 4096 }));
+    let report = ScanReport { generation: 1, request: "/".into(), listed, ..ScanReport::default() };
+    world.add_report("a", "scan", Report::Scan(report));
+    for _ in 0..2 {
+        let next = world.plan();
+        assert_eq!((next.assignments.len(), next.status.total_bytes, &next.status.root), (1, 4096, &None));
+        world.dataset.status = Some(next.status);
+        world.now += SignedDuration::from_secs(5);
+    }
+    world.scanned();
+    assert_eq!(rescan::reading_metadata_since(&world.dataset), None);
+    assert_eq!(world.dataset.status.unwrap().scanned_time, Some(listed_time));
+}

@@ -1,0 +1,174 @@
+//! ③ Copy rules and drains. One reconcile of a dataset goes through these steps:
+//!
+//! 1. [`tasks`] records the results of the operations that have ended.
+//! 2. [`choice`] chooses the Storages.
+//! 3. [`accepted`] finds the version that all copies must have. That version becomes a
+//!    [restore point](crate::copies::versions::restore_points).
+//! 4. [`needs`] says what each copy lacks, and [`copies`] starts the operations, within the limits of the [`alarm`].
+//! 5. [`surplus`] removes the copies that are no longer needed, if [`crate::copies::last_copy`] allows it.
+//!
+//! A rule copies nothing itself. It has the sources scanned periodically, and starts ordinary syncs and verifications.
+//! Only one copy at a time is synced from the sources, and the other copies then get the same version from it. A drain
+//! is treated as a rule that excludes one Storage.
+//!
+//! Invariants: a plan depends on the time only through deadlines, so an unchanged dataset causes no write to the store;
+//! a rule removes only the copies that it made, and a drain only the copies in its Storage.
+
+mod accepted;
+mod alarm;
+mod choice;
+mod context;
+mod copies;
+mod needs;
+mod preview;
+mod surplus;
+mod tasks;
+
+use jiff::{SignedDuration, Timestamp};
+
+use self::choice::Choice;
+pub use self::context::{Actions, Inputs, Start, Urgency};
+use self::context::{Request, State, Unmet};
+use self::copies::CopyState;
+pub use self::preview::preview;
+pub use self::tasks::{not_admitted, started};
+use crate::copies::versions::restore_points;
+use crate::kinds::dataset::RuleState;
+use crate::kinds::{Dataset, DatasetStatus};
+use crate::manifest::Digest;
+
+/// The bounds of the default pause between two listings of a source.
+const MIN_PAUSE: SignedDuration = SignedDuration::from_secs(10);
+const MAX_PAUSE: SignedDuration = SignedDuration::from_mins(10);
+/// About how many scans all rules together start per second. Rules with their own interval are not limited by this.
+const SCANS_A_SECOND: usize = 5;
+/// While rules select at most this many datasets, a new or changed rule has their sources scanned at once.
+const FEW_DATASETS: usize = 1000;
+
+/// Edits the status of a dataset, and says which operations to start and to cancel.
+#[must_use]
+pub fn plan(inputs: &Inputs<'_>, status: &mut DatasetStatus) -> Actions {
+    let is_draining = |name: &String| inputs.storages.get(name).is_some_and(|storage| storage.spec.draining);
+    if inputs.rules.is_empty() && status.protection.is_none() && !status.homes.iter().any(|it| is_draining(&it.storage))
+    {
+        restore_points::record(status, None, inputs.now);
+        restore_points::expire(status, inputs.now);
+        return Actions::default();
+    }
+    let mut state = State::new(inputs, Dataset { status: Some(std::mem::take(status)), ..inputs.dataset.clone() });
+    let requests = Request::all(&state);
+    tasks::collect(&mut state);
+    let choices: Vec<Choice> = requests.iter().map(|request| choice::choose(&mut state, request)).collect();
+    let is_new = |request: &Request| !state.protection.rules.iter().any(|known| known.observed == request.observed);
+    let has_new_rule = requests.iter().any(|request| request.follows() && is_new(request));
+
+    let copies = copies::plan(&mut state, &requests, &choices);
+    schedule_scan(&mut state, &requests, has_new_rule);
+    let is_complete = requests.iter().zip(&choices).all(|(request, choice)| choice.is_enough(request))
+        && copies.iter().all(|copy| copy.is_complete);
+    let judged = requests.iter().zip(choices).map(|(request, choice)| judge(&state, request, choice, &copies));
+    state.protection.rules = judged.collect();
+    surplus::plan(&mut state, is_complete);
+
+    let is_active = !requests.is_empty()
+        || state.protection.drain_problem.is_some()
+        || state.protection.tasks.iter().any(|task| task.running);
+    let State { dataset, protection, actions, .. } = state;
+    *status =
+        DatasetStatus { protection: is_active.then(|| Box::new(protection)), ..dataset.status.unwrap_or_default() };
+    actions
+}
+
+/// Computes the status of one rule: its Storages, and why the rule is not met, if it is not.
+fn judge(state: &State<'_>, request: &Request, choice: Choice, copies: &[CopyState]) -> RuleState {
+    let status = state.status();
+    let mut unmet = Vec::from_iter(choice.shortage(request).map(Unmet::stalled));
+    if status.root.is_none() {
+        unmet.push(match status.source_problem() {
+            Some(why) => Unmet::stalled(format!("its sources cannot be listed: {why}")),
+            None => Unmet::for_now("waiting until its sources are listed"),
+        });
+    } else {
+        unmet.extend(choice.outages.iter().cloned());
+        let own = copies.iter().filter(|copy| choice.storages.contains(&copy.storage));
+        unmet.extend(own.filter_map(|copy| copy.unmet.clone()));
+    }
+    if unmet.is_empty() && request.follows() {
+        let (kept, current) = (state.protection.version, status.version);
+        unmet.extend(match status.source_problem() {
+            Some(_) if kept != current => {
+                Some(Unmet::stalled(format!("version {current} was only at the source; the copies have {kept}")))
+            }
+            None if kept != current => Some(Unmet::for_now(format!("copying version {current}"))),
+            None if !status.scan.has_answered(state.protection.awaited_scan) => {
+                Some(Unmet::for_now("listing its sources"))
+            }
+            _ => None,
+        });
+    }
+    let stalled = unmet.iter().any(|unmet| unmet.needs_user);
+    let mut texts: Vec<String> = unmet.into_iter().map(|unmet| unmet.message).collect();
+    texts.dedup();
+    RuleState {
+        rule: request.name.clone(),
+        observed: request.observed.clone(),
+        wanted: request.spec.copies,
+        storages: choice.storages,
+        problem: (!texts.is_empty()).then(|| texts.join("; ")),
+        stalled,
+    }
+}
+
+/// Sets the time of the next scan of the sources, once the previous scan has ended.
+fn schedule_scan(state: &mut State<'_>, requests: &[Request], has_new_rule: bool) {
+    let (inputs, status) = (state.inputs, state.status());
+    let last = status.scan.full_scan_time.or(status.scanned_time);
+    let following = || requests.iter().filter(|request| request.follows());
+    let is_polled =
+        following().next().is_some() && !state.dataset.sources().is_empty() && status.source_outage.is_none();
+    let last = match last {
+        Some(last) if is_polled => last,
+        _ => {
+            state.protection.scan_time = None;
+            return;
+        }
+    };
+    let due = state.protection.scan_time;
+    // A sync that reads the sources lists them itself, so no scan is scheduled while it runs.
+    let is_listing = state.protection.tasks.iter().any(|task| task.running && task.reads_source);
+    if has_new_rule || due.is_none_or(|due| due <= last) {
+        let quiet = status.current_version().map_or(SignedDuration::ZERO, |version| last.duration_since(version.time));
+        let took = due.map_or(SignedDuration::ZERO, |due| last.duration_since(due));
+        let adaptive = (quiet / 20).max(took.saturating_mul(5)).clamp(MIN_PAUSE, MAX_PAUSE).max(share(&inputs));
+        let pause = following().map(|request| request.spec.interval().unwrap_or(adaptive)).min().unwrap_or(adaptive);
+        // With many datasets, the first pause is counted from now. Otherwise all sources that were last scanned long
+        // ago would be scanned at once.
+        let from = if inputs.protected > FEW_DATASETS && (has_new_rule || due.is_none()) { inputs.now } else { last };
+        state.protection.scan_time = from.checked_add(pause).ok();
+    }
+    if is_listing {
+        state.protection.scan_time = None;
+    } else if has_new_rule && inputs.protected <= FEW_DATASETS && state.protection.version > 0 {
+        let status = state.status_mut();
+        crate::routing::availability::request_scan(status);
+        state.protection.awaited_scan = state.status().scan.scans_requested;
+    }
+}
+
+/// The pause between scans that keeps all rules within [`SCANS_A_SECOND`]. It varies with the dataset's uid, so that
+/// datasets are not all scanned at the same time.
+fn share(inputs: &Inputs<'_>) -> SignedDuration {
+    let hash = Digest::of(inputs.dataset.metadata.uid.as_bytes());
+    let spread = i64::from(u16::from_le_bytes([hash.as_bytes()[0], hash.as_bytes()[1]]));
+    let round = i64::try_from(inputs.protected / SCANS_A_SECOND).unwrap_or_default();
+    SignedDuration::from_secs(round / 2 + round * spread / i64::from(u16::MAX))
+}
+
+/// When a dataset has to be reconciled for its protection, if nothing happens until then.
+#[must_use]
+pub fn due(status: &DatasetStatus) -> Option<Timestamp> {
+    status.protection.as_ref().map_or_else(|| restore_points::next_expiry(status), |protection| protection.next_time)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,37 @@
+//! ③ Chooses the *accepted version*, which is the version that all copies of a rule are synced to.
+
+use super::alarm;
+use super::context::State;
+use crate::kinds::dataset::history::Version;
+use crate::kinds::{Home, HomeState};
+
+/// Chooses and records the accepted version. It is the latest version in a chosen copy, in a copy that a rule made, or
+/// in a copy that is being drained. A version that is only at the sources or in other copies has not passed the alarm
+/// yet. Returns `None` if no copy can supply a version.
+pub(super) fn update(state: &mut State<'_>, chosen: &[String]) -> Option<Version> {
+    let accepted = choose(state, chosen)?;
+    if accepted.number != state.protection.version {
+        alarm::note_new_version(state, chosen, &accepted);
+        (state.protection.version, state.protection.files) = (accepted.number, accepted.files);
+    }
+    Some(accepted)
+}
+
+fn choose(state: &State<'_>, chosen: &[String]) -> Option<Version> {
+    let status = state.status();
+    let is_leaving = |home: &&Home| !home.rule.is_empty() || state.is_draining(home);
+    let homes = chosen.iter().filter_map(|name| state.mirror(name)).chain(status.homes.iter().filter(is_leaving));
+    let complete = homes.filter(|home| home.state == HomeState::Ready);
+    let mut candidates: Vec<&Version> = complete.filter_map(|home| status.version_of(&home.root)).collect();
+    candidates.extend(status.version_numbered(state.protection.version));
+    if status.rollback.is_some() {
+        candidates.extend(status.current_version());
+    }
+    candidates.retain(|version| state.is_readable(version));
+    if candidates.is_empty() && !state.can_read_sources() {
+        // For a new copy, an earlier version is better than none. A copy that has a later version is not synced back to
+        // it.
+        candidates.extend(status.versions.iter().filter(|version| state.is_readable(version)));
+    }
+    candidates.into_iter().max_by_key(|version| status.recency(version)).cloned()
+}

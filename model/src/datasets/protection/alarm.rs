@@ -1,0 +1,96 @@
+//! ③ The damage alarm: copies do not follow a change of the sources that looks like damage, until a user accepts the
+//! change or rolls back.
+//!
+//! No threshold can tell damage from intended changes, so the real protection comes from restore points. The alarm only
+//! alerts a user while the copies are still good. One pass may replace or remove half of the files, and all passes
+//! within [`REMOVAL_WINDOW`] together may remove half of the files.
+
+use jiff::SignedDuration;
+
+use super::context::{Need, State};
+use crate::kinds::DataMigrate;
+use crate::kinds::datamigrate::RECENTLY_REMOVED;
+use crate::kinds::dataset::history::Version;
+use crate::kinds::dataset::{CopyTask, Peak};
+use crate::reason::Reason;
+use crate::transfer::UNLIMITED;
+
+/// The period in which the removals of several passes are added up.
+const REMOVAL_WINDOW: SignedDuration = SignedDuration::from_hours(6);
+/// One pass may always replace this many files, even if that is more than half of the dataset.
+const FEW_FILES: u64 = 4;
+
+/// Whether a task's last pass refused to copy a change because the change looked like damage.
+pub(super) fn has_refused(task: &CopyTask) -> bool {
+    [Reason::TooManyDeletions, Reason::TooManyReplacements, Reason::SourceEmpty].contains(&task.reason)
+}
+
+/// Records the baseline against which later passes are compared. Call it before `version` becomes the accepted version.
+pub(super) fn note_new_version(state: &mut State<'_>, chosen: &[String], version: &Version) {
+    let is_unattended = state.has_read_source || chosen.iter().any(|storage| state.has_follower(storage));
+    let (now, protection) = (state.inputs.now, &mut state.protection);
+    protection.previous = if is_unattended { protection.version } else { 0 };
+    let mut peak = protection.peak.unwrap_or_default();
+    if peak.files == protection.files {
+        peak.time = now;
+    }
+    // The peak is reset if more than half of the files are gone, because only a user can have allowed that.
+    let is_shrinking = (peak.files / 2..peak.files).contains(&version.files);
+    if !is_shrinking || now.duration_since(peak.time) >= REMOVAL_WINDOW {
+        peak = Peak { files: version.files, time: now };
+    }
+    protection.peak = Some(peak);
+}
+
+/// Sets how many files a rule's sync into a Storage may replace or remove.
+pub(super) fn limit(state: &State<'_>, storage: &str, need: Need, operation: &mut DataMigrate) {
+    let (protection, home, spec) = (&state.protection, state.mirror(storage), &mut operation.spec);
+    let half = |files: u64| (files > 0).then(|| (files / 2).max(FEW_FILES));
+    let files = home.map_or(0, |home| home.files);
+    match need {
+        // The limit is based on the accepted version, so it also applies to a new copy while all other copies are
+        // unreachable.
+        Need::Source => {
+            spec.max_replace = half(protection.files).or(half(files));
+            let removed = protection.peak.map_or(0, |peak| peak.files.saturating_sub(files));
+            if files > 0 && removed > 0 {
+                operation.metadata.annotations.insert(RECENTLY_REMOVED.to_owned(), removed.to_string());
+            }
+        }
+        Need::Version(_) => {
+            spec.max_delete = Some(UNLIMITED);
+            let previous = state.status().version_numbered(protection.previous);
+            if previous.zip(home).is_some_and(|(previous, home)| previous.has_root(&home.root)) {
+                // The limit is checked again, because the pass that fetched the version may have copied more changes
+                // than the scan before it had seen.
+                spec.max_replace = half(files);
+            } else {
+                spec.allow_empty = true;
+            }
+        }
+        Need::Import(_) | Need::Verification => {}
+    }
+}
+
+/// The alarm's message: what a task has refused, the command that accepts the change, and the command that rolls back.
+pub(super) fn describe(state: &State<'_>, task: &CopyTask) -> String {
+    let (meta, status, storage) = (&state.dataset.metadata, state.status(), &task.storage);
+    let name = &meta.name;
+    let namespace = if meta.namespace == "default" { String::new() } else { format!(" -n {}", meta.namespace) };
+    let (fact, _) = task.message.split_once("; ").unwrap_or((&task.message, ""));
+    let own = state.mirror(storage);
+    let files = state.protection.peak.map_or(0, |peak| peak.files).max(own.map_or(0, |home| home.files));
+    let empty = if status.files == 0 || task.reason == Reason::SourceEmpty { " --allow-empty" } else { "" };
+    let accept = format!("fluvial sync {name}{namespace} --to {storage} --max-delete {files}{empty}");
+
+    let held = own.and_then(|home| status.version_of(&home.root)).or(status.version_numbered(state.protection.version));
+    let number = held.map_or(0, |version| version.number);
+    let mut homes = own.into_iter().chain(&status.homes);
+    let holder = held.and_then(|version| homes.find(|home| home.has_files_of(version)));
+    let holder = holder.map_or(storage, |home| &home.storage);
+    let go_back = format!("fluvial cutover {name}@{number}{namespace} --to {holder} --source-lost");
+    format!(
+        "the copies stay at version {number} ({fact}); if the change is meant, run `{accept}`; if it is damage, go back with \
+         `{go_back}`, or to an earlier restore point"
+    )
+}

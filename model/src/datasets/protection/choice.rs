@@ -1,0 +1,314 @@
+//! ③ Chooses the Storages for a rule's copies. A copy stays in its Storage until the rule excludes that Storage, or
+//! until the Storage has been unreachable or failing for long enough and another can take its place.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use jiff::{SignedDuration, Timestamp};
+
+use super::context::{Request, State, Unmet};
+use super::tasks::is_faulty;
+use crate::copies::claims::Hold;
+use crate::display::human_bytes;
+use crate::grants::Need;
+use crate::kinds::cluster::ZONE_LABEL;
+use crate::kinds::{Site, Storage};
+use crate::meta::ConditionStatus;
+use crate::readiness::STALLED;
+use crate::reason::Reason;
+use crate::routing::sites::Sites;
+use crate::routing::{route, sites};
+
+/// How long a Storage must have been reachable again before it replaces another. A shorter `replaceAfter` of the rule
+/// shortens this time.
+const SETTLE: SignedDuration = SignedDuration::from_mins(10);
+/// A Storage that already has a copy is replaced after this many consecutive failures that it has caused.
+const MAX_FAULTS: u32 = 5;
+/// The most Storages that the message about a shortage names.
+const NAMED: usize = 5;
+
+/// Why a rule has not chosen a Storage.
+pub(super) enum Rejection {
+    NotSelected,
+    /// One entry for all selected Storages that the namespace is not granted, because it may not see their names. The
+    /// text is advice for the user.
+    OthersNotGranted(String),
+    Unfit(String),
+}
+
+impl fmt::Display for Rejection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NotSelected => f.write_str("the rule does not select it"),
+            Self::OthersNotGranted(advice) => write!(f, "{}: {advice}", Reason::NotGranted),
+            Self::Unfit(why) => f.write_str(why),
+        }
+    }
+}
+
+/// The Storages of one rule.
+pub(super) struct Choice {
+    pub(super) storages: Vec<String>,
+    /// Why each of the other Storages was not chosen, by name.
+    pub(super) reasons: BTreeMap<String, Rejection>,
+    /// For each chosen Storage that is unreachable, a message that says whether and when it will be replaced.
+    pub(super) outages: Vec<Unmet>,
+}
+
+impl Choice {
+    pub(super) fn is_enough(&self, request: &Request) -> bool {
+        self.storages.len() >= request.spec.copies as usize
+    }
+
+    /// Why fewer Storages were chosen than the rule asks for. `None` if there are enough.
+    pub(super) fn shortage(&self, request: &Request) -> Option<String> {
+        let explain = |(name, rejection): (&String, &Rejection)| match rejection {
+            Rejection::NotSelected => None,
+            Rejection::OthersNotGranted(advice) => Some(advice.clone()),
+            Rejection::Unfit(why) => Some(format!("{name}: {why}")),
+        };
+        let mut reasons: Vec<String> = self.reasons.iter().filter_map(explain).collect();
+        let more = reasons.len().saturating_sub(NAMED);
+        reasons.truncate(NAMED);
+        if more > 0 {
+            reasons.push(format!("and {more} more"));
+        }
+        let why = if !reasons.is_empty() {
+            reasons.join("; ")
+        } else if self.reasons.is_empty() {
+            "create another with `fluvial storage create`".to_owned()
+        } else {
+            "the rule selects no others".to_owned()
+        };
+        let (found, wanted) = (self.storages.len(), request.spec.copies);
+        (!self.is_enough(request)).then(|| format!("only {found} of {wanted} copies have a Storage ({why})"))
+    }
+}
+
+/// A Storage that the rule allows.
+struct Candidate<'a> {
+    storage: &'a Storage,
+    /// The Storage's failure domain: its value for `spreadBy`, or its name if the rule has no `spreadBy`.
+    domain: String,
+    /// Whether the Storage has a mirror of the dataset that holds a version.
+    has_copy: bool,
+    /// Why the Storage cannot take a new copy now.
+    obstacle: Option<String>,
+    /// Whether the Storage's last outage, if any, ended long enough ago.
+    is_settled: bool,
+}
+
+impl Candidate<'_> {
+    fn name(&self) -> &String {
+        &self.storage.metadata.name
+    }
+}
+
+pub(super) fn choose(state: &mut State<'_>, request: &Request) -> Choice {
+    let (mut candidates, mut reasons) = candidates(state, request);
+    let wanted = request.spec.copies as usize;
+    let earlier = state.protection.rules.iter().find(|known| known.rule == request.name);
+    let earlier = earlier.map(|known| known.storages.clone()).unwrap_or_default();
+    let mut kept: Vec<Candidate<'_>> = candidates.extract_if(.., |it| earlier.contains(it.name())).collect();
+    kept.sort_by_key(|it| (it.storage.outage().is_some(), !it.has_copy));
+    let mut chosen: Vec<Candidate<'_>> = Vec::new();
+    let fits = |chosen: &[Candidate<'_>], it: &Candidate<'_>| chosen.iter().all(|other| other.domain != it.domain);
+    for candidate in kept {
+        if chosen.len() < wanted && fits(&chosen, &candidate) {
+            chosen.push(candidate)
+        } else {
+            candidates.push(candidate)
+        }
+    }
+    while chosen.len() < wanted
+        && let Some(at) = candidates.iter().position(|it| it.obstacle.is_none() && fits(&chosen, it))
+    {
+        chosen.push(candidates.remove(at));
+    }
+
+    let mut outages = Vec::new();
+    for at in 0..chosen.len() {
+        let held = chosen.remove(at);
+        let deadline = replace_time(state, request, &held);
+        let is_due = deadline.is_some_and(|deadline| state.has_passed(deadline));
+        let is_fit = |it: &Candidate<'_>| it.obstacle.is_none() && fits(&chosen, it);
+        let substitute = candidates.iter().position(|it| is_fit(it) && (it.is_settled || !held.has_copy));
+        if is_due && let Some(found) = substitute {
+            chosen.insert(at, std::mem::replace(&mut candidates[found], held));
+            continue;
+        }
+        if let Some(outage) = held.storage.outage() {
+            let mut outlook = match deadline {
+                None => Unmet::for_now("most Storages are out of the hub's reach, so none is replaced"),
+                Some(_) if !candidates.iter().any(is_fit) => Unmet::stalled("no other can take its place"),
+                Some(_) if is_due => Unmet::for_now("the others have not been back for long enough to take its place"),
+                Some(deadline) => Unmet::for_now(format!("it is replaced at {deadline:.0}")),
+            };
+            outlook.message.insert_str(0, &format!("Storage {} is unreachable ({}); ", held.name(), outage.message));
+            outages.push(outlook);
+        }
+        chosen.insert(at, held);
+    }
+
+    for other in candidates {
+        let why = other.obstacle.clone().unwrap_or_else(|| match chosen.iter().find(|it| it.domain == other.domain) {
+            Some(rival) => format!("it has the same {} as {}", request.spec.spread_by, rival.name()),
+            None => "enough others come first".to_owned(),
+        });
+        reasons.insert(other.name().clone(), Rejection::Unfit(why));
+    }
+    let mut storages: Vec<String> = chosen.iter().map(|it| it.name().clone()).collect();
+    storages.sort();
+    Choice { storages, reasons, outages }
+}
+
+/// When a chosen Storage is replaced if its outage or its failures continue. `None` if no replacement is planned.
+fn replace_time(state: &State<'_>, request: &Request, held: &Candidate<'_>) -> Option<Timestamp> {
+    let faults = state.task(held.name()).filter(|task| is_faulty(task)).map_or(0, |task| task.failures);
+    match held.storage.outage() {
+        Some(_) if !held.has_copy => state.inputs.steady_since,
+        Some(outage) => outage.since.max(state.inputs.steady_since?).checked_add(request.spec.replace_after()).ok(),
+        None => {
+            let limit = if held.has_copy { MAX_FAULTS } else { 1 };
+            if faults >= limit { Some(Timestamp::MIN) } else { None }
+        }
+    }
+}
+
+/// The Storages that the rule allows, best first, and the reason for each Storage that it does not allow.
+fn candidates<'a>(state: &mut State<'a>, request: &Request) -> (Vec<Candidate<'a>>, BTreeMap<String, Rejection>) {
+    let inputs = state.inputs;
+    let sites = Sites::new(&state.dataset, inputs.storages, inputs.clusters);
+    let spread_by = request.spec.spread_by.as_str();
+    let missing = request.spec.storages.names.iter().filter(|name| !inputs.storages.contains_key(*name));
+    let mut reasons: BTreeMap<String, Rejection> =
+        missing.map(|name| (name.clone(), Rejection::Unfit("there is no such Storage".into()))).collect();
+    let mut found = Vec::new();
+    let scope = request.scope(&inputs);
+    for (name, storage) in inputs.storages {
+        let is_named = request.spec.storages.names.contains(name);
+        if let Some(why) = scope.copy_refusal(storage, is_named) {
+            // A Storage is named only if the namespace knows of it already, because it may belong to another team.
+            if is_named || state.mirror(name).is_some() || inputs.grants.allows_storage(scope.namespace, name) {
+                reasons.insert(name.clone(), Rejection::Unfit(why));
+            } else if request.spec.storages.includes(&storage.metadata) {
+                let advice = || {
+                    let any = [Need::Storage("STORAGE".to_owned())];
+                    Rejection::OthersNotGranted(inputs.grants.refusal_of(scope.namespace, "other Storages", &any))
+                };
+                reasons.entry("*".to_owned()).or_insert_with(advice);
+            }
+            continue;
+        }
+        let domain = match spread_by {
+            "" => Some(name.clone()),
+            _ => domain(state, spread_by, &sites.of_target(storage, &storage.spec.cluster), Some(storage)),
+        };
+        let unplaced = || Rejection::Unfit(format!("nothing says which {spread_by} it is in: label it or its cluster"));
+        match exclusion(state, request, storage).map_or_else(|| domain.ok_or_else(unplaced), Err) {
+            Ok(domain) => {
+                let back = storage.status.as_ref().and_then(|status| status.recovered_time);
+                let settled = back.and_then(|time| time.checked_add(request.spec.replace_after().min(SETTLE)).ok());
+                let is_waited_for = inputs.storages.values().any(|other| other.outage().is_some());
+                let is_settled =
+                    settled.is_none_or(|time| time <= inputs.now || (is_waited_for && state.has_passed(time)));
+                let has_copy = state.mirror(name).is_some_and(|home| !home.root.is_empty());
+                found.push(Candidate {
+                    storage,
+                    domain,
+                    has_copy,
+                    obstacle: obstacle(state, storage, has_copy),
+                    is_settled,
+                });
+            }
+            Err(why) => _ = reasons.insert(name.clone(), why),
+        }
+    }
+
+    let sources = if spread_by.is_empty() { Vec::new() } else { route::own_sources(&state.dataset, inputs.storages) };
+    let endpoints = sources.iter().flat_map(|source| source.endpoints.iter().zip(sites.of_source(source)));
+    let mut beside_source: Vec<String> = endpoints
+        .filter(|(_, site)| site.is_known())
+        .filter_map(|(endpoint, site)| domain(state, spread_by, &site, sites.storage_around(endpoint, &site.cluster)))
+        .collect();
+    let is_on_their_server = |it: &&Candidate<'_>| {
+        let own = sites::endpoint_of(it.storage).filter(|own| !own.server().is_empty());
+        let mut all = sources.iter().flat_map(|source| &source.endpoints);
+        own.is_some_and(|own| all.any(|source| sites::is_same_server(source, &own)))
+    };
+    // A Storage on the source's server counts as being in the source's domain, unless that server has Storages of
+    // several domains, as a gateway does.
+    let on_same_server: Vec<&Candidate<'_>> = found.iter().filter(is_on_their_server).collect();
+    if beside_source.is_empty() && on_same_server.iter().all(|it| it.domain == on_same_server[0].domain) {
+        beside_source.extend(on_same_server.first().map(|it| it.domain.clone()));
+    }
+    let rank = |it: &Candidate<'_>| {
+        let (spec, used) = (&it.storage.spec, (inputs.used_bytes)(it.name()));
+        // A rule prefers Storages that already have a copy. A drain avoids them, so that the number of copies stays the
+        // same.
+        let has_any = state.status().homes.iter().any(|home| home.storage == *it.name());
+        let reuse = if request.follows() { !it.has_copy } else { has_any };
+        // Non-negative floats sort in the same order as their bit patterns.
+        let price = spec.price_per_gb_month.map_or(u64::MAX, |price| price.abs().to_bits());
+        let room = spec.capacity_bytes.map_or(u64::MAX, |capacity| capacity.saturating_sub(used));
+        (beside_source.contains(&it.domain), reuse, !it.is_settled, price, std::cmp::Reverse(room), used)
+    };
+    found.sort_by_cached_key(rank);
+    (found, reasons)
+}
+
+/// The failure domain of a site or Storage: its value for the rule's `spreadBy`.
+fn domain(state: &State<'_>, spread_by: &str, site: &Site, storage: Option<&Storage>) -> Option<String> {
+    let cluster = storage.map_or(&site.cluster, |storage| &storage.spec.cluster);
+    let label = |key: &str| {
+        let own = storage.and_then(|storage| storage.metadata.labels.get(key));
+        own.or_else(|| state.inputs.clusters.get(cluster)?.metadata.labels.get(key)).cloned()
+    };
+    // A Storage's own site takes precedence. For prices a folder is where its agent is, but the folder may be on a
+    // volume of another cloud, and fail with that cloud.
+    let site = storage.and_then(sites::of_storage).unwrap_or_default().or(site);
+    let known = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
+    match spread_by {
+        "cloud" if !site.cloud.is_empty() => Some(site.provider().to_owned()),
+        "region" => known(&site.region).map(|it| format!("{}/{it}", site.provider())).or_else(|| label(spread_by)),
+        "zone" => label(ZONE_LABEL).or_else(|| label(spread_by)),
+        "cluster" => known(cluster),
+        key => label(key),
+    }
+}
+
+/// Why a Storage may not hold one of the rule's copies, even if it holds one now.
+fn exclusion(state: &State<'_>, request: &Request, storage: &Storage) -> Option<Rejection> {
+    let name = &storage.metadata.name;
+    let mut homes = state.status().homes.iter().filter(|home| home.storage == *name);
+    let why = match state.mirror(name) {
+        _ if !request.spec.storages.includes(&storage.metadata) => return Some(Rejection::NotSelected),
+        _ if storage.spec.draining => "it is being drained",
+        _ if homes.any(|home| state.dataset.has_source_in(home)) => "its copy is the dataset's source",
+        Some(home) if home.keeping.fills_storage => "its copy takes up all of it, so it can keep no tagged version",
+        Some(home) if let Some(Hold::Conflict(why)) = Hold::of(home) => return Some(Rejection::Unfit(why)),
+        _ => return None,
+    };
+    Some(Rejection::Unfit(why.to_owned()))
+}
+
+/// Why a Storage cannot take a new copy now.
+fn obstacle(state: &State<'_>, storage: &Storage, has_copy: bool) -> Option<String> {
+    let name = &storage.metadata.name;
+    let mut conditions = storage.status.iter().flat_map(|status| &status.conditions);
+    let room = storage.spec.capacity_bytes.map(|capacity| capacity.saturating_sub((state.inputs.used_bytes)(name)));
+    let needed = state.status().total_bytes.saturating_add(state.kept_bytes());
+    if let Some(outage) = storage.outage() {
+        Some(format!("it is unreachable ({})", outage.message))
+    } else if !state.inputs.clusters.get(&storage.spec.cluster).is_some_and(route::is_available) {
+        Some(format!("its cluster {} is not connected", storage.spec.cluster))
+    } else if let Some(failed) = conditions.find(|it| it.kind == STALLED && it.status == ConditionStatus::True) {
+        Some(format!("it cannot be written ({})", failed.message))
+    } else if let Some(task) = state.task(name).filter(|task| is_faulty(task)) {
+        Some(format!("{}: {}", task.reason, task.message))
+    } else if !has_copy && room.is_some_and(|room| room < needed) {
+        Some(format!("it has no room for {}", human_bytes(needed)))
+    } else {
+        None
+    }
+}

@@ -1,0 +1,114 @@
+//! ③ Syncs the chosen copies to the accepted version: starts the operation that each copy needs, and reports each
+//! copy's state.
+
+use super::choice::Choice;
+use super::context::{Need, Request, State, Unmet};
+use super::needs::{self, SyncState};
+use super::{accepted, alarm, tasks};
+use crate::copies::versions::restore_points::{self, Policy};
+
+/// The state of the copy in a chosen Storage.
+pub(super) struct CopyState {
+    pub(super) storage: String,
+    /// Whether the copy is reachable, and has the accepted version and all kept versions.
+    pub(super) is_complete: bool,
+    /// Why the copy is not up to date. `None` also if its Storage is unreachable, which is reported separately.
+    pub(super) unmet: Option<Unmet>,
+}
+
+pub(super) fn plan(state: &mut State<'_>, requests: &[Request], choices: &[Choice]) -> Vec<CopyState> {
+    let mut chosen: Vec<String> = choices.iter().flat_map(|choice| choice.storages.clone()).collect();
+    chosen.sort();
+    chosen.dedup();
+    tasks::prune(state, &chosen);
+    let accepted = accepted::update(state, &chosen);
+    update_restore_points(state, requests);
+    let kept = needs::kept_versions(state);
+    let sync_states: Vec<SyncState> =
+        chosen.iter().map(|storage| needs::sync_state(state, storage, accepted.as_ref(), &kept)).collect();
+
+    let status = state.status();
+    let wants_changes = requests.iter().any(Request::follows) || sync_states.contains(&SyncState::AwaitsSources);
+    let is_behind = accepted.as_ref().is_none_or(|version| version.number != status.version && wants_changes);
+    let readers = if is_behind && status.root.is_some() && state.can_read_sources() {
+        needs::readers(state, &chosen, &sync_states, accepted.is_some())
+    } else {
+        Vec::new()
+    };
+    let bytes = accepted.map_or(status.total_bytes, |version| version.bytes);
+
+    state.protection.alarm = None;
+    let mut copies = Vec::new();
+    for (at, (storage, sync_state)) in chosen.iter().zip(sync_states).enumerate() {
+        let all = requests.iter().zip(choices).filter(|(_, choice)| choice.storages.contains(storage));
+        let rules: Vec<&Request> = all.map(|(request, _)| request).collect();
+        if sync_state == SyncState::Complete {
+            needs::note_complete(state, storage);
+        } else {
+            let has = state.mirror(storage).map_or(0, |home| home.bytes);
+            state.actions.promised.push((storage.clone(), bytes.saturating_sub(has)));
+        }
+        let need =
+            if readers.contains(&at) { Some(Need::Source) } else { own_need(state, storage, sync_state, &rules) };
+        if let Some(need) = need {
+            tasks::start(state, storage, rules.first().map_or("", |rule| &rule.name), need);
+        }
+        let (is_complete, is_away) = (sync_state == SyncState::Complete, state.is_away(storage));
+        let is_routine = is_complete && need != Some(Need::Source);
+        let unmet = (!is_routine && !is_away).then(|| describe(state, storage, need));
+        copies.push(CopyState { storage: storage.clone(), is_complete: is_complete && !is_away, unmet });
+    }
+    copies
+}
+
+/// Records, expires and thins the restore points. They do not expire during an alarm or while the sources are
+/// unreadable, because they take no additional space then and a user may need them.
+fn update_restore_points(state: &mut State<'_>, requests: &[Request]) {
+    let keep = requests.iter().filter(|request| request.follows()).map(|request| request.spec.keep_seconds()).max();
+    let policy = keep.map(|keep_seconds| Policy { accepted: state.protection.version, keep_seconds });
+    let is_in_trouble = state.protection.alarm.is_some() || state.status().source_problem().is_some();
+    let (now, status) = (state.inputs.now, state.status_mut());
+    restore_points::record(status, policy, now);
+    if !is_in_trouble || keep.is_none_or(|seconds| seconds == 0) {
+        restore_points::expire(status, now);
+    }
+    restore_points::thin(status, now);
+    if let Some(expiry) = restore_points::next_expiry(status) {
+        state.has_passed(expiry);
+    }
+}
+
+/// The operation that a copy needs if it is not the one that is synced from the sources.
+fn own_need(state: &mut State<'_>, storage: &str, sync_state: SyncState, rules: &[&Request]) -> Option<Need> {
+    match sync_state {
+        SyncState::Needs(need) => Some(need),
+        SyncState::AwaitsSources => None,
+        SyncState::Complete => {
+            let every = rules.iter().filter(|rule| rule.follows()).map(|rule| rule.spec.verify_every()).min()?;
+            needs::is_verification_due(state, storage, every).then_some(Need::Verification)
+        }
+    }
+}
+
+/// Describes what a copy waits for. Raises the alarm if the copy's last sync has refused a change.
+fn describe(state: &mut State<'_>, storage: &str, need: Option<Need>) -> Unmet {
+    let failed = state.task(storage).filter(|task| task.failures > 0);
+    match (failed, need) {
+        (Some(task), Some(_)) if alarm::has_refused(task) => {
+            let message = alarm::describe(state, task);
+            state.protection.alarm = Some(message.clone());
+            Unmet::stalled(message)
+        }
+        (Some(task), Some(_)) => tasks::describe_failure(state, task),
+        (_, None) if !state.can_read_sources() => match state.mirror(storage).filter(|home| home.outage.is_none()) {
+            Some(home) => Unmet::stalled(format!(
+                "the copy in {storage} is {}, and stays as it is while the sources cannot be read",
+                home.state_name().to_lowercase()
+            )),
+            None => Unmet::stalled("neither its sources nor a copy can be read"),
+        },
+        (_, Some(Need::Verification)) => Unmet::for_now(format!("repairing the copy in {storage}")),
+        (_, Some(Need::Import(number))) => Unmet::for_now(format!("copying the kept version {number} to {storage}")),
+        _ => Unmet::for_now(format!("copying to {storage}")),
+    }
+}

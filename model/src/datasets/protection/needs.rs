@@ -1,0 +1,138 @@
+//! ③ Decides which operation each chosen copy needs next, and which copy is synced from the sources.
+//!
+//! Invariants: no copy is synced to an older version than it has, unless a user has made the older version current;
+//! earlier versions are added to a copy's area, which leaves the copy's own files unchanged.
+
+use jiff::{SignedDuration, Timestamp};
+
+use super::context::{Need, State};
+use super::{alarm, tasks};
+use crate::kinds::dataset::history::Version;
+use crate::kinds::{Home, HomeState};
+use crate::protocol::features;
+use crate::reason::Reason;
+
+/// Whether a chosen copy is up to date, and what it needs if it is not.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum SyncState {
+    /// The copy has the accepted version, and all kept versions and restore points that can be read.
+    Complete,
+    Needs(Need),
+    /// No other copy has a newer version to offer, so only a sync from the sources can update this copy.
+    AwaitsSources,
+}
+
+/// The versions that every copy must keep, if they can still be read: tagged versions and restore points. During a
+/// drain, this includes the versions in use that the drained copies hold.
+pub(super) fn kept_versions(state: &State<'_>) -> Vec<Version> {
+    let status = state.status();
+    let is_moved = |version: &Version| state.drained().any(|home| home.supplies(version));
+    let tagged = status.kept_versions().filter(|version| !version.tags.is_empty() || is_moved(version));
+    let all = tagged.chain(status.restore_points());
+    all.filter(|version| state.is_readable(version)).cloned().collect()
+}
+
+pub(super) fn sync_state(state: &State<'_>, storage: &str, accepted: Option<&Version>, kept: &[Version]) -> SyncState {
+    let home = state.mirror(storage);
+    let has_failed = state.task(storage).is_some_and(|task| task.failures > 0);
+    let Some(accepted) = accepted else { return SyncState::AwaitsSources };
+    // A damaged copy is repaired by a verification. If that fails, a sync writes the files again.
+    if home.is_some_and(|home| home.state == HomeState::Damaged && home.claim.conflict.is_none()) && !has_failed {
+        return SyncState::Needs(Need::Verification);
+    }
+    let lacks = |version: &&Version| version.number != accepted.number && !home.is_some_and(|it| it.supplies(version));
+    let mut lacking: Vec<&Version> = kept.iter().filter(lacks).collect();
+    let is_ahead_of = |version: &Version| home.is_some_and(|home| is_ahead(state, home, version));
+    if !can_import(state, storage) {
+        // An older agent cannot import into the area. It gets a tagged version only by syncing the mirror to that
+        // version, so the tagged versions are synced in order before the accepted one.
+        lacking.retain(|version| !version.tags.is_empty());
+        let on_the_way = lacking.iter().find(|version| !is_ahead_of(version));
+        if !has_failed && let Some(version) = on_the_way {
+            return SyncState::Needs(Need::Version(version.number));
+        }
+    }
+    if home.is_some_and(|home| home.outage.is_none() && accepted.roots().any(|root| home.is_ready_with(root))) {
+        lacking.first().map_or(SyncState::Complete, |version| SyncState::Needs(Need::Import(version.number)))
+    } else if is_ahead_of(accepted) {
+        SyncState::AwaitsSources
+    } else {
+        SyncState::Needs(Need::Version(accepted.number))
+    }
+}
+
+fn can_import(state: &State<'_>, storage: &str) -> bool {
+    let cluster = state.inputs.storages.get(storage).and_then(|it| state.inputs.clusters.get(&it.spec.cluster));
+    cluster.is_none_or(|cluster| features::supports(cluster, features::KEPT_IMPORTS))
+}
+
+/// Whether a copy is newer than the version `target`, so that a sync to `target` would discard later data.
+fn is_ahead(state: &State<'_>, home: &Home, target: &Version) -> bool {
+    let status = state.status();
+    if home.outage.as_ref().is_some_and(|outage| outage.is_missing()) {
+        return false;
+    }
+    let own = status.version_of(&home.root);
+    let has_later = own.is_some_and(|own| status.recency(own) > status.recency(target));
+    // An interrupted pass has begun to replace the target version. The files that it wrote may exist nowhere else.
+    let has_moved_on = home.state == HomeState::Incomplete && home.supplies(target);
+    let is_wanted_back = target.number == status.version && (status.rollback.is_some() || state.can_read_sources());
+    has_later || (has_moved_on && !is_wanted_back)
+}
+
+/// The indexes in `chosen` of the copies that may be synced from the sources now. Normally this is one copy, and only
+/// while no other copy is still catching up with the accepted version. The other copies then stay complete even if the
+/// sync fails.
+pub(super) fn readers(
+    state: &State<'_>,
+    chosen: &[String],
+    sync_states: &[SyncState],
+    has_accepted: bool,
+) -> Vec<usize> {
+    let task = |at: usize| state.task(&chosen[at]);
+    let present: Vec<usize> = (0..chosen.len()).filter(|at| !state.is_away(&chosen[*at])).collect();
+    let is_failing = |at: usize| task(at).is_some_and(|task| task.failures > 0);
+    let is_reading = |at: &&usize| task(**at).is_some_and(|task| task.reads_source && !tasks::is_faulty(task));
+    // A copy whose sync from the sources raised the alarm takes the accepted version instead, as soon as another copy
+    // can supply it.
+    let has_better = |at: &usize| {
+        matches!(sync_states[*at], SyncState::Needs(Need::Version(_))) && task(*at).is_some_and(alarm::has_refused)
+    };
+    if let Some(&reader) = present.iter().filter(|at| !has_better(at)).find(is_reading) {
+        // If a few unreadable files keep the first version from completing, all copies read the sources. Otherwise the
+        // other Storages would get nothing.
+        let has_bad_files = !has_accepted && task(reader).is_some_and(|task| task.reason == Reason::Incomplete);
+        return if has_bad_files { present } else { vec![reader] };
+    }
+    if present.iter().any(|at| matches!(sync_states[*at], SyncState::Needs(_)) && !is_failing(*at)) {
+        return Vec::new();
+    }
+    // A copy whose import of an earlier version keeps failing may still read the sources, so that new versions are not
+    // blocked.
+    let is_free = |at: &usize| !matches!(sync_states[*at], SyncState::Needs(Need::Version(_) | Need::Verification));
+    // The oldest copy is always preferred, because a copy that was filled from another copy would have all its files
+    // written again.
+    let since = |at: usize| state.mirror(&chosen[at]).and_then(|home| home.keeping.protected_time);
+    let rank = |at: &usize| (is_failing(*at), since(*at).unwrap_or(Timestamp::MAX));
+    Vec::from_iter(present.iter().copied().filter(is_free).min_by_key(rank))
+}
+
+/// Records that a copy is complete, and clears the failures of its task that no longer matter.
+pub(super) fn note_complete(state: &mut State<'_>, storage: &str) {
+    let is_current = state.protection.version == state.status().version;
+    if let Some(task) = state.protection.tasks.iter_mut().find(|task| task.storage == storage && !task.running) {
+        task.runs = 0;
+        if is_current && (task.reads_source || alarm::has_refused(task)) {
+            tasks::forget_failures(task);
+        }
+    }
+    let id = state.mirror(storage).map(Home::id);
+    for home in state.status_mut().homes.iter_mut().filter(|home| Some(home.id()) == id) {
+        home.keeping.protected_time.get_or_insert(home.verified_time);
+    }
+}
+
+pub(super) fn is_verification_due(state: &mut State<'_>, storage: &str, every: SignedDuration) -> bool {
+    let last = state.mirror(storage).and_then(|home| home.keeping.verified_time.max(home.keeping.protected_time));
+    last.and_then(|time| time.checked_add(every).ok()).is_some_and(|time| state.has_passed(time))
+}

@@ -1,0 +1,69 @@
+//! ③ Previews which copies a rule would make of a dataset now, and what they would cost.
+
+use std::collections::BTreeMap;
+
+use super::context::{Inputs, Request, State};
+use super::{choice, surplus};
+use crate::kinds::copyrule::{DatasetPlan, PlannedCopy};
+use crate::kinds::datamigrate::MigratePlan;
+use crate::kinds::dataset::history::RestorePoint;
+use crate::kinds::{CopyRule, Link, MigrateVerify, Storage};
+use crate::routing::pricing::Prices;
+use crate::routing::route;
+use crate::routing::sites::Sites;
+use crate::transfer::Payload;
+
+/// The Storages that `rule` would choose. A transfer is priced as if all files came from the best place that has them
+/// now.
+#[must_use]
+pub fn preview(inputs: &Inputs<'_>, rule: &CopyRule, links: &BTreeMap<String, Link>) -> DatasetPlan {
+    let (mut state, request) = (State::new(inputs, inputs.dataset.clone()), Request::of(rule));
+    let choice = choice::choose(&mut state, &request);
+    let sites = Sites::new(&state.dataset, inputs.storages, inputs.clusters);
+    let prices = Prices { sites, links, verify: MigrateVerify::default() };
+    let storages = choice.storages.iter().filter_map(|name| inputs.storages.get(name));
+    let (status, name) = (state.status(), &request.name);
+    let of_others =
+        state.protection.rules.iter().filter(|other| other.rule != *name).flat_map(|it| it.storages.clone());
+    let chosen: Vec<String> = of_others.chain(choice.storages.clone()).collect();
+    let copies = state.dataset.distinct_copies().into_iter();
+    let surplus = copies.filter(|home| surplus::is_given_up_by(&state, home, name, &chosen));
+    let keep_seconds = request.spec.keep_seconds();
+    let points = status.restore_points().filter_map(|version| version.restore_point);
+    let expiries: Vec<_> = points.filter_map(|point| RestorePoint { keep_seconds, ..point }.expiry()).collect();
+    DatasetPlan {
+        removes: surplus.map(|home| home.storage.clone()).collect(),
+        restore_points: expiries.len() as u64,
+        expiring_restore_points: expiries.iter().filter(|expiry| **expiry <= inputs.now).count() as u64,
+        dataset: inputs.dataset.metadata.name.clone(),
+        problem: choice.shortage(&request),
+        copies: storages.map(|storage| planned(&state, &request, &prices, storage)).collect(),
+        reasons: choice.reasons.into_iter().map(|(name, why)| (name, why.to_string())).collect(),
+    }
+}
+
+#[allow(clippy::cast_precision_loss, reason = "an estimate")]
+fn planned(state: &State<'_>, request: &Request, prices: &Prices<'_>, storage: &Storage) -> PlannedCopy {
+    let (status, mirror) = (state.status(), state.mirror(&storage.metadata.name));
+    let bytes = if mirror.is_some_and(|home| status.has_current(home)) { 0 } else { status.total_bytes };
+    let cost = || {
+        let sources = route::sources_to_copy(&state.dataset, state.inputs.storages);
+        let route = route::choose(&sources, storage, state.inputs.clusters, request.scope(&state.inputs)).ok()?;
+        let (mut plan, payload) = (MigratePlan::default(), Payload::of_totals(bytes, status.files));
+        prices.fill(&mut plan, &route, storage, &prices.through_agent(&route, payload, payload), status.files);
+        plan.cost
+    };
+    let kept_bytes = state.kept_bytes();
+    PlannedCopy {
+        storage: storage.metadata.name.clone(),
+        cloud: prices.sites.of_target(storage, &storage.spec.cluster).cloud,
+        exists: mirror.is_some(),
+        bytes,
+        kept_bytes,
+        cost: if bytes == 0 { Some(0.0) } else { cost() },
+        cost_per_month: storage
+            .spec
+            .price_per_gb_month
+            .map(|price| price * (status.total_bytes + kept_bytes) as f64 / 1e9),
+    }
+}

@@ -1,0 +1,125 @@
+//! ③ Removes the copies that a rule has replaced or no longer needs, and those in a Storage that is being drained.
+
+use jiff::SignedDuration;
+
+use super::context::{Need, State, Unmet};
+use super::tasks;
+use crate::copies::claims::Hold;
+use crate::copies::{home_state, kept, last_copy};
+use crate::datasets::dataset_controller::removal_problem;
+use crate::kinds::{DataMigrate, Home, HomeState, Operation as _, OperationPhase};
+
+/// How recently the replacement must have been verified for a surplus copy to be removed.
+const VERIFICATION_VALIDITY: SignedDuration = SignedDuration::from_mins(10);
+
+/// Marks each surplus copy for removal once it is safely replaced. `is_complete` means that all rules have enough
+/// Storages, and that the copies there have all versions that can be read.
+pub(super) fn plan(state: &mut State<'_>, is_complete: bool) {
+    let rules = &state.protection.rules;
+    let chosen: Vec<String> = rules.iter().flat_map(|rule| rule.storages.clone()).collect();
+    let is_surplus = |home: &&Home| {
+        let is_given_up = rules.iter().any(|rule| is_given_up_by(state, home, &rule.rule, &chosen));
+        home.state != HomeState::Removing && (state.is_draining(home) || is_given_up)
+    };
+    let ids: Vec<String> = state.status().homes.iter().filter(is_surplus).map(Home::id).collect();
+    let unmet = rules.iter().filter_map(|it| Some(Unmet { message: it.problem.clone()?, needs_user: it.stalled }));
+    let unmet = unmet.max_by_key(|unmet| unmet.needs_user).unwrap_or_else(|| Unmet::for_now("copying"));
+    for home in mark(state, &ids) {
+        let blocked = match obstacle(state, &home) {
+            Some(why) => Some(Unmet::stalled(why)),
+            None if !is_complete => Some(unmet.clone()),
+            None => not_replaced(state, &home, &chosen),
+        };
+        match blocked {
+            None => state.status_mut().homes.iter_mut().filter(|it| it.id() == home.id()).for_each(home_state::retired),
+            Some(unmet) if state.is_draining(&home) => hold_up_drain(state, unmet),
+            Some(_) => {}
+        }
+    }
+    let is_leaving = |home: &Home| home.state == HomeState::Removing && state.is_draining(home);
+    let status = state.status();
+    if status.homes.iter().any(is_leaving)
+        && let Some(why) = removal_problem(status)
+    {
+        let unmet = Unmet::stalled(format!("its copy has been replaced, and cannot be removed: {why}"));
+        hold_up_drain(state, unmet);
+    }
+}
+
+/// Whether `rule` made this copy, and neither a rule nor a user's follower needs the copy any more. A copy outside the
+/// namespace's grants is never given up, so that narrowing a grant by mistake removes no copy.
+pub(super) fn is_given_up_by(state: &State<'_>, home: &Home, rule: &str, chosen: &[String]) -> bool {
+    let is_needed = chosen.contains(&home.storage) || state.has_follower(&home.storage);
+    !rule.is_empty() && home.rule == rule && !is_needed && !state.is_outside(home)
+}
+
+/// Records why a drain cannot finish. Only the first reason is kept.
+fn hold_up_drain(state: &mut State<'_>, unmet: Unmet) {
+    if state.protection.drain_problem.is_none() {
+        (state.protection.drain_problem, state.protection.drain_stalled) = (Some(unmet.message), unmet.needs_user);
+    }
+}
+
+/// Sets `surplus_time` on the copies with these ids, and clears it on all others. Returns the marked copies.
+fn mark(state: &mut State<'_>, ids: &[String]) -> Vec<Home> {
+    let (now, homes) = (state.inputs.now, &mut state.status_mut().homes);
+    for home in homes.iter_mut() {
+        let since = home.keeping.surplus_time.map_or(now, |time| time.min(now));
+        home.keeping.surplus_time = if ids.contains(&home.id()) { Some(since) } else { None };
+    }
+    homes.iter().filter(|home| home.keeping.surplus_time.is_some()).cloned().collect()
+}
+
+/// Why a copy cannot be removed until a user acts.
+fn obstacle(state: &State<'_>, home: &Home) -> Option<String> {
+    if state.dataset.has_source_in(home) {
+        let name = &state.dataset.metadata.name;
+        return Some(format!("its copy is the dataset's source: run `fluvial cutover {name} --to STORAGE` first"));
+    }
+    Hold::of(home).map(Hold::into_message)
+}
+
+/// Why the copies in the chosen Storages cannot replace a surplus copy yet. Starts a verification of the newest of them
+/// if it was not verified recently.
+fn not_replaced(state: &mut State<'_>, home: &Home, chosen: &[String]) -> Option<Unmet> {
+    let (status, now) = (state.status(), state.inputs.now);
+    let staying = || chosen.iter().filter_map(|name| state.mirror(name));
+    let Some(newest) = staying().max_by_key(|it| it.keeping.protected_time) else {
+        return Some(Unmet::for_now("copying"));
+    };
+    if let Err(loss) = last_copy::check_removal(status, home, newest) {
+        return Some(Unmet::stalled(format!(
+            "no other copy has {}, and not all of it can be read here: repair it, or {}",
+            kept::label(loss.version),
+            loss.way_out()
+        )));
+    }
+    if let Some(outage) = state.inputs.storages.get(&home.storage).and_then(|storage| storage.outage()) {
+        let why = format!(
+            "it has been replaced, and cannot be removed while the Storage is unreachable ({}); `fluvial storage delete {}` gives it up",
+            outage.message, home.storage
+        );
+        return Some(Unmet::stalled(why));
+    }
+    let verified = newest.keeping.verified_time.filter(|time| Some(*time) >= home.keeping.surplus_time);
+    if verified.is_none_or(|time| now.duration_since(time).abs() > VERIFICATION_VALIDITY) {
+        let storage = newest.storage.clone();
+        let rule =
+            state.protection.rules.iter().find(|rule| rule.storages.contains(&storage)).map(|it| it.rule.clone());
+        tasks::start(state, &storage, &rule.unwrap_or_default(), Need::Verification);
+        let failure = state.task(&storage).filter(|task| task.failures > 0).map(|task| format!(": {}", task.message));
+        return Some(Unmet::for_now(format!("verifying the copy in {storage}{}", failure.unwrap_or_default())));
+    }
+    // A running pass may be reading the surplus copy, so the removal waits for it.
+    let is_busy = |operation: &&&DataMigrate| {
+        let is_running = operation.phase() == OperationPhase::Executing;
+        is_running && (operation.spec.follow.is_none() || operation.targets().any(|target| target == home.storage))
+    };
+    if let Some(operation) = state.inputs.operations.iter().find(is_busy) {
+        return Some(Unmet::for_now(format!("waiting for {}", operation.metadata.name)));
+    }
+    if home.keeping.maintenance.is_some() {
+        return Some(Unmet::for_now("waiting for the maintenance of its kept files"));
+    }
+    None
+}

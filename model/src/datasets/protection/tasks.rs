@@ -1,0 +1,266 @@
+//! ③ The operations that rules start: when one may start, what its spec is, and how its result is recorded.
+
+use jiff::{SignedDuration, Timestamp};
+
+use super::alarm;
+use super::context::{Need, Start, State, Unmet, Urgency};
+use crate::backoff::Backoff;
+use crate::kinds::copyrule::{FOR_RULE, KEEP_ONLY};
+use crate::kinds::dataset::CopyTask;
+use crate::kinds::{
+    CommonSpec, CopyRuleSpec, DataEnd, DataMigrate, DataMigrateSpec, DatasetRef, DatasetStatus, HomeState, MigrateMode,
+    Operation as _, OperationPhase, StorageRef,
+};
+use crate::manifest::short_hash;
+use crate::reason::Reason;
+use crate::uri::Uri;
+
+const BACKOFF: Backoff = Backoff::new(std::time::Duration::from_secs(2), std::time::Duration::from_mins(10));
+/// How long an operation may be stuck before it is cancelled to free its slot. A mirror keeps its progress when that
+/// happens.
+const PATIENCE: SignedDuration = SignedDuration::from_secs(30);
+/// How long a Storage is avoided for a dataset after it has caused a failure.
+const AVOIDANCE: SignedDuration = SignedDuration::from_hours(6);
+const TTL_SECONDS: i64 = 3600;
+/// After this many consecutive failures, a rule counts as stalled and needs a user.
+const STALLED_AFTER: u32 = 3;
+/// The reasons of failures that are caused by the Storage rather than by the dataset.
+const STORAGE_FAULTS: [Reason; 7] = [
+    Reason::Overlap,
+    Reason::NotOwner,
+    Reason::ForeignFiles,
+    Reason::NoSpace,
+    Reason::NoRoute,
+    Reason::ReadOnly,
+    Reason::AccessDenied,
+];
+
+/// Whether a task has failed because of its Storage.
+pub(super) fn is_faulty(task: &CopyTask) -> bool {
+    task.failures > 0 && STORAGE_FAULTS.contains(&task.reason)
+}
+
+pub(super) fn forget_failures(task: &mut CopyTask) {
+    *task = CopyTask { storage: task.storage.clone(), operation: task.operation.clone(), ..CopyTask::default() };
+}
+
+/// Says why a task has failed.
+pub(super) fn describe_failure(state: &State<'_>, task: &CopyTask) -> Unmet {
+    let mut message = format!("{}: {}: {}", task.storage, task.reason, task.message);
+    let lacks_room = [Reason::NoSpace, Reason::OverQuota].contains(&task.reason);
+    if lacks_room && state.mirror(&task.storage).is_some_and(|home| !home.root.is_empty()) {
+        message += "; following is paused, and no restore point is given up: make room, or lower the rule's --keep";
+    }
+    Unmet { message, needs_user: task.failures >= STALLED_AFTER || is_faulty(task) || lacks_room }
+}
+
+fn operation<'a>(state: &State<'a>, task: &CopyTask) -> Option<&'a DataMigrate> {
+    state.inputs.operations.iter().copied().find(|operation| operation.metadata.name == task.operation)
+}
+
+fn fail(task: &mut CopyTask, reason: Reason, message: &str, version: u64, now: Timestamp) {
+    task.retry_time = now.checked_add(BACKOFF.delay_after(task.failures)).ok();
+    (task.failures, task.failed_version) = (task.failures.saturating_add(1), version);
+    (task.reason, task.message) = (reason, message.to_owned());
+}
+
+/// Records the results of the operations that have ended.
+pub(super) fn collect(state: &mut State<'_>) {
+    let (now, version) = (state.inputs.now, state.status().version);
+    let mut tasks = std::mem::take(&mut state.protection.tasks);
+    for task in tasks.iter_mut().filter(|task| task.running) {
+        let found = operation(state, task);
+        let status = found.and_then(|operation| operation.operation_status());
+        match found.map(|operation| operation.phase()) {
+            Some(phase) if !phase.is_final() => continue,
+            Some(OperationPhase::Complete) => {
+                state.has_read_source |= task.reads_source;
+                let runs = task.runs;
+                forget_failures(task);
+                task.runs = runs;
+            }
+            Some(OperationPhase::Failed) if let Some(status) = status => {
+                fail(task, status.reason.clone(), &status.message, version, now)
+            }
+            // If `prune` cancelled the operation, it has counted the failure already.
+            _ if task.retry_time.is_some() => {}
+            _ => fail(task, Reason::Cancelled, "its operation was cancelled or deleted", version, now),
+        }
+        task.running = false;
+    }
+    for task in tasks.iter_mut().filter(|task| !task.running && task.reason == Reason::NotOwner) {
+        // The claim is no longer in conflict, so a user has taken the copy over since the failure.
+        if state.mirror(&task.storage).is_some_and(|home| !home.root.is_empty() && home.claim.conflict.is_none()) {
+            forget_failures(task);
+        }
+    }
+    state.protection.tasks = tasks;
+}
+
+/// Cancels the operations that are stuck, that face an outage, or whose Storage is no longer chosen. Drops the tasks of
+/// Storages that are no longer chosen, unless the Storage is still to be avoided.
+pub(super) fn prune(state: &mut State<'_>, chosen: &[String]) {
+    let (inputs, version) = (state.inputs, state.status().version);
+    let mut tasks = std::mem::take(&mut state.protection.tasks);
+    for task in tasks.iter_mut().filter(|task| task.running) {
+        let Some(running) = operation(state, task).filter(|operation| !operation.spec.common.cancel) else { continue };
+        let problem = running.operation_status().and_then(|status| status.problem.as_deref());
+        let overdue = problem.filter(|it| it.since.checked_add(PATIENCE).is_ok_and(|time| state.has_passed(time)));
+        let outage = inputs.storages.get(&task.storage).and_then(|storage| storage.outage());
+        let source_outage = if task.reads_source { state.status().source_outage.as_deref() } else { None };
+        let (reason, message) = match (outage.or(source_outage), overdue) {
+            _ if !chosen.contains(&task.storage) => (Reason::Cancelled, "the Storage is no longer chosen"),
+            (Some(outage), _) => (Reason::Unreachable, outage.message.as_str()),
+            (None, Some(problem)) => (problem.reason.clone(), problem.message.as_str()),
+            (None, None) => continue,
+        };
+        fail(task, reason, message, version, inputs.now);
+        state.actions.cancel.push(task.operation.clone());
+    }
+    tasks.retain(|task| {
+        let avoided_until = task.retry_time.and_then(|time| time.checked_add(AVOIDANCE).ok());
+        task.running
+            || chosen.contains(&task.storage)
+            || (is_faulty(task) && avoided_until.is_some_and(|time| !state.has_passed(time)))
+    });
+    state.protection.tasks = tasks;
+}
+
+/// Asks the planner to start an operation on a Storage's copy, unless one is running, other work comes first, or the
+/// task is backing off after a failure.
+pub(super) fn start(state: &mut State<'_>, storage: &str, rule: &str, need: Need) {
+    let task = state.task(storage).cloned().unwrap_or_default();
+    if task.running || is_occupied(state, storage, need) || is_backing_off(state, &task, need) {
+        return;
+    }
+    // Operations that succeed and still leave the copy incomplete must not follow each other for ever.
+    let (status, now) = (state.status(), state.inputs.now);
+    let versions = status.kept_versions().count() + status.restore_points().count();
+    if task.runs as usize > 2 * versions + STALLED_AFTER as usize
+        && let Some(task) = state.protection.tasks.iter_mut().find(|task| task.storage == storage)
+    {
+        let message = "its operations succeed, and the copy still lacks a version";
+        fail(task, Reason::NoProgress, message, task.failed_version, now);
+        task.runs = 0;
+        task.retry_time = now.checked_add(BACKOFF.delay_after(u32::MAX)).ok();
+        return;
+    }
+    let urgency = urgency(state, storage, need);
+    let operation = new_operation(state, storage, rule, need, urgency);
+    state.actions.start.push(Start { storage: storage.to_owned(), urgency, operation });
+}
+
+/// Whether a Storage is unreachable, or other work on the dataset's copy there must come first.
+fn is_occupied(state: &State<'_>, storage: &str, need: Need) -> bool {
+    let is_cutting_over = state.active_operations().any(|other| other.spec.mode == MigrateMode::Cutover);
+    // A user's follower keeps its mirror current. A sync of the rule would only take it back to the accepted version.
+    let is_left_to_follower = matches!(need, Need::Source | Need::Version(_)) && state.has_follower(storage);
+    let is_removing =
+        state.status().homes.iter().any(|home| home.storage == storage && home.state == HomeState::Removing);
+    let is_asked = state.actions.start.iter().any(|start| start.storage == storage);
+    is_cutting_over || is_left_to_follower || is_removing || is_asked || state.is_away(storage)
+}
+
+/// Whether a task is still in its pause after a failure. After an alarm, the pause ends early when there is something
+/// else to copy.
+fn is_backing_off(state: &mut State<'_>, task: &CopyTask, need: Need) -> bool {
+    let has_other_need = task.reads_source && need != Need::Source;
+    let has_other_version = task.failed_version != state.status().version;
+    if alarm::has_refused(task) && (has_other_need || has_other_version) {
+        return false;
+    }
+    task.retry_time.is_some_and(|time| !state.has_passed(time))
+}
+
+fn urgency(state: &State<'_>, storage: &str, need: Need) -> Urgency {
+    if !state.status().homes.iter().any(|home| home.state == HomeState::Ready && home.outage.is_none()) {
+        Urgency::Unprotected
+    } else if need == Need::Verification && state.mirror(storage).is_some_and(|home| home.state == HomeState::Ready) {
+        Urgency::Verification
+    } else {
+        Urgency::Copy
+    }
+}
+
+fn new_operation(state: &State<'_>, storage: &str, rule: &str, need: Need, urgency: Urgency) -> DataMigrate {
+    let (meta, home) = (&state.dataset.metadata, state.mirror(storage));
+    let path = || {
+        let (base, uri) =
+            (Uri::parse(&state.inputs.storages.get(storage)?.spec.uri).ok()?, Uri::parse(&home?.uri).ok()?);
+        Some(uri.path().strip_prefix(base.path())?.trim_matches('/').to_owned())
+    };
+    let dataset = DatasetRef { name: meta.name.clone(), ..DatasetRef::default() };
+    let target = StorageRef { name: storage.to_owned(), path: path().unwrap_or_default() };
+    let mut spec = DataMigrateSpec {
+        from: DataEnd { dataset: Some(dataset), ..DataEnd::default() },
+        to: DataEnd { storage: Some(target), ..DataEnd::default() },
+        mode: MigrateMode::Sync,
+        // A new mirror must not replace other people's files that are already at its path, because no user has asked
+        // for that.
+        keep_foreign: home.is_none(),
+        common: CommonSpec {
+            priority: (urgency == Urgency::Verification).then_some(-1),
+            ttl_seconds_after_finished: Some(TTL_SECONDS),
+            ..CommonSpec::default()
+        },
+        ..DataMigrateSpec::default()
+    };
+    match need {
+        Need::Source => {}
+        Need::Version(number) | Need::Import(number) => spec.version = number.to_string(),
+        Need::Verification => (spec.mode, spec.repair, spec.keep_foreign) = (MigrateMode::Verify, true, false),
+    }
+    if let Some(rule) = state.inputs.rules.iter().find(|it| it.metadata.name == rule) {
+        apply_options(&rule.spec, &mut spec);
+    }
+    let unique = short_hash(&format!("{} {storage} {}", meta.uid, state.inputs.now), 8);
+    let name = format!("{:.40}-{}-{unique}", meta.name, if rule.is_empty() { "drain" } else { "protect" });
+    let mut operation = DataMigrate::new(&meta.namespace, &name, spec);
+    operation.metadata.annotations.insert(FOR_RULE.to_owned(), rule.to_owned());
+    if matches!(need, Need::Import(_)) {
+        operation.metadata.annotations.insert(KEEP_ONLY.to_owned(), "true".to_owned());
+    }
+    alarm::limit(state, storage, need, &mut operation);
+    operation
+}
+
+/// Passes a rule's options on to one of its operations. Every field is named, so that a new one cannot be forgotten.
+fn apply_options(rule: &CopyRuleSpec, spec: &mut DataMigrateSpec) {
+    // The ignored fields decide where and when the rule copies, and not how.
+    let CopyRuleSpec {
+        server_side,
+        datasets: _,
+        copies: _,
+        storages: _,
+        spread_by: _,
+        replace_after: _,
+        verify_every: _,
+        interval: _,
+        keep: _,
+    } = rule;
+    spec.server_side = *server_side && spec.mode == MigrateMode::Sync;
+}
+
+fn task_of<'a>(status: &'a mut DatasetStatus, storage: &str) -> &'a mut CopyTask {
+    let tasks = &mut status.protection.get_or_insert_default().tasks;
+    let at = tasks.iter().position(|task| task.storage == storage).unwrap_or_else(|| {
+        tasks.push(CopyTask { storage: storage.to_owned(), ..CopyTask::default() });
+        tasks.len() - 1
+    });
+    &mut tasks[at]
+}
+
+/// Records that an operation was created. Returns the name of the task's previous operation, which is no longer needed.
+pub fn started(status: &mut DatasetStatus, start: &Start) -> String {
+    let (task, spec) = (task_of(status, &start.storage), &start.operation.spec);
+    (task.running, task.retry_time) = (true, None);
+    task.reads_source = spec.mode == MigrateMode::Sync && spec.version.is_empty();
+    task.runs += u32::from(task.failures == 0);
+    std::mem::replace(&mut task.operation, start.operation.metadata.name.clone())
+}
+
+/// Records that admission has refused an operation.
+pub fn not_admitted(status: &mut DatasetStatus, start: &Start, why: &str, now: Timestamp) {
+    let version = status.version;
+    fail(task_of(status, &start.storage), Reason::NotAdmitted, why, version, now);
+}

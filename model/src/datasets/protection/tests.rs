@@ -1,0 +1,441 @@
+//! Rules over time: outages, flapping, a hub that is cut off, and operations that fail.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use super::*;
+use crate::kinds::copyrule::KEEP_ONLY;
+use crate::kinds::{Cluster, CopyRule, DataMigrate, Home, HomeState, MigrateMode, OperationPhase, Outage, Storage};
+use crate::reason::Reason;
+use crate::resource::Resource as _;
+use crate::routing::availability::{self};
+use crate::uri::Uri;
+
+/// A dataset under one rule, and four Storages in four clouds, the first the cheapest.
+struct World {
+    dataset: Dataset,
+    rule: CopyRule,
+    grants: crate::grants::Grants,
+    storages: BTreeMap<String, Storage>,
+    clusters: BTreeMap<String, Cluster>,
+    operations: Vec<DataMigrate>,
+    steady_since: Option<Timestamp>,
+    now: Timestamp,
+}
+
+impl World {
+    fn new(spec: &Value) -> Self {
+        let storage = |(price, name): (usize, &str)| {
+            let spec =
+                json!({ "uri": format!("s3://{name}"), "cluster": "a", "cloud": name, "pricePerGbMonth": price });
+            (
+                name.to_owned(),
+                Storage::from_value(&json!({ "metadata": { "name": name }, "spec": spec, "status": {} })).unwrap(),
+            )
+        };
+        let status = json!({
+            "root": "r1", "scannedRoot": "r1", "version": 1, "files": 10, "totalBytes": 10,
+            "versions": [{ "number": 1, "root": "r1", "files": 10, "bytes": 10 }],
+        });
+        let spec_of_dataset = json!({ "mounts": [{ "mountPoint": "s3://raw", "path": "/" }] });
+        let dataset =
+            json!({ "metadata": { "namespace": "default", "name": "d" }, "spec": spec_of_dataset, "status": status });
+        Self {
+            dataset: Dataset::from_value(&dataset).unwrap(),
+            rule: CopyRule::from_value(&json!({ "metadata": { "name": "gold" }, "spec": spec })).unwrap(),
+            storages: ["one", "two", "three", "four"].into_iter().enumerate().map(storage).collect(),
+            clusters: BTreeMap::from([(
+                "a".into(),
+                Cluster::from_value(
+                    &json!({ "status": { "state": "Ready", "features": crate::protocol::features::supported() } }),
+                )
+                .unwrap(),
+            )]),
+            operations: Vec::new(),
+            grants: Default::default(),
+            steady_since: Some(Timestamp::UNIX_EPOCH),
+            now: Timestamp::UNIX_EPOCH,
+        }
+    }
+
+    fn protected() -> Self {
+        let mut world = Self::new(&json!({ "copies": 2, "spreadBy": "cloud" }));
+        assert_eq!(world.settle(), ["sync one", "sync@1 two"]);
+        world
+    }
+
+    fn status(&mut self) -> &mut DatasetStatus {
+        self.dataset.status.as_mut().unwrap()
+    }
+
+    fn problem(&mut self) -> String {
+        self.status().protection.as_ref().unwrap().rules[0].problem.clone().unwrap_or_default()
+    }
+
+    fn inputs<'a>(&'a self, rules: &'a [&'a CopyRule], operations: &'a [&'a DataMigrate]) -> Inputs<'a> {
+        Inputs {
+            grants: &self.grants,
+            dataset: &self.dataset,
+            rules,
+            storages: &self.storages,
+            clusters: &self.clusters,
+            operations,
+            used_bytes: &|_| 0,
+            protected: 1,
+            steady_since: self.steady_since,
+            now: self.now,
+        }
+    }
+
+    /// Reconciles once, and returns the operations that begin.
+    fn step(&mut self) -> Vec<String> {
+        let mut status = self.status().clone();
+        availability::reconcile(&self.dataset, &mut status, &self.storages, &self.clusters, self.now);
+        let actions = plan(&self.inputs(&[&self.rule], &self.operations.iter().collect::<Vec<_>>()), &mut status);
+        let begin = |start: Start| {
+            started(&mut status, &start);
+            let spec = &start.operation.spec;
+            let version = if spec.version.is_empty() { String::new() } else { format!("@{}", spec.version) };
+            let is_import = start.operation.metadata.annotations.contains_key(KEEP_ONLY);
+            let what = if is_import { json!("import") } else { json!(spec.mode) };
+            let shown = format!("{}{version} {}", what.as_str().unwrap(), start.storage);
+            self.operations.push(start.operation);
+            shown
+        };
+        let begun = actions.start.into_iter().map(begin).collect();
+        *self.status() = status;
+        begun
+    }
+
+    /// Ends the running operations with this failure, or as agents would.
+    fn finish(&mut self, failure: Option<&str>) {
+        self.now += SignedDuration::from_millis(1);
+        let (now, status) = (self.now, self.dataset.status.as_mut().unwrap());
+        for operation in self.operations.iter_mut().filter(|operation| operation.status.is_none()) {
+            let phase = if failure.is_some() { OperationPhase::Failed } else { OperationPhase::Complete };
+            let reason = failure.map_or(Reason::Synced, Reason::from);
+            operation.status.get_or_insert_default().operation.finish(phase, reason, "why", now);
+            if failure.is_some() {
+                continue;
+            }
+            let storage = &self.storages[operation.target().unwrap()];
+            if status.homes.iter().all(|home| !home.is_in(storage)) {
+                let uri = Uri::parse(&format!("{}/d", storage.spec.uri)).unwrap();
+                status.homes.push(Home { rule: "gold".into(), ..Home::new(storage, &uri, "op", true, now) });
+            }
+            let version =
+                status.version_numbered(operation.spec.version.parse().unwrap_or(status.version)).unwrap().clone();
+            let before = status.clone();
+            let home = status.homes.iter_mut().find(|home| home.is_in(storage)).unwrap();
+            if operation.spec.mode == MigrateMode::Verify {
+                home.keeping.verified_time = Some(now);
+            } else if operation.metadata.annotations.contains_key(KEEP_ONLY) {
+                home.kept.push(version.root);
+            } else {
+                let mut kept = [&home.kept[..], std::slice::from_ref(&home.root)].concat();
+                kept.retain(|root| crate::copies::kept::is_requested(&before, home, root));
+                home.kept = kept;
+                (home.root, home.files, home.state, home.verified_time) =
+                    (version.root, version.files, HomeState::Ready, now);
+            }
+        }
+    }
+
+    /// Lets all operations succeed until none begins, and checks that the status is then at rest.
+    fn settle(&mut self) -> Vec<String> {
+        let mut all = Vec::new();
+        while let begun = self.step()
+            && !begun.is_empty()
+        {
+            all.extend(begun);
+            assert!(all.len() < 20, "{all:?}");
+            self.finish(None);
+        }
+        self.step();
+        let before = self.status().clone();
+        self.now += SignedDuration::from_millis(1);
+        assert_eq!((self.step(), &*self.status()), (Vec::new(), &before));
+        all
+    }
+
+    fn after(&mut self, minutes: i64) -> Vec<String> {
+        self.now += SignedDuration::from_mins(minutes);
+        self.settle()
+    }
+
+    fn set_outage(&mut self, storage: &str, reason: Option<&str>) {
+        let status = self.storages.get_mut(storage).unwrap().status.as_mut().unwrap();
+        status.outage = reason.map(|reason| Outage { reason: reason.into(), message: "gone".into(), since: self.now });
+        status.recovered_time = reason.is_none().then_some(self.now);
+        let is_steady = !availability::is_cut_off(&self.storages);
+        self.steady_since = is_steady.then(|| self.steady_since.unwrap_or(self.now));
+    }
+
+    fn change_source(&mut self, files: u64) {
+        let (time, number) = (self.now, self.status().version + 1);
+        let version = json!({ "number": number, "root": format!("r{number}"), "files": files, "time": time });
+        let status = self.status();
+        status.versions.push(serde_json::from_value(version).unwrap());
+        crate::copies::versions::switch_to(status, number, time);
+        status.scanned_root.clone_from(&status.root);
+    }
+
+    fn lose_source(&mut self) {
+        let failed = json!({
+            "type": "Scanned", "status": "False", "reason": "SourceUnreadable", "message": "gone",
+            "lastTransitionTime": self.now,
+        });
+        self.status().conditions = vec![serde_json::from_value(failed).unwrap()];
+        assert!(self.status().source_problem().is_some());
+    }
+
+    fn restore_points(&mut self) -> Vec<u64> {
+        self.status().restore_points().map(|version| version.number).collect()
+    }
+
+    fn homes(&mut self) -> Vec<String> {
+        self.status().homes.iter().map(|home| format!("{} {}", home.storage, home.state_name())).collect()
+    }
+}
+
+#[test]
+fn a_copy_that_stays_away_is_replaced_and_removed_only_after_a_verification() {
+    let mut world = World::protected();
+    world.set_outage("two", Some("Unreachable"));
+    assert_eq!(world.after(59), [""; 0]);
+    assert!(world.problem().ends_with("it is replaced at 1970-01-01T01:00:00Z"), "{}", world.problem());
+    assert_eq!((world.after(2), world.problem()), (vec!["sync@1 three".to_owned()], String::new()));
+    assert_eq!(world.homes(), ["one Ready", "two Unreachable", "three Ready"]);
+    world.set_outage("two", None);
+    assert_eq!(world.step(), ["verify three"]);
+    world.finish(Some("Damaged"));
+    world.step();
+    assert_eq!(world.homes()[1], "two Ready");
+    assert_eq!(
+        (world.after(1), world.homes()[1].clone()),
+        (vec!["verify three".to_owned()], "two Removing".to_owned())
+    );
+}
+
+#[test]
+fn a_removal_does_not_rest_on_a_verification_from_before_it_was_asked_for() {
+    let mut world = World::protected();
+    assert_eq!(world.after(7 * 24 * 60 + 1), ["verify one", "verify two"]);
+    world.rule.spec.copies = 1;
+    world.storages.get_mut("two").unwrap().spec.draining = true;
+    assert_eq!(world.step(), ["verify one"]);
+    assert_eq!(world.homes(), ["one Ready", "two Ready"]);
+    world.finish(None);
+    world.step();
+    assert_eq!(world.homes(), ["one Ready", "two Removing"]);
+}
+
+#[test]
+fn a_surplus_copy_stays_while_a_follower_writes_to_it() {
+    let mut world = World::protected();
+    let spec = json!({ "to": { "storage": { "name": "two" } }, "mode": "sync", "follow": {} });
+    world.operations.push(DataMigrate::from_value(&json!({ "spec": spec, "status": {} })).unwrap());
+    (world.rule.spec.copies, world.rule.spec.storages) =
+        (1, serde_json::from_value(json!({ "names": ["one"] })).unwrap());
+    assert_eq!((world.settle(), world.homes()), (vec![], vec!["one Ready".to_owned(), "two Ready".to_owned()]));
+    world.operations.pop();
+    assert_eq!((world.after(1), world.homes()[1].clone()), (vec!["verify one".to_owned()], "two Removing".to_owned()));
+}
+
+#[test]
+fn a_flapping_storage_starts_no_copy() {
+    let mut world = World::protected();
+    for reason in [Some("Unreachable"), None].repeat(20) {
+        world.set_outage("one", reason);
+        assert_eq!(world.after(50), [""; 0]);
+    }
+}
+
+#[test]
+fn a_hub_that_was_cut_off_starts_no_copy() {
+    let mut world = World::protected();
+    ["one", "two", "three"].into_iter().for_each(|name| world.set_outage(name, Some("NoAgent")));
+    assert_eq!(world.after(600), [""; 0]);
+    assert!(world.problem().contains("most Storages are out of the hub's reach"), "{}", world.problem());
+    for name in ["three", "two", "one"] {
+        world.set_outage(name, None);
+        assert_eq!(world.after(5), [""; 0]);
+    }
+    assert_eq!(world.problem(), "");
+}
+
+#[test]
+fn one_copy_reads_the_source_and_the_others_wait_while_it_fails() {
+    let mut world = World::protected();
+    world.change_source(10);
+    for _ in 0..3 {
+        world.now += SignedDuration::from_mins(10);
+        assert_eq!(world.step(), ["sync one"]);
+        world.finish(Some("SourceUnreadable"));
+        assert_eq!(world.step(), [""; 0], "it backs off");
+    }
+    assert_eq!(world.after(10), ["sync one", "sync@2 two"]);
+    assert_eq!(world.operations.last().unwrap().spec.max_replace, Some(5));
+}
+
+#[test]
+fn a_replacement_gets_the_accepted_version_and_not_a_damaged_source() {
+    let mut world = World::protected();
+    world.change_source(1);
+    assert_eq!(world.step(), ["sync one"]);
+    world.finish(Some("TooManyDeletions"));
+    world.step();
+    for way in ["run `fluvial sync d --to one --max-delete 10`", "`fluvial cutover d@1 --to one --source-lost`"] {
+        assert!(world.problem().contains(way), "{}", world.problem());
+    }
+    world.rule.spec.copies = 3;
+    assert_eq!(world.step(), ["sync@1 three"]);
+}
+
+#[test]
+fn slow_removals_count_together() {
+    let mut world = World::protected();
+    for (files, counted) in [(8, None), (6, Some("2")), (4, Some("4"))] {
+        world.change_source(files);
+        world.after(1);
+        let reader = &world.operations[world.operations.len() - 2];
+        assert_eq!(reader.metadata.annotations.get("fluvial.io/recently-removed").map(String::as_str), counted);
+    }
+}
+
+#[test]
+fn a_storage_that_refuses_a_first_copy_is_passed_over() {
+    let mut world = World::new(&json!({ "copies": 1 }));
+    assert_eq!(world.step(), ["sync one"]);
+    world.finish(Some("ForeignFiles"));
+    assert_eq!((world.settle(), world.problem()), (vec!["sync two".to_owned()], String::new()));
+    assert_eq!(world.after(7 * 24 * 60 + 1), ["verify two"]);
+}
+
+#[test]
+fn a_copy_outside_the_grant_is_replaced_and_stays() {
+    let mut world = World::protected();
+    world.grants = crate::tenancy::residency::tests::grants();
+    assert_eq!(world.settle(), ["sync@1 three"]);
+    assert!(world.status().homes.iter().all(|home| home.state == HomeState::Ready));
+    world.rule.spec.copies = 3;
+    world.step();
+    let problem = world.problem();
+    assert!(problem.contains("Storage one (its AccessGrants: europe)") && !problem.contains("four"), "{problem}");
+}
+
+#[test]
+fn a_new_copy_gets_the_accepted_version_first_and_earlier_ones_beside_it() {
+    let mut world = World::protected();
+    world.status().versions[0].tags.push("v1".into());
+    for _ in 0..2 {
+        world.change_source(10);
+        world.after(1);
+    }
+    world.rule.spec.copies = 3;
+    assert_eq!(world.settle(), ["sync@3 three", "import@1 three", "import@2 three"]);
+    assert_eq!((world.restore_points(), world.problem()), (vec![1, 2, 3], String::new()));
+    world.after(7 * 24 * 60 - 2);
+    assert_eq!(world.restore_points(), [1, 2, 3]);
+    world.after(3);
+    assert_eq!(world.restore_points(), [3]);
+}
+
+#[test]
+fn a_rule_from_before_restore_points_gets_one_and_copies_nothing() {
+    let mut world = World::protected();
+    world.status().versions.iter_mut().for_each(|version| version.restore_point = None);
+    assert_eq!((world.after(1), world.restore_points(), world.problem()), (vec![], vec![1], String::new()));
+}
+
+#[test]
+fn an_older_agent_takes_tags_in_order_and_never_goes_back_for_one() {
+    let mut world = World::protected();
+    world.status().versions[0].tags.push("v1".into());
+    world.change_source(10);
+    world.after(1);
+    world.clusters.get_mut("a").unwrap().status.as_mut().unwrap().features.clear();
+    world.rule.spec.copies = 3;
+    assert_eq!(world.settle(), ["sync@1 three", "sync@2 three"]);
+    world.status().homes[2].kept.clear();
+    assert_eq!(world.step(), ["import@1 three"]);
+}
+
+#[test]
+fn a_copy_whose_pass_lost_the_source_is_left_alone() {
+    // A hub from before restore points has not had the last complete version kept.
+    for kept in [&["r1", "r2"][..], &["r1"]] {
+        let mut world = World::new(&json!({ "copies": 1 }));
+        world.settle();
+        world.status().versions[0].tags.push("old".into());
+        world.change_source(20);
+        world.after(1);
+        world.change_source(5000);
+        assert_eq!(world.step(), ["sync one"]);
+        world.finish(Some("SourceUnreadable"));
+        let home = &mut world.status().homes[0];
+        (home.state, home.kept) = (HomeState::Incomplete, kept.iter().map(ToString::to_string).collect());
+        world.lose_source();
+        assert_eq!(world.after(30 * 24 * 60), [""; 0]);
+        assert!(world.problem().contains("stays as it is"), "{}", world.problem());
+        assert!(world.restore_points().contains(&2));
+    }
+}
+
+#[test]
+fn copies_that_were_away_during_damage_stay_until_their_version_is_elsewhere() {
+    let mut world = World::protected();
+    ["one", "two"].into_iter().for_each(|name| world.set_outage(name, Some("Unreachable")));
+    world.step();
+    world.change_source(10);
+    assert_eq!(world.after(61), ["sync four", "sync@2 three"]);
+    assert_eq!(world.operations[2].spec.max_replace, Some(5), "a new copy has the limit too");
+    ["one", "two"].into_iter().for_each(|name| world.set_outage(name, None));
+    assert_eq!(world.step(), ["import@1 four", "import@1 three"]);
+    world.finish(Some("Damaged"));
+    world.step();
+    assert_eq!(world.homes()[..2], ["one Ready", "two Ready"]);
+    world.after(1);
+    assert_eq!(world.homes()[..2], ["one Removing", "two Removing"]);
+    assert!(world.status().homes[2..].iter().all(|home| home.holds_whole("r1")));
+}
+
+#[test]
+fn restore_points_outlast_their_time_while_the_alarm_stands() {
+    let mut world = World::protected();
+    world.change_source(10);
+    world.after(1);
+    world.change_source(1);
+    for _ in 0..3 {
+        assert_eq!(world.step(), ["sync one"]);
+        world.finish(Some("TooManyDeletions"));
+        world.step();
+        world.now += SignedDuration::from_hours(5 * 24);
+        world.status().homes.iter_mut().for_each(|home| home.keeping.verified_time = Some(Timestamp::MAX));
+    }
+    assert_eq!(world.restore_points(), [1, 2]);
+}
+
+#[test]
+fn a_take_over_ends_the_pause_after_a_foreign_claim() {
+    let mut world = World::protected();
+    world.change_source(10);
+    assert_eq!(world.step(), ["sync one"]);
+    world.finish(Some("NotOwner"));
+    world.rule.spec.storages.names = vec!["one".into(), "two".into()];
+    world.status().homes[0].claim.conflict = Some("it is another fleet's".into());
+    world.settle();
+    world.status().homes[0].claim.conflict = None;
+    assert_eq!((world.settle(), world.problem()), (vec!["sync@2 one".to_owned()], String::new()));
+}
+
+#[test]
+fn the_plan_names_the_copies_and_restore_points_that_a_change_gives_up() {
+    let mut world = World::protected();
+    world.change_source(10);
+    world.after(1);
+    (world.rule.spec.copies, world.rule.spec.keep) = (1, Some("0".into()));
+    let plan = preview(&world.inputs(&[], &[]), &world.rule, &BTreeMap::new());
+    assert_eq!((plan.removes, plan.restore_points, plan.expiring_restore_points), (vec!["two".to_owned()], 1, 1));
+}

@@ -1,0 +1,90 @@
+//! ③ Computes the allowance of a pass or a restore: how many bytes it may have in a Storage.
+//!
+//! Only the agent learns the size of a copy, when it lists the source. If the size exceeds the allowance, the agent
+//! writes nothing and reports the size. The hub answers with a larger allowance or with a refusal.
+
+use super::limit::Limit;
+use crate::display::human_bytes;
+use crate::protocol::desired::Allowance;
+
+/// If the quota allows, an allowance leaves room for the source to grow by this much, or by an eighth if that is more,
+/// so that small changes need no new allowance.
+const HEADROOM: u64 = 64 << 20;
+
+/// The bytes that a namespace uses in Storages.
+#[derive(Debug, Clone, Copy)]
+pub struct Usage<'a> {
+    pub limit: Limit<'a>,
+    /// The bytes of the namespace's copies and kept versions.
+    pub stored: u64,
+    /// The bytes that are reserved for the namespace's other operations.
+    pub reserved: u64,
+}
+
+/// A copy that is to be written.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Request {
+    /// The copy's present size, which is included in [`Usage::stored`].
+    pub before: u64,
+    pub after: u64,
+    /// Whether the agent has reported the size `after`. Otherwise it comes from the catalog and may be outdated, so the
+    /// request is never refused.
+    pub is_listed: bool,
+    /// Whether the files that the pass replaces stay in the Storage for kept versions.
+    pub keeps_versions: bool,
+}
+
+/// Computes the allowance for a request. A request that fits only if other operations leave their reservations unused
+/// is neither granted nor refused, so its agent waits.
+#[must_use]
+pub fn allow(usage: &Usage<'_>, request: Request) -> Allowance {
+    let Request { before, after, is_listed, keeps_versions } = request;
+    // A namespace that is over its quota must shrink the copy by the excess. Otherwise it could grow for ever by
+    // tagging and rewriting its files.
+    let excess = if keeps_versions { usage.stored.saturating_sub(usage.limit.bytes) } else { 0 };
+    let own = before.saturating_sub(excess);
+    let (growth, free) = (after.saturating_sub(own), usage.limit.bytes.saturating_sub(usage.stored));
+    if let Some(spare) = free.saturating_sub(usage.reserved).checked_sub(growth) {
+        let reserved = growth + (after / 8).max(HEADROOM).min(spare / 8);
+        return Allowance { bytes: own.saturating_add(reserved), reserved, refusal: None };
+    }
+    let refusal = (is_listed && growth > free).then(|| {
+        let (limit, stored) = (usage.limit.describe("storageBytes"), human_bytes(usage.stored));
+        format!("{limit}, and {stored} are in use: remove copies or tags (`fluvial dataset remove-copy`, `fluvial dataset untag`), or have the quota raised")
+    });
+    Allowance { bytes: own, reserved: 0, refusal }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn usage(stored: u64, reserved: u64) -> Usage<'static> {
+        Usage { limit: Limit { quota: "q", bytes: 100 }, stored, reserved }
+    }
+
+    fn listed(before: u64, after: u64) -> Request {
+        Request { before, after, is_listed: true, keeps_versions: false }
+    }
+
+    #[test]
+    fn a_second_copy_waits_for_the_first_and_is_judged_by_its_result() {
+        let first = allow(&usage(0, 0), listed(0, 60));
+        assert_eq!(first, Allowance { bytes: 65, reserved: 65, refusal: None });
+        for size in [40, 41] {
+            assert_eq!(allow(&usage(0, first.reserved), listed(0, size)), Allowance::default());
+        }
+        assert_eq!(allow(&usage(60, 0), listed(0, 40)).bytes, 40);
+        let refusal = allow(&usage(60, 0), listed(0, 41)).refusal.unwrap();
+        assert!(refusal.contains("\"q\" limits the namespace's storageBytes to 100.00B, and 60.00B"), "{refusal}");
+        assert_eq!(allow(&usage(60, 0), Request { is_listed: false, ..listed(0, 41) }), Allowance::default());
+    }
+
+    #[test]
+    fn a_mirror_needs_room_only_to_grow() {
+        assert_eq!(allow(&usage(90, 0), listed(80, 90)), Allowance { bytes: 90, reserved: 10, refusal: None });
+        assert_eq!(allow(&usage(150, 0), listed(80, 80)), Allowance { bytes: 80, reserved: 0, refusal: None });
+        assert!(allow(&usage(150, 0), listed(80, 81)).refusal.is_some());
+        assert!(allow(&usage(150, 0), Request { keeps_versions: true, ..listed(80, 80) }).refusal.is_some());
+    }
+}

@@ -1,0 +1,23 @@
+//! ③ A limit on the bytes of a namespace.
+
+use crate::display::human_bytes;
+use crate::kinds::{Quota, QuotaSpec};
+
+/// A limit, and the name of the Quota that sets it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Limit<'a> {
+    pub quota: &'a str,
+    pub bytes: u64,
+}
+
+impl<'a> Limit<'a> {
+    /// The lowest value of one field among the Quotas of a namespace.
+    pub fn lowest(quotas: impl Iterator<Item = &'a Quota>, field: fn(&QuotaSpec) -> Option<u64>) -> Option<Self> {
+        let limits = quotas.filter_map(|it| Some(Self { quota: &it.metadata.name, bytes: field(&it.spec)? }));
+        limits.min_by_key(|limit| limit.bytes)
+    }
+
+    pub(super) fn describe(self, field: &str) -> String {
+        format!("quota \"{}\" limits the namespace's {field} to {}", self.quota, human_bytes(self.bytes))
+    }
+}

@@ -1,0 +1,11 @@
+//! ③ The message of work that waits for a dataset's scan.
+
+use crate::kinds::DatasetStatus;
+use crate::kinds::dataset::scanned;
+
+/// A message that the sources are not scanned yet, with the cause if the status has one.
+pub(crate) fn waiting_message(status: &DatasetStatus) -> String {
+    let problem = status.conditions.iter().find(|it| it.kind == scanned::CONDITION && !it.message.is_empty());
+    let cause = problem.map(|condition| format!(": {}", condition.message)).unwrap_or_default();
+    format!("waiting until the dataset's sources are listed{cause}")
+}

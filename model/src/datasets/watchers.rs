@@ -1,0 +1,110 @@
+//! ③ Decides which agents watch a dataset for changes. The dataset controller assigns this work, and followers read its
+//! reports.
+
+use std::collections::BTreeMap;
+
+use crate::kinds::datamigrate::MigratePlan;
+use crate::kinds::{Cluster, DataMigrate, DataMigrateStatus, Dataset, DatasetStatus, Home, Storage};
+use crate::protocol::desired::{DatasetKey, Endpoint, WatchTask, WatchWork};
+use crate::protocol::features;
+use crate::protocol::watch::Pace;
+use crate::routing::route;
+use crate::uri::Uri;
+
+/// The inputs for planning watches: a dataset, its status in this reconcile, and the fleet's Storages and clusters.
+pub(crate) struct Watchers<'a> {
+    pub(crate) dataset: &'a Dataset,
+    pub(crate) known: &'a DatasetStatus,
+    pub(crate) storages: &'a BTreeMap<String, Storage>,
+    pub(crate) clusters: &'a BTreeMap<String, Cluster>,
+}
+
+/// A copy that a follower updates.
+pub(crate) struct Mirror<'a> {
+    pub(crate) home: &'a Home,
+    pub(crate) storage: &'a Storage,
+    /// The cluster whose agent writes the copy.
+    pub(crate) executor: &'a String,
+}
+
+impl<'a> Watchers<'a> {
+    fn work(&self, request: String, task: WatchTask, sources: Vec<Endpoint>) -> WatchWork {
+        let meta = &self.dataset.metadata;
+        let dataset = DatasetKey { namespace: meta.namespace.clone(), name: meta.name.clone(), uid: meta.uid.clone() };
+        WatchWork { dataset, request, task, sources, mirrors: Vec::new() }
+    }
+
+    fn can_watch(&self, cluster: &str) -> bool {
+        self.clusters.get(cluster).is_some_and(|it| features::supports(it, features::WATCHES))
+    }
+
+    /// The cluster that lists the sources, if it can watch them.
+    fn reader(&self) -> Option<String> {
+        let is_plain = self.known.observed_generation == self.dataset.metadata.generation
+            && !self.known.engines.iter().any(|engine| engine.source);
+        self.known.source_cluster.clone().filter(|cluster| is_plain && self.can_watch(cluster))
+    }
+
+    fn of_sources(&self, name: &str, task: WatchTask, is_wanted: fn(&Endpoint) -> bool) -> Option<WatchWork> {
+        let sources: Vec<_> = route::mount_endpoints(self.dataset).into_iter().filter(is_wanted).collect();
+        (!sources.is_empty()).then(|| self.work(format!("{name}-{}", self.dataset.metadata.uid), task, sources))
+    }
+
+    /// The watch on the folders among the sources, which all followers share.
+    pub(crate) fn folders(&self) -> Option<(String, WatchWork)> {
+        self.reader().zip(self.of_sources("folders", WatchTask::Folders, |source| source.uri.is_folder()))
+    }
+
+    /// The work that reads the notification queues of the sources.
+    pub(crate) fn queues(&self) -> Option<WatchWork> {
+        self.of_sources("queues", WatchTask::Queues, Endpoint::has_queue)
+    }
+
+    /// The copies that the last pass has updated; `None` if one of them is gone.
+    pub(crate) fn mirrors(&self, follower: &DataMigrate, status: &'a DataMigrateStatus) -> Option<Vec<Mirror<'a>>> {
+        let mirror = |name: &str, plan: Option<&'a MigratePlan>| {
+            let (storage, plan) = self.storages.get(name).zip(plan)?;
+            let home = self.known.homes.iter().find(|home| home.is_in(storage) && home.uri == plan.to_uri)?;
+            Some(Mirror { home, storage, executor: &plan.executor })
+        };
+        if !follower.fans_out() {
+            return Some(vec![mirror(follower.target()?, status.plan.as_ref())?]);
+        }
+        // A follower with several targets plans again in each round. Its mirrors are found without the plans, so that
+        // the polls are not interrupted.
+        let homes = self.known.homes.iter().filter(|home| home.mirror && !self.dataset.has_source_in(home));
+        let mut mirrors = Vec::new();
+        for name in follower.targets() {
+            let (storage, before) = (self.storages.get(name)?, mirrors.len());
+            let there = homes.clone().filter(|home| home.is_in(storage));
+            mirrors.extend(there.map(|home| Mirror { home, storage, executor: &home.cluster }));
+            if mirrors.len() == before && self.dataset.cutover().is_none_or(|cutover| cutover.storage != name) {
+                return None;
+            }
+        }
+        Some(mirrors)
+    }
+
+    /// The poll assignments of a follower, by cluster. `None` if the follower does not poll, or if the source or one of
+    /// the mirrors cannot be polled.
+    pub(crate) fn polls(
+        &self,
+        follower: &DataMigrate,
+        status: &'a DataMigrateStatus,
+    ) -> Option<BTreeMap<String, WatchWork>> {
+        let polls = status.follow.as_ref()?.polls.as_ref()?;
+        let pace = Pace { interval_seconds: follower.spec.follow?.interval_seconds, pass_seconds: polls.pass_seconds };
+        let task = WatchTask::Poll { pace, quiet_seconds: polls.quiet_seconds };
+        let work = |sources| self.work(format!("poll-{}-{}", follower.metadata.uid, polls.after_pass), task, sources);
+        let mut all = BTreeMap::from([(self.reader()?, work(route::mount_endpoints(self.dataset)))]);
+        for Mirror { home, storage, executor } in self.mirrors(follower, status)? {
+            if !self.can_watch(executor) {
+                return None;
+            }
+            let uri = Uri::parse(&home.uri).ok()?;
+            let work = all.entry(executor.clone()).or_insert_with(|| work(Vec::new()));
+            work.mirrors.push(route::storage_endpoint(storage, uri));
+        }
+        Some(all)
+    }
+}

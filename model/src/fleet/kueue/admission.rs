@@ -1,0 +1,241 @@
+//! ③ Kueue's admission check: maps the state of a Workload's datasets to `Pending`, `Ready`, `Retry` or `Rejected`.
+//!
+//! Invariants: `Ready` needs a complete load or a cache report for every dataset; a Workload that makes no progress
+//! gives its quota back.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::workload::SKIP_LOAD;
+use crate::backoff::Backoff;
+use crate::display::human_bytes;
+use crate::kinds::dataload::MAX_TARGETS;
+use crate::kinds::{LoadTarget, OperationPhase, OperationStatus};
+use crate::protocol::desired::{CacheWork, PinnedVersion};
+use crate::protocol::report::{CachePhase, CacheReport};
+use crate::reason::Reason;
+
+/// How long a missing dataset may take to appear, since manifests are applied in any order.
+const MISSING_GRACE: Duration = Duration::from_secs(10);
+/// How long a Workload holds its quota without progress.
+const STALL_TIMEOUT: Duration = Duration::from_secs(600);
+/// The delays of retries.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(15), Duration::from_secs(600));
+/// Retries after which a Workload is rejected: about an hour's worth.
+const MAX_RETRIES: u64 = 10;
+/// The retries after a load has run out of space. Other loads may have taken the space only for a while, but each
+/// attempt evicts what others have cached.
+const MAX_RETRIES_FOR_SPACE: u64 = 2;
+
+/// The state of the dataset behind one PersistentVolumeClaim. Each variant has a message.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Finding {
+    Done(String),
+    /// The dataset is being scanned or loaded, and this many bytes are done.
+    Waiting(String, u64),
+    /// Someone has to create or repair the dataset.
+    Missing(String),
+    /// The dataset's load has failed, and may be retried this many times.
+    Failed(String, u64),
+}
+
+impl Finding {
+    fn message(&self) -> &str {
+        match self {
+            Self::Done(message) | Self::Waiting(message, _) | Self::Missing(message) | Self::Failed(message, _) => {
+                message
+            }
+        }
+    }
+
+    /// The state of a dataset according to the status of its DataLoad `name`.
+    #[must_use]
+    pub fn of_load(name: &str, status: &OperationStatus) -> Self {
+        let OperationStatus { reason, message, progress, .. } = status;
+        let failed =
+            |hint: &str, retries| Self::Failed(format!("DataLoad {name} failed: {reason}: {message}{hint}"), retries);
+        let skip = format!("; to run without a load, name the claim in the pod annotation {SKIP_LOAD}");
+        match status.phase {
+            OperationPhase::Complete => Self::Done(format!("loaded by DataLoad {name}")),
+            OperationPhase::Cancelled => Self::Failed(format!("DataLoad {name} was cancelled"), MAX_RETRIES),
+            OperationPhase::Failed => match reason {
+                Reason::NoSpace => failed(&skip, MAX_RETRIES_FOR_SPACE),
+                Reason::Unsupported => failed(&skip, 0),
+                Reason::TargetNotFound | Reason::Invalid | Reason::NoSuchVersion | Reason::VersionGone => failed("", 0),
+                _ => failed("", MAX_RETRIES),
+            },
+            phase => {
+                let mut text = format!("DataLoad {name} is {}", phase.as_str());
+                if progress.bytes_total > 0 {
+                    text +=
+                        &format!(" at {} of {}", human_bytes(progress.bytes_done), human_bytes(progress.bytes_total));
+                }
+                if !message.is_empty() {
+                    text += &format!(" ({message})");
+                }
+                Self::Waiting(text, progress.bytes_done)
+            }
+        }
+    }
+}
+
+/// The targets of a load of these paths; none for the whole dataset.
+#[must_use]
+pub fn targets(paths: &BTreeSet<String>) -> Vec<LoadTarget> {
+    if paths.contains("") || paths.len() > MAX_TARGETS {
+        return Vec::new();
+    }
+    paths.iter().map(|path| LoadTarget { path: format!("/{path}"), replicas: None }).collect()
+}
+
+/// Whether a cache report proves that a load would fetch nothing. The load is of `version` if given, and otherwise of
+/// the current version.
+#[must_use]
+pub fn is_cached(cache: &CacheWork, version: Option<&PinnedVersion>, report: &CacheReport, workers: usize) -> bool {
+    let is_whole = cache.paths.is_empty() && version.is_none_or(|version| version.paths.is_empty());
+    if !is_whole || cache.external.is_some() || report.describes_other_paths(&cache.paths_digest()) {
+        return false;
+    }
+    report.of_root(version.map_or(&cache.root, |version| &version.root)).is_some_and(|held| match held.phase {
+        CachePhase::Ready => workers > 0,
+        // The report has the figures of the fullest node, so it proves a complete cache only if there is one worker.
+        CachePhase::OnDemand => workers == 1 && held.total_files > 0 && held.cached_files == held.total_files,
+        _ => false,
+    })
+}
+
+/// The state of a check, as Kueue names it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum State {
+    Pending,
+    Ready,
+    /// After this many seconds, Kueue releases the quota and queues the Workload again.
+    Retry(u64),
+    /// Kueue deactivates the Workload.
+    Rejected,
+}
+
+impl State {
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Pending => "Pending",
+            Self::Ready => "Ready",
+            Self::Retry(_) => "Retry",
+            Self::Rejected => "Rejected",
+        }
+    }
+}
+
+/// How long a Workload has waited.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Waited {
+    /// The time since the Workload got its quota.
+    pub in_all: Duration,
+    /// The time since the last progress in bytes or datasets.
+    pub without_progress: Duration,
+    /// The number of earlier quota reservations that ended with `Retry`.
+    pub retries: u64,
+}
+
+/// A figure that changes when the datasets of a Workload make progress.
+#[must_use]
+pub fn progress(findings: &[(&str, Finding)]) -> u64 {
+    let of = |(_, finding): &(&str, Finding)| match finding {
+        Finding::Waiting(_, bytes) => *bytes,
+        Finding::Done(_) => 1,
+        Finding::Missing(_) | Finding::Failed(..) => 0,
+    };
+    findings.iter().map(of).fold(0, u64::wrapping_add)
+}
+
+/// The check's state and message, given one finding for each claim that belongs to a dataset or may come to belong to
+/// one.
+#[must_use]
+pub fn decide(findings: &[(&str, Finding)], waited: Waited) -> (State, String) {
+    if findings.is_empty() {
+        return (State::Ready, "its pods mount no dataset to load".to_owned());
+    }
+    let lines = findings.iter().map(|(claim, finding)| format!("{claim}: {}", finding.message()));
+    let message = lines.collect::<Vec<_>>().join("; ");
+    let retry = State::Retry(BACKOFF.delay_after(u32::try_from(waited.retries).unwrap_or(u32::MAX)).as_secs());
+    let allowed_retries = findings.iter().filter_map(|(_, finding)| match finding {
+        Finding::Failed(_, retries) => Some(*retries),
+        Finding::Missing(_) if waited.in_all >= MISSING_GRACE => Some(MAX_RETRIES),
+        _ => None,
+    });
+    match allowed_retries.min() {
+        Some(0) => (State::Rejected, message),
+        Some(allowed) if waited.retries >= allowed => {
+            (State::Rejected, format!("after {} retries, {message}", waited.retries))
+        }
+        Some(_) => (retry, message),
+        None if findings.iter().all(|(_, finding)| matches!(finding, Finding::Done(_))) => (State::Ready, message),
+        None if waited.without_progress >= STALL_TIMEOUT => {
+            (retry, format!("no progress for {} minutes: {message}", STALL_TIMEOUT.as_secs() / 60))
+        }
+        None => (State::Pending, message),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn load(phase: OperationPhase, reason: &str) -> Finding {
+        Finding::of_load("l", &OperationStatus { phase, reason: reason.into(), ..OperationStatus::default() })
+    }
+
+    #[test]
+    fn the_worst_dataset_decides() {
+        use OperationPhase::{Cancelled, Complete, Executing, Failed, Paused};
+        let missing = || Finding::Missing(String::new());
+        for (finding, seconds, retries, expected) in [
+            (load(Complete, "Loaded"), 0, 0, State::Ready),
+            (load(Executing, "Loading"), 599, 0, State::Pending),
+            (load(Paused, ""), 600, 99, State::Retry(600)),
+            (missing(), 9, 10, State::Pending),
+            (missing(), 10, 1, State::Retry(30)),
+            (missing(), 10, 10, State::Rejected),
+            (load(Cancelled, "Cancelled"), 0, 0, State::Retry(15)),
+            (load(Failed, "SourceUnreadable"), 0, 9, State::Retry(600)),
+            (load(Failed, "NoSpace"), 0, 1, State::Retry(30)),
+            (load(Failed, "NoSpace"), 0, 2, State::Rejected),
+            (load(Failed, "TargetNotFound"), 0, 0, State::Rejected),
+        ] {
+            let time = Duration::from_secs(seconds);
+            let findings = [("a", load(Complete, "Loaded")), ("b", finding)];
+            let (state, message) = decide(&findings, Waited { in_all: time, without_progress: time, retries });
+            assert_eq!(state, expected, "{message}");
+        }
+    }
+
+    #[test]
+    fn a_report_replaces_a_load_only_if_it_covers_everything_on_every_worker() {
+        let dataset = json!({ "namespace": "n", "name": "d", "uid": "u" });
+        let whole: CacheWork =
+            serde_json::from_value(json!({ "dataset": dataset, "root": "r", "sources": [] })).unwrap();
+        let part = CacheWork { paths: vec!["a".into()], ..whole.clone() };
+        let report = |phase, root: &str, cached_files, of: &CacheWork| CacheReport {
+            phase,
+            root: root.into(),
+            cached_files,
+            total_files: 2,
+            paths_digest: of.paths_digest(),
+            ..CacheReport::default()
+        };
+        for (cache, report, workers, expected) in [
+            (&whole, report(CachePhase::Ready, "r", 2, &whole), 3, true),
+            (&whole, report(CachePhase::Ready, "old", 2, &whole), 3, false),
+            (&whole, report(CachePhase::Ready, "r", 2, &part), 3, false),
+            (&part, report(CachePhase::Ready, "r", 2, &part), 3, false),
+            (&whole, report(CachePhase::OnDemand, "r", 2, &whole), 1, true),
+            (&whole, report(CachePhase::OnDemand, "r", 1, &whole), 1, false),
+            (&whole, report(CachePhase::OnDemand, "r", 2, &whole), 2, false),
+        ] {
+            assert_eq!(is_cached(cache, None, &report, workers), expected, "{report:?} {workers}");
+        }
+    }
+}

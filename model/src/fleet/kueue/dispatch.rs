@@ -1,0 +1,306 @@
+//! ③ The MultiKueue dispatcher: ranks worker clusters for all datasets of a Workload, and nominates them one by one.
+//!
+//! Invariant: among the clusters that have its claim, a Workload with one dataset gets the order of
+//! [`crate::routing::ranking`].
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::workload::Workload;
+use crate::kinds::{
+    CacheLocation, Cluster, ClusterChoice, ClusterState, Dataset, DatasetChoice, Link, Placement, PlacementSpec,
+    Storage,
+};
+use crate::manifest::short_hash;
+use crate::registration::{DatasetRegistration, cluster_of};
+use crate::routing::ranking::{self, Candidate};
+use crate::selector::LabelSelector;
+
+/// The pod annotation with a selector of the Clusters' labels.
+pub const CLUSTER_SELECTOR: &str = "fluvial.io/cluster-selector";
+/// The pod annotation with the keys of tolerated Cluster taints.
+pub const TOLERATE: &str = "fluvial.io/tolerate";
+/// Kueue's limit for `status.nominatedClusterNames`.
+const MAX_NOMINATED: usize = 20;
+/// How long the dispatcher's Placements outlive their last use.
+const PLACEMENT_IDLE: &str = "7d";
+
+/// The inputs for ranking the workers of one Workload.
+#[derive(Debug, Clone, Copy)]
+pub struct Inputs<'a> {
+    pub workload: &'a Workload,
+    /// The Cluster of each active worker, by MultiKueue's name for it.
+    pub workers: &'a BTreeMap<String, String>,
+    /// The datasets among [`dataset_names`] that exist in the Workload's namespace.
+    pub datasets: &'a BTreeMap<String, Dataset>,
+    /// The CacheLocations in the Workload's namespace.
+    pub caches: &'a [CacheLocation],
+    pub clusters: &'a BTreeMap<String, Cluster>,
+    pub storages: &'a BTreeMap<String, Storage>,
+    pub links: &'a BTreeMap<String, Link>,
+    /// Whether Placements may be created for clusters that lack a dataset.
+    pub may_place: bool,
+}
+
+/// A MultiKueue worker cluster, evaluated for all of a Workload's datasets together.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Worker {
+    pub name: String,
+    pub total: Candidate,
+    /// The Placements that must be created for the worker to get the Workload's claims.
+    pub placements: Vec<Placement>,
+    is_suspect: bool,
+}
+
+/// The dataset and version that a claim stands for. The hub's datasets have no dots in their names.
+fn split_claim(claim: &str) -> (&str, Option<&str>) {
+    claim.split_once('.').map_or((claim, None), |(name, version)| (name, Some(version)))
+}
+
+/// The hub's name for a cluster's own Dataset, if the plain name was taken.
+fn qualified_name(name: &str, cluster: &str) -> String {
+    let [_, second] = DatasetRegistration { name: name.to_owned(), ..DatasetRegistration::default() }.names(cluster);
+    second
+}
+
+/// The names on the hub that a Workload's claims may stand for.
+#[must_use]
+pub fn dataset_names(workload: &Workload, caches: &[CacheLocation]) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    for (name, _) in workload.claims.keys().map(|claim| split_claim(claim)) {
+        let own = caches.iter().filter(|cache| cache.spec.dataset == qualified_name(name, &cache.spec.cluster));
+        names.extend(own.map(|cache| cache.spec.dataset.clone()).chain([name.to_owned()]));
+    }
+    names
+}
+
+/// The dataset that a PersistentVolumeClaim stands for in one cluster.
+struct ResolvedClaim {
+    /// If the claim names a version, the status has that version's root and size.
+    dataset: Dataset,
+    /// The number of the version that the claim names, if it names one.
+    version: Option<u64>,
+}
+
+impl Inputs<'_> {
+    /// Finds the dataset and version behind a claim in a cluster.
+    fn resolve(&self, claim: &str, cluster: &str) -> Option<ResolvedClaim> {
+        let (name, reference) = split_claim(claim);
+        let own = self.datasets.get(&qualified_name(name, cluster)).filter(|own| cluster_of(own) == Some(cluster));
+        let mut dataset = own.or_else(|| self.datasets.get(name))?.clone();
+        let Some(reference) = reference else { return Some(ResolvedClaim { dataset, version: None }) };
+        let status = dataset.status.as_mut()?;
+        let version = status.resolve(reference).ok()?.clone();
+        (status.root, status.total_bytes) = (Some(version.root), version.bytes);
+        Some(ResolvedClaim { dataset, version: Some(version.number) })
+    }
+
+    /// Adds a claim's dataset to a worker's total. `rankings` remembers the ranking of each dataset and version.
+    fn add(
+        &self,
+        worker: &mut Worker,
+        claim: &str,
+        choice: &ClusterChoice,
+        rankings: &mut Rankings,
+    ) -> Result<(), String> {
+        let cluster = worker.total.cluster.clone();
+        let ResolvedClaim { dataset, version } = self.resolve(claim, &cluster).ok_or("it has no such dataset")?;
+        if dataset.status.as_ref().is_none_or(|status| status.root.is_none()) {
+            return Err("the dataset has not been scanned yet".to_owned());
+        }
+        let name = &dataset.metadata.name;
+        let caches = self.caches.iter().filter(|cache| cache.spec.dataset == *name);
+        let ranking = rankings.entry((name.clone(), version)).or_insert_with(|| {
+            let Self { clusters, storages, links, .. } = *self;
+            let caches: Vec<CacheLocation> = caches.clone().cloned().collect();
+            ranking::rank(&ranking::Inputs { dataset: &dataset, choice, clusters, storages, links, caches: &caches })
+        });
+        let one =
+            ranking.iter().find(|one| one.cluster == cluster).ok_or(format!("the hub has no cluster {cluster}"))?;
+        if !one.fits {
+            return Err(one.reasons.join(", "));
+        }
+        let has_version = |cache: &CacheLocation| {
+            version.is_none()
+                || cache.status.iter().flat_map(|status| &status.versions).any(|held| held.version == version)
+        };
+        if !caches.filter(|cache| cache.spec.cluster == cluster).any(has_version) {
+            if !self.may_place {
+                return Err("it has no Placement there".to_owned());
+            }
+            worker.placements.push(placement(&dataset, version, &cluster, choice));
+        }
+        let sum = |a: Option<f64>, b: Option<f64>| a.into_iter().chain(b).reduce(|a, b| a + b);
+        let total = &mut worker.total;
+        total.cached_bytes = total.cached_bytes.saturating_add(one.cached_bytes);
+        total.missing_bytes = total.missing_bytes.saturating_add(one.missing_bytes);
+        total.room_bytes = one.room_bytes;
+        (total.seconds, total.cost) = (sum(total.seconds, one.seconds), sum(total.cost, one.cost));
+        total.reasons.push(format!("{claim}: {}", one.reasons.join(", ")));
+        Ok(())
+    }
+}
+
+type Rankings = BTreeMap<(String, Option<u64>), Vec<Candidate>>;
+
+/// An on-demand Placement, which gives a cluster the claim for a dataset without prefetching anything.
+fn placement(dataset: &Dataset, version: Option<u64>, cluster: &str, choice: &ClusterChoice) -> Placement {
+    let (meta, tolerations) = (&dataset.metadata, choice.tolerations.clone());
+    let version = version.map(|number| number.to_string()).unwrap_or_default();
+    let name = short_hash(&format!("{}@{version}/{cluster}/{}", meta.name, tolerations.join(",")), 16);
+    let spec = PlacementSpec {
+        datasets: DatasetChoice { names: vec![meta.name.clone()], selector: None },
+        version,
+        clusters: ClusterChoice { names: vec![cluster.to_owned()], tolerations, ..ClusterChoice::default() },
+        on_demand: true,
+        expire_after_idle: Some(PLACEMENT_IDLE.to_owned()),
+        ..PlacementSpec::default()
+    };
+    Placement::new(&meta.namespace, &format!("kueue-{name}"), spec)
+}
+
+/// The workers, best first. `None` if none of the Workload's claims belongs to a dataset.
+///
+/// # Errors
+/// If the Workload's cluster selector is invalid.
+pub fn rank(inputs: &Inputs<'_>) -> Result<Option<Vec<Worker>>, String> {
+    let is_dataset = |claim: &&String| inputs.workers.values().any(|cluster| inputs.resolve(claim, cluster).is_some());
+    let claims: Vec<&String> = inputs.workload.claims.keys().filter(is_dataset).collect();
+    if claims.is_empty() {
+        return Ok(None);
+    }
+    let selector = inputs.workload.annotations.get(CLUSTER_SELECTOR).map(|text| LabelSelector::parse(text));
+    let choice = ClusterChoice {
+        selector: selector.transpose().map_err(|why| format!("the annotation {CLUSTER_SELECTOR} is invalid: {why}"))?,
+        tolerations: inputs.workload.list(TOLERATE).map(str::to_owned).collect(),
+        ..ClusterChoice::default()
+    };
+    let (mut workers, mut rankings) = (Vec::new(), Rankings::new());
+    for (name, cluster) in inputs.workers {
+        let mut worker = Worker {
+            name: name.clone(),
+            total: Candidate { cluster: cluster.clone(), fits: true, ..Candidate::default() },
+            placements: Vec::new(),
+            is_suspect: inputs.clusters.get(cluster).is_some_and(|it| it.state() == ClusterState::Suspect),
+        };
+        for claim in &claims {
+            if let Err(why) = inputs.add(&mut worker, claim, &choice, &mut rankings) {
+                (worker.total.fits, worker.total.reasons) = (false, vec![format!("{claim}: {why}")]);
+                worker.placements.clear();
+                break;
+            }
+        }
+        workers.push(worker);
+    }
+    workers.sort_by(|a, b| ranking::best_first(&a.total, &b.total));
+    Ok(Some(workers))
+}
+
+/// The workers to nominate next. Workers in `nominated` that still fit are kept, because dropping one costs the
+/// Workload its place in that worker's queue. The best other worker is added if none of them fits, or if `widen` is
+/// set.
+#[must_use]
+pub fn nominate<'a>(ranked: &'a [Worker], nominated: &[String], widen: bool) -> Vec<&'a Worker> {
+    let known = nominated.iter().filter_map(|name| ranked.iter().find(|worker| worker.name == *name));
+    let mut next: Vec<&Worker> = known.filter(|worker| worker.total.fits || worker.is_suspect).collect();
+    if next.len() < MAX_NOMINATED && (widen || next.iter().all(|worker| !worker.total.fits)) {
+        next.extend(ranked.iter().find(|worker| worker.total.fits && !nominated.contains(&worker.name)));
+    }
+    next
+}
+
+/// The workers to nominate for a Workload without datasets: all of them or, if there are too many, a sample that
+/// depends on the Workload's uid.
+#[must_use]
+pub fn nominate_all(workers: &BTreeMap<String, String>, uid: &str) -> Vec<String> {
+    let mut names: Vec<String> = workers.keys().cloned().collect();
+    names.sort_by_cached_key(|name| short_hash(&format!("{uid}/{name}"), 8));
+    names.truncate(MAX_NOMINATED);
+    names.sort();
+    names
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::super::workload::Claim;
+    use super::*;
+    use crate::resource::Resource;
+
+    fn object<R: Resource>(name: &str, labels: &Value, spec: &Value, status: &Value) -> (String, R) {
+        let metadata = json!({ "name": name, "labels": labels });
+        let value = json!({ "apiVersion": R::INFO.api_version(), "kind": R::INFO.kind, "metadata": metadata, "spec": spec, "status": status });
+        (name.to_owned(), R::from_value(&value).unwrap())
+    }
+
+    /// Ranks the clusters `a` to `d` for these claims. `small` has 10 bytes and `large` 100; `c` has its own `small`.
+    fn ranked(claims: &[&str], may_place: bool) -> Option<Vec<Worker>> {
+        let none = json!({});
+        let cluster = |name| object(name, &none, &none, &json!({ "state": "Ready", "capacityBytes": 1000 }));
+        let dataset = |name: &str, labels: &Value, bytes: u64| {
+            let spec = json!({ "mounts": [{ "mountPoint": "s3://bucket/a", "name": "a" }] });
+            object(name, labels, &spec, &json!({ "root": name, "totalBytes": bytes }))
+        };
+        let cache = |(dataset, cluster, bytes): (&str, &str, u64)| {
+            let spec = json!({ "dataset": dataset, "cluster": cluster });
+            object("cache", &none, &spec, &json!({ "root": dataset, "cachedBytes": bytes })).1
+        };
+        let caches =
+            [("small", "a", 10), ("large", "a", 0), ("small", "b", 0), ("large", "b", 100), ("small-c", "c", 5)];
+        let caches: [CacheLocation; 5] = caches.map(cache);
+        let own = dataset("small-c", &json!({ "fluvial.io/cluster": "c" }), 10);
+        let mut datasets = BTreeMap::from([dataset("small", &none, 10), dataset("large", &none, 100), own]);
+        let claims = claims.iter().map(|claim| (claim.to_string(), Claim::default())).collect();
+        let workload = Workload { claims, ..Workload::default() };
+        datasets.retain(|name, _| dataset_names(&workload, &caches).contains(name));
+        let inputs = Inputs {
+            workload: &workload,
+            workers: &["a", "b", "c", "d", "foreign"].map(|name| (name.to_owned(), name.to_owned())).into(),
+            datasets: &datasets,
+            caches: &caches,
+            clusters: &["a", "b", "c", "d"].map(cluster).into(),
+            storages: &BTreeMap::new(),
+            links: &BTreeMap::new(),
+            may_place,
+        };
+        rank(&inputs).unwrap()
+    }
+
+    fn fitting(claims: &[&str], may_place: bool) -> Vec<(String, usize)> {
+        let all = ranked(claims, may_place).unwrap().into_iter();
+        all.filter(|worker| worker.total.fits).map(|worker| (worker.name, worker.placements.len())).collect()
+    }
+
+    #[test]
+    fn workers_are_ranked_for_all_datasets_together() {
+        let expected =
+            |all: &[(&str, usize)]| all.iter().map(|(name, count)| (name.to_string(), *count)).collect::<Vec<_>>();
+        assert_eq!(fitting(&["small", "scratch"], false), expected(&[("a", 0), ("c", 0), ("b", 0)]));
+        assert_eq!(fitting(&["small", "large"], false), expected(&[("b", 0), ("a", 0)]));
+        assert_eq!(fitting(&["small", "large"], true), expected(&[("b", 0), ("a", 0), ("c", 1), ("d", 2)]));
+        assert_eq!(ranked(&["scratch", "small.backup"], true), None);
+    }
+
+    #[test]
+    fn a_nomination_grows_by_one_and_loses_only_unfit_workers() {
+        let mut workers = ranked(&["small"], false).unwrap();
+        let next = |workers: &[Worker], nominated: &str, widen| {
+            let nominated: Vec<String> = nominated.split_whitespace().map(str::to_owned).collect();
+            nominate(workers, &nominated, widen).iter().map(|worker| worker.name.as_str()).collect::<Vec<_>>().join(" ")
+        };
+        assert_eq!(next(&workers, "", false), "a");
+        assert_eq!(next(&workers, "b", false), "b");
+        assert_eq!(next(&workers, "a", true), "a c");
+        assert_eq!(next(&workers, "a c b", true), "a c b");
+        assert_eq!(next(&workers, "d gone", false), "a");
+        (workers[0].total.fits, workers[0].is_suspect) = (false, true);
+        assert_eq!(next(&workers, "a", false), "a c");
+    }
+
+    #[test]
+    fn workloads_without_datasets_spread_over_more_workers_than_kueue_takes() {
+        let workers = (0..100).map(|number| (number.to_string(), String::new())).collect();
+        let (one, other) = (nominate_all(&workers, "one"), nominate_all(&workers, "other"));
+        assert!(one.len() == MAX_NOMINATED && one != other, "{one:?}");
+    }
+}

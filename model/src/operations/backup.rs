@@ -1,0 +1,392 @@
+//! ③ The backup state machine: picks the agent that writes a dataset's snapshot and turns its reports into status.
+//!
+//! Pending → Executing (Planning, BackingUp) → Complete, Failed or Cancelled. Snapshots are atomic: a backup that is
+//! stopped or loses its agent needs no rollback.
+//!
+//! Deliberately absent: data transfer and retention (with restic's rules), which the agent does.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+
+use crate::copies::overlaps::{Occupant, Role};
+use crate::copies::{kept, versions};
+use crate::datasets::dataset_controller::rescan;
+use crate::datasets::unlisted;
+use crate::grants::Grants;
+use crate::kinds::databackup::BackupInfos;
+use crate::kinds::{
+    BackupRepository, Cluster, ClusterState, DataBackup, DataBackupStatus, Dataset, DatasetStatus, OperationPhase,
+    Placement, Progress, SecretKeySelector, Storage, StorageSpec,
+};
+use crate::operations::dependency::{self, DependencyState};
+use crate::operations::{chosen_version, hold_up};
+use crate::protocol::desired::{BackupWork, DatasetKey, Endpoint, REPOSITORY_PASSWORD};
+use crate::protocol::report::{BackupReport, WrittenSnapshot};
+use crate::reason::Reason;
+use crate::routing::route::{self, NoRoute, Route, Source};
+use crate::tenancy::folders;
+use crate::tenancy::residency::Scope;
+use crate::uri::Uri;
+
+pub mod repository;
+pub mod restore;
+
+/// The endpoint of a repository, with its password among the secrets; `None` if its URI is invalid.
+#[must_use]
+pub fn endpoint(repository: &BackupRepository) -> Option<Endpoint> {
+    let mut endpoint = route::storage_endpoint(&as_storage(repository, ""), Uri::parse(&repository.spec.uri).ok()?);
+    let mut password: SecretKeySelector = repository.spec.password_secret_ref.clone();
+    if password.namespace.is_empty() {
+        "default".clone_into(&mut password.namespace);
+    }
+    endpoint.secrets.insert(REPOSITORY_PASSWORD.to_owned(), password);
+    Some(endpoint)
+}
+
+/// The location that a repository occupies, for overlap checks. `None` if the repository was itself refused for an
+/// overlap.
+#[must_use]
+pub fn occupant(repository: &BackupRepository) -> Option<Occupant> {
+    let mut conditions = repository.status.iter().flat_map(|status| &status.conditions);
+    if conditions.any(|it| it.reason == Reason::Overlap.as_str()) {
+        return None;
+    }
+    let mut endpoint = endpoint(repository)?;
+    endpoint.secrets.remove(REPOSITORY_PASSWORD);
+    Some(Occupant {
+        role: Role::Repository,
+        namespace: String::new(),
+        name: repository.metadata.name.clone(),
+        copy: String::new(),
+        endpoint,
+        cluster: repository.spec.cluster.clone(),
+        found_at: None,
+    })
+}
+
+/// The message that tells the user why backups do not apply a repository's retention, and how to resume it.
+fn retention_paused(repository: &BackupRepository) -> String {
+    format!(
+        "the retention is not applied, because it is from before the hub was restored: check it, then run `fluvial repository \
+         prune {}`",
+        repository.metadata.name
+    )
+}
+
+/// The repository endpoint of a running operation, updated with the repository's current options and Secrets.
+fn refreshed_repository(known: &Endpoint, repository: Option<&BackupRepository>) -> Endpoint {
+    repository.and_then(endpoint).filter(|current| current.uri == known.uri).unwrap_or_else(|| known.clone())
+}
+
+/// Represents a repository as a Storage for routing, in the repository's cluster or else in `cluster`.
+fn as_storage(repository: &BackupRepository, cluster: &str) -> Storage {
+    let spec = &repository.spec;
+    let cluster = if spec.cluster.is_empty() { cluster } else { &spec.cluster };
+    let spec = StorageSpec {
+        uri: spec.uri.clone(),
+        cluster: cluster.to_owned(),
+        options: spec.options.clone(),
+        encrypt_options: spec.encrypt_options.clone(),
+        ..StorageSpec::default()
+    };
+    Storage::new("", &repository.metadata.name, spec)
+}
+
+/// Whether a cluster's agent can be assigned work.
+fn answers(cluster: &Cluster) -> bool {
+    cluster.metadata.deletion_timestamp.is_none()
+        && matches!(cluster.state(), ClusterState::Ready | ClusterState::Suspect)
+}
+
+/// Chooses the agent that reads the dataset and writes the repository: the agent of the repository's cluster if the
+/// repository names one, and otherwise the agent nearest to the data.
+fn route(
+    sources: &[Source],
+    repository: &BackupRepository,
+    clusters: &BTreeMap<String, Cluster>,
+    scope: Scope<'_>,
+) -> Result<Route, NoRoute> {
+    if !repository.spec.cluster.is_empty() {
+        return route::direct(sources, &as_storage(repository, ""), clusters, scope);
+    }
+    route::via_nearest_agent(sources, |cluster| as_storage(repository, cluster), clusters, scope)
+}
+
+/// The inputs for reconciling a backup.
+#[derive(Debug, Clone, Copy)]
+pub struct Inputs<'a> {
+    pub operation: &'a DataBackup,
+    pub dataset: Option<&'a Dataset>,
+    pub repository: Option<&'a BackupRepository>,
+    pub storages: &'a BTreeMap<String, Storage>,
+    pub clusters: &'a BTreeMap<String, Cluster>,
+    pub grants: &'a Grants,
+    /// The Placements that name the dataset.
+    pub placements: &'a [&'a Placement],
+    /// The current assignment: cluster and work.
+    pub assigned: Option<(&'a str, &'a BackupWork)>,
+    /// The assigned agent's report.
+    pub report: Option<&'a BackupReport>,
+    /// The state of the dependency, if the backup runs after another operation.
+    pub dependency_state: Option<&'a DependencyState>,
+    pub now: Timestamp,
+}
+
+/// The desired state after this step.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Plan {
+    pub status: DataBackupStatus,
+    /// The desired assignment and its cluster.
+    pub assignment: Option<(String, BackupWork)>,
+    /// The dataset's next status, if this step requests a scan or records the snapshot's root in the history.
+    pub dataset: Option<DatasetStatus>,
+}
+
+/// Decides the next state of a backup.
+#[must_use]
+pub fn step(inputs: &Inputs<'_>) -> Plan {
+    let mut status = inputs.operation.status.clone().unwrap_or_default();
+    status.operation.observed_generation = inputs.operation.metadata.generation;
+    if status.operation.phase.is_final() {
+        return Plan { status, assignment: None, dataset: None };
+    }
+    if inputs.operation.spec.common.cancel || inputs.operation.metadata.deletion_timestamp.is_some() {
+        // Unassigning stops the work, and leaves no visible snapshot.
+        return finish(
+            inputs,
+            status,
+            OperationPhase::Cancelled,
+            Reason::Cancelled,
+            "stopped: no snapshot was written",
+        );
+    }
+    match inputs.assigned {
+        Some((cluster, work)) => running(inputs, status, cluster, work),
+        None => begin(inputs, status),
+    }
+}
+
+fn finish(
+    inputs: &Inputs<'_>,
+    mut status: DataBackupStatus,
+    phase: OperationPhase,
+    reason: Reason,
+    message: &str,
+) -> Plan {
+    status.operation.finish(phase, reason, message, inputs.now);
+    Plan { status, assignment: None, dataset: None }
+}
+
+fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
+    let (spec, earlier_problem) = (&inputs.operation.spec, status.operation.problem.take());
+    let fail =
+        |status, reason: Reason, message: String| finish(inputs, status, OperationPhase::Failed, reason, &message);
+    if !spec.common.dry_run && !dependency::check(&mut status.operation, inputs.dependency_state, inputs.now) {
+        return Plan { status, assignment: None, dataset: None };
+    }
+    if spec.repository.is_empty() {
+        let message = format!("spec.backupPath {} is not a repository: name one in spec.repository", spec.backup_path);
+        return fail(status, Reason::PathNotSupported, message);
+    }
+    let Some(dataset) = inputs.dataset else {
+        return fail(status, Reason::DatasetNotFound, format!("there is no dataset {}", spec.dataset));
+    };
+    let Some((repository, endpoint)) =
+        inputs.repository.and_then(|repository| Some((repository, endpoint(repository)?)))
+    else {
+        return fail(status, Reason::RepositoryNotFound, format!("there is no BackupRepository {}", spec.repository));
+    };
+    let mut known = dataset.status.clone().unwrap_or_default();
+    let reads_sources = spec.version.is_empty() && known.rollback.is_none();
+    if (reads_sources && known.observed_generation != dataset.metadata.generation) || known.root.is_none() {
+        status.operation.wait(unlisted::waiting_message(&known));
+        return Plan { status, assignment: None, dataset: None };
+    }
+    let chosen = match chosen_version::choose(dataset, inputs.storages, &spec.version, status.version, inputs.now) {
+        Ok(chosen) => chosen,
+        Err((reason, message)) => return fail(status, reason, message),
+    };
+    status.version = chosen.as_ref().map(|chosen| chosen.version.number);
+    // If a copy may be read, a scan must first confirm that it is current. Without a copy, the backup reads the sources
+    // directly and needs no scan.
+    if reads_sources
+        && kept::has_current_copy(&known)
+        && let Some(why) = rescan::scan_first(&mut status.operation, &mut known, inputs.clusters, inputs.now)
+    {
+        status.operation.wait(why);
+        return Plan {
+            status,
+            assignment: None,
+            dataset: Some(known).filter(|known| dataset.status.as_ref() != Some(known)),
+        };
+    }
+    let (bytes_total, files_total, sources) = match chosen {
+        Some(chosen) => (chosen.version.bytes, chosen.version.files, chosen.sources),
+        None => (known.total_bytes, known.files, route::sources_to_copy(dataset, inputs.storages)),
+    };
+    let route = match route(&sources, repository, inputs.clusters, Scope::of(inputs.grants, &inputs.operation.metadata))
+    {
+        Ok(route) => route,
+        Err(none) if none.may_change => {
+            status.operation.problem = earlier_problem;
+            hold_up::wait_for_agent(&mut status.operation, &none.reasons, inputs.now);
+            return Plan { status, assignment: None, dataset: None };
+        }
+        Err(none) => return fail(status, Reason::NoRoute, none.reasons.join("; ")),
+    };
+    if !reads_sources && let Some(why) = chosen_version::too_old(&route.executor, inputs.clusters) {
+        status.operation.wait(why);
+        return Plan { status, assignment: None, dataset: None };
+    }
+    status.operation.report = if reads_sources { known.report.clone() } else { None };
+    status.reasons.clone_from(&route.reasons);
+    status.infos = BackupInfos { path: endpoint.uri.to_string(), node: route.executor.clone() };
+    status.operation.progress = Progress { bytes_total, files_total, ..Progress::default() };
+    let message = format!("{} by {}", route.source.what, route.executor);
+    status.operation.begin(&route.executor, message, inputs.now);
+    if spec.common.dry_run {
+        return finish(inputs, status, OperationPhase::Complete, Reason::DryRun, "planned only: nothing was written");
+    }
+    let work = BackupWork {
+        dataset: DatasetKey {
+            namespace: dataset.metadata.namespace.clone(),
+            name: dataset.metadata.name.clone(),
+            uid: dataset.metadata.uid.clone(),
+        },
+        incarnation: inputs.assigned.and_then(|(_, work)| work.incarnation.clone()),
+        operation: inputs.operation.metadata.uid.clone(),
+        repository: endpoint,
+        root: route.source.root.clone(),
+        sources: route.source.endpoints.clone(),
+        catalog: catalog(dataset, inputs.placements),
+        retention: if repository.is_retention_paused() { None } else { repository.spec.retention.clone() },
+        check: spec.check,
+        expects_files: route.source.root.is_none() && rescan::expects_files(dataset),
+        folders: match route.source.root {
+            Some(_) => Default::default(),
+            None => folders::check(dataset, &route.executor, inputs.clusters),
+        },
+    };
+    Plan { status, assignment: Some((route.executor, work)), dataset: None }
+}
+
+/// The metadata saved with the snapshot, as JSON: the dataset in a form that can be applied, and its Placements.
+/// Secrets appear by reference only.
+fn catalog(dataset: &Dataset, placements: &[&Placement]) -> String {
+    let metadata = &dataset.metadata;
+    let placed: Vec<_> =
+        placements.iter().map(|p| serde_json::json!({"name": p.metadata.name, "spec": p.spec})).collect();
+    serde_json::json!({
+        "apiVersion": dataset.api_version,
+        "kind": dataset.kind,
+        "metadata": {
+            "namespace": metadata.namespace,
+            "name": metadata.name,
+            "labels": metadata.labels,
+            "annotations": metadata.annotations,
+        },
+        "spec": dataset.spec,
+        "placements": placed,
+    })
+    .to_string()
+}
+
+/// The dataset's status after recording which version a snapshot holds. `None` if the status does not change.
+fn with_snapshot(dataset: &Dataset, written: &WrittenSnapshot) -> Option<DatasetStatus> {
+    let mut status = dataset.status.clone()?;
+    versions::record_backup(&mut status, &written.snapshot.root, written.listed_as.as_deref()?);
+    Some(status).filter(|status| dataset.status.as_ref() != Some(status))
+}
+
+/// Whether the copy or the sources that a backup reads currently have an outage.
+fn reads_place_with_outage(dataset: &Dataset, work: &BackupWork, storages: &BTreeMap<String, Storage>) -> bool {
+    let Some(known) = &dataset.status else { return false };
+    if work.root.is_none() {
+        return known.source_outage.is_some();
+    }
+    let unavailable = known.homes.iter().filter(|home| home.outage.is_some());
+    let mut endpoints = unavailable.filter_map(|home| route::home_source(home, storages)).flat_map(|it| it.endpoints);
+    endpoints.any(|lost| work.sources.iter().any(|read| read.uri == lost.uri && read.server() == lost.server()))
+}
+
+fn running(inputs: &Inputs<'_>, mut status: DataBackupStatus, cluster: &str, work: &BackupWork) -> Plan {
+    let dataset = inputs.dataset.filter(|dataset| dataset.metadata.uid == work.dataset.uid);
+    let has_snapshot = inputs.report.is_some_and(|report| report.written.is_some() || report.incomplete.is_some());
+    if let Some(dataset) =
+        dataset.filter(|dataset| !has_snapshot && reads_place_with_outage(dataset, work, inputs.storages))
+    {
+        // Try to continue from another source. Little work is lost, because the repository keeps the data written so
+        // far.
+        let mut again = status.clone();
+        if let Some(scan) = &mut again.operation.scan {
+            // Renew the scan's answer, so that the backup keeps its original version however long ago it began.
+            scan.answered_time = Some(inputs.now);
+        }
+        let again = begin(inputs, again);
+        if again.assignment.as_ref().is_some_and(|(_, work)| !reads_place_with_outage(dataset, work, inputs.storages)) {
+            return again;
+        }
+    }
+    let Some(executor) = inputs.clusters.get(cluster) else {
+        let message = format!("cluster {cluster}, whose agent was running the operation, was removed");
+        return finish(inputs, status, OperationPhase::Failed, Reason::ClusterRemoved, &message);
+    };
+    hold_up::record(&mut status.operation, executor, inputs.report.and_then(|it| it.problem.as_ref()), inputs.now);
+    let sources = dataset.and_then(|dataset| route::refreshed_sources(&work.sources, dataset, inputs.storages));
+    let work = BackupWork {
+        repository: refreshed_repository(&work.repository, inputs.repository),
+        sources: sources.unwrap_or_else(|| work.sources.clone()),
+        ..work.clone()
+    };
+    let keep = |status| Plan { status, assignment: Some((cluster.to_owned(), work.clone())), dataset: None };
+    let Some(report) = inputs.report else {
+        status.operation.message = format!("waiting for the agent of {cluster}");
+        return keep(status);
+    };
+    let problem = report.problem.as_ref();
+    status.operation.record_progress(Reason::BackingUp, &report.progress, problem);
+    if let Some(written) = report.written.as_ref().or(report.incomplete.as_deref()) {
+        status.bytes_read = written.bytes_read;
+        status.forgotten = written.forgotten;
+        status.check_problems.clone_from(&written.check_problems);
+        let id: String = written.snapshot.id.chars().take(8).collect();
+        let mut message = format!("snapshot {id}");
+        message.extend(status.version.map(|number| format!(" of version {number}")));
+        if !written.remark.is_empty() {
+            message.push_str(&format!("; {}", written.remark));
+        }
+        if let Some(repository) = inputs.repository.filter(|it| it.is_retention_paused()) {
+            message += &format!("; {}", retention_paused(repository));
+        }
+        let operation = &mut status.operation;
+        if work.root.is_some()
+            && let Some(remark) = operation.scan.as_ref().and_then(|scan| scan.remark.as_ref())
+        {
+            message += &format!("; {remark}");
+        }
+        // A backup that read a copy also lacks the files that the scan left out, so it keeps the scan's report.
+        let scan_report = if work.root.is_some() { operation.report.take() } else { None };
+        operation.report = written.files.clone().or(scan_report);
+        message.extend(operation.report.as_ref().map(|report| report.remark(&inputs.operation.metadata.name)));
+        status.snapshot = Some(written.snapshot.clone());
+        let plan = match &written.check_problems {
+            Some(problems) if !problems.is_empty() => {
+                let message = format!("{message}; the check found: {}", problems.join("; "));
+                finish(inputs, status, OperationPhase::Failed, Reason::Damaged, &message)
+            }
+            _ if written.files.as_ref().is_some_and(|files| files.failed > 0) => {
+                finish(inputs, status, OperationPhase::Failed, Reason::Incomplete, &message)
+            }
+            _ => finish(inputs, status, OperationPhase::Complete, Reason::BackedUp, &message),
+        };
+        return Plan { dataset: dataset.and_then(|dataset| with_snapshot(dataset, written)), ..plan };
+    }
+    match problem.filter(|problem| !problem.retrying) {
+        Some(problem) => finish(inputs, status, OperationPhase::Failed, problem.reason.clone(), &problem.message),
+        None => keep(status),
+    }
+}
+
+#[cfg(test)]
+mod tests;

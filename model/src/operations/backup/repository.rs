@@ -1,0 +1,229 @@
+//! ③⑧ Repository maintenance. A repository is listed when its spec changes, after each backup and on request; it is
+//! pruned and checked on request. One task runs at a time, identified by its request ID.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+
+use super::{answers, endpoint, retention_paused};
+use crate::copies::overlaps::{self, Registry, Role, Target};
+use crate::grants::Need;
+use crate::kinds::backuprepository::{CHECK_REQUESTED, LIST_REQUESTED, PRUNE_REQUESTED};
+use crate::kinds::{BackupRepository, BackupRepositoryStatus, CheckResult, Cluster};
+use crate::meta::{Condition, ConditionStatus, set_condition};
+use crate::protocol::desired::{DatasetKey, RepositoryTask, RepositoryWork};
+use crate::protocol::report::{Problem, RepositoryReport};
+use crate::reason::Reason;
+use crate::tenancy::residency::{Scope, caretakers};
+
+/// The inputs for reconciling a repository.
+#[derive(Debug, Clone, Copy)]
+pub struct Inputs<'a> {
+    pub repository: &'a BackupRepository,
+    pub clusters: &'a BTreeMap<String, Cluster>,
+    /// When the last backup to this repository ended.
+    pub last_backup: Option<Timestamp>,
+    /// The current assignment: cluster and work.
+    pub assigned: Option<(&'a str, &'a RepositoryWork)>,
+    /// The assigned agent's report.
+    pub report: Option<&'a RepositoryReport>,
+    /// The places that others occupy near this repository. They are needed to check a new repository for overlaps.
+    pub registry: &'a Registry,
+    pub now: Timestamp,
+}
+
+/// The desired state after this step.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Plan {
+    pub status: BackupRepositoryStatus,
+    /// The desired assignment and its cluster.
+    pub assignment: Option<(String, RepositoryWork)>,
+}
+
+/// Decides the next maintenance task of a repository, and which agent runs it.
+#[must_use]
+pub fn step(inputs: &Inputs<'_>) -> Plan {
+    let repository = inputs.repository;
+    let mut status = repository.status.clone().unwrap_or_default();
+    if repository.metadata.deletion_timestamp.is_some() {
+        return Plan { status, assignment: None };
+    }
+    if let (Some((_, work)), Some(report)) = (inputs.assigned, inputs.report)
+        && report.request == work.request
+    {
+        fold(inputs, &mut status, work, report);
+    }
+    show_retention(inputs, &mut status);
+    status.outside = outside(inputs, &status);
+    let Some((request, task)) = next_task(inputs, &status) else { return Plan { status, assignment: None } };
+    let chosen = match repository.spec.cluster.as_str() {
+        "" => {
+            let mut able = caretakers(
+                &inputs.registry.grants,
+                &Need::Repository(repository.metadata.name.clone()),
+                inputs.clusters,
+            );
+            able.retain(|name| inputs.clusters.get(name).is_some_and(answers));
+            inputs.assigned.and_then(|(kept, _)| able.take(kept)).or_else(|| able.pop_first())
+        }
+        named => inputs.clusters.contains_key(named).then(|| named.to_owned()),
+    };
+    let Some(endpoint) = endpoint(repository) else { return Plan { status, assignment: None } };
+    let Some(cluster) = chosen else {
+        let message = match repository.spec.cluster.as_str() {
+            "" if !inputs.registry.grants.is_open() => {
+                "waiting for a Ready cluster that its namespaces are granted".to_owned()
+            }
+            "" => "waiting for a Ready cluster".to_owned(),
+            named => format!("there is no cluster {named}"),
+        };
+        ready(inputs, &mut status, ConditionStatus::Unknown, Reason::NoCluster.as_str(), &message);
+        return Plan { status, assignment: None };
+    };
+    let mut preconditions = None;
+    if task == (RepositoryTask::List { create: true }) && status.observed_generation == 0 {
+        let advice = "choose another location, or set spec.create to false to open a repository that is there";
+        let target = Target { endpoint: &endpoint, cluster: &cluster, dataset: ("", ""), advice };
+        let others = inputs.registry.occupants.iter().filter(|it| it.role != Role::Repository);
+        match overlaps::preconditions(target, others, inputs.clusters) {
+            Ok(found) => preconditions = Some(Box::new(found)),
+            Err(why) => {
+                ready(inputs, &mut status, ConditionStatus::False, Reason::Overlap.as_str(), &why);
+                return Plan { status, assignment: None };
+            }
+        }
+    }
+    let metadata = &repository.metadata;
+    let repository = DatasetKey { namespace: String::new(), name: metadata.name.clone(), uid: metadata.uid.clone() };
+    Plan { status, assignment: Some((cluster, RepositoryWork { repository, endpoint, request, task, preconditions })) }
+}
+
+/// The namespaces that have snapshots in the repository without being granted it, each with the refusal message.
+fn outside(inputs: &Inputs<'_>, status: &BackupRepositoryStatus) -> BTreeMap<String, String> {
+    let (grants, BackupRepository { metadata, spec, .. }) = (&*inputs.registry.grants, inputs.repository);
+    let is_local = endpoint(inputs.repository).is_some_and(|it| it.uri.is_local()) && !spec.cluster.is_empty();
+    let mut needs = vec![Need::Repository(metadata.name.clone())];
+    if is_local {
+        needs.push(Need::Cluster(spec.cluster.clone()));
+    }
+    let refused = status.snapshots.iter().filter_map(|snapshot| {
+        let (namespace, _) = snapshot.dataset.split_once('/')?;
+        Scope { grants, namespace, trusted: None }.lacks(&needs).map(|why| (namespace.to_owned(), why))
+    });
+    refused.collect()
+}
+
+fn show_retention(inputs: &Inputs<'_>, status: &mut BackupRepositoryStatus) {
+    const CONDITION: &str = "RetentionApplied";
+    let repository = inputs.repository;
+    if !repository.is_retention_paused() {
+        status.restored_generation = None;
+    }
+    if status.restored_generation.is_none() {
+        return status.conditions.retain(|condition| condition.kind != CONDITION);
+    }
+    // `kubectl get` shows the first condition in the column `Ready`, so this condition must not come first.
+    if !status.conditions.is_empty() {
+        let condition = Condition {
+            kind: CONDITION.to_owned(),
+            status: ConditionStatus::False,
+            observed_generation: repository.metadata.generation,
+            reason: "HubRestored".to_owned(),
+            message: retention_paused(repository),
+            last_transition_time: inputs.now,
+        };
+        set_condition(&mut status.conditions, condition);
+    }
+}
+
+/// The next task and its request ID; `None` if nothing is pending.
+fn next_task(inputs: &Inputs<'_>, status: &BackupRepositoryStatus) -> Option<(String, RepositoryTask)> {
+    let repository = inputs.repository;
+    let list = list_request(inputs);
+    if status.list_handled != list {
+        // Do not create the repository again once it has been opened: if it is missing now, its volume may just not be
+        // mounted.
+        let create = repository.spec.create && status.observed_generation != repository.metadata.generation;
+        return Some((list, RepositoryTask::List { create }));
+    }
+    let prune = repository.annotation(PRUNE_REQUESTED);
+    if prune != status.prune_handled {
+        return Some((
+            format!("prune/{prune}"),
+            RepositoryTask::Prune { retention: repository.spec.retention.clone() },
+        ));
+    }
+    let check = repository.annotation(CHECK_REQUESTED);
+    if check != status.check_handled {
+        return Some((format!("check/{check}"), RepositoryTask::Check { read_data: check.starts_with("data") }));
+    }
+    // A listing that could not open the repository stays assigned. The agent repeats it when one of its Secrets
+    // changes.
+    let was_opened = status.observed_generation == repository.metadata.generation;
+    (!was_opened).then_some((list, RepositoryTask::List { create: repository.spec.create }))
+}
+
+fn list_request(inputs: &Inputs<'_>) -> String {
+    let repository = inputs.repository;
+    let backup = inputs.last_backup.map(|time| time.to_string()).unwrap_or_default();
+    format!("list/{}/{backup}/{}", repository.metadata.generation, repository.annotation(LIST_REQUESTED))
+}
+
+/// Applies an agent's report to the status.
+fn fold(inputs: &Inputs<'_>, status: &mut BackupRepositoryStatus, work: &RepositoryWork, report: &RepositoryReport) {
+    if let Some(problem) = &report.problem {
+        let message = format!("{}: {}", problem.reason, problem.message);
+        ready(inputs, status, ConditionStatus::False, problem.reason.as_str(), &message);
+        if problem.retrying {
+            return;
+        }
+    }
+    if let Some(found) = &report.found {
+        status.snapshots.clone_from(&found.newest);
+        status.snapshot_count = found.count;
+        status.observed_generation = inputs.repository.metadata.generation;
+        ready(inputs, status, ConditionStatus::True, "Opened", "the repository can be used");
+    } else if report.problem.is_none() {
+        return;
+    }
+    match &work.task {
+        RepositoryTask::List { .. } => status.list_handled.clone_from(&work.request),
+        RepositoryTask::Prune { .. } => {
+            status.prune_handled = handled(&work.request);
+            if report.found.is_some() {
+                (status.last_prune_time, status.restored_generation) = (Some(inputs.now), None);
+            }
+        }
+        RepositoryTask::Check { read_data } => {
+            status.check_handled = handled(&work.request);
+            let failed = |p: &Problem| vec![format!("{}: {}", p.reason, p.message)];
+            let problems = report.problems.clone().or_else(|| report.problem.as_ref().map(failed)).unwrap_or_default();
+            if let Some(first) = problems.first() {
+                ready(inputs, status, ConditionStatus::False, Reason::Damaged.as_str(), first);
+            }
+            status.last_check = Some(CheckResult {
+                request: handled(&work.request),
+                read_data: *read_data,
+                time: inputs.now,
+                problems,
+            });
+        }
+    }
+}
+
+/// Extracts the annotation value from a request ID.
+fn handled(request: &str) -> String {
+    request.split_once('/').map_or(request, |(_, text)| text).to_owned()
+}
+
+fn ready(inputs: &Inputs<'_>, status: &mut BackupRepositoryStatus, is: ConditionStatus, reason: &str, message: &str) {
+    let condition = Condition {
+        kind: "Ready".to_owned(),
+        status: is,
+        observed_generation: inputs.repository.metadata.generation,
+        reason: reason.to_owned(),
+        message: message.to_owned(),
+        last_transition_time: inputs.now,
+    };
+    set_condition(&mut status.conditions, condition);
+}

@@ -1,0 +1,422 @@
+//! ③ The restore state machine: picks the agent that restores a snapshot, and updates the dataset.
+//!
+//! Pending → Executing (Planning, Copying, Verifying, CuttingOver) → Complete, Failed or Cancelled, like a migration
+//! whose source is a repository. Invariants: a home is recorded only after the agent reports it complete and verified;
+//! a missing dataset is created together with its first home; the agent removes the output of an unfinished restore
+//! before the operation can be deleted.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+
+use super::{endpoint, refreshed_repository};
+use crate::copies::overlaps::{self, Registry, Role, Target};
+use crate::copies::versions::Found;
+use crate::copies::{claims, home_state, homes, kept};
+use crate::datasets::dataset_controller::derive_phase_and_sizes;
+use crate::kinds::dataset::history::Cause;
+use crate::kinds::{
+    BackupRepository, Cluster, DataRestore, DataRestoreStatus, Dataset, DatasetSpec, DatasetStatus, Home,
+    MigrateVerify, OperationPhase, Storage, StorageSpec,
+};
+use crate::meta::{RESTORE_SCOPE, TRUSTED};
+use crate::operations::hold_up;
+use crate::operations::migration::{DEFAULT_STREAMS, not_cleaned_up, phase_reason};
+use crate::protocol::desired::{DatasetKey, Endpoint, MigrateWork, RestoreWork};
+use crate::protocol::preconditions::Preconditions;
+use crate::protocol::report::{MigratePhase, RestoreReport};
+use crate::reason::Reason;
+use crate::resource::Resource as _;
+use crate::routing::route::{self, Source};
+use crate::tenancy::residency::Scope;
+use crate::uri::Uri;
+
+/// The inputs for reconciling a restore.
+#[derive(Debug, Clone, Copy)]
+pub struct Inputs<'a> {
+    pub operation: &'a DataRestore,
+    pub dataset: Option<&'a Dataset>,
+    pub repository: Option<&'a BackupRepository>,
+    pub storages: &'a BTreeMap<String, Storage>,
+    pub clusters: &'a BTreeMap<String, Cluster>,
+    /// The current assignment: cluster and work.
+    pub assigned: Option<(&'a str, &'a RestoreWork)>,
+    /// The assigned agent's report.
+    pub report: Option<&'a RestoreReport>,
+    /// The places that others occupy near the target. They are needed for the overlap check when the restore begins.
+    pub registry: &'a Registry,
+    pub now: Timestamp,
+}
+
+/// The desired state after this step.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Plan {
+    pub status: DataRestoreStatus,
+    /// The desired assignment and its cluster.
+    pub assignment: Option<(String, RestoreWork)>,
+    /// The dataset with its new home, updated or created in the same transaction as the status.
+    pub dataset: Option<Dataset>,
+    /// Whether no partial output remains to be removed, so that the operation may be deleted.
+    pub remove_finalizer: bool,
+}
+
+/// Decides the next state.
+#[must_use]
+pub fn step(inputs: &Inputs<'_>) -> Plan {
+    let mut status = inputs.operation.status.clone().unwrap_or_default();
+    status.operation.observed_generation = inputs.operation.metadata.generation;
+    if status.operation.phase.is_final() {
+        return Plan { status, assignment: None, dataset: None, remove_finalizer: true };
+    }
+    let stop = inputs.operation.spec.common.cancel || inputs.operation.metadata.deletion_timestamp.is_some();
+    match inputs.assigned {
+        Some((cluster, work)) => running(inputs, status, cluster, work, stop),
+        None if stop => {
+            finish(inputs, status, OperationPhase::Cancelled, Reason::Cancelled, "cancelled before it began")
+        }
+        None => begin(inputs, status),
+    }
+}
+
+/// Fails a restore because its namespace's Quota allows no more datasets. If the restore is already assigned, its agent
+/// first removes what it has written.
+#[must_use]
+pub fn over_quota(inputs: &Inputs<'_>, message: String) -> Plan {
+    let mut status = inputs.operation.status.clone().unwrap_or_default();
+    status.operation.observed_generation = inputs.operation.metadata.generation;
+    let Some((cluster, work)) = inputs.assigned else {
+        return finish(inputs, status, OperationPhase::Failed, Reason::OverQuota, &message);
+    };
+    (status.operation.reason, status.operation.message) = (Reason::OverQuota, message);
+    let mut work = work.clone();
+    work.copy.cancel = true;
+    Plan { status, assignment: Some((cluster.to_owned(), work)), dataset: None, remove_finalizer: false }
+}
+
+fn finish(
+    inputs: &Inputs<'_>,
+    mut status: DataRestoreStatus,
+    phase: OperationPhase,
+    reason: Reason,
+    message: &str,
+) -> Plan {
+    status.operation.finish(phase, reason, message, inputs.now);
+    Plan { status, assignment: None, dataset: None, remove_finalizer: true }
+}
+
+fn begin(inputs: &Inputs<'_>, mut status: DataRestoreStatus) -> Plan {
+    let (spec, earlier_problem) = (&inputs.operation.spec, status.operation.problem.take());
+    let fail =
+        |status, reason: Reason, message: String| finish(inputs, status, OperationPhase::Failed, reason, &message);
+    let Some((repository, endpoint)) =
+        inputs.repository.and_then(|repository| Some((repository, endpoint(repository)?)))
+    else {
+        return fail(status, Reason::RepositoryNotFound, format!("there is no BackupRepository {}", spec.repository));
+    };
+    let (storage, target) = match target(inputs) {
+        Ok(target) => target,
+        Err((reason, message)) => return fail(status, reason, message),
+    };
+    if !spec.storage.is_empty() && !spec.paths.is_empty() && inputs.dataset.is_some() {
+        let message = format!(
+            "dataset {} already exists: part of a snapshot cannot become its version; name a new dataset or a \
+             directory",
+            spec.dataset
+        );
+        return fail(status, Reason::PartOfVersion, message);
+    }
+    let cluster = Some(repository.spec.cluster.clone()).filter(|cluster| !cluster.is_empty());
+    let what = format!("repository {}", repository.metadata.name);
+    let source = Source {
+        endpoints: vec![endpoint],
+        cluster,
+        root: None,
+        maybe_shared: false,
+        is_mirror: false,
+        has_outage: false,
+        what,
+    };
+    // The repository's agent can reach a Storage in an object store; a directory is reachable only by its own cluster's
+    // agent.
+    let route = match route::direct(
+        &[source],
+        &storage,
+        inputs.clusters,
+        Scope::of(&inputs.registry.grants, &inputs.operation.metadata),
+    ) {
+        Ok(route) => route,
+        Err(none) if none.may_change => {
+            status.operation.problem = earlier_problem;
+            hold_up::wait_for_agent(&mut status.operation, &none.reasons, inputs.now);
+            return Plan { status, assignment: None, dataset: None, remove_finalizer: false };
+        }
+        Err(none) => return fail(status, Reason::NoRoute, none.reasons.join("; ")),
+    };
+    let preconditions = match preconditions(inputs, &storage, &target) {
+        Ok(preconditions) => preconditions,
+        Err(why) => return fail(status, Reason::Overlap, why),
+    };
+    status.reasons.clone_from(&route.reasons);
+    status.uri = target.uri.to_string();
+    let message = format!("{} from {} by {}", route.name, route.source.what, route.executor);
+    status.operation.begin(&route.executor, message, inputs.now);
+    if spec.common.dry_run {
+        return finish(inputs, status, OperationPhase::Complete, Reason::DryRun, "planned only: nothing was restored");
+    }
+    let metadata = &inputs.operation.metadata;
+    let (namespace, name) = spec.origin(&metadata.namespace);
+    let uid = inputs.dataset.map_or_else(String::new, |dataset| dataset.metadata.uid.clone());
+    let work = RestoreWork {
+        copy: MigrateWork {
+            dataset: DatasetKey { namespace: metadata.namespace.clone(), name: spec.dataset.clone(), uid },
+            operation: metadata.uid.clone(),
+            sources: route.source.endpoints.clone(),
+            root: None,
+            target,
+            allowance: None,
+            shares_target: false,
+            relay: None,
+            verify: MigrateVerify::default(),
+            streams: spec.parallelism.unwrap_or(DEFAULT_STREAMS),
+            cancel: false,
+            pass: None,
+            preconditions: Some(Box::new(preconditions)),
+            folders: Default::default(),
+        },
+        snapshot: if spec.snapshot.is_empty() { "latest".to_owned() } else { spec.snapshot.clone() },
+        namespaces: metadata.annotations.get(RESTORE_SCOPE).map(|scope| scope.split(',').map(str::to_owned).collect()),
+        incarnations: BTreeMap::new(),
+        origin: (namespace.to_owned(), name.to_owned()),
+        paths: spec.paths.clone(),
+    };
+    Plan { status, assignment: Some((route.executor, work)), dataset: None, remove_finalizer: false }
+}
+
+/// The preconditions of the restore: the places that the target must not overlap and, for a new copy, its claim.
+fn preconditions(inputs: &Inputs<'_>, storage: &Storage, endpoint: &Endpoint) -> Result<Preconditions, String> {
+    let (spec, meta) = (&inputs.operation.spec, &inputs.operation.metadata);
+    let (dataset, origin) = ((&*meta.namespace, &*spec.dataset), spec.origin(&meta.namespace));
+    // A restore into a directory may overlap the dataset's own source, so that lost files can be put back there.
+    let is_own_source = |it: &overlaps::Occupant| {
+        it.role == Role::Source
+            && it.namespace == meta.namespace
+            && [dataset, origin].iter().any(|(ns, name)| it.is_of(ns, name))
+    };
+    let occupants = inputs.registry.occupants.iter().filter(|it| spec.directory.is_none() || !is_own_source(it));
+    let advice = if spec.directory.is_some() { "choose another directory" } else { "choose another Storage" };
+    let target = Target { endpoint, cluster: &storage.spec.cluster, dataset, advice };
+    let mut preconditions = overlaps::preconditions(target, occupants, inputs.clusters)?;
+    if spec.directory.is_none() {
+        let owner = Dataset::new(dataset.0, dataset.1, DatasetSpec::default());
+        let home = new_home(inputs, storage, endpoint);
+        let claim = claims::wanted(&owner, &DatasetStatus::default(), &home, inputs.registry);
+        preconditions.claim = claims::token(&home, storage, claim, Some(&meta.uid));
+    }
+    Ok(preconditions)
+}
+
+/// The catalog entry for the copy that the restore makes. The restore writes the copy's first claim, so the counter is
+/// 1.
+fn new_home(inputs: &Inputs<'_>, storage: &Storage, target: &Endpoint) -> Home {
+    let mut home = Home::new(storage, &target.uri, &inputs.operation.metadata.uid, false, inputs.now);
+    home.claim.counter = 1;
+    home
+}
+
+/// The restore target: a Storage for routing, and the exact endpoint.
+fn target(inputs: &Inputs<'_>) -> Result<(Storage, Endpoint), (Reason, String)> {
+    let spec = &inputs.operation.spec;
+    if let Some(directory) = &spec.directory {
+        let uri = format!("file://{}", directory.path);
+        let parsed = Uri::parse(&uri).map_err(|error| (Reason::Invalid, error.to_string()))?;
+        let storage = StorageSpec { uri, cluster: directory.cluster.clone(), ..StorageSpec::default() };
+        let storage = Storage::new("", "", storage);
+        let endpoint = route::storage_endpoint(&storage, parsed);
+        return Ok((storage, endpoint));
+    }
+    let storage = inputs.storages.get(&spec.storage);
+    let storage = storage.ok_or_else(|| (Reason::StorageNotFound, format!("there is no Storage {}", spec.storage)))?;
+    let metadata = &inputs.operation.metadata;
+    // Each restore gets its own directory, as migrations do.
+    let own: String = metadata.uid.chars().filter(char::is_ascii_alphanumeric).take(8).collect();
+    let base = Uri::parse(&storage.spec.uri);
+    let home =
+        base.and_then(|u| u.join(&metadata.namespace)).and_then(|u| u.join(&spec.dataset)).and_then(|u| u.join(&own));
+    let home = home.map_err(|error| (Reason::Invalid, format!("the URI of Storage {}: {error}", spec.storage)))?;
+    Ok((storage.clone(), route::storage_endpoint(storage, home)))
+}
+
+fn running(inputs: &Inputs<'_>, mut status: DataRestoreStatus, cluster: &str, work: &RestoreWork, stop: bool) -> Plan {
+    let mut work = work.clone();
+    work.copy.target = route::refreshed_target(&work.copy.target, inputs.storages.get(&inputs.operation.spec.storage));
+    for source in &mut work.copy.sources {
+        *source = refreshed_repository(source, inputs.repository);
+    }
+    let work = &work;
+    let keep = |status: DataRestoreStatus, cancel: bool| {
+        let work = RestoreWork { copy: MigrateWork { cancel, ..work.copy.clone() }, ..work.clone() };
+        Plan { status, assignment: Some((cluster.to_owned(), work)), dataset: None, remove_finalizer: false }
+    };
+    let Some(executor) = inputs.clusters.get(cluster) else {
+        let message = format!("cluster {cluster}, whose agent was running the operation, was removed");
+        let phase = if stop { OperationPhase::Cancelled } else { OperationPhase::Failed };
+        return finish(inputs, status, phase, Reason::ClusterRemoved, &message);
+    };
+    hold_up::record(&mut status.operation, executor, inputs.report.and_then(|it| it.copy.problem.as_ref()), inputs.now);
+    let Some(report) = inputs.report.filter(|report| !report.copy.is_elsewhere(&work.copy.target)) else {
+        status.operation.message = format!("waiting for the agent of {cluster}");
+        return keep(status, stop);
+    };
+    let copy = &report.copy;
+    let problem = copy.problem.as_ref();
+    let cancelling = work.copy.cancel;
+    if let Some((phase, message)) = not_cleaned_up(&work.copy, problem, stop) {
+        return finish(inputs, status, phase, Reason::NotCleanedUp, &message);
+    }
+    match copy.phase {
+        MigratePhase::Done if !stop && !cancelling => match complete(inputs, status.clone(), work, report) {
+            Ok(next) => next,
+            Err((reason, message)) => {
+                // The restored copy cannot be used. The agent removes it before the operation fails.
+                status.operation.reason = reason;
+                status.operation.message = message;
+                keep(status, true)
+            }
+        },
+        MigratePhase::Discarded if stop => finish(
+            inputs,
+            status,
+            OperationPhase::Cancelled,
+            Reason::Cancelled,
+            "stopped, and its partial output was removed",
+        ),
+        MigratePhase::Discarded => {
+            let (reason, message) = (status.operation.reason.clone(), status.operation.message.clone());
+            finish(inputs, status, OperationPhase::Failed, reason, &message)
+        }
+        MigratePhase::Failed if !stop && !cancelling => {
+            let (reason, message) = problem
+                .map_or((Reason::Internal, "the agent gave no reason"), |p| (p.reason.clone(), p.message.as_str()));
+            finish(inputs, status, OperationPhase::Failed, reason, message)
+        }
+        _ if cancelling && !stop => keep(status, true),
+        phase => {
+            status.operation.record_progress(phase_reason(phase, stop), &copy.progress, problem);
+            keep(status, stop)
+        }
+    }
+}
+
+/// Completes the restore and creates or updates the dataset, or returns the reason why it cannot.
+fn complete(
+    inputs: &Inputs<'_>,
+    mut status: DataRestoreStatus,
+    work: &RestoreWork,
+    report: &RestoreReport,
+) -> Result<Plan, (Reason, String)> {
+    let spec = &inputs.operation.spec;
+    let version =
+        report.copy.version.clone().ok_or_else(|| (Reason::Internal, "the agent reported no version".to_owned()))?;
+    status.snapshot.clone_from(&report.snapshot);
+    status.root = Some(version.root.clone());
+    status.operation.record_progress(Reason::CuttingOver, &report.copy.progress, None);
+    let id: String = report.snapshot.as_ref().map_or("", |snapshot| &snapshot.id).chars().take(8).collect();
+    let files = report.copy.result.as_ref().map(|result| result.files.clone()).unwrap_or_default();
+    let (is_incomplete, lacks) = (files.failed > 0, files.line());
+    let mut message = format!("snapshot {id} is restored and verified");
+    if !lacks.is_empty() {
+        message += &format!("; it lacks files: in its backup, {lacks}");
+    }
+    status.operation.report = files.non_empty();
+    let (phase, reason) = if is_incomplete {
+        (OperationPhase::Failed, Reason::Incomplete)
+    } else {
+        (OperationPhase::Complete, Reason::Restored)
+    };
+    if spec.directory.is_some() {
+        return Ok(finish(inputs, status, phase, reason, &message));
+    }
+    let storage = inputs.storages.get(&spec.storage);
+    let storage =
+        storage.ok_or_else(|| (Reason::StorageNotFound, format!("Storage {} was deleted meanwhile", spec.storage)))?;
+    let mut home = new_home(inputs, storage, &work.copy.target);
+    home_state::completed(&mut home, &version, inputs.now);
+    if !home.is_in(storage) {
+        let message = format!("Storage {} was replaced meanwhile by one at another location", spec.storage);
+        return Err((Reason::StorageNotFound, message));
+    }
+    let listed_as = report.copy.result.as_ref().and_then(|result| result.listed_as.as_deref());
+    let version = Found { manifest: &version, listed_as, cause: Cause::Restore, time: inputs.now };
+    let mut dataset = match inputs.dataset {
+        Some(dataset) if dataset.metadata.uid == work.copy.dataset.uid => {
+            let mut dataset = dataset.clone();
+            let mut known = dataset.status.take().unwrap_or_default();
+            if is_incomplete && known.homes.iter().any(|other| other.uri != home.uri) {
+                let message = format!(
+                    "snapshot {id} would replace copies of dataset {} that may have the files it lacks: name a complete \
+                     snapshot, a new dataset or a directory; in its backup, {lacks}",
+                    spec.dataset
+                );
+                return Err((Reason::PartOfVersion, message));
+            }
+            known.homes.retain(|other| other.uri != home.uri);
+            let others = known.homes.clone();
+            let mut known = filled(known, &version, home.clone());
+            // A Storage holds one version, so an older home there is removed.
+            for other in others.iter().filter(|other| other.storage == home.storage && !other.mirror) {
+                if !dataset.has_source_in(other) {
+                    kept::retire(&mut known, other, &home);
+                }
+            }
+            dataset.status = Some(known);
+            dataset
+        }
+        Some(_) if !work.copy.dataset.uid.is_empty() => {
+            return Err((Reason::DatasetNotFound, "the dataset was deleted meanwhile".to_owned()));
+        }
+        Some(_) => return Err((Reason::DatasetExists, "a dataset of this name was created meanwhile".to_owned())),
+        None if !work.copy.dataset.uid.is_empty() => {
+            return Err((Reason::DatasetNotFound, "the dataset was deleted meanwhile".to_owned()));
+        }
+        None => recreated_dataset(inputs, report.catalog.as_deref(), &version, home),
+    };
+    let restored = dataset.status.get_or_insert_default();
+    restored.top_mode = report.top_mode;
+    derive_phase_and_sizes(restored, dataset.metadata.generation);
+    let mut next = finish(inputs, status, phase, reason, &message);
+    next.dataset = Some(dataset);
+    Ok(next)
+}
+
+fn filled(mut status: DatasetStatus, version: &Found<'_>, home: Home) -> DatasetStatus {
+    status.homes.push(home);
+    homes::make_current(&mut status, version);
+    status
+}
+
+/// Recreates a dataset from the metadata in a snapshot, or without mounts if there is none. Its version is the restored
+/// one; its mounts are scanned only on request.
+fn recreated_dataset(inputs: &Inputs<'_>, catalog: Option<&str>, version: &Found<'_>, home: Home) -> Dataset {
+    let metadata = &inputs.operation.metadata;
+    let entry = catalog.and_then(|text| Dataset::from_bytes(text.as_bytes()).ok());
+    let spec = entry.as_ref().map_or_else(DatasetSpec::default, |entry| entry.spec.clone());
+    let mut dataset = Dataset::new(&metadata.namespace, &inputs.operation.spec.dataset, spec);
+    if let Some(entry) = entry {
+        dataset.metadata.labels = entry.metadata.labels;
+        dataset.metadata.annotations = entry.metadata.annotations;
+        // This rescan request was already handled in the original federation.
+        dataset.metadata.annotations.remove(crate::datasets::dataset_controller::rescan::REQUESTED);
+    }
+    // The new dataset is trusted as an administrator's only if both the snapshot's dataset and this restore are
+    // trusted.
+    let marks = [dataset.metadata.trusted(), metadata.trusted()];
+    let trusted = if marks.contains(&Some(false)) { Some(false) } else { marks[0].and(marks[1]) };
+    dataset.metadata.inherit_creator(metadata);
+    dataset.metadata.annotations.retain(|key, _| key != RESTORE_SCOPE && key != TRUSTED);
+    dataset.metadata.annotations.extend(trusted.map(|mark| (TRUSTED.to_owned(), mark.to_string())));
+    dataset.metadata.generation = 1;
+    dataset.metadata.creation_timestamp = Some(inputs.now);
+    let known = DatasetStatus { observed_generation: 1, scanned_time: Some(inputs.now), ..DatasetStatus::default() };
+    dataset.status = Some(filled(known, version, home));
+    dataset
+}

@@ -1,0 +1,53 @@
+//! ③ Chooses a specific version for a migration, sync or backup to copy, instead of the sources' current contents.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+
+use crate::kinds::dataset::history::Version;
+use crate::kinds::{Cluster, Dataset, Storage};
+use crate::protocol::features;
+use crate::reason::Reason;
+use crate::routing::reads;
+use crate::routing::route::Source;
+
+/// A version, and all places from which it can be read.
+pub(crate) struct Chosen {
+    pub version: Version,
+    pub sources: Vec<Source>,
+}
+
+/// The version that `reference` names or, if `reference` is empty, the version that the dataset is rolled back to.
+/// `resolved` is the number that the reference named in an earlier step. It takes precedence, because a tag may move.
+///
+/// # Errors
+/// The reason and message with which the operation fails.
+pub(crate) fn choose(
+    dataset: &Dataset,
+    storages: &BTreeMap<String, Storage>,
+    reference: &str,
+    resolved: Option<u64>,
+    now: Timestamp,
+) -> Result<Option<Chosen>, (Reason, String)> {
+    let Some(status) = &dataset.status else { return Ok(None) };
+    let reference = match (reference, &status.rollback) {
+        ("", None) => return Ok(None),
+        ("", Some(rollback)) => rollback.version.to_string(),
+        _ => resolved.map_or_else(|| reference.to_owned(), |number| number.to_string()),
+    };
+    let unknown = |why| (Reason::NoSuchVersion, format!("dataset \"{}\" {why}", dataset.metadata.name));
+    let version = status.resolve_at(&reference, now).map_err(unknown)?.clone();
+    let mut sources = version.root.parse().map(|root| reads::sources(dataset, storages, root)).unwrap_or_default();
+    if sources.is_empty() {
+        return Err((Reason::VersionGone, reads::no_copy_left(dataset, &version.root)));
+    }
+    // Set the root on the dataset's own sources too, so that their files must also match the version's manifest.
+    sources.iter_mut().for_each(|source| source.root = Some(version.root.clone()));
+    Ok(Some(Chosen { version, sources }))
+}
+
+/// Why an agent is too old to copy a chosen version. For a file without a digest, an old agent would accept any file of
+/// the right size.
+pub(crate) fn too_old(executor: &str, clusters: &BTreeMap<String, Cluster>) -> Option<String> {
+    features::cluster_too_old(clusters.get(executor)?, &[features::KEPT_VERSIONS.to_owned()])
+}

@@ -1,0 +1,118 @@
+//! ③ Admission of operations: Clusters (`maxOperations`) and Links (`maxMigrations`) have a limited number of slots.
+//!
+//! The queue is ordered by `priority`, then creation time. An operation that waits for one slot reserves no others, so
+//! a later one that finds all its slots free goes ahead.
+//!
+//! Invariants: no limit is exceeded; no operation waits if there are slots for it and for all before it.
+//!
+//! Deliberately absent: preemption.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::fmt;
+
+use jiff::Timestamp;
+
+/// A resource with a limited number of slots.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum SlotPool<'a> {
+    Cluster(&'a str),
+    Link(&'a str),
+}
+
+impl fmt::Display for SlotPool<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Cluster(name) => write!(f, "cluster {name}"),
+            Self::Link(name) => write!(f, "link {name}"),
+        }
+    }
+}
+
+/// An operation that is ready to start.
+#[derive(Debug, Clone)]
+pub struct QueuedOperation<'a> {
+    pub uid: &'a str,
+    pub priority: i32,
+    pub created: Option<Timestamp>,
+    /// The resources on which it needs a slot.
+    pub pools: Vec<SlotPool<'a>>,
+}
+
+/// For each queued operation that cannot start yet, the reason, keyed by uid. Operations that can start are left out.
+/// `running` has one item per occupied slot, and `max` gives each resource's limit.
+#[must_use]
+pub fn queue_reasons<'a>(
+    running: impl IntoIterator<Item = SlotPool<'a>>,
+    mut queue: Vec<QueuedOperation<'a>>,
+    max: impl Fn(SlotPool<'a>) -> Option<u32>,
+) -> BTreeMap<String, String> {
+    let mut taken: BTreeMap<SlotPool<'a>, u32> = BTreeMap::new();
+    for pool in running {
+        *taken.entry(pool).or_default() += 1;
+    }
+    queue.sort_by_key(|waiting| (Reverse(waiting.priority), waiting.created, waiting.uid));
+    let mut reasons = BTreeMap::new();
+    for waiting in queue {
+        let is_full = |(pool, max): &(SlotPool<'a>, u32)| taken.get(pool).is_some_and(|n| n >= max);
+        if let Some((pool, max)) = waiting.pools.iter().filter_map(|pool| Some((*pool, max(*pool)?))).find(is_full) {
+            let reason =
+                format!("waiting for a slot: {pool} allows {max} at once, and others are running or queued first");
+            reasons.insert(waiting.uid.to_owned(), reason);
+        } else {
+            for pool in waiting.pools {
+                *taken.entry(pool).or_default() += 1;
+            }
+        }
+    }
+    reasons
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const NAMES: [&str; 3] = ["a", "b", "c"];
+
+    fn waiting<'a>(uid: &'a str, priority: i32, pools: &[&'a str]) -> QueuedOperation<'a> {
+        let pools = pools.iter().map(|name| SlotPool::Cluster(name)).collect();
+        QueuedOperation { uid, priority, created: None, pools }
+    }
+
+    #[test]
+    fn higher_priority_goes_first_and_blocked_operations_are_overtaken() {
+        let max = |pool| (pool == SlotPool::Cluster("a") || pool == SlotPool::Cluster("b")).then_some(1);
+        let (low, high) = (waiting("1", 0, &["a"]), waiting("2", 5, &["a"]));
+        let reasons = queue_reasons([], vec![low.clone(), high], max);
+        assert!(reasons.len() == 1 && reasons["1"].contains("cluster a allows 1 at once"), "{reasons:?}");
+        let stuck = waiting("3", 9, &["a", "b"]);
+        let reasons = queue_reasons([SlotPool::Cluster("b")], vec![low, stuck], max);
+        assert_eq!(Vec::from_iter(reasons.keys()), ["3"], "it waits for b, and holds no slot at a");
+    }
+
+    proptest! {
+        /// Starts operations one by one, as the planner does, until none can start.
+        #[test]
+        fn slots_are_never_exceeded_or_left_idle(
+            drawn in prop::collection::vec((0..3_i32, prop::sample::subsequence(NAMES.to_vec(), 1..=3)), 1..20),
+            max in 1..4_u32,
+        ) {
+            let uids: Vec<String> = (0..drawn.len()).map(|n| format!("{n:02}")).collect();
+            let mut left: Vec<QueuedOperation<'_>> =
+                drawn.iter().zip(&uids).map(|((priority, pools), uid)| waiting(uid, *priority, pools)).collect();
+            let mut running: Vec<SlotPool<'_>> = Vec::new();
+            loop {
+                let reasons = queue_reasons(running.iter().copied(), left.clone(), |_| Some(max));
+                let Some(next) = left.iter().position(|own| !reasons.contains_key(own.uid)) else { break };
+                running.extend(left.remove(next).pools);
+            }
+            let taken = |pool: &SlotPool<'_>| u32::try_from(running.iter().filter(|it| *it == pool).count()).unwrap();
+            prop_assert!(running.iter().all(|pool| taken(pool) <= max));
+            for waiting in &left {
+                prop_assert!(waiting.pools.iter().any(|pool| taken(pool) == max), "{waiting:?} waits for nothing");
+            }
+        }
+    }
+}

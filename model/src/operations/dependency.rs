@@ -1,0 +1,250 @@
+//! ③ Dependencies between operations (`runAfter`).
+//!
+//! Invariants: an operation starts only after its predecessor is complete. It fails as soon as that becomes impossible,
+//! because the predecessor failed, was cancelled or deleted, or the dependencies form a cycle. So no chain waits for a
+//! predecessor that cannot complete.
+//!
+//! Deliberately absent: affinity to the predecessor's nodes (`affinityStrategy`). A dataset's caches determine where
+//! its operations run.
+
+use std::collections::BTreeSet;
+
+use jiff::{SignedDuration, Timestamp};
+
+use crate::kinds::operation::AWAITS_REFERENCES;
+use crate::kinds::{Operation, OperationKind, OperationPhase, OperationStatus, RunAfter, WaitingFor};
+use crate::reason::Reason;
+
+/// How long after its creation an operation waits for missing objects that it refers to.
+pub const REFERENCE_TIMEOUT: SignedDuration = SignedDuration::from_mins(10);
+
+/// If `planned` fails the operation only because an object is missing that may still be created, returns the operation
+/// with a waiting status instead.
+#[must_use]
+pub fn await_references<O: Operation>(current: &O, planned: &O, now: Timestamp) -> Option<O> {
+    const REASONS: [Reason; 4] =
+        [Reason::DatasetNotFound, Reason::StorageNotFound, Reason::RepositoryNotFound, Reason::ClusterNotFound];
+    let meta = current.meta();
+    let failure = planned.operation_status().filter(|status| REASONS.contains(&status.reason))?;
+    let deadline = meta.creation_timestamp?.checked_add(REFERENCE_TIMEOUT).ok()?;
+    let may_wait = current.phase() == OperationPhase::Pending && meta.annotations.contains_key(AWAITS_REFERENCES);
+    (may_wait && now < deadline).then(|| {
+        let mut waiting = current.clone();
+        let status = waiting.operation_status_mut();
+        status.observed_generation = meta.generation;
+        status.wait(format!("{}; waiting for it until {deadline}", failure.message));
+        waiting
+    })
+}
+
+/// The state of a predecessor, as its dependents need it.
+#[derive(Debug, Clone)]
+pub struct Predecessor {
+    pub phase: OperationPhase,
+    pub message: String,
+    pub run_after: Option<RunAfter>,
+}
+
+impl Predecessor {
+    #[must_use]
+    pub fn of(operation: &impl Operation) -> Self {
+        let message = operation.operation_status().map(|status| status.message.clone()).unwrap_or_default();
+        Self { phase: operation.phase(), message, run_after: operation.run_after().cloned() }
+    }
+}
+
+/// Whether an operation may begin.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum DependencyState {
+    Satisfied,
+    /// The operation must wait for its predecessor. `known` is whether the predecessor exists.
+    Waiting {
+        message: String,
+        known: bool,
+    },
+    Unsatisfiable {
+        reason: Reason,
+        message: String,
+    },
+}
+
+/// Decides whether the operation `own` may start. `find` looks up operations in its namespace.
+#[must_use]
+pub fn dependency_state(
+    own: (OperationKind, &str),
+    after: &RunAfter,
+    status: &OperationStatus,
+    find: impl Fn(OperationKind, &str) -> Option<Predecessor>,
+) -> DependencyState {
+    let (kind, name) = (after.kind.as_str(), &after.name);
+    let unsatisfiable = |reason, message| DependencyState::Unsatisfiable { reason, message };
+    let waiting = status.waits_for_predecessor();
+    if waiting == Some(false) {
+        // The predecessor was seen complete, and may have been deleted since.
+        return DependencyState::Satisfied;
+    }
+    let Some(before) = find(after.kind, name) else {
+        if waiting == Some(true) {
+            return unsatisfiable(
+                Reason::PredecessorDeleted,
+                format!("{kind} {name} was deleted before it was seen to be complete"),
+            );
+        }
+        return DependencyState::Waiting {
+            message: format!("waits for {kind} {name}, which does not exist"),
+            known: false,
+        };
+    };
+    match before.phase {
+        OperationPhase::Complete => DependencyState::Satisfied,
+        OperationPhase::Failed => unsatisfiable(
+            Reason::PredecessorFailed,
+            format!("{kind} {name}, which it runs after, failed: {}", before.message),
+        ),
+        OperationPhase::Cancelled => {
+            unsatisfiable(Reason::PredecessorCancelled, format!("{kind} {name}, which it runs after, was cancelled"))
+        }
+        OperationPhase::Pending | OperationPhase::Executing | OperationPhase::Paused
+            if has_cycle(own, after, &find) =>
+        {
+            unsatisfiable(Reason::RunsAfterItself, format!("{kind} {name} runs after this operation"))
+        }
+        OperationPhase::Pending | OperationPhase::Executing | OperationPhase::Paused => {
+            DependencyState::Waiting { message: format!("waits until {kind} {name} is complete"), known: true }
+        }
+    }
+}
+
+/// Whether the chain of predecessors leads back to `own`.
+fn has_cycle(
+    own: (OperationKind, &str),
+    after: &RunAfter,
+    find: &impl Fn(OperationKind, &str) -> Option<Predecessor>,
+) -> bool {
+    let mut seen = BTreeSet::new();
+    let mut at = Some(after.clone());
+    while let Some(RunAfter { kind, name, .. }) = at {
+        if (kind, name.as_str()) == own {
+            return true;
+        }
+        at = find(kind, &name).and_then(|before| before.run_after);
+        if !seen.insert((kind, name)) {
+            return false;
+        }
+    }
+    false
+}
+
+/// Records the state of the dependency, if any, in `status`. Returns whether the operation may start now.
+pub fn check(status: &mut OperationStatus, dependency_state: Option<&DependencyState>, now: Timestamp) -> bool {
+    let Some(dependency_state) = dependency_state else { return true };
+    let waits = matches!(dependency_state, DependencyState::Waiting { .. });
+    if !matches!(dependency_state, DependencyState::Waiting { known: false, .. }) {
+        status.waiting_for = Some(WaitingFor { operation_complete: Some(waits) });
+    }
+    match dependency_state {
+        DependencyState::Satisfied => return true,
+        DependencyState::Waiting { message, .. } => status.wait(message.clone()),
+        DependencyState::Unsatisfiable { reason, message } => {
+            status.finish(OperationPhase::Failed, reason.clone(), message, now)
+        }
+    }
+    false
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    const LOAD: OperationKind = OperationKind::DataLoad;
+
+    fn after(name: &str) -> RunAfter {
+        RunAfter { api_version: None, kind: LOAD, name: name.to_owned(), namespace: None, affinity_strategy: None }
+    }
+
+    /// Runs `(name, predecessor)` operations until nothing changes, failing the one named `fails`. Returns their phases
+    /// and reasons.
+    fn run(chain: &[(&str, Option<&str>)], fails: &str) -> BTreeMap<String, (OperationPhase, Reason)> {
+        let mut all: BTreeMap<String, (Option<RunAfter>, OperationStatus)> =
+            chain.iter().map(|(name, of)| ((*name).to_owned(), (of.map(after), OperationStatus::default()))).collect();
+        for _ in 0..=chain.len() {
+            for name in all.keys().cloned().collect::<Vec<_>>() {
+                let find = |_, name: &str| {
+                    let (run_after, status) = all.get(name)?;
+                    Some(Predecessor {
+                        phase: status.phase,
+                        message: status.message.clone(),
+                        run_after: run_after.clone(),
+                    })
+                };
+                let (run_after, mut status) = all[&name].clone();
+                let dependency_state =
+                    run_after.as_ref().map(|after| dependency_state((LOAD, &name), after, &status, find));
+                if !status.phase.is_final() && check(&mut status, dependency_state.as_ref(), Timestamp::UNIX_EPOCH) {
+                    let end = if name == fails { OperationPhase::Failed } else { OperationPhase::Complete };
+                    status.finish(end, Reason::Unset, "the disk is full", Timestamp::UNIX_EPOCH);
+                }
+                all.insert(name, (run_after, status));
+            }
+        }
+        all.into_iter().map(|(name, (_, status))| (name, (status.phase, status.reason))).collect()
+    }
+
+    #[test]
+    fn only_an_operation_admitted_early_waits_for_its_references_and_not_for_ever() {
+        let at = |second| Timestamp::from_second(second).unwrap();
+        let mut load = crate::kinds::DataLoad::new("n", "l", Default::default());
+        load.metadata.creation_timestamp = Some(at(0));
+        let waits = |load: &crate::kinds::DataLoad, reason, second| {
+            let mut failed = load.clone();
+            failed.operation_status_mut().finish(OperationPhase::Failed, reason, "", at(second));
+            await_references(load, &failed, at(second)).is_some()
+        };
+        assert!(!waits(&load, Reason::DatasetNotFound, 1));
+        load.metadata.annotations.insert(AWAITS_REFERENCES.to_owned(), "true".to_owned());
+        assert!(waits(&load, Reason::DatasetNotFound, 599));
+        assert!(!waits(&load, Reason::DatasetNotFound, 600) && !waits(&load, Reason::NoRoute, 1));
+    }
+
+    #[test]
+    fn a_chain_runs_in_order_and_ends_where_one_fails() {
+        let chain = [("c", Some("b")), ("b", Some("a")), ("a", None)];
+        assert!(run(&chain, "").values().all(|(phase, _)| *phase == OperationPhase::Complete));
+        let ends = run(&chain, "b");
+        assert_eq!(ends["a"].0, OperationPhase::Complete);
+        assert_eq!(ends["c"], (OperationPhase::Failed, Reason::PredecessorFailed));
+    }
+
+    #[test]
+    fn operations_in_or_behind_a_cycle_fail() {
+        let ends = run(&[("a", Some("b")), ("b", Some("c")), ("c", Some("a")), ("d", Some("a"))], "");
+        assert!(ends.values().all(|(phase, _)| *phase == OperationPhase::Failed), "{ends:?}");
+        assert_eq!(ends["a"].1, "RunsAfterItself");
+    }
+
+    #[test]
+    fn missing_predecessor_is_awaited_but_deleted_one_fails() {
+        let mut status = OperationStatus::default();
+        let gone = |_, _: &str| None::<Predecessor>;
+        let first = dependency_state((LOAD, "b"), &after("a"), &status, gone);
+        assert!(!check(&mut status, Some(&first), Timestamp::UNIX_EPOCH) && !status.phase.is_final(), "{first:?}");
+        let there = Predecessor { phase: OperationPhase::Executing, message: String::new(), run_after: None };
+        let second = dependency_state((LOAD, "b"), &after("a"), &status, |_, _| Some(there.clone()));
+        assert!(!check(&mut status, Some(&second), Timestamp::UNIX_EPOCH) && !status.phase.is_final(), "{second:?}");
+        let third = dependency_state((LOAD, "b"), &after("a"), &status, gone);
+        assert!(
+            matches!(third, DependencyState::Unsatisfiable { reason: Reason::PredecessorDeleted, .. }),
+            "{third:?}"
+        );
+        let done = Predecessor { phase: OperationPhase::Complete, ..there.clone() };
+        let fourth = dependency_state((LOAD, "b"), &after("a"), &status, |_, _| Some(done.clone()));
+        assert!(check(&mut status, Some(&fourth), Timestamp::UNIX_EPOCH));
+        assert_eq!(
+            dependency_state((LOAD, "b"), &after("a"), &status, gone),
+            DependencyState::Satisfied,
+            "it was seen to be complete"
+        );
+    }
+}

@@ -1,0 +1,383 @@
+//! ③ The DataLoad state machine.
+//!
+//! Pending → Executing → Complete, Failed or Cancelled. The files are fetched by the named cluster, or by every cluster
+//! that holds the dataset when the load starts. If the version changes meanwhile, the new one is loaded. A load needs
+//! no cleanup: unassigning ends it, and fetched files stay cached as if they had been read.
+//!
+//! Invariants: work goes only to clusters with a cache assignment for the dataset, and for that assignment's version; a
+//! report counts only for that version; a final phase never changes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jiff::Timestamp;
+
+use crate::datasets::dataset_controller::rescan;
+use crate::datasets::unlisted;
+use crate::engines::{self, Access};
+use crate::kinds::dataload::{ClusterLoad, DataLoadStatus};
+use crate::kinds::dataset::history::Version;
+use crate::kinds::dataset::reference::UnknownVersion;
+use crate::kinds::{DataLoad, Dataset, DatasetStatus, LoadTier, OperationPhase, OperationStatus, Progress};
+use crate::operations::dependency::{self, DependencyState};
+use crate::operations::hold_up;
+use crate::protocol::desired::{DatasetKey, LoadWork};
+use crate::protocol::report::{CacheReport, LoadPhase, LoadReport};
+use crate::reason::Reason;
+use crate::registration;
+use crate::routing::reads::version_gone;
+
+/// The inputs for reconciling a load.
+#[derive(Debug, Clone, Copy)]
+pub struct Inputs<'a> {
+    pub operation: &'a DataLoad,
+    pub dataset: Option<&'a Dataset>,
+    /// The names of all clusters.
+    pub clusters: &'a BTreeSet<String>,
+    /// The clusters whose agents do not answer.
+    pub unreachable: &'a BTreeSet<String>,
+    /// Why the load should wait for a scan, if it should. See [`rescan::pending_scan`].
+    pub pending_scan: Option<&'a str>,
+    /// For each cluster that caches the version to load, that version's root. The version is the [`pinned_version`], or
+    /// else the current version.
+    pub caches: &'a BTreeMap<String, String>,
+    /// No source or copy has the pinned version.
+    pub is_version_gone: bool,
+    /// The cache reports, by cluster.
+    pub cache_reports: &'a BTreeMap<String, &'a CacheReport>,
+    /// The current assignments, by cluster.
+    pub assigned: &'a BTreeMap<String, LoadWork>,
+    /// The agents' load reports, by cluster.
+    pub reports: &'a BTreeMap<String, &'a LoadReport>,
+    /// The state of the dependency, if the load runs after another operation.
+    pub dependency_state: Option<&'a DependencyState>,
+    pub now: Timestamp,
+}
+
+/// The desired state after this step.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Plan {
+    pub status: DataLoadStatus,
+    /// The assignments that should exist, by cluster.
+    pub assignments: BTreeMap<String, LoadWork>,
+    /// Requests a rescan of the dataset's sources, with this request ID.
+    pub rescan: Option<String>,
+}
+
+/// The version that the load's `spec.version` names; `None` if the field is empty.
+///
+/// # Errors
+/// If the dataset has no such version.
+pub fn pinned_version<'a>(load: &DataLoad, known: &'a DatasetStatus) -> Result<Option<&'a Version>, UnknownVersion> {
+    if load.spec.version.is_empty() {
+        return Ok(None);
+    }
+    let number = load.status.as_ref().and_then(|status| status.version).map(|number| number.to_string());
+    let (reference, created) = (number.as_ref().unwrap_or(&load.spec.version), load.metadata.creation_timestamp);
+    known.resolve_at(reference, created.unwrap_or_default()).map(Some)
+}
+
+/// The name of the external cache that serves the dataset in a cluster, if any. Such a cache always loads the newest
+/// data, whichever version is requested.
+fn external_cache<'a>(dataset: &'a Dataset, cluster: &str) -> Option<&'a str> {
+    let engine = dataset.status.as_ref()?.engine_in(cluster).map(|engine| engine.name.as_str());
+    let has_cache = |name: &&str| engines::definition(name).is_some_and(|engine| engine.access != Access::Cached);
+    match engine.filter(has_cache) {
+        None if registration::is_served_by_fluid(dataset, cluster) => Some("Fluid"),
+        engine => engine,
+    }
+}
+
+/// Decides the next state.
+#[must_use]
+pub fn step(inputs: &Inputs<'_>) -> Plan {
+    let mut status = inputs.operation.status.clone().unwrap_or_default();
+    status.operation.observed_generation = inputs.operation.metadata.generation;
+    if status.operation.phase.is_final() {
+        return Plan { status, assignments: BTreeMap::new(), rescan: None };
+    }
+    if inputs.operation.spec.common.cancel || inputs.operation.metadata.deletion_timestamp.is_some() {
+        return finish(
+            inputs,
+            status,
+            OperationPhase::Cancelled,
+            Reason::Cancelled,
+            "stopped; data already loaded stays cached",
+        );
+    }
+    if status.operation.phase == OperationPhase::Executing { running(inputs, status) } else { begin(inputs, status) }
+}
+
+fn finish(
+    inputs: &Inputs<'_>,
+    mut status: DataLoadStatus,
+    phase: OperationPhase,
+    reason: Reason,
+    message: &str,
+) -> Plan {
+    let operation = &mut status.operation;
+    operation.finish(phase, reason, message, inputs.now);
+    operation.progress.bytes_per_second = operation.average_rate(inputs.now);
+    Plan { status, assignments: BTreeMap::new(), rescan: None }
+}
+
+fn wait(mut status: DataLoadStatus, message: &str, rescan: Option<String>) -> Plan {
+    status.operation.wait(message.to_owned());
+    Plan { status, assignments: BTreeMap::new(), rescan }
+}
+
+/// Handles a load that is not assigned yet.
+fn begin(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
+    let spec = &inputs.operation.spec;
+    let fail = |status, reason: Reason, message: &str| finish(inputs, status, OperationPhase::Failed, reason, message);
+    if !spec.common.dry_run && !dependency::check(&mut status.operation, inputs.dependency_state, inputs.now) {
+        return Plan { status, assignments: BTreeMap::new(), rescan: None };
+    }
+    let Some(dataset) = inputs.dataset else {
+        return fail(status, Reason::DatasetNotFound, "the dataset does not exist");
+    };
+    if !spec.cluster.is_empty() && !inputs.clusters.contains(&spec.cluster) {
+        return fail(status, Reason::ClusterNotFound, &format!("there is no cluster {}", spec.cluster));
+    }
+    let known = dataset.status.clone().unwrap_or_default();
+    if known.observed_generation != dataset.metadata.generation || known.root.is_none() {
+        return wait(status, &unlisted::waiting_message(&known), None);
+    }
+    if spec.load_metadata && !spec.common.dry_run {
+        let request = format!("{}{}", rescan::BY_LOAD, inputs.operation.metadata.uid);
+        if known.scan.rescan_handled != request {
+            let sent = rescan::requested(dataset) == request;
+            return wait(status, "waiting until the dataset's sources are listed again", (!sent).then_some(request));
+        }
+    }
+    let name = &dataset.metadata.name;
+    let pinned = match pinned_version(inputs.operation, &known) {
+        Ok(version) => version,
+        Err(unknown) => return fail(status, Reason::NoSuchVersion, &format!("dataset \"{name}\" {unknown}")),
+    };
+    status.version = pinned.map(|version| version.number);
+    if let Some(version) = pinned
+        && inputs.is_version_gone
+        && inputs.caches.is_empty()
+    {
+        return fail(status, Reason::VersionGone, &version_gone(dataset, version));
+    }
+    // Wait only for the changes that were reported so far. Otherwise a constant writer would delay the load for ever.
+    if let Some(why) = inputs.pending_scan
+        && !spec.common.dry_run
+        && spec.version.is_empty()
+        && known.scan.listed_changes < *status.awaited_changes.get_or_insert(known.scan.source_changes)
+    {
+        return wait(status, why, None);
+    }
+    let holders: Vec<(&String, &String)> =
+        inputs.caches.iter().filter(|(cluster, _)| spec.cluster.is_empty() || **cluster == spec.cluster).collect();
+    if holders.is_empty() {
+        let what = if spec.version.is_empty() { "the dataset".to_owned() } else { format!("{name}@{}", spec.version) };
+        let message = match spec.cluster.as_str() {
+            "" => format!("no cluster holds {what}: create a Placement, or mount it"),
+            cluster => format!("cluster {cluster} does not hold {what}: place it there, or mount it"),
+        };
+        let dry = spec.common.dry_run;
+        return if dry { fail(status, Reason::NotHeld, &message) } else { wait(status, &message, None) };
+    }
+    if status.version.is_some()
+        && let Some(engine) = holders.iter().find_map(|(cluster, _)| external_cache(dataset, cluster))
+    {
+        return fail(
+            status,
+            Reason::Unsupported,
+            &format!("{engine} loads only the newest data, not {name}@{}", spec.version),
+        );
+    }
+    if spec.common.dry_run {
+        status.clusters = holders.iter().map(|(cluster, _)| planned(inputs, cluster)).collect();
+        status.operation.progress = sum(&status.clusters);
+        return finish(inputs, status, OperationPhase::Complete, Reason::DryRun, "planned only: nothing was loaded");
+    }
+    let work = |(cluster, root): (&String, &String)| LoadWork {
+        dataset: DatasetKey {
+            namespace: dataset.metadata.namespace.clone(),
+            name: dataset.metadata.name.clone(),
+            uid: dataset.metadata.uid.clone(),
+        },
+        operation: inputs.operation.metadata.uid.clone(),
+        root: root.clone(),
+        paths: inputs.operation.paths(),
+        page_cache: spec.tier == LoadTier::PageCache,
+        served_by_fluid: registration::is_served_by_fluid(dataset, cluster),
+    };
+    let assignments: BTreeMap<String, LoadWork> =
+        holders.into_iter().map(|holder| (holder.0.clone(), work(holder))).collect();
+    status.operation.phase = OperationPhase::Executing;
+    status.operation.reason = Reason::Loading;
+    status.operation.message = format!("in {}", assignments.keys().cloned().collect::<Vec<_>>().join(", "));
+    status.operation.started_time = Some(inputs.now);
+    "Unfinished".clone_into(&mut status.operation.duration);
+    status.clusters = assignments
+        .keys()
+        .map(|cluster| ClusterLoad {
+            cluster: cluster.clone(),
+            phase: OperationPhase::Executing,
+            ..ClusterLoad::default()
+        })
+        .collect();
+    Plan { status, assignments, rescan: None }
+}
+
+/// The dry-run result for a cluster, from its cache report. The numbers cover the whole dataset.
+fn planned(inputs: &Inputs<'_>, cluster: &str) -> ClusterLoad {
+    let (files_done, bytes_done) = inputs
+        .cache_reports
+        .get(cluster)
+        .map_or((0, 0), |cache_reports| (cache_reports.cached_files, cache_reports.cached_bytes));
+    let known = inputs.dataset.and_then(|dataset| dataset.status.clone()).unwrap_or_default();
+    let pinned = pinned_version(inputs.operation, &known).ok().flatten();
+    ClusterLoad {
+        cluster: cluster.to_owned(),
+        phase: OperationPhase::Pending,
+        message: if inputs.operation.paths().is_empty() {
+            String::new()
+        } else {
+            "the numbers cover the whole dataset".to_owned()
+        },
+        progress: Progress {
+            files_done,
+            files_total: pinned.map_or(known.files, |version| version.files),
+            bytes_done,
+            bytes_total: pinned.map_or(known.total_bytes, |version| version.bytes),
+            ..Progress::default()
+        },
+        ..ClusterLoad::default()
+    }
+}
+
+/// Handles a load that is assigned.
+fn running(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
+    let mut assignments = inputs.assigned.clone();
+    for load in &mut status.clusters {
+        if load.phase.is_final() {
+            // A finished cluster stays assigned until all are done.
+            continue;
+        }
+        let over = |load: &mut ClusterLoad, phase: OperationPhase, reason: Reason, message: String| {
+            load.phase = phase;
+            load.reason = reason;
+            load.message = message;
+        };
+        let failed = OperationPhase::Failed;
+        let (Some(work), Some(root)) = (assignments.get_mut(&load.cluster), inputs.caches.get(&load.cluster)) else {
+            let message = "the cluster does not hold the dataset any more".to_owned();
+            over(load, failed, Reason::NotHeld, message);
+            continue;
+        };
+        if work.root != *root {
+            work.root.clone_from(root);
+            continue;
+        }
+        let Some(report) = inputs.reports.get(&load.cluster).filter(|report| report.root == work.root) else {
+            continue;
+        };
+        load.progress = report.progress.clone();
+        load.page_cache_bytes = report.page_cache_bytes;
+        let problem = report.problem.as_ref();
+        match report.phase {
+            LoadPhase::Loading => {
+                load.message = problem.map_or_else(String::new, |p| format!("{}: {}", p.reason, p.message));
+            }
+            LoadPhase::Done => over(load, OperationPhase::Complete, Reason::Unset, report.message.clone()),
+            LoadPhase::Failed => {
+                let (reason, message) = problem
+                    .map_or((Reason::Internal, "the agent gave no reason".to_owned()), |p| {
+                        (p.reason.clone(), p.message.clone())
+                    });
+                over(load, failed, reason, message);
+            }
+        }
+    }
+    let before = std::mem::replace(&mut status.operation.progress, sum(&status.clusters));
+    let open: Vec<&ClusterLoad> = status.clusters.iter().filter(|load| !load.phase.is_final()).collect();
+    record_problem(inputs, &mut status.operation, &open, &before);
+    let describe = |loads: &[&ClusterLoad]| {
+        let words = loads.iter().filter(|load| !load.message.is_empty());
+        words.map(|load| format!("{}: {}", load.cluster, load.message)).collect::<Vec<_>>().join("; ")
+    };
+    if !open.is_empty() {
+        let names: Vec<&str> = open.iter().map(|load| load.cluster.as_str()).collect();
+        let problems = describe(&open);
+        status.operation.message = if problems.is_empty() { format!("in {}", names.join(", ")) } else { problems };
+        return Plan { status, assignments, rescan: None };
+    }
+    let all: Vec<&ClusterLoad> = status.clusters.iter().collect();
+    let bad = all.iter().find(|load| load.phase != OperationPhase::Complete).map(|load| load.reason.clone());
+    let message = describe(&all);
+    match bad {
+        Some(reason) => finish(inputs, status, OperationPhase::Failed, reason, &message),
+        None => {
+            let loaded = record_version(inputs, &mut status);
+            let message = if message.is_empty() { loaded } else { format!("{message}; {loaded}") };
+            finish(inputs, status, OperationPhase::Complete, Reason::Loaded, &message)
+        }
+    }
+}
+
+/// Records the problem of the first unfinished (`open`) cluster that has one. An agent that retries reports no problem
+/// at first, so the previous problem stays until the progress exceeds `before`.
+fn record_problem(inputs: &Inputs<'_>, status: &mut OperationStatus, open: &[&ClusterLoad], before: &Progress) {
+    let of = |load: &&ClusterLoad| {
+        if inputs.unreachable.contains(&load.cluster) {
+            return Some((Reason::AgentUnreachable, hold_up::silent_agent(&load.cluster)));
+        }
+        let problem = inputs.reports.get(&load.cluster)?.problem.as_ref()?;
+        Some((problem.reason.clone(), format!("{}: {}", load.cluster, problem.message)))
+    };
+    let has_advanced = status.progress.bytes_done > before.bytes_done || status.progress.files_done > before.files_done;
+    let was_silent = status.problem.as_ref().is_some_and(|problem| problem.reason == Reason::AgentUnreachable);
+    match open.iter().find_map(of) {
+        Some((reason, message)) => status.set_problem(Some((reason, &message)), inputs.now),
+        None if has_advanced || was_silent => status.set_problem(None, inputs.now),
+        None => {}
+    }
+}
+
+/// Returns a message that names the loaded version and its time. Also copies the scan's report of left-out files into
+/// the load's status.
+fn record_version(inputs: &Inputs<'_>, status: &mut DataLoadStatus) -> String {
+    if let Some(number) = status.version {
+        return format!("loaded version {number}");
+    }
+    let known = inputs.dataset.and_then(|dataset| dataset.status.clone()).unwrap_or_default();
+    let roots: BTreeSet<&String> = inputs.assigned.values().map(|work| &work.root).collect();
+    let describe = |root: &String| {
+        if [&known.root, &known.scanned_root].iter().any(|current| current.as_ref() == Some(root)) {
+            format!("version {root:.12} of {}", rescan::version_time(&known))
+        } else {
+            format!("version {root:.12}, which has been replaced since")
+        }
+    };
+    let mut message = format!("loaded {}", roots.into_iter().map(describe).collect::<Vec<_>>().join(" and "));
+    if let Some((report, dataset)) = known.report.as_ref().filter(|it| !it.line().is_empty()).zip(inputs.dataset) {
+        message += &format!("; {}; see `fluvial dataset report {}`", report.line(), dataset.metadata.name);
+    }
+    status.operation.report = known.report;
+    message
+}
+
+/// Sums the progress of all clusters. The ETA is the longest one.
+fn sum(loads: &[ClusterLoad]) -> Progress {
+    let mut all = Progress::default();
+    for load in loads {
+        let one = &load.progress;
+        all.files_done += one.files_done;
+        all.files_total += one.files_total;
+        all.bytes_done += one.bytes_done;
+        all.bytes_total += one.bytes_total;
+        all.bytes_per_second += one.bytes_per_second;
+        if let Some(eta) = one.eta_seconds {
+            all.eta_seconds = Some(all.eta_seconds.map_or(eta, |longest| longest.max(eta)));
+        }
+    }
+    all
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,210 @@
+//! ③ The controller of DataMigrates: migrations, syncs, verifications and cutovers.
+//!
+//! An operation is a series of passes, each done by one agent. The operation's mode chooses the next pass ([`home`],
+//! [`mirror`], [`check`], [`cutover`]). [`start`] routes and prices the pass, [`running`] tracks it, and the mode
+//! handles its result.
+//!
+//! Invariants: a home is Ready only after an agent has reported all its files copied and verified; homes are retired only
+//! for a copy that was verified in the same operation; the dataset's status and the operation's change in one transaction;
+//! a final phase never changes; an operation cannot be deleted while output remains that no home accounts for.
+
+pub use fluvial_base::transfer::DEFAULT_STREAMS;
+
+pub use self::context::{Inputs, Plan, ReportedWatch};
+use self::context::{Next, State};
+pub(crate) use self::running::{not_cleaned_up, phase_reason};
+use crate::datasets::dataset_controller::rescan;
+use crate::datasets::unlisted;
+use crate::kinds::copyrule::KEEP_ONLY;
+use crate::kinds::{Dataset, MigrateMode, OperationPhase};
+use crate::operations::{chosen_version, dependency};
+use crate::protocol::desired::{MigrateWork, Task};
+use crate::protocol::report::MigrateReport;
+use crate::reason::Reason;
+
+mod buckets;
+mod cheapest;
+mod check;
+mod context;
+mod cutover;
+pub mod external;
+pub mod fan_out;
+pub mod follow;
+mod going_back;
+mod home;
+mod import;
+mod location;
+mod mirror;
+mod old_sources;
+pub mod order;
+mod outage;
+mod preconditions;
+mod protection;
+mod readers;
+mod relocation;
+mod rules;
+mod running;
+mod source_lost;
+mod space;
+mod start;
+
+/// Decides the next state.
+#[must_use]
+pub fn step(inputs: &Inputs<'_>) -> Plan {
+    let mut state = State::new(inputs);
+    follow::observe(&mut state);
+    let mut next = match inputs.assigned {
+        // An agent may still hold the work; unassigning makes it drop its state.
+        _ if state.status.operation.phase.is_final() => Next::Idle,
+        Some((cluster, work)) => advance(&mut state, cluster, work),
+        None if state.status.passes.result.is_some() => cutover::await_scan(&mut state),
+        None if state.is_stopping() && state.status.passes.ended > 0 => state.cancel("stopped between two passes"),
+        None if state.is_stopping() => state.cancel("cancelled before it began"),
+        None => Next::Continue,
+    };
+    if next == Next::Continue {
+        next = begin(&mut state);
+        if let Next::Assign(executor, work) = &mut next
+            && let Err(refusal) = preconditions::attach(&mut state, executor, work)
+        {
+            next = refusal;
+        }
+    }
+    follow::conclude(&mut state);
+    cutover::release_writers(&mut state);
+    state.into_plan(next)
+}
+
+/// Chooses the next pass of an operation that has no pass assigned.
+fn begin(state: &mut State<'_>) -> Next {
+    let Inputs { operation, dependency_state, earlier, now, .. } = state.inputs;
+    if !operation.spec.common.dry_run && !dependency::check(&mut state.status.operation, dependency_state, now) {
+        return Next::Idle;
+    }
+    // Between passes, a follower keeps showing the result of its last pass.
+    if operation.spec.follow.is_some() && state.inputs.dataset.is_some() && !follow::is_due(state) {
+        return Next::Idle;
+    }
+    if let Some(earlier) = earlier {
+        return state.wait(format!("waits for {earlier}, which migrates the same dataset"));
+    }
+    let Some(dataset) = state.dataset() else {
+        return state.fail(Reason::DatasetNotFound, "the dataset does not exist");
+    };
+    if let Some(missing) = operation.target().filter(|name| !state.inputs.storages.contains_key(*name)) {
+        return state.fail(Reason::StorageNotFound, &format!("there is no Storage {missing}"));
+    }
+    let known = &state.known;
+    let reads_sources = operation.spec.version.is_empty() && known.rollback.is_none();
+    let needs_sources = operation.spec.follow.is_some() || operation.spec.mode == MigrateMode::Cutover;
+    match operation.spec.mode {
+        MigrateMode::Verify if operation.spec.old_source => old_sources::begin(state, &dataset),
+        MigrateMode::Verify => check::verify(state, &dataset),
+        MigrateMode::Cutover if operation.spec.undo => cutover::undo(state, &dataset),
+        MigrateMode::Cutover if operation.spec.source_lost => source_lost::begin(state, &dataset),
+        _ if let Some(storage) = state.storage().filter(|storage| storage.spec.draining) => {
+            let message = format!("Storage {} is being drained, and takes no copies", storage.metadata.name);
+            follow::end_pass(state, OperationPhase::Failed, Reason::Draining, &message)
+        }
+        _ if operation.spec.to.dataset.is_some()
+            && let Some(why) = state.inputs.scope().write_refusal(&dataset) =>
+        {
+            state.fail(Reason::NotWritable, &why)
+        }
+        _ if let Err(why) = external::place(operation, &dataset) => state.fail(Reason::NotWritable, &why),
+        _ if needs_sources && let Some(rollback) = &known.rollback => {
+            state.wait(format!("waiting until the dataset's rollback to version {} is released", rollback.version))
+        }
+        // The first scan is waiting for this sync to read the objects' metadata, so the pass creates the first version.
+        MigrateMode::Sync
+            if reads_sources
+                && !operation.spec.common.dry_run
+                && rescan::reading_metadata_since(&dataset).is_some() =>
+        {
+            begin_copy(state, &dataset)
+        }
+        _ if (reads_sources && known.observed_generation != dataset.metadata.generation) || known.root.is_none() => {
+            let message = unlisted::waiting_message(known);
+            state.awaits_listing = reads_sources;
+            state.wait(message)
+        }
+        MigrateMode::Copy | MigrateMode::Move | MigrateMode::Sync => begin_copy(state, &dataset),
+        MigrateMode::Cutover => cutover::begin(state, &dataset),
+    }
+}
+
+/// Begins a pass that copies the chosen version or, if none is chosen, the sources' current contents.
+fn begin_copy(state: &mut State<'_>, dataset: &Dataset) -> Next {
+    let Inputs { operation, storages, now, .. } = state.inputs;
+    if external::source(operation).is_none() {
+        state.chosen =
+            match chosen_version::choose(dataset, storages, &operation.spec.version, state.status.version, now) {
+                Ok(chosen) => chosen,
+                Err((reason, message)) => return state.fail(reason, &message),
+            };
+        state.status.version = state.chosen.as_ref().map(|chosen| chosen.version.number);
+    }
+    if operation.spec.mode.makes_new_copy() {
+        home::begin(state, dataset)
+    } else if operation.metadata.annotations.contains_key(KEEP_ONLY) && !operation.spec.common.dry_run {
+        import::begin(state, dataset)
+    } else {
+        mirror::begin(state, dataset)
+    }
+}
+
+/// Tracks the assigned pass. Once the pass has ended, passes its result to the operation's mode.
+fn advance(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Next {
+    let mut work = running::refreshed(&state.inputs, work);
+    protection::extend(state, cluster, &mut work);
+    let report = match running::result(state, cluster, &work) {
+        Ok(report) => report,
+        Err(next) => return next,
+    };
+    let report = mirror::with_advice(state, &work, report);
+    state.status.passes.ended = work.pass_number();
+    state.status.passes.estimated = false;
+    preconditions::ended(state, cluster, &work, &report);
+    if let Some(result) = &report.result {
+        readers::record(state, &work, result);
+    }
+    let spec = &state.inputs.operation.spec;
+    match work.task() {
+        _ if work.writes_tables() => {
+            relocation::ended(state, &report).err().unwrap_or_else(|| cutover::await_scan(state))
+        }
+        _ if spec.undo || spec.old_source => old_sources::ended(state, &report),
+        Task::Check if work.imports_kept() => import::ended(state, &work, &report),
+        Task::Check => check::ended(state, &work, &report),
+        _ if outage::fails_over(state, &work, &report) => fail_over(state, &work, &report),
+        Task::Mirror { .. } if mirror::falls_back(state, &work, &report) => Next::Continue,
+        _ if work.is_dry_run() => start::estimated(state, &report),
+        Task::Create | Task::Continue => home::ended(state, cluster, &work, &report),
+        Task::Mirror { .. } => match mirror::ended(state, &work, &report) {
+            Ok(_) if spec.source_lost => Next::Continue,
+            Ok(_) if spec.mode == MigrateMode::Cutover => cutover::passed(state, &work, &report),
+            Ok(message) => {
+                let message = message + &protection::warning(state, &work);
+                let reason = if mirror::is_stale(state, &work) { Reason::SyncedFromCopy } else { Reason::Synced };
+                follow::end_pass(state, OperationPhase::Complete, reason, &message)
+            }
+            Err((reason, message)) => {
+                outage::doubt_source(state, &reason);
+                follow::end_pass(state, OperationPhase::Failed, reason, &message)
+            }
+        },
+    }
+}
+
+/// After the source of a pass has failed, keeps the files written so far, so that the next pass can continue from them.
+fn fail_over(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Next {
+    if matches!(work.task(), Task::Mirror { .. }) {
+        running::interrupt_mirror(state, work, report.kept);
+    } else if report.kept {
+        home::keep_incomplete(state, work, report);
+    }
+    Next::Continue
+}
+
+#[cfg(test)]
+mod tests;

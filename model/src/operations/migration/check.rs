@@ -1,0 +1,278 @@
+//! ③ Checks copies against their manifests, and repairs damaged copies by trying each available source in turn.
+
+use super::context::{Inputs, Next, State, failure};
+use super::outage::name;
+use super::start::{self, Request};
+use super::{cheapest, preconditions};
+use crate::copies::claims::{self, Hold};
+use crate::copies::{home_state, kept};
+use crate::file_report::FileReason;
+use crate::kinds::datamigrate::{CheckResult, CheckedCopy};
+use crate::kinds::{Dataset, Home, HomeState, MigrateMode, MigrateVerify, OperationPhase, Storage};
+use crate::protocol::desired::{Keep, MigrateWork, Task};
+use crate::protocol::report::MigrateReport;
+use crate::reason::Reason;
+use crate::routing::route::{self, Route, Source};
+use crate::tenancy::budget::{self};
+use crate::transfer::{Payload, Traffic};
+use crate::uri::Uri;
+
+/// Mode `verify`: checks the selected copies one after another.
+pub(super) fn verify(state: &mut State<'_>, dataset: &Dataset) -> Next {
+    let operation = state.inputs.operation;
+    let path = operation.spec.to.storage.as_ref().map_or("", |to| to.path.trim_matches('/'));
+    let is_chosen = |home: &&Home| {
+        let is_in = state.storage().is_none_or(|storage| home.is_in(storage));
+        // A mirror that has become the dataset's source is expected to change, so it is skipped once the dataset has a
+        // newer version.
+        let has_moved_on = home.mirror && dataset.has_source_in(home) && state.known.root.as_ref() != Some(&home.root);
+        is_in
+            && (path.is_empty() || home.uri.ends_with(&format!("/{path}")))
+            && home.state != HomeState::Removing
+            && !has_moved_on
+    };
+    let mut homes: Vec<Home> = state.known.homes.iter().filter(is_chosen).cloned().collect();
+    if preconditions::takes_over(state) {
+        for home in homes.iter_mut().filter(|home| Hold::of(home).is_some()) {
+            claims::take_over(home, state.inputs.now);
+            state
+                .known
+                .homes
+                .iter_mut()
+                .filter(|known| known.id() == home.id())
+                .for_each(|known| known.clone_from(home));
+        }
+        state.status.passes.took_over = true;
+    }
+    if homes.is_empty() {
+        let place = operation.target().map_or("any Storage".to_owned(), |name| format!("Storage {name}"));
+        return state.fail(Reason::NoCopy, &format!("the dataset has no copy in {place}"));
+    }
+    for home in &homes {
+        if let Err(next) = check(state, dataset, home, MigrateVerify::ReadBack, operation.spec.repair) {
+            return next;
+        }
+    }
+    let copies = &state.status.copies;
+    let mut faults_first: Vec<&CheckedCopy> = copies.iter().collect();
+    faults_first.sort_by_key(|copy| (copy.result == CheckResult::Intact, copy.result == CheckResult::NotChecked));
+    let mut message = faults_first.into_iter().map(describe).collect::<Vec<_>>().join("; ");
+    let losses: Vec<String> = homes.iter().filter_map(|home| describe_loss(state, dataset, home)).collect();
+    message.extend(losses.iter().map(|loss| format!("; {loss}")));
+    let has = |result| copies.iter().any(|copy| copy.result == result);
+    if has(CheckResult::Damaged) {
+        message += &format!("; see `fluvial op report {}`", operation.metadata.name);
+        if !operation.spec.repair {
+            message += ", and run again with --repair";
+        }
+        state.fail(Reason::Damaged, &message)
+    } else if !losses.is_empty() {
+        state.fail(Reason::Damaged, &message)
+    } else if has(CheckResult::NotChecked) {
+        state.fail(Reason::NotChecked, &message)
+    } else {
+        state.finish(OperationPhase::Complete, Reason::Verified, &message)
+    }
+}
+
+/// A message that names the kept versions of a copy that have lost files. `None` if there are none.
+fn describe_loss(state: &State<'_>, dataset: &Dataset, home: &Home) -> Option<String> {
+    let (path, roots) = (home.keeping.damaged.values().next()?, Vec::from_iter(home.keeping.damaged.keys().cloned()));
+    Some(format!(
+        "{storage} has lost files of {}, such as {path:?}: if another copy has them, run `fluvial {} {}@VERSION --to {storage}`",
+        kept::describe(&state.known, &roots),
+        if home.mirror { "sync" } else { "migrate" },
+        dataset.metadata.name,
+        storage = home.storage,
+    ))
+}
+
+pub(super) fn describe(copy: &CheckedCopy) -> String {
+    let mut text = format!("{} in {} ", copy.uri, copy.storage);
+    text += match copy.result {
+        CheckResult::Intact => "is intact",
+        CheckResult::Damaged => "is damaged",
+        CheckResult::NotChecked => "was not checked",
+    };
+    if copy.repaired > 0 {
+        text += &format!(", {} repaired", copy.repaired);
+    }
+    text.extend(copy.report.iter().filter(|report| report.failed > 0).map(|report| format!(", {}", report.line())));
+    text.extend(copy.message.iter().map(|why| format!(": {why}")));
+    text
+}
+
+/// Returns the result of checking one copy, or as `Err` the next action, such as a pass that must run first. The last
+/// entry of `status.copies` is the copy that is currently being checked.
+pub(super) fn check(
+    state: &mut State<'_>,
+    dataset: &Dataset,
+    home: &Home,
+    verify: MigrateVerify,
+    repair: bool,
+) -> Result<CheckedCopy, Next> {
+    let (inputs, copies) = (state.inputs, &mut state.status.copies);
+    let at = copies.iter().position(|copy| copy.uri == home.uri && copy.storage == home.storage).unwrap_or_else(|| {
+        copies.push(CheckedCopy { storage: home.storage.clone(), uri: home.uri.clone(), ..CheckedCopy::default() });
+        copies.len() - 1
+    });
+    let is_last = at + 1 == copies.len();
+    let copy = &mut copies[at];
+    let Some((target, uri)) = inputs.storages.get(&home.storage).zip(Uri::parse(&home.uri).ok()) else {
+        return Ok(copy.clone());
+    };
+    let route = match copy.result {
+        CheckResult::NotChecked if is_last && copy.report.is_none() && copy.message.is_none() => reader(&inputs, home),
+        CheckResult::Damaged if is_last && repair => repair_route(&inputs, dataset, home, target, &copy.repaired_from),
+        _ => return Ok(copy.clone()),
+    };
+    let route = match route {
+        Ok(route) => route,
+        Err(why) => {
+            copy.message.get_or_insert(why);
+            return Ok(copy.clone());
+        }
+    };
+    let request = Request { dataset, target, uri, task: Task::Check, verify };
+    let damaged = copy.report.as_ref().map_or(0, |report| report.failed);
+    let (prices, mut plan) = (cheapest::prices(state, dataset, verify), start::plan(&request, &route));
+    let traffic = if route.source.endpoints.is_empty() && verify == MigrateVerify::ReadBack {
+        Traffic { compared: Payload::of_totals(home.bytes, home.files), ..Traffic::default() }
+    } else {
+        // The report has no file sizes, so each damaged file is assumed to have the average size.
+        let repaired = Payload::of_totals((home.bytes / home.files.max(1)).saturating_mul(damaged), damaged);
+        prices.through_agent(&route, repaired, repaired)
+    };
+    prices.fill(&mut plan, &route, target, &traffic, home.files);
+    if let Some(why) = budget::over_limit(state.status.plan.insert(plan), inputs.operation.spec.max_cost) {
+        return Err(state.fail(Reason::OverBudget, &why));
+    }
+    let mut work = MigrateWork { root: Some(home.root.clone()), ..start::work(state, &request, &route) };
+    let reads_kept =
+        inputs.operation.spec.mode == MigrateMode::Verify && work.sources.is_empty() && !home.kept.is_empty();
+    if reads_kept && let Some(pass) = &mut work.pass {
+        pass.keep = kept::area(home, target).map(|area| Keep { area, roots: home.kept.clone() });
+    }
+    Err(start::assign(state, &route, work))
+}
+
+/// Chooses the agent that reads a copy: preferably the agent of the copy's cluster, and for a bucket any other agent.
+fn reader(inputs: &Inputs<'_>, home: &Home) -> Result<Route, String> {
+    if home.state == HomeState::Incomplete && !inputs.operation.spec.source_lost {
+        return Err(format!("it is incomplete; {} to its Storage again", if home.mirror { "sync" } else { "migrate" }));
+    }
+    let source = route::home_source(home, inputs.storages).ok_or("its Storage is gone")?;
+    let can_read = |name: &&String| {
+        inputs.clusters.get(*name).is_some_and(route::is_available)
+            && source.is_granted_to(name, inputs.clusters, inputs.scope())
+    };
+    let executor = std::iter::once(&home.cluster).chain(inputs.clusters.keys()).find(can_read);
+    if executor.is_none() && !inputs.scope().may_use(&home.cluster, true) {
+        return Err(inputs.scope().refusal(Some(&home.cluster)));
+    }
+    let executor = executor.ok_or_else(|| format!("cluster {} is not connected", home.cluster))?.clone();
+    Ok(Route {
+        name: "check",
+        executor,
+        source: Source { endpoints: Vec::new(), ..source },
+        relay: None,
+        reasons: Vec::new(),
+    })
+}
+
+/// The route from the next source to try for a repair. A copy of any version may supply a file, because each file is
+/// checked by its digest.
+fn repair_route(
+    inputs: &Inputs<'_>,
+    dataset: &Dataset,
+    home: &Home,
+    target: &Storage,
+    tried: &[String],
+) -> Result<Route, String> {
+    if let Some(hold) = Hold::of(home) {
+        return Err(hold.into_message());
+    }
+    if !inputs.scope().is_exempt()
+        && let Some(why) = inputs.scope().copy_refusal(target, true)
+    {
+        return Err(why);
+    }
+    if dataset.has_source_in(home) {
+        return Err(
+            "it is the dataset's source, which is never overwritten; `fluvial dataset rescan` accepts its files"
+                .to_owned(),
+        );
+    }
+    let homes = dataset.status.iter().flat_map(|status| &status.homes);
+    let others = homes.filter(|other| *other != home && other.state != HomeState::Removing);
+    let mut sources: Vec<Source> = others.filter_map(|other| route::home_source(other, inputs.storages)).collect();
+    if inputs.operation.spec.source_lost && home.kept.contains(&home.root) {
+        // An interrupted pass has set aside the files that it replaced, so the mirror itself can supply them.
+        sources.extend(route::version_source(home, inputs.storages, &home.root));
+    }
+    sources.extend(route::own_sources(dataset, inputs.storages));
+    if let Ok(uri) = Uri::parse(&home.uri) {
+        route::prefer_objects(&mut sources, &uri);
+    }
+    sources.retain(|source| {
+        !source.has_outage && !tried.contains(&name(&source.endpoints, source.cluster.as_deref().unwrap_or_default()))
+    });
+    let route =
+        sources.chunks(1).find_map(|source| route::choose(source, target, inputs.clusters, inputs.scope()).ok());
+    route.ok_or_else(|| "no other copy or source that can be reached has these files in this version".to_owned())
+}
+
+/// Records the result of a check or a repair.
+pub(super) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Next {
+    let source_lost = state.inputs.operation.spec.source_lost;
+    if source_lost && let Some(result) = &report.result {
+        state.status.excluded = Some([&result.foreign[..], &result.different].concat());
+    }
+    let Some(copy) = state.status.copies.last_mut() else { return Next::Continue };
+    if !work.sources.is_empty()
+        && let Some(plan) = &state.status.plan
+    {
+        copy.repaired_from.push(name(&work.sources, &plan.from_cluster));
+    }
+    let Some(files) = report.result.as_ref().map(|result| &result.files) else {
+        let (reason, message) = failure(report);
+        copy.message = Some(format!("{reason}: {message}"));
+        return Next::Continue;
+    };
+    copy.repaired += files.count(FileReason::Repaired);
+    (copy.report, copy.message) = (files.clone().non_empty(), None);
+    copy.result = match files.failed {
+        0 => CheckResult::Intact,
+        // Archived files cannot be read, so they count as neither intact nor damaged.
+        failed if failed == files.count(FileReason::Archived) => CheckResult::NotChecked,
+        _ => CheckResult::Damaged,
+    };
+    let is_checked = |home: &&mut Home| {
+        (&home.uri, &home.storage, Some(&home.root)) == (&copy.uri, &copy.storage, work.root.as_ref())
+            && (matches!(home.state, HomeState::Ready | HomeState::Damaged) || source_lost)
+    };
+    if let Some(home) = state.known.homes.iter_mut().find(is_checked) {
+        let checked = report.result.iter().flat_map(|result| &result.inventory).flat_map(|it| &it.versions);
+        for (root, missing) in checked.filter(|(root, _)| home.kept.contains(root)) {
+            match missing {
+                Some(path) => home.keeping.damaged.insert(root.clone(), path.clone()),
+                None => home.keeping.damaged.remove(root),
+            };
+        }
+        match (copy.result, work.verify) {
+            (CheckResult::Intact, MigrateVerify::ReadBack) => {
+                home_state::found_intact(home, state.inputs.now);
+                if home.kept.is_empty() || work.keep().is_some() {
+                    home.keeping.verified_time = Some(state.inputs.now);
+                }
+            }
+            (CheckResult::Damaged, _) => home_state::distrusted(home),
+            _ => {}
+        }
+        // A copy that was made before claims existed gets its claim written now.
+        if home.claim.counter == 0 {
+            claims::outdate(home);
+        }
+    }
+    Next::Continue
+}

@@ -1,0 +1,402 @@
+//! ③ The inputs, the working state and the plan that all modes of a DataMigrate share.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+
+use super::order::Peer;
+use crate::copies::overlaps::Registry;
+use crate::copies::versions::{self, Found, shared_root};
+use crate::copies::{home_state, homes, kept};
+use crate::datasets::dataset_controller::{derive_size_texts, first_sync, hold};
+use crate::file_report::FileReason;
+use crate::kinds::copyrule::FOR_RULE;
+use crate::kinds::dataset::history::Cause;
+use crate::kinds::{
+    Cluster, DataMigrate, DataMigrateStatus, Dataset, DatasetMount, DatasetStatus, Home, HomeState, Link, MigrateMode,
+    OperationPhase, Storage,
+};
+use crate::operations::chosen_version::Chosen;
+use crate::operations::dependency::DependencyState;
+use crate::protocol::desired::{Follows, MigrateWork, Pass, ServeWork, Task};
+use crate::protocol::report::{MigrateReport, Problem, Version};
+use crate::protocol::watch::WatchReport;
+use crate::reason::Reason;
+use crate::routing::route;
+use crate::tenancy::budget::Cost;
+use crate::tenancy::residency::Scope;
+
+/// The inputs for reconciling a migration.
+#[derive(Debug, Clone, Copy)]
+pub struct Inputs<'a> {
+    pub operation: &'a DataMigrate,
+    pub dataset: Option<&'a Dataset>,
+    pub storages: &'a BTreeMap<String, Storage>,
+    pub clusters: &'a BTreeMap<String, Cluster>,
+    /// The mounts of the dataset.
+    pub mounts: &'a [&'a DatasetMount],
+    /// The clusters whose pods may have the dataset mounted as a volume.
+    pub volumes: &'a [&'a str],
+    pub links: &'a BTreeMap<String, Link>,
+    /// The name of another operation on the same dataset that must run before this one.
+    pub earlier: Option<&'a str>,
+    /// The dataset's other unfinished DataMigrates.
+    pub peers: &'a [Peer<'a>],
+    /// The current assignment: cluster and work.
+    pub assigned: Option<(&'a str, &'a MigrateWork)>,
+    /// The assigned agent's report.
+    pub report: Option<&'a MigrateReport>,
+    /// The problem reported by the relay agent, if it cannot serve the sources.
+    pub not_served: Option<&'a Problem>,
+    /// The agents' reports on the dataset's watches and polls.
+    pub watches: &'a [ReportedWatch<'a>],
+    /// The state of the dependency, if the migration runs after another operation.
+    pub dependency_state: Option<&'a DependencyState>,
+    /// The places that others occupy near the target. They are needed for the overlap check when a pass begins.
+    pub registry: &'a Registry,
+    pub now: Timestamp,
+}
+
+/// An agent's latest report on one watch or poll.
+#[derive(Debug, Clone, Copy)]
+pub struct ReportedWatch<'a> {
+    pub cluster: &'a str,
+    /// The id of the assignment.
+    pub id: &'a str,
+    pub report: &'a WatchReport,
+}
+
+impl<'a> Inputs<'a> {
+    pub(super) fn scope(&self) -> Scope<'a> {
+        Scope::of(&self.registry.grants, &self.operation.metadata)
+    }
+}
+
+/// The desired state after this step.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Plan {
+    pub status: DataMigrateStatus,
+    /// The desired assignment and its cluster.
+    pub assignment: Option<(String, MigrateWork)>,
+    /// The relay agent's cluster and assignment.
+    pub serving: Option<(String, ServeWork)>,
+    /// The dataset's next status, if it changes: written in the same transaction as the operation's.
+    pub dataset: Option<DatasetStatus>,
+    /// The cost of the pass that begins with this step, if one does.
+    pub charge: Option<Cost>,
+    /// Whether no partial output remains to be removed, so that the operation may be deleted.
+    pub remove_finalizer: bool,
+}
+
+/// What the controller does after a decision.
+#[derive(Debug, PartialEq)]
+pub(super) enum Next {
+    /// No agent has anything to do: the operation waits or has ended.
+    Idle,
+    Assign(String, Box<MigrateWork>),
+    /// A pass has ended, so the controller chooses the next pass in the same step.
+    Continue,
+}
+
+/// The inputs of one reconcile step, and the statuses that the step edits.
+pub(super) struct State<'a> {
+    pub(super) inputs: Inputs<'a>,
+    pub(super) status: DataMigrateStatus,
+    /// The dataset's status.
+    pub(super) known: DatasetStatus,
+    /// The version that a pass beginning in this step copies instead of the sources' current contents.
+    pub(super) chosen: Option<Chosen>,
+    pub(super) charge: Option<Cost>,
+    /// The operation is only waiting for the sources to be listed.
+    pub(super) awaits_listing: bool,
+}
+
+impl<'a> State<'a> {
+    pub(super) fn new(inputs: &Inputs<'a>) -> Self {
+        let mut status = inputs.operation.status.clone().unwrap_or_default();
+        status.operation.observed_generation = inputs.operation.metadata.generation;
+        // Ignore a dataset that has the same name as the assigned work's dataset, but was created later.
+        let is_ours =
+            |dataset: &&Dataset| inputs.assigned.is_none_or(|(_, work)| work.dataset.uid == dataset.metadata.uid);
+        let dataset = inputs.dataset.filter(is_ours);
+        let known = dataset.and_then(|dataset| dataset.status.clone()).unwrap_or_default();
+        Self { inputs: Inputs { dataset, ..*inputs }, status, known, chosen: None, charge: None, awaits_listing: false }
+    }
+
+    pub(super) fn into_plan(mut self, next: Next) -> Plan {
+        let assignment = if let Next::Assign(cluster, work) = next { Some((cluster, *work)) } else { None };
+        self.mark_pass(assignment.as_ref().map(|(_, work)| work));
+        self.mark_first_sync(assignment.as_ref().map(|(_, work)| work));
+        let before = self.inputs.dataset.and_then(|dataset| dataset.status.as_ref());
+        Plan {
+            serving: assignment.as_ref().and_then(|(executor, work)| serving(&self.inputs, work, executor)),
+            assignment,
+            charge: self.charge,
+            dataset: Some(self.known).filter(|known| before.is_some_and(|before| before != known)),
+            remove_finalizer: self.status.operation.phase.is_final(),
+            status: self.status,
+        }
+    }
+
+    /// Records in the mirror's entry whether this operation is updating the mirror. Tagging a version and starting a
+    /// pass therefore both write the Dataset, so whichever comes second sees the other.
+    fn mark_pass(&mut self, work: Option<&MigrateWork>) {
+        let name = &self.inputs.operation.metadata.name;
+        for home in &mut self.known.homes {
+            home.keeping.pass.take_if(|operation| operation == name);
+        }
+        if let Some(home) =
+            work.filter(|work| work.updates_mirror() || work.imports_kept()).and_then(|work| self.home_of(work))
+        {
+            home.keeping.pass = Some(name.clone());
+        }
+    }
+
+    /// Records in the dataset's status whether this sync is about to create the first version of a dataset whose
+    /// sources are all buckets.
+    fn mark_first_sync(&mut self, work: Option<&MigrateWork>) {
+        let DataMigrate { metadata, spec, .. } = self.inputs.operation;
+        self.known.first_sync.take_if(|sync| *sync == metadata.uid);
+        let reads_sources = self.awaits_listing || work.is_some_and(|work| work.root.is_none());
+        let is_in_buckets =
+            |dataset: &Dataset| route::mount_endpoints(dataset).iter().all(|it| it.uri.is_object_store());
+        if self.known.root.is_none()
+            && reads_sources
+            && spec.mode == MigrateMode::Sync
+            && !spec.common.dry_run
+            && hold::is_active(self.inputs.operation)
+            && self.inputs.dataset.is_some_and(is_in_buckets)
+        {
+            self.known.first_sync.get_or_insert_with(|| metadata.uid.clone());
+        }
+    }
+
+    /// The size of the version that is to be copied.
+    pub(super) fn total_bytes(&self) -> u64 {
+        self.chosen.as_ref().map_or(self.known.total_bytes, |it| it.version.bytes)
+    }
+
+    /// The number of files in the version that is to be copied.
+    pub(super) fn total_files(&self) -> u64 {
+        self.chosen.as_ref().map_or(self.known.files, |it| it.version.files)
+    }
+
+    /// Whether the operation copies a chosen version that is not the current one.
+    pub(super) fn copies_other_version(&self) -> bool {
+        self.status.version.is_some_and(|number| number != self.known.version)
+    }
+
+    /// The dataset, with the changes that this step has made to its status so far.
+    pub(super) fn dataset(&self) -> Option<Dataset> {
+        self.inputs.dataset.map(|dataset| Dataset { status: Some(self.known.clone()), ..dataset.clone() })
+    }
+
+    /// The Storage that the operation names, or that a cutover from a lost source has chosen.
+    pub(super) fn storage(&self) -> Option<&'a Storage> {
+        let operation = self.inputs.operation;
+        let name = match operation.target() {
+            Some(name) => name,
+            None if operation.spec.source_lost => self.status.copies.first()?.storage.as_str(),
+            None => return None,
+        };
+        self.inputs.storages.get(name)
+    }
+
+    /// The dataset's copy at the target of a pass.
+    pub(super) fn home_of(&mut self, work: &MigrateWork) -> Option<&mut Home> {
+        let (storage, uri) = (self.storage()?, work.target.uri.to_string());
+        self.known
+            .homes
+            .iter_mut()
+            .find(|home| home.uri == uri && home.is_in(storage) && home.state != HomeState::Removing)
+    }
+
+    /// A new catalog entry, without a version yet, for the copy at the target of a pass.
+    pub(super) fn new_home(&self, storage: &Storage, work: &MigrateWork) -> Home {
+        let operation = self.inputs.operation;
+        let is_mirror = !operation.spec.mode.makes_new_copy();
+        let rule = operation.metadata.annotations.get(FOR_RULE).cloned().unwrap_or_default();
+        Home { rule, ..Home::new(storage, &work.target.uri, &operation.metadata.uid, is_mirror, self.inputs.now) }
+    }
+
+    /// Whether the version that a pass has copied is no longer the dataset's current version.
+    pub(super) fn is_superseded(&self, work: &MigrateWork, report: &MigrateReport) -> bool {
+        let (Some(dataset), None) = (self.inputs.dataset, &work.root) else {
+            // This pass may itself have given the version a new root, so compare with the reported root too.
+            return self.known.root != work.root
+                && self.known.root.as_ref() != report.version.as_ref().map(|it| &it.root);
+        };
+        let listed = report.result.as_ref().and_then(|result| result.listed_as.as_ref());
+        let is_same = self.known.root.as_ref() == report.version.as_ref().map(|version| &version.root)
+            || self.known.scanned_root.as_ref() == listed;
+        // The last scan takes precedence over the pass if it ran later, or if the pass listed only some paths.
+        let was_listed_since =
+            work.pass.as_ref().is_some_and(|pass| self.known.scanned_time > Some(pass.assigned) || !knows_all(pass));
+        route::refreshed_sources(&work.sources, dataset, self.inputs.storages).is_none()
+            || (was_listed_since && !is_same)
+    }
+
+    /// The manifest under which a complete pass's copy is recorded, so that all copies of a version share one root.
+    pub(super) fn share_root(&mut self, work: &MigrateWork, report: &MigrateReport, manifest: &Version) -> Version {
+        let result = report.result.as_deref();
+        let listed_as = result.and_then(|result| result.listed_as.as_deref());
+        let pass = shared_root::Pass {
+            operation: &self.inputs.operation.metadata.name,
+            source_root: work.root.as_deref(),
+            has_rewrites: result.is_some_and(|result| result.has_rewrites),
+        };
+        let found = Found { manifest, listed_as, cause: Cause::Sync, time: self.inputs.now };
+        shared_root::share_root(&mut self.known, &found, pass)
+    }
+
+    /// Describes the manifest of a pass for the history, and first records any files that the pass found rewritten.
+    fn found<'r>(&mut self, report: &'r MigrateReport, manifest: &'r Version) -> Found<'r> {
+        if report.result.as_ref().is_some_and(|result| result.has_rewrites)
+            && self.known.version_of(&manifest.root).is_none()
+        {
+            versions::record_rewrite(&mut self.known);
+        }
+        let cause = if self.inputs.operation.spec.mode.makes_new_copy() { Cause::Migration } else { Cause::Sync };
+        let listed_as = report.result.as_ref().and_then(|result| result.listed_as.as_deref());
+        Found { manifest, listed_as, cause, time: self.inputs.now }
+    }
+
+    /// Adds a copied version to the history, without making it the current version.
+    pub(super) fn record_version(&mut self, report: &MigrateReport, version: &Version) {
+        let found = self.found(report, version);
+        versions::record(&mut self.known, &found);
+    }
+
+    /// Makes a copied version the dataset's current version. A pass that has listed the sources also counts as a scan.
+    pub(super) fn make_current(&mut self, work: &MigrateWork, report: &MigrateReport, version: &Version) {
+        let (is_first, found) = (self.known.root.is_none(), self.found(report, version));
+        homes::make_current(&mut self.known, &found);
+        derive_size_texts(&mut self.known);
+        if let (None, Some(pass), Some(result)) = (&work.root, &work.pass, &report.result)
+            && knows_all(pass)
+        {
+            let is_partial = pass.follows.as_ref().is_some_and(Follows::is_partial);
+            self.known.scan.full_scan_time =
+                if is_partial { self.known.scan.full_scan_time.or(self.known.scanned_time) } else { None };
+            self.known.scanned_root.clone_from(&result.listed_as);
+            self.known.scanned_time = self.known.scanned_time.max(Some(pass.assigned));
+            // The pass's report replaces the scan's report only if it names nothing but left-out files. Other rows may
+            // be about the target.
+            let left_out = result.files.count(FileReason::Unsupported);
+            if left_out == 0 {
+                self.known.report = None;
+            } else if result.files.reasons.len() == 1 {
+                self.known.report = Some(result.files.clone());
+            }
+            if is_first && let Some(dataset) = self.inputs.dataset {
+                first_sync::end_scan(dataset, &mut self.known, &self.inputs.operation.metadata.name, self.inputs.now);
+            }
+        }
+    }
+
+    /// Copies the counts and the file report of a pass into the status. Returns the remarks to append to the result
+    /// message.
+    pub(super) fn record_result(&mut self, work: &MigrateWork, report: &MigrateReport) -> String {
+        self.status.changes = report.result.as_ref().map(|result| result.changes);
+        self.status.operation.report = report.result.as_ref().and_then(|result| result.files.clone().non_empty());
+        self.remarks(work.root.is_some())
+    }
+
+    /// The remarks for the result message: which version was copied, if it was chosen or read from a copy, and which
+    /// files were left out.
+    pub(super) fn remarks(&mut self, is_from_copy: bool) -> String {
+        let (operation, mut text) = (&mut self.status.operation, String::new());
+        if let Some(version) = self.status.version.and_then(|number| self.known.version_numbered(number)) {
+            let is_rollback = self.inputs.operation.spec.version.is_empty();
+            text = format!("; this is {}", kept::label(version));
+            if is_rollback {
+                text += ", to which the dataset is rolled back";
+            }
+        } else if is_from_copy {
+            text.extend(operation.scan.iter().flat_map(|scan| &scan.remark).map(|remark| format!("; {remark}")));
+            // A pass that read a copy also lacks the files that the scan left out, so it shows the scan's report.
+            let names_foreign = self.status.changes.is_some_and(|it| it.replaced_foreign + it.taken_over > 0);
+            if !names_foreign && operation.report.as_ref().is_none_or(|report| report.failed == 0) {
+                operation.report =
+                    self.known.report.clone().filter(|scan| scan.left_out > 0).or(operation.report.take());
+            }
+        }
+        text.extend(operation.report.as_ref().map(|report| report.remark(&self.inputs.operation.metadata.name)));
+        text
+    }
+
+    /// Marks the copy that a failed pass has read as damaged, if its files differed from what the catalog records.
+    /// Returns a remark for the result message.
+    pub(super) fn blame_source(&mut self, work: &MigrateWork, reason: &Reason) -> String {
+        let is_source =
+            |home: &&mut Home| work.sources.iter().any(|source| source.place(&home.cluster) == home.place());
+        let Some((source, dataset)) = self.known.homes.iter_mut().find(is_source).zip(self.inputs.dataset) else {
+            return String::new();
+        };
+        let may_change = source.mirror && (source.keeping.pass.is_some() || dataset.has_source_in(source));
+        if *reason != Reason::SourceChanged
+            || may_change
+            || !work.root.as_ref().is_some_and(|root| source.is_ready_with(root))
+        {
+            return String::new();
+        }
+        home_state::distrusted(source);
+        format!("; the copy in {} is damaged, so the next run reads another", source.storage)
+    }
+
+    pub(super) fn is_stopping(&self) -> bool {
+        self.inputs.operation.spec.common.cancel || self.inputs.operation.metadata.deletion_timestamp.is_some()
+    }
+
+    pub(super) fn wait(&mut self, message: String) -> Next {
+        self.status.operation.wait(message);
+        Next::Idle
+    }
+
+    pub(super) fn fail(&mut self, reason: Reason, message: &str) -> Next {
+        self.finish(OperationPhase::Failed, reason, message)
+    }
+
+    pub(super) fn cancel(&mut self, message: &str) -> Next {
+        self.finish(OperationPhase::Cancelled, Reason::Cancelled, message)
+    }
+
+    pub(super) fn finish(&mut self, phase: OperationPhase, reason: Reason, message: &str) -> Next {
+        let (operation, now) = (&mut self.status.operation, self.inputs.now);
+        operation.finish(phase, reason, message, now);
+        if phase == OperationPhase::Complete {
+            operation.progress.bytes_per_second = operation.average_rate(now);
+        }
+        Next::Idle
+    }
+}
+
+fn knows_all(pass: &Pass) -> bool {
+    pass.follows.as_ref().is_none_or(|follows| follows.is_watched || !follows.is_partial())
+}
+
+/// The reason and message of a pass that has failed.
+pub(super) fn failure(report: &MigrateReport) -> (Reason, &str) {
+    match &report.problem {
+        Some(problem) => (problem.reason.clone(), &problem.message),
+        None => (Reason::Internal, "the agent gave no reason"),
+    }
+}
+
+/// The relay's assignment for serving the sources of `work` to `executor`.
+fn serving(inputs: &Inputs<'_>, work: &MigrateWork, executor: &str) -> Option<(String, ServeWork)> {
+    if work.cancel {
+        return None;
+    }
+    let through = work.relay.as_ref()?;
+    let serve = ServeWork {
+        dataset: work.dataset.clone(),
+        operation: work.operation.clone(),
+        peer: executor.to_owned(),
+        peer_address: route::address(executor, inputs.clusters).to_owned(),
+        sources: work.sources.clone(),
+        for_mirror: matches!(work.task(), Task::Mirror { .. }),
+        folders: work.folders.clone(),
+    };
+    Some((through.cluster.clone(), serve))
+}

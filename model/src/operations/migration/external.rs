@@ -1,0 +1,192 @@
+//! ③ Exports to and imports from external locations (`externalStorage`). An export is complete and verified like any
+//! copy, but does not become a home. An import is written into the dataset's own source, which is then rescanned. The
+//! agent never overwrites existing data.
+
+use std::collections::BTreeMap;
+
+use crate::datasets::dataset_controller::rescan;
+use crate::endpoint::{borrower, on_behalf_of, source_borrower};
+use crate::kinds::datamigrate::ExternalStorage;
+use crate::kinds::dataset::Cutover;
+use crate::kinds::{
+    Cluster, DataMigrate, Dataset, DatasetStatus, EncryptOption, Operation as _, OperationPhase, Site, Storage,
+    StorageSpec,
+};
+use crate::protocol::desired::Endpoint;
+use crate::routing::route::{self, NoRoute, Route, Source};
+use crate::tenancy::residency::Scope;
+use crate::uri::Uri;
+
+/// The external endpoints of a migration.
+pub fn ends(operation: &DataMigrate) -> impl Iterator<Item = Endpoint> {
+    let ends = [&operation.spec.from.external_storage, &operation.spec.to.external_storage].into_iter().flatten();
+    ends.filter_map(|outside| endpoint(operation, outside))
+}
+
+/// The external endpoints of a migration, each with the cloud and region that its spec declares.
+pub(super) fn declared(operation: &DataMigrate) -> impl Iterator<Item = (Endpoint, Site)> {
+    let ends = [&operation.spec.from.external_storage, &operation.spec.to.external_storage].into_iter().flatten();
+    ends.filter_map(|outside| Some((endpoint(operation, outside)?, Site::in_cloud(&outside.cloud, &outside.region))))
+}
+
+fn endpoint(operation: &DataMigrate, outside: &ExternalStorage) -> Option<Endpoint> {
+    let storage = storage(operation, outside);
+    Some(route::storage_endpoint(&storage, Uri::parse(&storage.spec.uri).ok()?))
+}
+
+/// Represents an external location as a Storage that is not in the catalog and has no cluster.
+fn storage(operation: &DataMigrate, outside: &ExternalStorage) -> Storage {
+    let ExternalStorage { uri, options, .. } = outside.normalized();
+    let encrypt_options = with_secrets_of(&operation.metadata.namespace, &outside.encrypt_options);
+    let storage = Storage::new("", "", StorageSpec { uri, options, encrypt_options, ..StorageSpec::default() });
+    on_behalf_of(&borrower(&operation.metadata, operation.dataset().unwrap_or_default().1), storage)
+}
+
+/// Forces all secret references into `namespace`, so that another namespace's Secrets cannot be used.
+fn with_secrets_of(namespace: &str, options: &[EncryptOption]) -> Vec<EncryptOption> {
+    let mut options = options.to_vec();
+    for option in &mut options {
+        namespace.clone_into(&mut option.value_from.secret_key_ref.namespace);
+    }
+    options
+}
+
+/// The external source of an import.
+pub(super) fn source(operation: &DataMigrate) -> Option<Source> {
+    let endpoints = vec![endpoint(operation, operation.spec.from.external_storage.as_ref()?)?];
+    Some(Source {
+        endpoints,
+        cluster: None,
+        root: None,
+        maybe_shared: false,
+        is_mirror: false,
+        has_outage: false,
+        what: "the location".to_owned(),
+    })
+}
+
+/// The target as a synthetic Storage; `None` if the target is a real Storage.
+///
+/// # Errors
+/// The reason why the target is not writable.
+pub(super) fn place(operation: &DataMigrate, dataset: &Dataset) -> Result<Option<Storage>, String> {
+    if let Some(outside) = &operation.spec.to.external_storage {
+        return Ok(Some(storage(operation, outside)));
+    }
+    let Some(into) = &operation.spec.to.dataset else { return Ok(None) };
+    if let Some(engine) = dataset.status.iter().flat_map(|status| &status.engines).find(|engine| engine.source) {
+        return Err(format!(
+            "a migration cannot write into {}: copy with a DataProcess or through a mount",
+            engine.name
+        ));
+    }
+    let path = into.path.trim_matches('/');
+    let mut excluded = dataset.cutover().into_iter().flat_map(Cutover::excluded_paths);
+    if let Some(excluded) = excluded.find(|excluded| below(path, excluded).is_some()) {
+        return Err(format!("/{excluded} is in the dataset's copy, but not part of the dataset; choose another path"));
+    }
+    // The deepest mount that contains the path owns it.
+    let mounts = dataset.readable_sources().into_iter();
+    let above = mounts.filter_map(|(mount, uri)| Some((below(path, mount.tree_path())?.to_owned(), mount, uri)));
+    let Some((rest, mount, uri)) = above.max_by_key(|(_, mount, _)| mount.tree_path().len()) else {
+        return Err(format!("no mount of the dataset contains the path /{path}"));
+    };
+    if mount.read_only || uri.is_read_only() {
+        return Err(format!("{uri}, which contains the path /{path} of the dataset, is read-only"));
+    }
+    let parts = rest.split('/').filter(|part| !part.is_empty());
+    let uri = parts.into_iter().try_fold(uri, |uri, part| uri.join(part)).map_err(|error| error.to_string())?;
+    let owner = dataset.status.as_ref().and_then(|status| status.source_cluster.clone());
+    let spec = StorageSpec {
+        cluster: if uri.is_local() { owner.unwrap_or_default() } else { String::new() },
+        uri: uri.to_string(),
+        encrypt_options: match dataset.cutover() {
+            Some(_) => mount.encrypt_options,
+            None => with_secrets_of(&dataset.metadata.namespace, &mount.encrypt_options),
+        },
+        options: mount.options,
+        ..StorageSpec::default()
+    };
+    Ok(Some(on_behalf_of(&source_borrower(&operation.metadata, dataset), Storage::new("", "", spec))))
+}
+
+/// The remainder of `path` under `above`.
+fn below<'a>(path: &'a str, above: &str) -> Option<&'a str> {
+    let rest = path.strip_prefix(above)?;
+    (above.is_empty() || rest.is_empty() || rest.starts_with('/')).then_some(rest)
+}
+
+/// The dataset's status with a source change recorded, if an import has just completed. `before` is the operation's
+/// previous phase.
+#[must_use]
+pub fn arrived(operation: &DataMigrate, before: OperationPhase, dataset: &Dataset) -> Option<DatasetStatus> {
+    let is_complete = operation.phase() == OperationPhase::Complete && before != OperationPhase::Complete;
+    let has_arrived = is_complete && !operation.spec.common.dry_run && operation.spec.to.dataset.is_some();
+    if !has_arrived {
+        return None;
+    }
+    let mut status = dataset.status.clone()?;
+    rescan::record_change(&mut status);
+    Some(status)
+}
+
+/// Routes to an external target: through the cluster that holds its credentials or directory, otherwise through the
+/// agent nearest to the data.
+pub(super) fn route(
+    sources: &[Source],
+    target: &Storage,
+    clusters: &BTreeMap<String, Cluster>,
+    scope: Scope<'_>,
+) -> Result<Route, NoRoute> {
+    let of = |cluster: &str| {
+        let mut target = target.clone();
+        cluster.clone_into(&mut target.spec.cluster);
+        target
+    };
+    if !target.spec.cluster.is_empty() {
+        return route::direct(sources, target, clusters, scope);
+    }
+    let mut owners = target.spec.encrypt_options.iter().map(|option| &option.value_from.secret_key_ref.cluster);
+    let found = match owners.find(|owner| !owner.is_empty()) {
+        Some(owner) => route_by_owner(sources, &of(owner), clusters, scope),
+        None => route::via_nearest_agent(sources, of, clusters, scope),
+    };
+    found.map(|route| Route { name: "push", ..route })
+}
+
+fn route_by_owner(
+    sources: &[Source],
+    target: &Storage,
+    clusters: &BTreeMap<String, Cluster>,
+    scope: Scope<'_>,
+) -> Result<Route, NoRoute> {
+    let owner = &target.spec.cluster;
+    if !scope.may_choose(owner) {
+        return Err(NoRoute::not_granted(scope.refusal(Some(owner))));
+    }
+    let alone = clusters.get_key_value(owner).map(|(name, cluster)| (name.clone(), cluster.clone()));
+    route::direct(sources, target, &alone.into_iter().collect(), scope).map_err(|none| {
+        let why = format!("only cluster {owner} has the keys, and its agent does not reach the dataset");
+        NoRoute { reasons: vec![why], missing_grant: None, ..none }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_minio_uri_may_name_its_host() {
+        let operation = DataMigrate::new("default", "m", Default::default());
+        for (uri, option, expected, url) in [
+            ("minio://store:9000/test/", None, "s3://test", "http://store:9000"),
+            ("minio://store.example/test/a", None, "s3://test/a", "store.example"),
+            ("minio://test/a", Some("http://store"), "s3://test/a", "http://store"),
+        ] {
+            let options = option.map(|url| ("endpoint".to_owned(), url.to_owned())).into_iter().collect();
+            let end =
+                endpoint(&operation, &ExternalStorage { uri: uri.into(), options, ..Default::default() }).unwrap();
+            assert_eq!((end.uri.to_string().as_str(), end.options["endpoint"].as_str()), (expected, url));
+        }
+    }
+}

@@ -1,0 +1,429 @@
+//! ③ A DataMigrate with several targets. It moves no data itself, but creates one ordinary DataMigrate, called a part,
+//! for each target.
+//!
+//! A round has two stages. First, if there is a cost limit, dry runs estimate the targets that read the dataset
+//! directly, and the plans of the other targets are derived from these estimates. Then the parts run, each as soon as
+//! the copy that it reads is complete. A follower repeats the round.
+//!
+//! Invariants: the limits of the parts never add up to more than `maxCost`; a target that fails stops no other; a move
+//! removes nothing until every target is complete.
+
+mod summary;
+mod tree;
+
+use self::tree::{has_failed, is_unstarted};
+use super::context::{Inputs, Next, Plan, State};
+use super::{cheapest, follow, home, location, rules};
+use crate::datasets::unlisted;
+use crate::kinds::datamigrate::{MIGRATE_FINALIZER, RECENTLY_REMOVED, TARGET_OF, TargetStatus};
+use crate::kinds::{
+    CommonSpec, DataEnd, DataMigrate, DataMigrateSpec, DataMigrateStatus, Dataset, Home, MigrateMode, MigrateVerify,
+    Operation as _, OperationPhase, Quota,
+};
+use crate::manifest::short_hash;
+use crate::meta::OwnerReference;
+use crate::operations::{chosen_version, dependency};
+use crate::reason::Reason;
+use crate::resource::Resource as _;
+use crate::routing::pricing::Prices;
+use crate::routing::route;
+use crate::tenancy::budget::{self};
+
+/// The changes to the parts. They are applied in the same transaction that stores the status.
+#[derive(Debug, Default)]
+pub struct PartChanges {
+    pub create: Vec<DataMigrate>,
+    pub cancel: Vec<String>,
+    /// Finished parts that are no longer needed: estimates, and the parts of an earlier round.
+    pub delete: Vec<String>,
+}
+
+/// Decides the next state. `parts` are the DataMigrates that `status.targets` names.
+#[must_use]
+pub fn step(inputs: &Inputs<'_>, parts: &[&DataMigrate], quotas: &[Quota]) -> (Plan, PartChanges) {
+    let mut state = State::new(inputs);
+    follow::observe(&mut state);
+    let targets = std::mem::take(&mut state.status.targets);
+    let mut round = Round { state, targets, parts, quotas, changes: PartChanges::default() };
+    let next = if inputs.operation.phase().is_final() { Next::Idle } else { round.advance() };
+    let Round { mut state, targets, mut changes, .. } = round;
+    let is_unused = |name: &String| targets.iter().all(|target| target.operation.as_ref() != Some(name));
+    changes.delete = parts.iter().map(|part| part.metadata.name.clone()).filter(is_unused).collect();
+    state.status.targets = targets;
+    follow::conclude(&mut state);
+    (state.into_plan(next), changes)
+}
+
+/// Fails the target whose part was not admitted.
+pub fn refuse(status: &mut DataMigrateStatus, part: &str, why: &str) {
+    for target in status.targets.iter_mut().filter(|target| target.operation.as_deref() == Some(part)) {
+        target.operation = None;
+        end(target, OperationPhase::Failed, Reason::Refused, why);
+    }
+}
+
+struct Round<'a> {
+    state: State<'a>,
+    targets: Vec<TargetStatus>,
+    parts: &'a [&'a DataMigrate],
+    quotas: &'a [Quota],
+    changes: PartChanges,
+}
+
+fn end(target: &mut TargetStatus, phase: OperationPhase, reason: Reason, message: &str) {
+    (target.phase, target.reason, target.message) = (phase, reason, message.to_owned());
+}
+
+fn part_of<'a>(parts: &[&'a DataMigrate], target: &TargetStatus) -> Option<&'a DataMigrate> {
+    parts.iter().copied().find(|part| Some(&part.metadata.name) == target.operation.as_ref())
+}
+
+impl Round<'_> {
+    fn advance(&mut self) -> Next {
+        self.observe();
+        if self.state.is_stopping() {
+            return self.stop();
+        }
+        let Some(dataset) = self.state.dataset() else { return self.stop() };
+        let Inputs { operation, storages, now, .. } = self.state.inputs;
+        let chosen =
+            chosen_version::choose(&dataset, storages, &operation.spec.version, self.state.status.version, now);
+        if self.state.status.passes.round_time.is_none()
+            && let Err(next) = self.begin(chosen.as_ref().err())
+        {
+            return next;
+        }
+        self.state.chosen = chosen.unwrap_or_default();
+        self.state.status.version =
+            self.state.chosen.as_ref().map(|it| it.version.number).or(self.state.status.version);
+        let prices = cheapest::prices(&self.state, &dataset, operation.spec.verify);
+        tree::arrange(&self.state, &prices, &dataset, &mut self.targets);
+        if !self.state.status.passes.estimated
+            && let Err(next) = self.estimate(&prices, &dataset)
+        {
+            return next;
+        }
+        self.copy(&dataset)
+    }
+
+    /// Copies the status of each part into the status of its target.
+    fn observe(&mut self) {
+        let Inputs { operation, now, .. } = self.state.inputs;
+        for target in self.targets.iter_mut().filter(|target| target.operation.is_some() && !target.phase.is_final()) {
+            let Some(part) = part_of(self.parts, target) else {
+                end(target, OperationPhase::Cancelled, Reason::Deleted, "its operation was deleted");
+                continue;
+            };
+            let Some(status) = part.status.clone() else { continue };
+            let own = status.operation;
+            (target.phase, target.reason, target.message) = (own.phase, own.reason, own.message);
+            (target.progress, target.changes, target.root) = (own.progress, status.changes, status.root);
+            target.plan = status.plan.or(target.plan.take());
+            if operation.follows() && target.phase.is_final() {
+                let follow = self.state.status.follow.get_or_insert_default();
+                rules::record(follow, &target.storage, &target.reason, target.changes, now);
+                if target.reason == Reason::CutOver {
+                    target.phase = OperationPhase::Complete;
+                }
+            }
+        }
+    }
+
+    /// Cancels the parts, and ends the operation once they have all ended.
+    fn stop(&mut self) -> Next {
+        for target in self.targets.iter_mut().filter(|target| !target.phase.is_final()) {
+            match &target.operation {
+                Some(name) => self.changes.cancel.push(name.clone()),
+                None => end(target, OperationPhase::Cancelled, Reason::Cancelled, "it had not begun"),
+            }
+        }
+        if !self.changes.cancel.is_empty() {
+            self.state.status.operation.reason = Reason::Cancelling;
+            Next::Idle
+        } else if !self.state.is_stopping() {
+            self.state.fail(Reason::DatasetNotFound, "the dataset does not exist")
+        } else if self.targets.is_empty() {
+            self.state.cancel("cancelled before it began")
+        } else {
+            self.state.cancel(&summary::message(&self.targets))
+        }
+    }
+
+    /// Begins a round if one is due.
+    fn begin(&mut self, bad_version: Option<&(Reason, String)>) -> Result<(), Next> {
+        let state = &mut self.state;
+        let Inputs { operation, storages, dependency_state, now, .. } = state.inputs;
+        let spec = &operation.spec;
+        if !(spec.common.dry_run || dependency::check(&mut state.status.operation, dependency_state, now))
+            || !follow::is_due(state)
+        {
+            return Err(Next::Idle);
+        }
+        if let Some(missing) = operation.targets().find(|name| self.targets.is_empty() && !storages.contains_key(*name))
+        {
+            return Err(state.fail(Reason::StorageNotFound, &format!("there is no Storage {missing}")));
+        }
+        if state.known.root.is_none() {
+            let message = unlisted::waiting_message(&state.known);
+            return Err(state.wait(message));
+        }
+        if spec.follow.is_some() && state.known.rollback.is_some() {
+            return Err(state.wait("waiting until the dataset's rollback is released".to_owned()));
+        }
+        if let Some((reason, message)) = bad_version {
+            return Err(state.fail(reason.clone(), message));
+        }
+        let has_limit = spec.max_cost.is_some() || self.quotas.iter().any(|quota| quota.spec.monthly_cost.is_some());
+        (state.status.passes.round_time, state.status.passes.estimated) =
+            (Some(now), !has_limit && !spec.common.dry_run);
+        self.targets = operation
+            .targets()
+            .map(|name| TargetStatus { storage: name.to_owned(), ..TargetStatus::default() })
+            .collect();
+        Ok(())
+    }
+
+    /// Estimates the targets. Returns `Ok` once every target has a plan, and the total cost is within the limits.
+    fn estimate(&mut self, prices: &Prices<'_>, dataset: &Dataset) -> Result<(), Next> {
+        for at in 0..self.targets.len() {
+            if is_unstarted(&self.targets[at]) && self.targets[at].after.is_none() {
+                self.start(at, dataset, None);
+            }
+        }
+        let running = summary::message(self.targets.iter().filter(|it| it.operation.is_some() && !it.phase.is_final()));
+        let is_stranded = |target| is_unstarted(target) && self.upstream(target).is_some_and(has_failed);
+        if !running.is_empty() || self.targets.iter().any(is_stranded) {
+            return Err(self.state.wait(format!("waiting for estimates: {running}")));
+        }
+        for at in 0..self.targets.len() {
+            let chain = std::iter::successors(Some(&self.targets[at]), |target| self.upstream(target));
+            let first = chain.take(self.targets.len()).last();
+            let estimate =
+                first.and_then(|first| Some((first.storage.as_str(), part_of(self.parts, first)?.status.as_ref()?)));
+            if let Some((plan, changes)) =
+                estimate.and_then(|it| tree::plan_onward(&self.state, prices, dataset, &self.targets[at], it))
+            {
+                (self.targets[at].plan, self.targets[at].changes) = (Some(plan), changes);
+            }
+        }
+        let (Inputs { operation, now, .. }, plan) = (self.state.inputs, summary::plan(&self.state, &self.targets));
+        let over_quota =
+            || self.quotas.iter().find_map(|quota| budget::charge(quota, &budget::cost_of(&plan), now).err());
+        let refusal = budget::over_limit(&plan, operation.spec.max_cost).or_else(over_quota);
+        self.state.status.plan = Some(plan);
+        if operation.spec.common.dry_run {
+            let mut message = "planned only: nothing was copied".to_owned();
+            message.extend(refusal.map(|why| format!("; the real run would stop: {why}")));
+            return Err(match summary::message(self.targets.iter().filter(|target| has_failed(target))) {
+                failures if failures.is_empty() => {
+                    self.state.finish(OperationPhase::Complete, Reason::DryRun, &message)
+                }
+                failures => self.state.fail(Reason::Incomplete, &failures),
+            });
+        }
+        for target in self.targets.iter_mut().filter(|target| !has_failed(target)) {
+            let TargetStatus { storage, after, plan, .. } = std::mem::take(target);
+            *target = TargetStatus { storage, after, plan, ..TargetStatus::default() };
+        }
+        self.state.status.passes.estimated = true;
+        refusal.map_or(Ok(()), |why| Err(self.finish(OperationPhase::Failed, Reason::OverBudget, &why)))
+    }
+
+    fn upstream(&self, target: &TargetStatus) -> Option<&TargetStatus> {
+        self.targets.iter().find(|other| Some(&other.storage) == target.after.as_ref())
+    }
+
+    /// Starts the parts that can start, and ends the round once all parts have ended.
+    fn copy(&mut self, dataset: &Dataset) -> Next {
+        for at in 0..self.targets.len() {
+            let upstream = self.upstream(&self.targets[at]);
+            if is_unstarted(&self.targets[at]) && upstream.is_none_or(|it| it.phase == OperationPhase::Complete) {
+                // Pass on the upstream copy's version, so that the part does not read the source again if it has
+                // changed since.
+                let version =
+                    upstream.and_then(|it| self.state.known.version_of(it.root.as_ref()?)).map(|it| it.number);
+                self.start(at, dataset, version);
+            }
+        }
+        let mut message = summary::message(&self.targets);
+        self.state.status.plan = Some(summary::plan(&self.state, &self.targets));
+        let (inputs, status) = (self.state.inputs, &mut self.state.status.operation);
+        status.progress = summary::progress(&self.targets);
+        if self.targets.iter().any(|target| !target.phase.is_final()) {
+            status.begin("", message, status.started_time.unwrap_or(inputs.now));
+            status.reason = Reason::Copying;
+            return Next::Idle;
+        }
+        let failed = self.targets.iter().filter(|target| has_failed(target)).count();
+        if failed > 0 {
+            let message = format!("{failed} of {} targets failed: {message}", self.targets.len());
+            return self.finish(OperationPhase::Failed, Reason::Incomplete, &message);
+        }
+        let mode = inputs.operation.spec.mode;
+        if mode == MigrateMode::Move {
+            let mut running = inputs.peers.iter().filter(|peer| peer.is_running).map(|peer| peer.migration);
+            if let Some(peer) = running.find(|peer| peer.spec.mode != MigrateMode::Sync) {
+                return self
+                    .state
+                    .wait(format!("waits for {}, which may read the copies to remove", peer.metadata.name));
+            }
+            message += &self.retire_others(dataset);
+        }
+        let root = self.targets.first().and_then(|target| target.root.clone());
+        let is_common_root = self.targets.iter().all(|target| target.root == root);
+        self.state.status.root = if is_common_root { root } else { None };
+        let reason = match self.targets.iter().any(|target| target.reason == Reason::SyncedFromCopy) {
+            _ if mode.makes_new_copy() => Reason::Verified,
+            true => Reason::SyncedFromCopy,
+            false => Reason::Synced,
+        };
+        self.finish(OperationPhase::Complete, reason, &message)
+    }
+
+    fn finish(&mut self, phase: OperationPhase, reason: Reason, message: &str) -> Next {
+        self.state.status.passes.ended += 1;
+        self.state.status.targets.clone_from(&self.targets);
+        follow::end_pass(&mut self.state, phase, reason, message)
+    }
+
+    /// For a move: retires the copies in other Storages, provided that this round has verified a copy at one of the
+    /// targets.
+    fn retire_others(&mut self, dataset: &Dataset) -> String {
+        let is_verified = |home: &&Home| Some(home.verified_time) >= self.state.status.passes.round_time;
+        let homes = self.targets.iter().filter_map(|target| tree::existing(&self.state, &target.storage));
+        let Some(new) = homes.filter(is_verified).max_by_key(|home| self.state.known.is_current(home)).cloned() else {
+            return "; the other copies stay, because no target was read or written".to_owned();
+        };
+        let is_superseded = !self.state.known.is_current(&new);
+        home::retire_others(&mut self.state, dataset, &new, is_superseded)
+    }
+
+    /// A target's share of the cost limit: its planned cost, plus a part of the spare budget in proportion to that
+    /// cost.
+    fn share(&self, at: usize, max: f64) -> f64 {
+        let cost = |target: &TargetStatus| summary::counted_plan(target).and_then(|plan| plan.cost).unwrap_or_default();
+        let taken = |target: &TargetStatus| {
+            if target.phase.is_final() { cost(target) } else { target.max_cost.unwrap_or_default() }
+        };
+        let left = (max - self.targets.iter().map(taken).sum::<f64>()).max(0.0);
+        let planned: f64 = self.targets.iter().filter(|target| is_unstarted(target)).map(cost).sum();
+        let own = cost(&self.targets[at]);
+        // After a failure the plans are out of date: a target that was going to read a copy for free may now have to
+        // pay.
+        let is_replanned =
+            self.targets[at].after.is_none() && self.targets.iter().any(|it| has_failed(it) && it.max_cost.is_some());
+        if is_replanned || planned <= 0.0 { left - (planned - own) } else { left * (own / planned) }.max(own).min(left)
+    }
+
+    /// Whether a cutover has made a target the dataset's source.
+    fn is_source(&self, at: usize, dataset: &Dataset) -> bool {
+        let Inputs { operation, storages, .. } = self.state.inputs;
+        let name = &self.targets[at].storage;
+        let Some((cutover, storage)) = dataset.cutover().filter(|it| it.storage == *name).zip(storages.get(name))
+        else {
+            return false;
+        };
+        let mut single = operation.clone();
+        single.spec.to = DataEnd { storage: operation.spec.to.storages.get(at).cloned(), ..DataEnd::default() };
+        location::target_uri(&single, dataset, storage).is_ok_and(|uri| cutover.source.mount_point == uri.to_string())
+    }
+
+    /// Creates the part for a target, or its estimate.
+    fn start(&mut self, at: usize, dataset: &Dataset, version: Option<u64>) {
+        let (Inputs { operation, storages, clusters, .. }, status) = (self.state.inputs, &self.state.status);
+        let (spec, meta, dry_run) = (&operation.spec, &operation.metadata, !status.passes.estimated);
+        if spec.follow.is_some() && self.is_source(at, dataset) {
+            return end(
+                &mut self.targets[at],
+                OperationPhase::Complete,
+                Reason::CutOver,
+                "it is the dataset's source now",
+            );
+        }
+        // Fail a target that has no route now. Otherwise the other targets would wait for its estimate, or for the next
+        // round.
+        if (dry_run || spec.follow.is_some())
+            && let Some(storage) = storages.get(&self.targets[at].storage)
+            && let Err(none) =
+                route::choose(&route::sources(dataset, storages), storage, clusters, self.state.inputs.scope())
+            && none.may_change
+        {
+            return end(&mut self.targets[at], OperationPhase::Failed, Reason::NoRoute, &none.reasons.join("; "));
+        }
+        let root = self.state.chosen.as_ref().map(|it| &it.version.root).or(self.state.known.root.as_ref());
+        let has_it = |name| tree::existing(&self.state, name).is_some_and(|home| Some(&home.root) == root);
+        let is_only_proof = spec.mode == MigrateMode::Move && at == 0 && operation.targets().all(has_it);
+        let version = if spec.version.is_empty() { version } else { version.or(status.version) };
+        // There is no `..` here, so a new field does not compile until it is explicitly passed on to the parts or left
+        // out.
+        let spec = DataMigrateSpec {
+            from: spec.from.clone(),
+            to: DataEnd { storage: spec.to.storages.get(at).cloned(), ..DataEnd::default() },
+            mode: if spec.mode.makes_new_copy() { MigrateMode::Copy } else { spec.mode },
+            version: version.map(|number| number.to_string()).unwrap_or_default(),
+            verify: if is_only_proof { MigrateVerify::ReadBack } else { spec.verify },
+            max_cost: if dry_run { None } else { spec.max_cost.map(|max| self.share(at, max)) },
+            max_delete: spec.max_delete,
+            allow_empty: spec.allow_empty,
+            allow_stale: spec.allow_stale,
+            keep_foreign: spec.keep_foreign,
+            delete_foreign: spec.delete_foreign,
+            server_side: spec.server_side,
+            delete_before: spec.delete_before,
+            take_over: spec.take_over && status.follow.as_ref().is_none_or(|follow| follow.passes == 0),
+            parallelism: spec.parallelism,
+            max_replace: spec.max_replace,
+            restore_archived: spec.restore_archived,
+            storage_class: spec.storage_class.clone(),
+            // These fields control the whole operation, not its parts.
+            follow: None,
+            run_after: None,
+            // These fields belong to modes that have only one target.
+            repair: false,
+            undo: false,
+            source_lost: false,
+            allow_left_out: false,
+            relocate_tables: false,
+            old_source: false,
+            read_source: false,
+            deadline_seconds: None,
+            // Fluid's fields, which nothing reads.
+            image: String::new(),
+            image_tag: String::new(),
+            image_pull_policy: String::new(),
+            runtime_type: String::new(),
+            scheduler_name: String::new(),
+            block: None,
+            options: None,
+            parallel_options: None,
+            pod_metadata: None,
+            affinity: None,
+            tolerations: None,
+            node_selector: None,
+            resources: None,
+            common: CommonSpec {
+                priority: spec.common.priority,
+                dry_run,
+                ttl_seconds_after_finished: None,
+                trigger: None,
+                pause: false,
+                cancel: false,
+                policy: String::new(),
+                schedule: String::new(),
+            },
+        };
+        let unique = short_hash(&format!("{} {} {dry_run}", meta.uid, status.passes.ended), 8);
+        let mut part = DataMigrate::new(&meta.namespace, &format!("{:.48}-{}-{unique}", meta.name, at + 1), spec);
+        part.metadata.inherit_creator(meta);
+        part.metadata.labels.insert(TARGET_OF.to_owned(), meta.name.clone());
+        if operation.spec.follow.is_some() {
+            let removed = rules::recently_removed(&self.state, &self.targets[at].storage);
+            part.metadata.annotations.insert(RECENTLY_REMOVED.to_owned(), removed.to_string());
+        }
+        part.metadata.finalizers.push(MIGRATE_FINALIZER.to_owned());
+        part.metadata.owner_references.push(OwnerReference { controller: Some(true), ..operation.as_owner() });
+        (self.targets[at].operation, self.targets[at].max_cost) =
+            (Some(part.metadata.name.clone()), part.spec.max_cost);
+        self.changes.create.push(part);
+    }
+}

@@ -1,0 +1,125 @@
+//! ③ Decides which targets read the dataset, and which read another target's copy. It uses Prim's algorithm over the
+//! prices per GB.
+
+use super::super::cheapest;
+use super::super::context::State;
+use super::super::start::{self, Request};
+use crate::kinds::datamigrate::{MigratePlan, TargetStatus};
+use crate::kinds::{DataMigrateStatus, Dataset, Home, HomeState, OperationPhase, Storage};
+use crate::protocol::desired::Task;
+use crate::routing::pricing::{Prices, Rate};
+use crate::routing::{route, sites};
+use crate::transfer::{Changes, Payload, Traffic};
+
+pub(super) fn has_failed(target: &TargetStatus) -> bool {
+    target.phase.is_final() && target.phase != OperationPhase::Complete
+}
+
+pub(super) fn is_unstarted(target: &TargetStatus) -> bool {
+    target.operation.is_none() && !target.phase.is_final()
+}
+
+/// The copy in a Storage that the operation would update or replace.
+pub(super) fn existing<'s>(state: &'s State<'_>, storage: &str) -> Option<&'s Home> {
+    let spec = &state.inputs.operation.spec;
+    let path = spec.to.storages.iter().find(|it| it.name == storage)?.path.trim_matches('/');
+    state.known.homes.iter().rfind(|home| {
+        home.storage == storage
+            && home.state == HomeState::Ready
+            && home.mirror != spec.mode.makes_new_copy()
+            && home.uri.ends_with(path)
+    })
+}
+
+/// Sets `after` for the targets that have not started. Every step does this again, so a failed target is bypassed.
+pub(super) fn arrange(state: &State<'_>, prices: &Prices<'_>, dataset: &Dataset, targets: &mut [TargetStatus]) {
+    let storages = state.inputs.storages;
+    // Prefer the dataset's own sources: copies that seem current may turn out to be outdated once the sources are
+    // listed.
+    let sources = match &state.chosen {
+        Some(chosen) => chosen.sources.clone(),
+        None if state.known.is_scanned() => route::own_sources(dataset, storages),
+        None => route::sources(dataset, storages),
+    };
+    let (mut open, mut placed) = (Vec::<(&mut TargetStatus, &Storage, Option<Rate>)>::new(), Vec::new());
+    for target in targets.iter_mut().filter(|target| !has_failed(target)) {
+        match storages.get(&target.storage) {
+            Some(storage) if is_unstarted(target) => {
+                let direct = cheapest::route(state, prices, &sources, storage).ok();
+                target.after = None;
+                open.push((target, storage, direct.map(|route| prices.rate(&route, storage))));
+            }
+            storage => placed.extend(storage.map(|storage| (target.phase.is_final(), storage))),
+        }
+    }
+    // Among equally cheap copies, prefer a complete one, because nothing has to wait for it.
+    placed.sort_by_key(|(is_complete, _)| !is_complete);
+    loop {
+        for (_, from) in placed.drain(..) {
+            for (target, storage, rate) in &mut open {
+                if let Some((_, onward)) = cheapest::onward(state, prices, from, storage)
+                    && rate.is_none_or(|rate| prices.saves(rate, onward))
+                {
+                    (target.after, *rate) = (Some(from.metadata.name.clone()), Some(onward));
+                }
+            }
+        }
+        // Targets with a recent copy go first, because they need the fewest bytes. At equal prices a bucket goes first,
+        // because only a bucket passes on the attributes of objects.
+        let rank = |at: usize| {
+            let (target, storage, rate) = &open[at];
+            let version = existing(state, &target.storage).and_then(|home| state.known.version_of(&home.root));
+            // Break ties by age: the oldest copy was read from the sources, so its agent knows which source files it
+            // already has.
+            let age = state.known.homes.iter().position(|home| Some(home) == existing(state, &target.storage));
+            let is_bucket = sites::endpoint_of(storage).is_some_and(|it| it.uri.is_object_store());
+            (rate.is_none(), std::cmp::Reverse(version.map(|it| it.number)), *rate, !is_bucket, age)
+        };
+        let Some(next) = (0..open.len()).reduce(|best, at| if rank(at) < rank(best) { at } else { best }) else {
+            return;
+        };
+        let (_, storage, rate) = open.remove(next);
+        if rate.is_some() {
+            placed.push((false, storage));
+        }
+    }
+}
+
+/// The plan of a target that will read another target's copy, which does not exist yet. `first` is the Storage at the
+/// head of the chain, and `estimate` is its estimate. A target that has the same version as `first` needs the same
+/// changes.
+pub(super) fn plan_onward(
+    state: &State<'_>,
+    prices: &Prices<'_>,
+    dataset: &Dataset,
+    target: &TargetStatus,
+    (first, estimate): (&str, &DataMigrateStatus),
+) -> Option<(MigratePlan, Option<Changes>)> {
+    let (storages, spec) = (state.inputs.storages, &state.inputs.operation.spec);
+    let storage = storages.get(&target.storage)?;
+    let (route, _) = cheapest::onward(state, prices, storages.get(target.after.as_ref()?)?, storage)?;
+    let request = Request {
+        dataset,
+        target: storage,
+        uri: sites::endpoint_of(storage)?.uri,
+        task: Task::Create,
+        verify: spec.verify,
+    };
+    let mut plan = start::plan(&request, &route);
+    let root = |storage| existing(state, storage).map(|home| &home.root);
+    let is_alike = |it: &Changes| {
+        root(first) == root(&target.storage) && (root(first).is_some() || it.compared + it.unchanged == 0)
+    };
+    let changes = estimate.changes.filter(is_alike);
+    let theirs = changes.and(estimate.passes.traffic.clone()).unwrap_or_default();
+    (plan.bytes, plan.files) =
+        changes.map_or((state.total_bytes(), state.total_files()), |it| (it.bytes, it.added + it.changed));
+    if changes.is_none() && root(&target.storage).is_some() {
+        plan.reasons.push(start::UPPER_BOUND.to_owned());
+    }
+    let payload =
+        if theirs.written.bytes == plan.bytes { theirs.written } else { Payload::of_totals(plan.bytes, plan.files) };
+    let traffic = start::expected_traffic(prices, &request, &route, payload, spec.mode.makes_new_copy(), &mut plan);
+    prices.fill(&mut plan, &route, storage, &Traffic { reused: theirs.reused, ..traffic }, state.total_files());
+    Some((plan, changes))
+}

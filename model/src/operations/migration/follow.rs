@@ -1,0 +1,318 @@
+//! ③⑧ A follower, which is a sync that keeps running: decides when its next pass is due, and computes its lag.
+//!
+//! Between passes a follower is Pending, so that it holds no slot. Each pass is queued and charged like an operation.
+//! Once passes find no changes, agents poll the source and the mirror instead, which writes nothing to the hub's store.
+//!
+//! Invariants: polls replace passes only while their fingerprint is the same as before and after a full pass that found
+//! no changes; whenever a watch or a poll is missing or fails, passes continue as if it did not exist.
+
+mod cost;
+mod observations;
+
+use std::time::Duration;
+
+use jiff::Timestamp;
+
+use self::observations::Observations;
+use super::context::{Next, State};
+use super::rules;
+use crate::backoff::Backoff;
+use crate::datasets::dataset_controller::changes;
+use crate::kinds::datamigrate::{FollowStatus, Polls};
+use crate::kinds::dataset::scanned;
+use crate::kinds::{DataMigrate, DataMigrateStatus, DatasetStatus, OperationPhase};
+use crate::protocol::desired::Follows;
+use crate::protocol::watch::{self, ANYWHERE, MAX_PAUSE, Pace, prefixes};
+use crate::reason::Reason;
+
+/// How long the first pass waits for the folder watch to start. Changes made before the watch starts need another full
+/// pass.
+const WATCH_PATIENCE_SECONDS: u64 = 15;
+
+fn seconds(from: Timestamp, to: Timestamp) -> u64 {
+    to.duration_since(from).as_secs().max(0).unsigned_abs()
+}
+
+fn after(time: Timestamp, seconds: u64) -> Option<Timestamp> {
+    time.checked_add(Duration::from_secs(seconds)).ok()
+}
+
+fn pace(operation: &DataMigrate, pass_seconds: u64) -> Pace {
+    Pace { interval_seconds: operation.spec.follow.and_then(|follow| follow.interval_seconds), pass_seconds }
+}
+
+fn quiet_seconds(follow: &FollowStatus, now: Timestamp) -> u64 {
+    follow.quiet_time.map_or(0, |since| seconds(since, now))
+}
+
+/// The pause between the occasional passes that still run while polls are active. These passes keep the times in the
+/// catalog recent, and charge for the polls.
+fn pause_beside_polls(pause: u64) -> u64 {
+    6 * pause.max(MAX_PAUSE)
+}
+
+fn merge(known: &mut Vec<String>, more: &[String]) {
+    *known = prefixes::bounded(known.iter().chain(more).map(String::as_str));
+}
+
+/// A key that changes with each rescan, cutover and spec edit, but not with the passes of other followers.
+fn triggers(operation: &DataMigrate, known: &DatasetStatus) -> String {
+    let DatasetStatus { observed_generation, cutover, .. } = known;
+    let rescan_handled = &known.scan.rescan_handled;
+    let cutover = cutover.as_ref().map_or("", |cutover| &cutover.storage);
+    format!("{}/{observed_generation}/{rescan_handled}/{cutover}", operation.metadata.generation)
+}
+
+/// Applies the reports of watches and polls to the follower's status, at the start of a step.
+pub(super) fn observe(state: &mut State<'_>) {
+    let (operation, now) = (state.inputs.operation, state.inputs.now);
+    if !operation.follows() || state.status.operation.phase.is_final() {
+        return;
+    }
+    let observed = Observations::of(state);
+    let follow = state.status.follow.get_or_insert_default();
+    if let Some(report) = observed.folders {
+        let is_first = follow.watch_cursor.is_empty() && report.problem.is_none();
+        let mut changed = report.read(&mut follow.watch_cursor);
+        if is_first {
+            changed.push(ANYWHERE.to_owned());
+        }
+        merge(&mut follow.changed_prefixes, &changed);
+    }
+    follow.watch = observed.folders.map(|report| match (&report.problem, &report.remark) {
+        (Some(problem), _) => format!("only passes find changes, because {}", problem.message),
+        (None, Some(remark)) => format!("the folders are watched; {remark}"),
+        (None, None) => "the folders are watched".to_owned(),
+    });
+    if let Some(polls) = follow.polls.as_mut().filter(|polls| polls.replace_passes) {
+        if polls.fingerprint != observed.fingerprint {
+            (polls.replace_passes, follow.full_pass_time) = (false, Some(now));
+        } else if !observed.is_in_order {
+            resume_passes(operation, follow, now);
+        }
+        state.status.passes.next_time = state.status.passes.next_time.min(follow.full_pass_time);
+    }
+}
+
+/// Stops polls from replacing passes, and schedules a full pass for the time of the next poll.
+fn resume_passes(operation: &DataMigrate, follow: &mut FollowStatus, now: Timestamp) {
+    let quiet = quiet_seconds(follow, now);
+    let Some(polls) = follow.polls.as_mut().filter(|polls| polls.replace_passes) else { return };
+    let pause = pace(operation, polls.pass_seconds).pause(quiet);
+    let next = after(now, pause - quiet.saturating_sub(polls.quiet_seconds) % pause);
+    (polls.replace_passes, follow.full_pass_time) = (false, follow.full_pass_time.min(next));
+}
+
+/// Whether the next pass may begin.
+pub(super) fn is_due(state: &mut State<'_>) -> bool {
+    let (operation, now) = (state.inputs.operation, state.inputs.now);
+    state.status.passes.next_time.take_if(|time| *time <= now);
+    if !operation.follows() {
+        return state.status.passes.next_time.is_none();
+    }
+    let observed = Observations::of(state);
+    // A watch is assigned only after the first scan, so the wait for it counts from that scan.
+    let scanned =
+        state.known.conditions.iter().find(|it| it.kind == scanned::CONDITION).map(|it| it.last_transition_time);
+    let since = operation.metadata.creation_timestamp.map(|created| created.max(scanned.unwrap_or(created)));
+    let is_new = since.is_some_and(|it| seconds(it, now) < WATCH_PATIENCE_SECONDS);
+    let (seen, listed) = (triggers(operation, &state.known), state.known.scan.listed_changes);
+    let status = &mut state.status;
+    let follow = status.follow.get_or_insert_default();
+    if is_new
+        && follow.passes == 0
+        && observed.has_folders
+        && observed.folders.is_none()
+        && observed.silent_since.is_none()
+    {
+        status.operation.wait("waiting until the dataset's folders are watched".to_owned());
+        return false;
+    }
+    let lists_all = follow.changed_prefixes == [ANYWHERE]
+        || follow.copied_changes.is_none()
+        || status.plan.as_ref().is_some_and(|plan| !plan.through.is_empty());
+    let has_changed = !follow.changed_prefixes.is_empty() && (!lists_all || follow.rested_time <= Some(now));
+    if has_changed || follow.seen != seen || follow.seen_changes != listed {
+        status.passes.next_time = None;
+    }
+    if follow.seen != seen {
+        follow.full_pass_time = None;
+    }
+    (follow.seen, follow.seen_changes) = (seen, listed);
+    if status.passes.next_time.is_some() {
+        return false;
+    }
+    merge(&mut follow.pass_prefixes, &std::mem::take(&mut follow.changed_prefixes));
+    if let Some(polls) = &mut follow.polls {
+        polls.fingerprint = observed.fingerprint;
+    }
+    true
+}
+
+/// The paths that a follower's next pass has to list. `None` if the operation is not a follower.
+pub(super) fn changes(state: &State<'_>) -> Option<Follows> {
+    let (follow, listed_changes) = (state.status.follow.as_ref()?, state.known.scan.listed_changes);
+    let copied = if follow.full_pass_time > Some(state.inputs.now) { follow.copied_changes } else { None };
+    let mut prefixes = copied.map(|copied| changes::prefixes(&state.known, copied, listed_changes)).unwrap_or_default();
+    if !follow.pass_prefixes.is_empty() && (copied == Some(listed_changes) || !prefixes.is_empty()) {
+        merge(&mut prefixes, &follow.pass_prefixes);
+        prefixes.retain(|prefix| prefix != ANYWHERE);
+    }
+    Some(Follows { listed_changes, prefixes, is_watched: Observations::of(state).is_watched() })
+}
+
+/// Fails the operation, unless it is a follower that has already ended a pass. Such a follower records the failure and
+/// tries again, because the cause may be temporary.
+pub(super) fn fail_unless_begun(state: &mut State<'_>, reason: Reason, message: &str) -> Next {
+    if state.status.follow.as_ref().is_some_and(|follow| follow.passes > 0) {
+        end_pass(state, OperationPhase::Failed, reason, message)
+    } else {
+        state.fail(reason, message)
+    }
+}
+
+/// Whether the pass that has just completed made no changes.
+fn has_found_nothing(state: &State<'_>) -> bool {
+    let status = &state.status;
+    let mut changes = status.targets.iter().flat_map(|target| target.changes).chain(status.changes);
+    changes.all(|it| it.is_empty()) && state.inputs.operation.status.as_ref().is_some_and(|it| it.root == status.root)
+}
+
+/// Ends a pass. An ordinary operation finishes with this result, whereas a follower records it and schedules its next
+/// pass.
+pub(super) fn end_pass(state: &mut State<'_>, phase: OperationPhase, reason: Reason, message: &str) -> Next {
+    let (operation, now) = (state.inputs.operation, state.inputs.now);
+    if !operation.follows() {
+        return state.finish(phase, reason, message);
+    }
+    let (observed, is_complete) = (Observations::of(state), phase == OperationPhase::Complete);
+    let is_quiet = is_complete && has_found_nothing(state);
+    let status = &mut state.status;
+    let pass = state.inputs.assigned.and_then(|(_, work)| work.pass.as_ref());
+    let follows = if is_complete { pass.and_then(|pass| pass.follows.as_ref()) } else { None };
+    let began = pass.map(|pass| pass.assigned).or(status.passes.round_time.take()).unwrap_or(now);
+    let pace = pace(operation, seconds(began, now));
+    let follow = status.follow.get_or_insert_default();
+    follow.passes += 1;
+    follow.pass_prefixes.clear();
+    if let Some(storage) = operation.target() {
+        rules::record(follow, storage, &reason, status.changes, now);
+    }
+    let fell_back = is_complete && observed.folders.is_some_and(|it| it.problem.is_some() || it.remark.is_some());
+    let remark = match &follow.watch {
+        Some(watch) if fell_back => format!("; {watch}"),
+        _ => String::new(),
+    };
+    status.operation.wait(format!("{message}{remark}"));
+    let problem = if is_complete { None } else { Some((reason.clone(), message)) };
+    status.operation.set_problem(problem, now);
+    status.passes.unreadable.clear();
+    if is_complete {
+        (follow.failures, follow.synced_time) = (0, Some(began));
+        follow.rested_time = after(now, pace.pass_seconds);
+        status.operation.reason = Reason::Following;
+    } else {
+        follow.failures = follow.failures.saturating_add(1);
+        follow.rested_time = after(now, Pace { interval_seconds: None, ..pace }.pause(0));
+        status.operation.reason = reason.clone();
+    }
+    // Notifications can be lost, so a pass that only lists notified paths does not postpone the next full pass.
+    if follows.is_some_and(Follows::is_partial) && follow.full_pass_time.is_some() {
+        if !is_quiet {
+            resume_passes(operation, follow, now);
+            (follow.polls, follow.was_notified) = (None, true);
+        }
+    } else if is_quiet {
+        follow.full_pass_time = after(now, rest_quietly(follow, pace, &observed, now));
+    } else {
+        // Do not back off after an incomplete pass: a few bad files must not delay the others.
+        let earlier = if reason == Reason::Incomplete { 0 } else { follow.failures.saturating_sub(1) };
+        let [pause, longest] = [pace.pause(0), pace.pause(0).max(MAX_PAUSE)].map(Duration::from_secs);
+        follow.full_pass_time = now.checked_add(Backoff::new(pause, longest).delay_after(earlier)).ok();
+        (follow.quiet_time, follow.polls, follow.was_notified) = (Some(now), None, false);
+    }
+    follow.copied_changes = follows.map(|follows| follows.listed_changes);
+    status.passes.next_time = follow.full_pass_time;
+    (status.passes.estimated, status.operation.scan) = (false, None);
+    Next::Idle
+}
+
+/// Sets up polls after a full pass has found no changes. Returns the seconds until the next full pass.
+fn rest_quietly(follow: &mut FollowStatus, pace: Pace, observed: &Observations<'_>, now: Timestamp) -> u64 {
+    let quiet_seconds = seconds(*follow.quiet_time.get_or_insert(now), now);
+    let pause = pace.pause(quiet_seconds);
+    // Do not poll a source that keeps changing: that would only double its listings.
+    if std::mem::take(&mut follow.was_notified) {
+        return pause;
+    }
+    // Start new polls if listings have become much slower, because they would exceed the time limit of the old polls.
+    follow.polls.take_if(|polls| observed.fingerprint.is_none() && pace.pass_seconds > 2 * polls.pass_seconds + 5);
+    let new = Polls { after_pass: follow.passes, quiet_seconds, pass_seconds: pace.pass_seconds, ..Polls::default() };
+    let polls = follow.polls.get_or_insert(new);
+    polls.replace_passes =
+        observed.is_in_order && polls.fingerprint.is_some() && polls.fingerprint == observed.fingerprint;
+    if polls.replace_passes { pause_beside_polls(pause) } else { pause }
+}
+
+/// At the end of a step, updates a follower's idle cost in the plan, the charge for its polls, and its lag.
+pub(super) fn conclude(state: &mut State<'_>) {
+    let (operation, now) = (state.inputs.operation, state.inputs.now);
+    if operation.spec.follow.is_some() && state.status.plan.as_ref().is_some_and(|plan| plan.idle_month.is_none()) {
+        let pause = pace(operation, 0).pause(u64::MAX);
+        let month = cost::idle_month(state, pause, pause_beside_polls(pause));
+        state.status.plan.get_or_insert_default().idle_month = Some(month);
+    }
+    if !operation.follows() || state.status.operation.phase.is_final() {
+        return;
+    }
+    let observed = Observations::of(state);
+    let follow = state.status.follow.get_or_insert_default();
+    let quiet = quiet_seconds(follow, now);
+    let polls = follow.polls.as_ref().map(|polls| (pace(operation, polls.pass_seconds), polls.replace_passes));
+    let has_all = follow.failures == 0 && follow.changed_prefixes.is_empty() && follow.pass_prefixes.is_empty();
+    let bound = match polls {
+        _ if !(has_all && observed.is_in_order) => None,
+        _ if observed.is_watched() => Some(0),
+        Some((pace, true)) => Some(pace.lag(quiet)),
+        _ => None,
+    };
+    set_lag_bound(follow, bound, observed.silent_since.unwrap_or(now));
+    let was_in_round = operation.status.as_ref().is_some_and(|status| status.passes.round_time.is_some());
+    if let Some(((pace, _), since)) = polls.zip(follow.synced_time)
+        && (state.charge.is_some() || (state.status.passes.round_time.is_some() && !was_in_round))
+    {
+        let pause = pace.pause(quiet);
+        cost::charge_polls(state, seconds(since, now).min(pause_beside_polls(pause)) / pause);
+    }
+    update_lag(operation, &mut state.status, now);
+}
+
+/// Sets the bound on the lag. If the lag is no longer bounded, it grows from the last bound, starting at the time when
+/// the agents were last `heard` from.
+fn set_lag_bound(follow: &mut FollowStatus, bound: Option<u64>, heard: Timestamp) {
+    if let (Some(last), None) = (std::mem::replace(&mut follow.lag_bound_seconds, bound), bound) {
+        follow.lag_time = heard.checked_sub(Duration::from_secs(last)).ok();
+    }
+}
+
+/// Lets the lag of a paused follower grow, because no watches or polls run for it.
+pub fn update_while_paused(operation: &DataMigrate, status: &mut DataMigrateStatus, now: Timestamp) {
+    let follow = status.follow.get_or_insert_default();
+    set_lag_bound(follow, None, now);
+    resume_passes(operation, follow, now);
+    if follow.polls.take().is_some() {
+        status.passes.next_time = status.passes.next_time.min(follow.full_pass_time);
+    }
+    update_lag(operation, status, now);
+}
+
+/// Updates the stored lag if the status is being written anyway, or if the stored value has become too inaccurate.
+fn update_lag(operation: &DataMigrate, status: &mut DataMigrateStatus, now: Timestamp) {
+    let has_changed = operation.status.as_ref() != Some(status);
+    let follow = status.follow.get_or_insert_default();
+    let since = follow.synced_time.max(follow.lag_time).or(operation.metadata.creation_timestamp).unwrap_or(now);
+    let lag = follow.lag_bound_seconds.unwrap_or_else(|| seconds(since, now));
+    if has_changed || lag.abs_diff(follow.lag_seconds) >= watch::tolerance(lag) {
+        follow.lag_seconds = lag;
+    }
+}

@@ -1,0 +1,64 @@
+//! ③ Summarises, for a follower, what its watches and polls have reported.
+
+use jiff::Timestamp;
+
+use super::super::context::State;
+use crate::copies::claims::Hold;
+use crate::datasets::watchers::{Mirror, Watchers};
+use crate::kinds::ClusterState;
+use crate::manifest::short_hash;
+use crate::protocol::desired::WatchWork;
+use crate::protocol::watch::WatchReport;
+
+#[derive(Default)]
+pub(super) struct Observations<'a> {
+    /// Whether an agent should watch source folders, and (`has_only_folders`) whether all sources are such folders.
+    pub(super) has_folders: bool,
+    pub(super) has_only_folders: bool,
+    pub(super) folders: Option<&'a WatchReport>,
+    /// A hash over the listings of all sources and mirrors. `None` unless every poll has reported a listing.
+    pub(super) fingerprint: Option<String>,
+    /// If an agent of a source or a mirror is not Ready: when the hub last heard from that agent.
+    pub(super) silent_since: Option<Timestamp>,
+    /// According to the catalog, a pass would succeed and find no changes.
+    pub(super) is_in_order: bool,
+}
+
+impl<'a> Observations<'a> {
+    pub(super) fn of(state: &State<'a>) -> Self {
+        let (inputs, known) = (state.inputs, &state.known);
+        let Some(dataset) = inputs.dataset else { return Self::default() };
+        let watchers = Watchers { dataset, known, storages: inputs.storages, clusters: inputs.clusters };
+        let report = |cluster: &str, work: &WatchWork| {
+            inputs.watches.iter().find(|it| it.cluster == cluster && it.id.ends_with(&work.request)).map(|it| it.report)
+        };
+        let polls = watchers.polls(inputs.operation, &state.status);
+        let hashes: Option<String> =
+            polls.and_then(|polls| polls.iter().map(|(at, work)| report(at, work)?.fingerprint.as_deref()).collect());
+        let mirrors = watchers.mirrors(inputs.operation, &state.status);
+        let agents = mirrors.iter().flatten().map(|mirror| mirror.executor).chain(&known.source_cluster);
+        let away = agents
+            .map(|name| inputs.clusters.get(name).and_then(|cluster| cluster.status.as_ref()))
+            .filter(|status| status.is_none_or(|status| status.state != ClusterState::Ready));
+        let silent_since = away.map(|status| status.and_then(|it| it.last_seen).unwrap_or_default()).min();
+        let is_current =
+            |it: &Mirror<'_>| known.is_current(it.home) && Hold::of(it.home).is_none() && !it.storage.spec.draining;
+        let folders = watchers.folders();
+        Self {
+            has_folders: folders.is_some(),
+            has_only_folders: folders.as_ref().is_some_and(|(_, work)| work.sources.len() == dataset.sources().len()),
+            folders: folders.and_then(|(cluster, work)| report(&cluster, &work)),
+            fingerprint: hashes.map(|hashes| short_hash(&hashes, 32)),
+            silent_since,
+            is_in_order: silent_since.is_none()
+                && known.rollback.is_none()
+                && state.status.operation.problem.is_none()
+                && mirrors.is_some_and(|mirrors| mirrors.iter().all(is_current)),
+        }
+    }
+
+    /// Whether all sources are folders whose changes the kernel reports.
+    pub(super) fn is_watched(&self) -> bool {
+        self.has_only_folders && self.folders.is_some_and(|report| report.problem.is_none())
+    }
+}

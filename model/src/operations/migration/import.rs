@@ -1,0 +1,109 @@
+//! ③ Adds a version to the earlier versions that a mirror keeps. Its files go straight into the mirror's directory for
+//! set-aside files, so the mirror's readers notice nothing.
+
+use super::context::{Next, State, failure};
+use super::start::{self, Request};
+use super::{cheapest, location, preconditions};
+use crate::copies::kept;
+use crate::kinds::{Dataset, Home, HomeState, MigrateVerify, OperationPhase};
+use crate::operations::hold_up;
+use crate::protocol::desired::{Keep, MigrateWork, Task};
+use crate::protocol::report::MigrateReport;
+use crate::reason::Reason;
+use crate::routing::reads;
+use crate::routing::route::{self, NoRoute};
+use crate::tenancy::budget;
+use crate::transfer::Payload;
+
+pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
+    let inputs = state.inputs;
+    let Some((target, version)) = state.storage().zip(state.chosen.as_ref().map(|it| it.version.clone())) else {
+        return state.fail(Reason::Invalid, "only a version that is named can be added to those that a mirror keeps");
+    };
+    let uri = match location::target_uri(inputs.operation, dataset, target) {
+        Ok(uri) => uri,
+        Err(why) => return state.fail(Reason::Invalid, &why),
+    };
+    let mut homes = state.known.homes.iter().filter(|home| home.state == HomeState::Ready);
+    let home = homes.find(|home| home.is_in(target) && home.uri == uri.to_string()).cloned();
+    let Some((area, home)) = home.and_then(|home| Some((kept::area(&home, target)?, home))) else {
+        return state
+            .fail(Reason::NoCopy, &format!("{uri} is not a complete mirror with a place for earlier versions"));
+    };
+    if let Err(next) = preconditions::check_claim(state, &home) {
+        return next;
+    }
+    if let Some(task) = &home.keeping.maintenance {
+        return state.wait(format!("waiting until {} has maintained the kept files", task.cluster));
+    }
+    let suppliers = state.known.homes.iter().filter(|other| other.id() != home.id() && other.supplies(&version));
+    let sources: Vec<_> = suppliers.clone().filter_map(|it| kept_source(state, it, &version.root)).collect();
+    // This is an upper bound, because the files in which the version differs from the mirror are not known here.
+    let bytes = suppliers.map(|it| if it.root == version.root { version.bytes } else { it.kept_bytes }).min();
+    let bytes = match bytes {
+        Some(bytes) if !sources.is_empty() => bytes,
+        _ => return state.fail(Reason::VersionGone, &reads::version_gone(dataset, &version)),
+    };
+    let prices = cheapest::prices(state, dataset, MigrateVerify::Checksum);
+    let route = match cheapest::route(state, &prices, &sources, target) {
+        Ok(route) => route,
+        Err(NoRoute { reasons, may_change: true, .. }) => {
+            hold_up::wait_for_agent(&mut state.status.operation, &reasons, inputs.now);
+            return Next::Idle;
+        }
+        Err(none) => return state.fail(Reason::NoRoute, &none.reasons.join("; ")),
+    };
+    let request = Request { dataset, target, uri, task: Task::Check, verify: MigrateVerify::Checksum };
+    let (mut plan, payload) = (start::plan(&request, &route), Payload::of_totals(bytes.min(version.bytes), 1));
+    prices.fill(&mut plan, &route, target, &prices.through_agent(&route, payload, payload), 1);
+    let charge = budget::cost_of(state.status.plan.insert(plan));
+    let mut work = MigrateWork { root: Some(home.root.clone()), ..start::work(state, &request, &route) };
+    if let Some(pass) = &mut work.pass {
+        (pass.keep, pass.imports_kept) = (Some(Keep { area, roots: vec![version.root.clone()] }), true);
+    }
+    if let Some(home) = state.home_of(&work) {
+        kept::add(&mut home.keeping.written_for, &version.root);
+    }
+    let next = start::assign(state, &route, work);
+    state.charge = matches!(next, Next::Assign(..)).then_some(charge);
+    next
+}
+
+/// A source that reads a version from a copy. If the copy can set files aside, the source includes them, so that it
+/// stays valid while passes update the copy.
+fn kept_source(state: &State<'_>, home: &Home, root: &str) -> Option<route::Source> {
+    let storages = state.inputs.storages;
+    route::version_source(home, storages, root).or_else(|| route::home_source(home, storages))
+}
+
+/// Records which versions the mirror keeps now. If a file was missing, it is also recorded as lost in the copy that was
+/// read, so the next import reads another copy.
+pub(super) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Next {
+    let Some(inventory) = report.result.as_ref().and_then(|result| result.inventory.as_ref()) else {
+        let (reason, message) = failure(report);
+        return state.fail(reason, message);
+    };
+    let Some(home) = state.home_of(work) else {
+        return state.fail(Reason::StorageNotFound, "the dataset or the Storage was deleted meanwhile");
+    };
+    inventory.versions.iter().for_each(|(root, _)| _ = home.keeping.damaged.remove(root));
+    kept::record(home, inventory);
+    let roots: Vec<String> = inventory.versions.iter().map(|(root, _)| root.clone()).collect();
+    let version = kept::describe(&state.known, &roots);
+    let Some((root, path)) = inventory.versions.iter().find_map(|(root, path)| Some((root, path.as_ref()?))) else {
+        return state.finish(
+            OperationPhase::Complete,
+            Reason::Kept,
+            &format!("{} now keeps {version}", work.target.uri),
+        );
+    };
+    for origin in &mut state.known.homes {
+        if work.sources.iter().any(|source| source.place(&origin.cluster) == origin.place()) {
+            kept::note_lost_file(origin, root, path);
+        }
+    }
+    state.fail(
+        Reason::Damaged,
+        &format!("the copy that was read has lost {path:?} of {version}; its other files are kept"),
+    )
+}

@@ -1,0 +1,43 @@
+//! ③ Decides at which path in a Storage a copy is written.
+
+use crate::kinds::{DataMigrate, Dataset, Home, HomeState, Storage};
+use crate::uri::Uri;
+
+/// The location that an operation writes to. A new copy in a Storage gets a unique directory, so that a partial copy is
+/// never mistaken for a complete one. If the Storage has an incomplete copy, that copy is continued instead. An
+/// external location is used as given.
+///
+/// # Errors
+/// If the path is not valid, or the Storage has several matching copies and the operation names no path.
+pub(super) fn target_uri(operation: &DataMigrate, dataset: &Dataset, target: &Storage) -> Result<Uri, String> {
+    let join = |path: &str| {
+        let joined =
+            Uri::parse(&target.spec.uri).and_then(|base| if path.is_empty() { Ok(base) } else { base.join(path) });
+        joined.map_err(|error| format!("{} cannot hold this dataset: {error}", target.spec.uri))
+    };
+    let Some(to) = &operation.spec.to.storage else { return join("") };
+    let is_new_copy = operation.spec.mode.makes_new_copy();
+    let is_continued = |home: &&Home| match (is_new_copy, home.mirror) {
+        (true, false) => home.state == HomeState::Incomplete,
+        (false, true) => home.state != HomeState::Removing,
+        _ => false,
+    };
+    let homes = dataset.status.iter().flat_map(|status| &status.homes).filter(|home| home.is_in(target));
+    let uris: Vec<&str> = homes.filter(is_continued).map(|home| home.uri.as_str()).collect();
+    let (namespace, name) = (&dataset.metadata.namespace, &dataset.metadata.name);
+    match uris[..] {
+        _ if !to.path.is_empty() => join(to.path.trim_matches('/')),
+        [uri] => Uri::parse(uri).map_err(|error| error.to_string()),
+        _ if is_new_copy => {
+            let own: String = operation.metadata.uid.chars().filter(char::is_ascii_alphanumeric).take(8).collect();
+            join(&format!("{namespace}/{name}/{own}"))
+        }
+        [] if namespace == "default" => join(name),
+        [] => join(&format!("{namespace}.{name}")),
+        _ => Err(format!(
+            "the dataset has several synced copies in Storage {}: {}; choose one with --path",
+            to.name,
+            uris.join(", ")
+        )),
+    }
+}

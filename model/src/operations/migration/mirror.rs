@@ -1,0 +1,278 @@
+//! ③ Mode `sync`: passes that update a mirror. A pass lists the sources itself, so it needs no scan, and counts as a
+//! scan.
+
+use fluvial_base::problem::UNEXPECTEDLY_EMPTY;
+
+use super::context::{Next, State, failure};
+use super::running::interrupt_mirror;
+use super::start::{self, Request};
+use super::{cheapest, follow, location, preconditions, protection, rules};
+use crate::copies::home_state;
+use crate::datasets::dataset_controller::rescan;
+use crate::kinds::operation::RequestedScan;
+use crate::kinds::{Dataset, HomeState, MigrateMode, MigrateVerify, OperationPhase, Storage};
+use crate::protocol::desired::{Endpoint, MigrateWork, Task};
+use crate::protocol::report::{MigratePhase, MigrateReport};
+use crate::reason::Reason;
+use crate::routing::route::{self, Source};
+use crate::transfer::{Limit, Refusal};
+use crate::uri::Uri;
+
+pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
+    let (inputs, spec) = (state.inputs, &state.inputs.operation.spec);
+    let Some(target) = state.storage() else {
+        return state.fail(Reason::StorageNotFound, "the operation names no Storage");
+    };
+    let uri = match location::target_uri(inputs.operation, dataset, target) {
+        Ok(uri) => uri,
+        Err(why) => return state.fail(Reason::Invalid, &why),
+    };
+    if let Some(cutover) =
+        dataset.cutover().filter(|it| it.storage == target.metadata.name && it.source.mount_point == uri.to_string())
+    {
+        let message =
+            format!("{uri} has been the dataset's source since {:.0}, so nothing is copied to it", cutover.time);
+        let has_arrived = spec.mode == MigrateMode::Cutover || (spec.follow.is_some() && state.status.passes.ended > 0);
+        return state.finish(
+            if has_arrived { OperationPhase::Complete } else { OperationPhase::Failed },
+            Reason::CutOver,
+            &message,
+        );
+    }
+    if !follow::is_due(state) {
+        return Next::Idle;
+    }
+    let mut peers = inputs.peers.iter().map(|peer| peer.migration);
+    if let Some(peer) = peers.find(|peer| peer.spec.source_lost && !peer.spec.common.dry_run) {
+        return state.wait(format!("waits for {}, which replaces the dataset's source", peer.metadata.name));
+    }
+    let home = state.known.homes.iter().find(|home| home.is_in(target) && home.uri == uri.to_string()).cloned();
+    if let Err(next) = preconditions::check_place(state, dataset, target, &uri)
+        .and_then(|()| home.as_ref().map_or(Ok(()), |home| preconditions::check_claim(state, home)))
+    {
+        return next;
+    }
+    let verify = match home.as_ref().map(|home| home.state) {
+        Some(HomeState::Removing) => {
+            return state.wait(format!("waiting until the previous copy at {uri} is removed"));
+        }
+        Some(HomeState::Damaged) => MigrateVerify::ReadBack,
+        _ => spec.verify,
+    };
+    if let Some(task) = home.as_ref().and_then(|home| home.keeping.maintenance.as_ref()) {
+        return state
+            .wait(format!("waiting until {} has removed the files that no version needs any more", task.cluster));
+    }
+    let sources = match sources(state, dataset, target, &uri) {
+        Ok(sources) => sources,
+        Err(next) => return next,
+    };
+    let previous_root = home.as_ref().map(|home| home.root.clone()).filter(|root| !root.is_empty());
+    let task = Task::Mirror { previous_root, rules: rules::of(state) };
+    let mut next = start::copy(state, &Request { dataset, target, uri, task, verify }, &sources);
+    if let Next::Assign(_, work) = &mut next
+        && !work.is_dry_run()
+    {
+        if home.is_none() {
+            // Record the mirror before any file is written, so that the catalog knows which dataset owns this path.
+            state.known.homes.push(state.new_home(target, work));
+        }
+        state.home_of(work).into_iter().for_each(home_state::refilling);
+        protection::begin(state, work);
+    }
+    next
+}
+
+/// The places that a pass over a mirror could read.
+struct Candidates {
+    /// The dataset's own sources.
+    own: Vec<Source>,
+    /// The copies of the current version, other than the mirror itself.
+    copies: Vec<Source>,
+}
+
+fn candidates(state: &State<'_>, dataset: &Dataset, uri: &Uri) -> Candidates {
+    let is_target = |source: &Source| source.is_mirror && source.endpoints.iter().any(|endpoint| endpoint.uri == *uri);
+    let all = route::sources(dataset, state.inputs.storages).into_iter();
+    let (own, copies) = all.filter(|source| !is_target(source)).partition(|source| source.root.is_none());
+    Candidates { own, copies }
+}
+
+/// Whether a pass may read a copy instead of the sources. Followers and cutovers may not, because a follower's lag and
+/// a cutover's proof must refer to the sources themselves.
+fn may_read_copies(state: &State<'_>) -> bool {
+    let spec = &state.inputs.operation.spec;
+    spec.mode == MigrateMode::Sync && spec.follow.is_none()
+}
+
+/// Orders the sources of a chosen version. The mirror at `uri` comes last if it should already have the version, or is
+/// damaged, because it cannot supply the files that it lacks.
+pub(super) fn others_first(sources: &[Source], uri: &Uri) -> Vec<Source> {
+    let is_itself =
+        |it: &Endpoint| it.uri == *uri && it.version.as_ref().is_none_or(|it| it.is_present || it.is_damaged);
+    let mut sources = sources.to_vec();
+    sources.sort_by_key(|source| source.endpoints.iter().any(is_itself));
+    sources
+}
+
+/// Chooses what the pass reads: the dataset's sources, or a copy if the sources are unreachable or more expensive. A
+/// copy may replace the sources only if a scan has just confirmed that it is current, or with `allowStale`.
+fn sources(state: &mut State<'_>, dataset: &Dataset, target: &Storage, uri: &Uri) -> Result<Vec<Source>, Next> {
+    if let Some(chosen) = &state.chosen {
+        return Ok(others_first(&chosen.sources, uri));
+    }
+    let (inputs, Candidates { own, copies }) = (state.inputs, candidates(state, dataset, uri));
+    let may_fall_back = inputs.operation.spec.allow_stale && !copies.is_empty();
+    if may_fall_back
+        && may_read_copies(state)
+        && let Some(outage) = &state.known.source_outage
+    {
+        state.status.passes.source_problem.get_or_insert_with(|| outage.message.clone());
+    }
+    if let Some(why) = state.status.passes.source_problem.as_deref() {
+        if !may_fall_back {
+            let advice = match inputs.operation.spec.mode {
+                MigrateMode::Cutover => "; if they are gone for good, cut over with --source-lost".to_owned(),
+                _ if copies.is_empty() => String::new(),
+                _ => advice(state),
+            };
+            let message = format!("the sources could not be listed: {why}{advice}");
+            return Err(state.fail(Reason::SourceUnreadable, &message));
+        }
+        let remark = Some(rescan::version_remark(&state.known, Some(why)));
+        state.status.operation.scan = Some(RequestedScan { remark, ..RequestedScan::default() });
+        return Ok(copies);
+    }
+    let (prices, all) = (cheapest::prices(state, dataset, inputs.operation.spec.verify), [&own[..], &copies].concat());
+    let rate = |sources| cheapest::route(state, &prices, sources, target).ok().map(|route| prices.rate(&route, target));
+    let is_best = |own| state.known.has_unreadable_files() || !rate(&all).is_some_and(|best| prices.saves(own, best));
+    let direct = rate(&own);
+    if copies.is_empty() || !may_read_copies(state) || direct.is_some_and(is_best) {
+        return rescan::running_scan(dataset, inputs.clusters, inputs.now).map_or(Ok(own), |why| Err(state.wait(why)));
+    }
+    if let Some(why) = rescan::scan_first(&mut state.status.operation, &mut state.known, inputs.clusters, inputs.now) {
+        return Err(state.wait(why));
+    }
+    match rescan::problem(&state.known, inputs.clusters) {
+        None => Ok(if direct.is_some() { all } else { copies }),
+        Some(why) if inputs.operation.spec.allow_stale => {
+            state.status.passes.source_problem = Some(why);
+            sources(state, dataset, target, uri)
+        }
+        // The last scan failed, but the pass lists the sources itself and so finds out whether they are readable again.
+        Some(_) if direct.is_some() => Ok(own),
+        Some(why) => {
+            let message = format!("the sources could not be listed: {why}{}", advice(state));
+            Err(state.fail(Reason::SourceUnreadable, &message))
+        }
+    }
+}
+
+fn advice(state: &State<'_>) -> String {
+    format!("; to sync from a copy of what they had at {}, use --allow-stale", rescan::version_time(&state.known))
+}
+
+/// Whether a pass could not list the sources, and a copy could be read instead.
+fn could_fall_back(state: &State<'_>, work: &MigrateWork, report: &MigrateReport) -> bool {
+    failure(report).0 == Reason::SourceUnreadable
+        && work.root.is_none()
+        && may_read_copies(state)
+        && state.dataset().is_some_and(|dataset| !candidates(state, &dataset, &work.target.uri).copies.is_empty())
+}
+
+/// Returns the report of a pass. If the pass failed and `allowStale` would help, the failure message suggests that
+/// option.
+pub(super) fn with_advice(state: &State<'_>, work: &MigrateWork, mut report: MigrateReport) -> MigrateReport {
+    if !state.inputs.operation.spec.allow_stale && could_fall_back(state, work, &report) {
+        report.problem.iter_mut().for_each(|problem| problem.message += &advice(state));
+    }
+    report
+}
+
+/// Whether a pass could not list the sources, and the next pass should read a copy instead. If so, records the reason.
+pub(super) fn falls_back(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> bool {
+    let falls_back = state.inputs.operation.spec.allow_stale && could_fall_back(state, work, report);
+    if falls_back {
+        state.status.passes.source_problem = Some(failure(report).1.to_owned());
+    }
+    falls_back
+}
+
+/// Whether a pass reads a copy in place of sources that could not be listed.
+pub(super) const fn is_stale(state: &State<'_>, work: &MigrateWork) -> bool {
+    work.root.is_some() && state.status.passes.source_problem.is_some()
+}
+
+/// Records the result of a pass in the mirror's catalog entry. Returns the result message, or a failure reason and
+/// message if the mirror is not complete.
+pub(super) fn ended(
+    state: &mut State<'_>,
+    work: &MigrateWork,
+    report: &MigrateReport,
+) -> Result<String, (Reason, String)> {
+    let (now, spec) = (state.inputs.now, &state.inputs.operation.spec);
+    let (is_complete, remarks) = (report.phase == MigratePhase::Done, state.record_result(work, report));
+    let result = report.result.as_deref().cloned().unwrap_or_default();
+    let mut done = start::describe(&result.changes) + &rules::remarks(&result.changes);
+    if result.has_rewrites && work.root.is_none() {
+        done += "; warning: files had other bytes than in the copy, but the same size and time";
+    }
+    if result.changes.replaced_foreign + result.changes.taken_over > 0 && !remarks.contains("op report") {
+        done += &format!("; see `fluvial op report {}`", state.inputs.operation.metadata.name);
+    }
+    // With `maxDelete`, an agent treats a missing prefix as empty, so the hub must check for an empty source itself.
+    let had_files =
+        state.inputs.dataset.is_some_and(rescan::expects_files) || (spec.max_delete.is_some() && state.known.files > 0);
+    let expects_files = had_files && !spec.allow_empty && state.status.version.is_none();
+    // With `allowStale`, a chosen version may be one that another target of the same operation has read from a stale
+    // copy.
+    let may_be_behind = is_stale(state, work) || (spec.allow_stale && !spec.version.is_empty());
+    protection::ended(state, work, report);
+    let version = report.version.as_ref().map(|version| match state.home_of(work) {
+        Some(_) if is_complete => state.share_root(work, report, version),
+        _ => version.clone(),
+    });
+    let Some(home) = state.home_of(work) else {
+        return Err((Reason::StorageNotFound, "the dataset or the Storage was deleted meanwhile".to_owned()));
+    };
+    match &version {
+        // In a first pass there is nothing to delete, so the limit on deletions cannot detect an unmounted source
+        // volume.
+        Some(version) if is_complete && version.totals.files == 0 && expects_files => {
+            return Err((Reason::SourceEmpty, format!("{UNEXPECTEDLY_EMPTY}, or sync with --allow-empty")));
+        }
+        Some(version) if is_complete => {
+            home_state::completed(home, version, now);
+            state.status.root = Some(version.root.clone());
+            if state.is_superseded(work, report) {
+                state.record_version(report, version);
+                let since = if state.status.version.is_none() { "; the source has changed again since" } else { "" };
+                return Ok(format!("{} is synced: {done}{remarks}{since}", work.target.uri));
+            }
+            state.make_current(work, report, version);
+            let outcome =
+                if may_be_behind { "is synced from a copy, and may be behind the source" } else { "is up to date" };
+            return Ok(format!("{} {outcome}: {done}{remarks}", work.target.uri));
+        }
+        Some(version) => home_state::left_unfinished(home, version, now),
+        None => interrupt_mirror(state, work, report.kept),
+    }
+    let broken = if let Task::Mirror { rules, .. } = work.task() { *rules } else { rules::of(state) };
+    let stopped = |effect: &str| {
+        // If no rule explains the stop, it was the limit on deletions, which is the only rule that older agents know.
+        let refusal = broken.refusal(&result.changes).unwrap_or(Refusal::TooManyDeletions);
+        let (reason, why) = rules::explain(refusal, &broken, &result.changes);
+        (reason, format!("{effect}: {why}"))
+    };
+    let (reason, message) = match (result.stopped_by, failure(report)) {
+        (Some(Limit::Deletions), _) => stopped("nothing was changed"),
+        (Some(Limit::DeletionsAfterCopying), _) if broken.delete_before => {
+            stopped("the remaining removals were stopped")
+        }
+        (Some(Limit::DeletionsAfterCopying), _) => stopped("nothing was removed"),
+        (None, (Reason::Incomplete, message)) => (Reason::Incomplete, format!("{message}: {done}")),
+        (_, (reason, message)) => (reason, message.to_owned()),
+    };
+    let message = message + &remarks + &state.blame_source(work, &reason);
+    Err((reason, message))
+}

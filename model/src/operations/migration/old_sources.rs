@@ -1,0 +1,140 @@
+//! ③ Checks the sources that a dataset read before its cutover. An undo does this before it switches back, and so does
+//! `verify` with `oldSource`.
+//!
+//! The pass is a dry run that opens only those sources, so it also works when the mirror or its Storage is gone.
+
+use super::context::{Next, State, failure};
+use super::start::{self, Request};
+use crate::copies::cutover;
+use crate::file_report::FileReason;
+use crate::kinds::dataset::{Cutover, OldSources};
+use crate::kinds::{Dataset, DatasetStatus, MigrateVerify, OperationPhase, Storage, StorageSpec};
+use crate::protocol::desired::{Comparison, Endpoint, Task};
+use crate::protocol::features;
+use crate::protocol::report::{MigrateReport, PassResult};
+use crate::reason::Reason;
+use crate::routing::route::{self, Route};
+use crate::transfer::{Changes, MirrorRules};
+use crate::uri::redacted;
+
+/// The record of the files that were cut over. If the cutover has no such record, the mirror's last manifest is used.
+fn recorded(known: &DatasetStatus, cutover: &Cutover) -> OldSources {
+    let mirror = known.homes.iter().find(|home| cutover::is_mirror(cutover, home));
+    let (root, files) = mirror.map_or((String::new(), known.files), |home| (home.root.clone(), home.files));
+    cutover.old_sources.clone().unwrap_or(OldSources { root, files, ..OldSources::default() })
+}
+
+fn names(dataset: &Dataset) -> String {
+    dataset.spec.mounts.iter().map(|mount| redacted(&mount.mount_point).to_string()).collect::<Vec<_>>().join(", ")
+}
+
+/// Assigns the pass that lists the old sources.
+pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
+    let (inputs, spec) = (state.inputs, &state.inputs.operation.spec);
+    let Some((cutover, mirror)) = dataset.cutover().zip(route::mount_endpoints(dataset).pop()) else {
+        return state
+            .fail(Reason::NotCutOver, "the dataset reads from the sources in its spec, so it has no old source");
+    };
+    let (old, mut before) = (recorded(&state.known, cutover), dataset.clone());
+    before.status.iter_mut().for_each(cutover::end);
+    for (mount, patterns) in before.spec.mounts.iter_mut().zip(old.patterns) {
+        (mount.include, mount.exclude) = (patterns.include, patterns.exclude);
+    }
+    let Some(source) = route::own_sources(&before, inputs.storages).pop() else {
+        return unlisted(state, dataset, "no agent can read such a source");
+    };
+    let can_read = |name: &&String| {
+        inputs.clusters.get(*name).is_some_and(route::is_available)
+            && source.is_granted_to(name, inputs.clusters, inputs.scope())
+    };
+    // Prefer the agent that made the last pass: its journal saves it from reading the files again.
+    let readers = std::iter::once(&old.executor).chain(&source.cluster).chain(inputs.clusters.keys());
+    let Some(executor) = readers.into_iter().find(can_read).cloned() else {
+        let (owner, scope) = (source.cluster.as_deref().unwrap_or_default(), inputs.scope());
+        let why = if scope.may_use(owner, true) {
+            format!("cluster {owner} is not connected")
+        } else {
+            scope.refusal(source.cluster.as_deref())
+        };
+        return unlisted(state, dataset, &why);
+    };
+    if spec.old_source && old.root.is_empty() {
+        return state.fail(Reason::NotChecked, "the record of what was cut over was deleted with its Storage");
+    }
+    // For an undo, an agent that is too old to compare sources counts the files in an ordinary dry run instead.
+    let compares = spec.old_source
+        || inputs.clusters.get(&executor).is_some_and(|it| features::supports(it, features::SOURCE_COMPARISON));
+    let task = Task::Mirror { previous_root: None, rules: MirrorRules::default() };
+    let (target, uri) = (&Storage::new("", "", StorageSpec::default()), mirror.uri.clone());
+    let request = Request { dataset, target, uri, task, verify: MigrateVerify::Checksum };
+    let route = Route { name: "check", executor, source, relay: None, reasons: Vec::new() };
+    let mut work = start::work(state, &request, &route);
+    work.target = Endpoint { filter: Default::default(), ..mirror };
+    if let Some(pass) = &mut work.pass {
+        pass.dry_run = true;
+        pass.comparison = compares.then(|| Comparison { root: spec.old_source.then_some(old.root) });
+    }
+    state.wait(format!("waiting until {} has listed {}", route.executor, names(dataset)));
+    Next::Assign(route.executor, Box::new(work))
+}
+
+fn unlisted(state: &mut State<'_>, dataset: &Dataset, why: &str) -> Next {
+    let problem = format!("the old source {} cannot be listed ({why})", names(dataset));
+    if state.inputs.operation.spec.undo {
+        return refuse_undo(state, dataset, Reason::SourceUnreadable, &problem, "make it readable and try again");
+    }
+    state.fail(Reason::NotChecked, &problem)
+}
+
+fn refuse_undo(state: &mut State<'_>, dataset: &Dataset, reason: Reason, problem: &str, remedy: &str) -> Next {
+    let mirror = dataset.cutover().map_or("", |cutover| &cutover.source.mount_point);
+    state.fail(reason, &format!("nothing was changed, and the dataset still reads from {mirror}: {problem}; {remedy}"))
+}
+
+/// Handles the result of the pass that listed the old sources.
+pub(super) fn ended(state: &mut State<'_>, report: &MigrateReport) -> Next {
+    let Some((dataset, cutover)) = state.inputs.dataset.and_then(|it| Some((it, it.cutover()?))) else {
+        return Next::Continue;
+    };
+    let Some(result) = &report.result else { return unlisted(state, dataset, failure(report).1) };
+    if !state.inputs.operation.spec.undo {
+        return verified(state, dataset, cutover, result);
+    }
+    let Changes { added, changed, renamed, compared, unchanged, .. } = result.changes;
+    let (found, had) = (added + changed + renamed + compared + unchanged, recorded(&state.known, cutover).files);
+    let lost = Changes { removed: had.saturating_sub(found), previous_files: had, ..Changes::default() };
+    if found == 0 && had > 0 {
+        let problem = format!("the old source {} is empty, and had {had} files at the cutover", names(dataset));
+        refuse_undo(state, dataset, Reason::SourceEmpty, &problem, "mount or restore it and try again")
+    } else if lost.removes_too_many(state.inputs.operation.spec.max_delete) {
+        let problem = format!("the old source {} has {found} of the {had} files that were cut over", names(dataset));
+        let remedy = format!("to go back all the same, use --max-delete {}", lost.removed);
+        refuse_undo(state, dataset, Reason::TooManyDeletions, &problem, &remedy)
+    } else {
+        Next::Continue
+    }
+}
+
+fn verified(state: &mut State<'_>, dataset: &Dataset, cutover: &Cutover, result: &PassResult) -> Next {
+    let Changes { added, changed, removed, compared, unchanged, .. } = result.changes;
+    (state.status.changes, state.status.operation.report) = (Some(result.changes), result.files.clone().non_empty());
+    let (source, time, name) = (names(dataset), cutover.time, &state.inputs.operation.metadata.name);
+    let remark = result.files.remark(name);
+    if !result.changes.is_empty() {
+        let message = format!(
+            "the old source {source} has been written to since the cutover at {time:.0}: {added} added, {changed} changed, \
+             {removed} removed; the dataset does not have these changes, so stop the writers and copy what is needed to {}; \
+             see `fluvial op report {name}`",
+            cutover.source.mount_point
+        );
+        state.fail(Reason::SourceChanged, &message)
+    } else if result.files.failed + result.files.count(FileReason::Vanished) > 0 {
+        state.fail(Reason::NotChecked, &format!("not all of the old source {source} could be checked{remark}"))
+    } else {
+        let message = format!(
+            "the old source {source} is as it was cut over at {time:.0} ({} files, {compared} of them read){remark}",
+            compared + unchanged
+        );
+        state.finish(OperationPhase::Complete, Reason::Verified, &message)
+    }
+}

@@ -1,0 +1,51 @@
+//! ③ Which DataMigrates of one dataset may run together, and which goes first.
+
+use crate::kinds::{DataMigrate, MigrateMode};
+
+/// An unfinished DataMigrate of a dataset, as the dataset's other DataMigrates see it.
+#[derive(Debug, Clone, Copy)]
+pub struct Peer<'a> {
+    pub migration: &'a DataMigrate,
+    /// Whether one of its passes is under way.
+    pub is_running: bool,
+}
+
+/// Whether two operations must not run at the same time. Independent are: mirrors in different Storages, a mirror and a
+/// new copy, and new copies in different places. An operation with several targets never waits itself, because its
+/// parts do.
+fn conflict(one: &DataMigrate, other: &DataMigrate) -> bool {
+    use MigrateMode::{Copy, Cutover, Move, Sync, Verify};
+    let same_storage = one.target().zip(other.target()).is_none_or(|(one, other)| one == other);
+    match (one.spec.mode, other.spec.mode) {
+        _ if one.fans_out() || other.fans_out() || one.copies_beside(other) => false,
+        // A cutover from a lost source is not queued behind syncs. Their passes stop for it, and it waits separately
+        // for a pass over the copy that it chooses.
+        (Cutover, Sync) if one.spec.source_lost => false,
+        (Sync, Copy | Move) | (Copy | Move, Sync) => false,
+        (Sync, Sync | Verify | Cutover) | (Verify | Cutover, Sync) | (Verify, Verify) => same_storage,
+        _ => true,
+    }
+}
+
+/// The name of the operation that `own` must wait for, if any. `due` has the dataset's operations whose dependencies
+/// are met, oldest first. Followers never end, so they let other operations run between their passes.
+#[must_use]
+pub fn earlier<'a>(own: &DataMigrate, due: &[Peer<'a>]) -> Option<&'a str> {
+    if own.spec.common.dry_run {
+        return None;
+    }
+    let position = due.iter().position(|peer| peer.migration.metadata.uid == own.metadata.uid)?;
+    let is_between_passes =
+        |it: &DataMigrate| it.spec.follow.is_none() && it.status.as_ref().is_some_and(|status| status.passes.ended > 0);
+    let rank = |at: usize| {
+        let Peer { migration, is_running } = due[at];
+        (!is_running, !is_between_passes(migration), migration.spec.follow.is_some(), at)
+    };
+    let goes_first = |&at: &usize| {
+        let Peer { migration: other, is_running } = due[at];
+        let is_idle_follower = other.spec.follow.is_some() && !is_running;
+        !other.spec.common.dry_run && !is_idle_follower && rank(at) < rank(position) && conflict(own, other)
+    };
+    let first = due[(0..due.len()).find(goes_first)?].migration;
+    Some(&first.metadata.name)
+}

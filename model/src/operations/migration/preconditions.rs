@@ -1,0 +1,203 @@
+//! ③ The checks before a pass may write to its target: the target must not overlap other places, and the dataset must
+//! hold the claim of the copy there.
+
+use super::context::{Next, State};
+use super::follow;
+use crate::claim::{Claim, DIRECTORY};
+use crate::copies::claims::{self, Hold};
+use crate::copies::cutover::CATALOG_DIRECTORY;
+use crate::copies::overlaps::{self, Occupant, Target};
+use crate::kinds::{Dataset, Home, MigrateMode, OperationPhase, Storage};
+use crate::protocol::desired::{Endpoint, MigrateWork, Task};
+use crate::protocol::preconditions::Preconditions;
+use crate::protocol::report::{MigrateReport, PassResult};
+use crate::reason::Reason;
+use crate::routing::route;
+use crate::tenancy::folders;
+use crate::uri::Uri;
+
+/// The preconditions for writing to `endpoint`, or the refusal message if the location overlaps another place.
+fn preconditions(
+    state: &State<'_>,
+    dataset: &Dataset,
+    endpoint: &Endpoint,
+    cluster: &str,
+) -> Result<Preconditions, String> {
+    let (inputs, meta) = (state.inputs, &dataset.metadata);
+    let spec = &inputs.operation.spec;
+    let is_in_source = |storage: &Storage| {
+        dataset.sources().iter().any(|source| crate::uri::contains(&source.mount_point, &storage.spec.uri))
+    };
+    let advice = match spec.mode {
+        _ if spec.to.external_storage.is_some() => "choose another location",
+        MigrateMode::Sync | MigrateMode::Cutover if state.storage().is_some_and(is_in_source) => {
+            "choose another Storage, or exclude this one from the source"
+        }
+        MigrateMode::Sync | MigrateMode::Cutover => "choose another --path",
+        MigrateMode::Copy | MigrateMode::Move => "choose another Storage",
+        MigrateMode::Verify => "it is not repaired while that is so",
+    };
+    let only_checks = spec.mode == MigrateMode::Verify || spec.source_lost;
+    let storage = if only_checks { checked_storage(state) } else { state.storage() };
+    let is_itself = |home: &&Home| {
+        let is_same_kind = only_checks || home.mirror != spec.mode.makes_new_copy();
+        is_same_kind && home.uri == endpoint.uri.to_string() && storage.is_some_and(|storage| home.is_in(storage))
+    };
+    let home = state.known.homes.iter().find(is_itself);
+    let itself = home.map(Home::id);
+    let own = overlaps::of_dataset(dataset, inputs.storages);
+    let others = inputs.registry.occupants.iter().filter(|it| !it.is_of(&meta.namespace, &meta.name));
+    let target = Target { endpoint, cluster, dataset: (&meta.namespace, &meta.name), advice };
+    let came_first = home.is_some_and(overlaps::is_established_mirror);
+    let others = others.filter(|it| !(came_first && it.is_source_on(target, inputs.clusters)));
+    let occupants = own.iter().filter(|it: &&Occupant| Some(&it.copy) != itself.as_ref()).chain(others);
+    overlaps::preconditions(target, occupants, inputs.clusters)
+}
+
+/// The Storage of the copy that a verification is currently checking, or else the Storage that the operation names.
+fn checked_storage<'a>(state: &State<'a>) -> Option<&'a Storage> {
+    state.status.copies.last().map_or_else(|| state.storage(), |copy| state.inputs.storages.get(&copy.storage))
+}
+
+/// Refuses a pass. If the claim belongs to someone else, a follower keeps running and tries again, even in its first
+/// pass.
+fn refuse(state: &mut State<'_>, reason: Reason, message: &str) -> Next {
+    if reason == Reason::NotOwner {
+        follow::end_pass(state, OperationPhase::Failed, reason, message)
+    } else {
+        follow::fail_unless_begun(state, reason, message)
+    }
+}
+
+/// Refuses a copy at `uri` if the path is reserved, or is known to overlap another place.
+pub(super) fn check_place(state: &mut State<'_>, dataset: &Dataset, storage: &Storage, uri: &Uri) -> Result<(), Next> {
+    let is_mirror = !state.inputs.operation.spec.mode.makes_new_copy();
+    let inside = Uri::parse(&storage.spec.uri).ok().and_then(|base| uri.path().strip_prefix(base.path()));
+    let is_new = !state.known.homes.iter().any(|home| home.is_in(storage) && home.uri == uri.to_string());
+    let reserved = if uri.path().split('/').any(|name| name == DIRECTORY) {
+        Some("the files that are kept for earlier versions")
+    } else if is_new && inside.and_then(|path| path.split('/').nth(1)) == Some(CATALOG_DIRECTORY) {
+        Some("the exports of the catalog")
+    } else {
+        None
+    };
+    let checked = match reserved {
+        Some(what) => {
+            Err(format!("{uri} overlaps {what}; choose another {}", if is_mirror { "--path" } else { "Storage" }))
+        }
+        None => preconditions(state, dataset, &route::storage_endpoint(storage, uri.clone()), &storage.spec.cluster)
+            .map(drop),
+    };
+    checked.map_err(|why| refuse(state, Reason::Overlap, &why))
+}
+
+/// Whether the user has set `takeOver`, and no pass has used it yet.
+pub(super) fn takes_over(state: &State<'_>) -> bool {
+    state.inputs.operation.spec.take_over && !state.status.passes.took_over
+}
+
+/// Makes the operation wait or fail unless the copy's claim is known to belong to the dataset.
+pub(super) fn check_claim(state: &mut State<'_>, home: &Home) -> Result<(), Next> {
+    if takes_over(state) {
+        return Ok(());
+    }
+    match Hold::of(home) {
+        None => Ok(()),
+        Some(Hold::Unconfirmed(why)) => Err(state.wait(format!("waiting because {why}"))),
+        Some(Hold::Conflict(why)) => Err(refuse(state, Reason::NotOwner, &why)),
+    }
+}
+
+/// Attaches the preconditions to a pass that begins, and increases the counter in the claim of its copy.
+pub(super) fn attach(state: &mut State<'_>, executor: &str, work: &mut MigrateWork) -> Result<(), Next> {
+    let (inputs, Some(dataset)) = (state.inputs, state.dataset()) else { return Ok(()) };
+    if work.root.is_none() {
+        let reader = work.relay.as_ref().map_or(executor, |relay| &relay.cluster);
+        work.folders = folders::check(&dataset, reader, inputs.clusters);
+    }
+    let spec = &inputs.operation.spec;
+    let only_reads = spec.undo || spec.old_source || (*work.task() == Task::Check && work.sources.is_empty());
+    // An import needs no overlap check, because it is meant to write into the dataset's source.
+    if only_reads || spec.to.dataset.is_some() {
+        return Ok(());
+    }
+    let mut preconditions = match preconditions(state, &dataset, &work.target, executor) {
+        Ok(preconditions) => preconditions,
+        Err(why) => {
+            super::running::interrupt_mirror(state, work, false);
+            state.charge = None;
+            return Err(refuse(state, Reason::Overlap, &why));
+        }
+    };
+    let storage = if *work.task() == Task::Check { checked_storage(state) } else { state.storage() };
+    if let Some(storage) = storage {
+        let uri = work.target.uri.to_string();
+        let at = state.known.homes.iter().position(|home| home.is_in(storage) && home.uri == uri);
+        let mut home = at.map_or_else(|| state.new_home(storage, work), |at| state.known.homes[at].clone());
+        let mut claim: Claim = claims::wanted(&dataset, &state.known, &home, inputs.registry);
+        // A location that is new to the dataset may hold a copy from a deleted namespace of the same name. Only an
+        // administrator may take over such a copy.
+        let may_inherit = !claim.predecessor.is_empty() && home.root.is_empty();
+        let takes_over = takes_over(state) && (!may_inherit || inputs.operation.metadata.trusted() == Some(true));
+        // The claim must mark the copy as the source before the switch. Otherwise, losing the hub between the two would
+        // leave no trace of the cutover.
+        let is_proof = spec.mode == MigrateMode::Cutover && state.status.passes.deadline.is_some();
+        claim.is_source |= is_proof;
+        let writes = *work.task() != Task::Check;
+        if writes {
+            if takes_over {
+                claims::take_over(&mut home, inputs.now);
+            }
+            claims::count_pass(&mut home, &claim);
+        }
+        let writer = format!("{} {}", work.operation, inputs.now);
+        preconditions.claim = claims::token(&home, storage, claim, writes.then_some(&writer));
+        if work.is_dry_run() {
+            // Other passes and tags may advance the claim during a dry run, so only a claim of another owner stops the
+            // dry run.
+            preconditions.claim.iter_mut().for_each(|(_, token)| token.known = u64::MAX);
+        } else {
+            preconditions.claim.iter_mut().for_each(|(_, token)| token.always = is_proof);
+            state.status.passes.took_over |= takes_over && writes;
+            if let Some(at) = at {
+                state.known.homes[at] = home;
+            }
+        }
+    }
+    work.preconditions = Some(Box::new(preconditions));
+    Ok(())
+}
+
+/// After a pass has ended, records what its agent found out about the copy's claim and the source folders.
+pub(super) fn ended(state: &mut State<'_>, cluster: &str, work: &MigrateWork, report: &MigrateReport) {
+    let refusal = report.problem.as_ref().filter(|problem| problem.reason == Reason::NotOwner);
+    // A refused repair or dry run does not mean that the copy is lost. They do not increase the claim's counter, so the
+    // claim may have advanced since they were assigned.
+    if let Some(problem) = refusal
+        && *work.task() != Task::Check
+        && !work.is_dry_run()
+        && let Some(home) = state.home_of(work).filter(|home| !home.root.is_empty() || !home.mirror)
+    {
+        claims::lose(home, &problem.message, false);
+    }
+    // The stored claim records each pass that wrote or compared files, even if the version stayed the same. The copy's
+    // description must match the claim, so record the pass here too.
+    let had_work = |it: &PassResult| it.stopped_by.is_none() && (!it.changes.is_empty() || it.changes.compared > 0);
+    if work.updates_mirror()
+        && report.result.as_deref().is_some_and(had_work)
+        && let Some(home) = state.home_of(work)
+    {
+        home.claim.changed_at = home.claim.counter;
+    }
+    let found = report.result.as_ref().map_or(&[][..], |result| &result.folders);
+    if let Some(dataset) = state.inputs.dataset
+        && !found.is_empty()
+        && !work.folders.is_elsewhere
+        && let Some(owner) = state.known.source_folders.first().map(|folder| folder.cluster.clone())
+        && folders::share_machine(&owner, cluster, state.inputs.clusters)
+        && found.len() == state.known.source_folders.len()
+        && found.iter().zip(&state.known.source_folders).all(|(found, known)| found.uri == known.uri)
+    {
+        folders::record(dataset, &mut state.known, &owner, found);
+    }
+}

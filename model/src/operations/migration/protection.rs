@@ -1,0 +1,93 @@
+//! ③ Tells each pass over a mirror which versions it must keep, and warns about tagged versions that were lost anyway.
+
+use super::context::State;
+use crate::copies::versions::{Keeping, keeping, may_have_files_of};
+use crate::copies::{kept, last_copy};
+use crate::kinds::HomeState;
+use crate::protocol::desired::{Keep, MigrateWork};
+use crate::protocol::features;
+use crate::protocol::report::{MigratePhase, MigrateReport};
+
+/// Tells a new pass which versions to keep, and removes all other versions from the mirror's list of kept versions.
+pub(super) fn begin(state: &mut State<'_>, work: &mut MigrateWork) {
+    let Some(home) = state.home_of(work).cloned() else { return };
+    let (known, mut roots) = (&state.known, home.kept.clone());
+    roots.retain(|root| kept::is_wanted(known, &home, root));
+    let goes_back = state.status.version.is_some() && work.root.as_ref() != Some(&home.root);
+    // Keep the last complete version for a CopyRule: a follower may begin its next pass before the rule has made that
+    // version a restore point.
+    let is_last_complete = home.state == HomeState::Ready && last_copy::serves_rule(known, &home);
+    if kept::is_requested(known, &home, &home.root)
+        || is_last_complete
+        || (goes_back && kept::is_latest(known, &home.root))
+    {
+        kept::add(&mut roots, &home.root);
+    }
+    assign(state, work, roots);
+    let Some(home) = state.home_of(work) else { return };
+    if home.state == HomeState::Ready {
+        kept::add(&mut home.kept, &home.root);
+    }
+    kept::retain(home, work.keep().map_or(&[], |keep| &keep.roots));
+}
+
+/// Replaces a running pass if the mirror's version has been tagged or pinned since the pass began. The new pass resumes
+/// from the journal, and its result shows whether the version could still be kept.
+pub(super) fn extend(state: &mut State<'_>, cluster: &str, work: &mut MigrateWork) {
+    let has_ended = |report: &MigrateReport| {
+        report.pass == work.pass_number() && matches!(report.phase, MigratePhase::Done | MigratePhase::Failed)
+    };
+    let is_able = state.inputs.clusters.get(cluster).is_some_and(|it| features::supports(it, features::KEPT_VERSIONS));
+    if !work.updates_mirror() || !is_able || state.is_stopping() || state.inputs.report.is_some_and(has_ended) {
+        return;
+    }
+    let Some(home) = state.home_of(work).cloned() else { return };
+    let mut roots = work.keep().map(|keep| keep.roots.clone()).unwrap_or_default();
+    if kept::is_requested(&state.known, &home, &home.root) && !roots.contains(&home.root) {
+        roots.push(home.root);
+        assign(state, work, roots);
+        work.pass.iter_mut().filter(|pass| pass.keep.is_some()).for_each(|pass| pass.number += 1);
+    }
+}
+
+fn assign(state: &mut State<'_>, work: &mut MigrateWork, roots: Vec<String>) {
+    if !roots.is_empty()
+        && let Some(storage) = state.storage()
+        && let Some(home) = state.home_of(work)
+        && let Some((area, pass)) = kept::area(home, storage).zip(work.pass.as_mut())
+    {
+        roots.iter().for_each(|root| kept::add(&mut home.keeping.written_for, root));
+        pass.keep = Some(Keep { area, roots });
+    }
+}
+
+/// Records which of the kept versions a pass has found complete, and which lack files.
+pub(super) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) {
+    let inventory = report.result.as_ref().and_then(|result| result.inventory.as_ref());
+    let Some((home, inventory)) = state.home_of(work).zip(inventory) else { return };
+    kept::record(home, inventory);
+    if report.phase == MigratePhase::Done
+        && let Some(version) = &report.version
+    {
+        home.keeping.damaged.remove(&version.root);
+    }
+}
+
+/// A warning for the result message, if the mirror had a tagged version before this step and no copy keeps that version
+/// now.
+pub(super) fn warning(state: &State<'_>, work: &MigrateWork) -> String {
+    let mut before = state.inputs.dataset.iter().flat_map(|dataset| &dataset.status).flat_map(|status| &status.homes);
+    let storage = state.inputs.operation.target();
+    let mirror = before.find(|home| home.uri == work.target.uri.to_string() && Some(&*home.storage) == storage);
+    let Some((mirror, dataset)) = mirror.zip(state.dataset()) else { return String::new() };
+    let tagged = state.known.versions.iter().filter(|it| !it.tags.is_empty());
+    let mut had = tagged.filter(|it| mirror.root == it.root || mirror.kept.contains(&it.root));
+    let warning = had.find_map(|version| match keeping(&dataset, version) {
+        Keeping::NotKept(why) => Some(format!("; {} is not kept, because {why}", kept::label(version))),
+        Keeping::Pending(why) if state.known.homes.iter().any(|it| may_have_files_of(&state.known, it, version)) => {
+            Some(format!("; {} is not kept so far: {why}", kept::label(version)))
+        }
+        _ => None,
+    });
+    warning.unwrap_or_default()
+}

@@ -1,0 +1,70 @@
+//! ③ Finds problems that programs reading a copy would have after a cutover, even though its files equal the source's.
+
+use super::context::State;
+use super::rules::{self, DELETE_FOREIGN};
+use crate::display::first_paths;
+use crate::kinds::MigrateMode;
+use crate::protocol::desired::MigrateWork;
+use crate::protocol::report::PassResult;
+use crate::reason::Reason;
+use crate::transfer::Changes;
+
+/// Records what a pass before the switch has found: the tables, and warnings about files that refer to the old
+/// location.
+pub(super) fn record(state: &mut State<'_>, work: &MigrateWork, result: &PassResult) {
+    if let Some(tables) = &result.tables {
+        state.status.tables.clone_from(tables);
+    }
+    let spec = &state.inputs.operation.spec;
+    if spec.mode != MigrateMode::Cutover || spec.source_lost || spec.undo || work.writes_tables() {
+        return;
+    }
+    if let Some(found) = &result.warnings {
+        state.status.warnings.clone_from(found);
+    }
+    let mut own = Vec::new();
+    if !spec.relocate_tables {
+        own.extend(iceberg_warning(state, work, result));
+        own.extend(rules::table_problems(state).map(|it| format!("these tables may still need the old place: {it}")));
+    }
+    if spec.allow_left_out && result.changes.foreign_in_tables > 0 {
+        own.push(foreign_files(&result.changes, &result.foreign_in_tables));
+    }
+    own.retain(|warning| !state.status.warnings.contains(warning));
+    state.status.warnings.extend(own);
+}
+
+/// A warning that names the Iceberg tables which still point at the old location. There is none if the bucket keeps its
+/// name and keys at the new provider, because the tables' paths then stay valid.
+fn iceberg_warning(state: &State<'_>, work: &MigrateWork, result: &PassResult) -> Option<String> {
+    let keeps_paths = state.inputs.dataset.is_some_and(|dataset| dataset.cutover().is_none())
+        && matches!(&work.sources[..], [only] if only.path.is_empty() && only.uri == work.target.uri);
+    (!keeps_paths && !result.iceberg_tables.is_empty()).then(|| {
+        format!(
+            "the Iceberg tables in {} name their files by absolute paths, so they still read and write the old place: before \
+             you delete it, run this cutover again with --relocate-tables",
+            first_paths(&result.iceberg_tables)
+        )
+    })
+}
+
+fn foreign_files(changes: &Changes, paths: &[String]) -> String {
+    let examples = if paths.is_empty() { String::new() } else { format!(" ({})", first_paths(paths)) };
+    format!(
+        "the copy's tables or marked directories have {} files that the source lacks and Fluvial did not write{examples}, and \
+         programs that read those directories would see them",
+        changes.foreign_in_tables
+    )
+}
+
+/// Why a cutover must not switch, if its tables contain files that Fluvial did not write. `paths` are examples of such
+/// files.
+pub(super) fn refusal(state: &State<'_>, changes: &Changes, paths: &[String]) -> Option<(Reason, String)> {
+    let spec = &state.inputs.operation.spec;
+    (spec.mode == MigrateMode::Cutover && !spec.allow_left_out && changes.foreign_in_tables > 0).then(|| {
+        (
+            Reason::ForeignFiles,
+            format!("{}; {DELETE_FOREIGN}, and --allow-left-out keeps them", foreign_files(changes, paths)),
+        )
+    })
+}

@@ -1,0 +1,194 @@
+//! ③ The limits on what a pass may remove or replace in a mirror, and the messages for a pass that would exceed them.
+//!
+//! A follower sees a slow `rm` as many small removals. It therefore counts how many files each mirror has lost in the
+//! last [`WINDOW_HOURS`]. Files that were added in that time offset the removed ones.
+
+use jiff::{SignedDuration, Timestamp};
+
+use super::context::State;
+use crate::kinds::MigrateMode;
+use crate::kinds::copyrule::FOR_RULE;
+use crate::kinds::datamigrate::{FollowStatus, RECENTLY_REMOVED, RecentRemovals, Removed};
+use crate::reason::Reason;
+use crate::transfer::{Changes, MirrorRules, Refusal};
+
+/// The advice that messages give about files in tables that Fluvial did not write.
+pub(super) const DELETE_FOREIGN: &str = "--delete-foreign removes them, and lists them with --dry-run";
+const WINDOW_HOURS: i64 = 6;
+
+/// The rules for the operation's next pass.
+pub(super) fn of(state: &State<'_>) -> MirrorRules {
+    let (operation, spec) = (state.inputs.operation, &state.inputs.operation.spec);
+    let inherited = || operation.metadata.annotations.get(RECENTLY_REMOVED)?.parse().ok();
+    let own = || recently_removed(state, operation.target().unwrap_or_default());
+    MirrorRules {
+        max_delete: spec.max_delete,
+        recently_removed: inherited().unwrap_or_else(own),
+        allow_empty: spec.allow_empty,
+        keep_foreign: spec.keep_foreign,
+        delete_before: spec.delete_before,
+        delete_foreign: spec.delete_foreign,
+        accepts_later_commits: spec.mode == MigrateMode::Cutover && spec.allow_left_out,
+        // A follower with several targets runs its passes as parts, which have the annotation `RECENTLY_REMOVED`.
+        defers_doubtful: spec.follow.is_some()
+            || [FOR_RULE, RECENTLY_REMOVED].iter().any(|it| operation.metadata.annotations.contains_key(*it)),
+    }
+}
+
+/// How many recent removals in a Storage count against the deletion limit of a follower's next pass.
+pub(super) fn recently_removed(state: &State<'_>, storage: &str) -> u64 {
+    let recent = state.status.follow.iter().flat_map(|follow| &follow.removals).filter(|it| it.storage == storage);
+    let counted = recent.flat_map(|it| it.hours.iter().filter(|hour| it.stopped || is_recent(hour, state.inputs.now)));
+    counted.map(|hour| hour.files).sum()
+}
+
+fn is_recent(hour: &Removed, now: Timestamp) -> bool {
+    now.duration_since(hour.time) < SignedDuration::from_hours(WINDOW_HOURS)
+}
+
+/// Updates a follower's count of recent removals after a pass has ended with `reason`.
+pub(super) fn record(
+    follow: &mut FollowStatus,
+    storage: &str,
+    reason: &Reason,
+    changes: Option<Changes>,
+    now: Timestamp,
+) {
+    let at = follow.removals.iter().position(|it| it.storage == storage);
+    let mut recent = at.map_or_else(
+        || RecentRemovals { storage: storage.to_owned(), ..RecentRemovals::default() },
+        |at| follow.removals.remove(at),
+    );
+    match (reason, changes) {
+        (Reason::TooManyDeletions | Reason::SourceEmpty, _) if !recent.stopped => {
+            recent.hours.retain(|hour| is_recent(hour, now));
+            recent.stopped = true;
+        }
+        // A pass has succeeded again, so the user has allowed the removals or the files are back.
+        (Reason::Synced, _) if recent.stopped => recent.hours.clear(),
+        (Reason::Synced | Reason::Incomplete, Some(changes)) if !recent.stopped => {
+            let (added, removed) = (changes.added, changes.lost());
+            recent.hours.retain(|hour| is_recent(hour, now));
+            let mut grown = added.saturating_sub(removed);
+            for hour in &mut recent.hours {
+                (hour.files, grown) = (hour.files.saturating_sub(grown), grown.saturating_sub(hour.files));
+            }
+            let files = removed.saturating_sub(added);
+            match recent.hours.last_mut() {
+                Some(last) if now.duration_since(last.time) < SignedDuration::from_hours(1) => last.files += files,
+                _ => recent.hours.push(Removed { time: now, files }),
+            }
+            recent.hours.retain(|hour| hour.files > 0);
+        }
+        _ => {}
+    }
+    if !recent.hours.is_empty() {
+        follow.removals.insert(at.unwrap_or(follow.removals.len()), recent);
+    }
+}
+
+/// The reason and message of a pass that breaks its rules.
+pub(super) fn refusal(rules: &MirrorRules, plan: &Changes) -> Option<(Reason, String)> {
+    rules.refusal(plan).map(|refusal| explain(refusal, rules, plan))
+}
+
+pub(super) fn explain(refusal: Refusal, rules: &MirrorRules, plan: &Changes) -> (Reason, String) {
+    let limit = rules.max_delete.map_or_else(|| "half".to_owned(), |max| format!("the {max} allowed"));
+    let together = rules.with_recent(plan);
+    let needed = plan.removed.max(together.removed);
+    let too_many = |Changes { removed, previous_files, .. }: &Changes, when: &str| {
+        let what = format!(
+            "{removed} of the copy's {previous_files} files have left the source{when}, which is more than {limit}"
+        );
+        (Reason::TooManyDeletions, format!("{what}; to remove them, use --max-delete {needed}"))
+    };
+    match refusal {
+        Refusal::EmptySource => {
+            let message = format!(
+                "the source has no files, and the copy has {}; if the source is on a volume, mount it; to empty the copy, \
+                 use --allow-empty, since --max-delete alone does not allow that",
+                plan.previous_files
+            );
+            (Reason::SourceEmpty, message)
+        }
+        Refusal::TooManyDeletions => too_many(plan, ""),
+        Refusal::TooManyRecentDeletions => {
+            too_many(&together, &format!(" over several passes, {} of them already removed", rules.recently_removed))
+        }
+        Refusal::ForeignFiles => {
+            let message = format!(
+                "the target has files that Fluvial did not write at {} of the source's paths; move them away, choose another \
+                 --path, or sync without --keep-foreign to replace them",
+                plan.replaced_foreign + plan.taken_over
+            );
+            (Reason::ForeignFiles, message)
+        }
+    }
+}
+
+/// Remarks for a result message about files that Fluvial did not write, and about postponed removals. Each starts with
+/// a separator.
+pub(super) fn remarks(done: &Changes) -> String {
+    let counts = [
+        (done.replaced_foreign, "replaced that Fluvial did not write"),
+        (done.taken_over, "taken over that Fluvial did not write"),
+        (done.held_back, "not removed until every file is copied"),
+        (done.removed_foreign, "that Fluvial did not write removed from tables"),
+    ];
+    counted(counts) + &table_remarks(done)
+}
+
+fn counted<'a>(counts: impl IntoIterator<Item = (u64, &'a str)>) -> String {
+    counts.into_iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("; {count} {what}")).collect()
+}
+
+/// Remarks for a result or a plan about tables that need the user's attention.
+fn table_remarks(changes: &Changes) -> String {
+    let needed = changes.removed + changes.doubtful;
+    let doubtful =
+        format!("files have left tables at the source and stay in the copy until a sync has --max-delete {needed}");
+    let stopped =
+        format!("tables get no files, because they have commits that Fluvial did not write: {DELETE_FOREIGN}");
+    let foreign = format!(
+        "files that Fluvial did not write are inside tables or marked directories, where readers see them: {DELETE_FOREIGN}"
+    );
+    let of_others = if changes.stopped_tables > 0 {
+        (changes.stopped_tables, &*stopped)
+    } else {
+        (changes.foreign_in_tables, &*foreign)
+    };
+    counted([(changes.doubtful, &*doubtful), of_others])
+}
+
+/// Like [`remarks`], for a plan. `failed` is the number of files that are already known to fail.
+pub(super) fn plan_remarks(plan: &Changes, failed: u64) -> String {
+    let counts = [
+        (plan.replaced_foreign, "would be replaced that Fluvial did not write"),
+        (plan.taken_over, "that Fluvial did not write would be taken over if equal, or else replaced"),
+        (if failed > 0 { plan.removed } else { 0 }, "would not be removed until every file is copied"),
+        (plan.removed_foreign, "that Fluvial did not write would be removed from tables"),
+    ];
+    counted(counts) + &table_remarks(plan)
+}
+
+/// Names the first tables that cannot be relocated, and why.
+pub(super) fn table_problems(state: &State<'_>) -> Option<String> {
+    let mut all = state.status.tables.iter().filter_map(|it| Some(format!("{:?} ({})", it.path, it.problem.as_ref()?)));
+    let first = all.by_ref().take(5).collect::<Vec<_>>().join(", ");
+    if first.is_empty() {
+        return None;
+    }
+    let more = if all.next().is_some() { ", …" } else { "" };
+    Some(first + more)
+}
+
+/// Why a cutover must not switch, if some of its tables cannot be relocated.
+pub(super) fn table_refusal(state: &State<'_>) -> Option<(Reason, String)> {
+    let spec = &state.inputs.operation.spec;
+    if !spec.relocate_tables || spec.allow_left_out {
+        return None;
+    }
+    let problems = table_problems(state)?;
+    let advice = "mend them at the source, or relocate only the others with --allow-left-out";
+    Some((Reason::NotRelocated, format!("these tables cannot be relocated: {problems}; {advice}")))
+}

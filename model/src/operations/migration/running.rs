@@ -1,0 +1,176 @@
+//! ③⑧ Tracks an assigned pass: its progress, its cancellation, and the loss of its agent.
+
+use jiff::SignedDuration;
+
+use super::context::{Inputs, Next, State};
+use super::{buckets, external, follow, outage, space};
+use crate::copies::home_state;
+use crate::kinds::{OperationPhase, Progress};
+use crate::protocol::desired::{MigrateWork, Relay, Task};
+use crate::protocol::report::{MigratePhase, MigrateReport, Problem};
+use crate::reason::Reason;
+use crate::routing::route;
+
+/// How long a dry run or a check may fail to start before it is given up. A relay needs a moment to come up, but a
+/// store may be gone for good.
+const PATIENCE: SignedDuration = SignedDuration::from_secs(30);
+
+pub(super) const STOPPED_RELOCATION: &str =
+    "the dataset was cut over, but its tables may still read the old place: run the cutover again to relocate them";
+
+/// The work with the current addresses and Secrets of its relay, sources and target.
+pub(super) fn refreshed(inputs: &Inputs<'_>, work: &MigrateWork) -> MigrateWork {
+    let relay = |known: &Relay| Relay {
+        cluster: known.cluster.clone(),
+        address: route::address(&known.cluster, inputs.clusters).to_owned(),
+    };
+    let reads_old_sources = inputs.operation.spec.undo || inputs.operation.spec.old_source;
+    let is_import = external::source(inputs.operation).is_some();
+    let dataset = if is_import || reads_old_sources { None } else { inputs.dataset };
+    let sources = dataset.and_then(|dataset| route::refreshed_sources(&work.sources, dataset, inputs.storages));
+    let storage = inputs.operation.target().and_then(|name| inputs.storages.get(name));
+    MigrateWork {
+        relay: work.relay.as_ref().map(relay),
+        sources: sources.unwrap_or_else(|| work.sources.clone()),
+        target: buckets::with_options(&inputs.operation.spec, route::refreshed_target(&work.target, storage)),
+        ..work.clone()
+    }
+}
+
+/// Returns the final report of a pass that has ended without being cancelled. Otherwise `Err` says what to do next.
+pub(super) fn result(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Result<MigrateReport, Next> {
+    let (inputs, stop) = (state.inputs, state.is_stopping());
+    let keep = |cancel| Next::Assign(cluster.to_owned(), Box::new(MigrateWork { cancel, ..work.clone() }));
+    if stop && (work.is_dry_run() || *work.task() == Task::Check) {
+        return Err(state.cancel(if work.writes_tables() { STOPPED_RELOCATION } else { "stopped" }));
+    }
+    // An estimate stays Pending, so that it uses no slot and no budget.
+    state.status.operation.phase = if work.is_dry_run() { OperationPhase::Pending } else { OperationPhase::Executing };
+    if let Some(message) = removed_cluster(&inputs, cluster, work, stop) {
+        // A mirror stays, so record the interruption. An unfinished new copy is removed by its agent when the work is
+        // unassigned.
+        interrupt_mirror(state, work, !work.is_dry_run());
+        let phase = if stop { OperationPhase::Cancelled } else { OperationPhase::Failed };
+        (state.status.passes.ended, state.status.passes.estimated) = (work.pass_number(), false);
+        return Err(if stop {
+            state.finish(phase, Reason::ClusterRemoved, &message)
+        } else {
+            follow::end_pass(state, phase, Reason::ClusterRemoved, &message)
+        });
+    }
+    let is_current = |report: &&MigrateReport| report.pass == work.pass_number() && !report.is_elsewhere(&work.target);
+    let report = inputs.report.filter(is_current);
+    let has_ended = report.is_some_and(|it| matches!(it.phase, MigratePhase::Done | MigratePhase::Failed));
+    if outage::is_abandoned(state, cluster, work) && (stop || !has_ended) {
+        // The pass's progress is unknown, so assume that it has written to the mirror.
+        interrupt_mirror(state, work, true);
+        (state.status.passes.ended, state.status.passes.estimated) = (work.pass_number(), false);
+        let message = format!("its pass was given up, because cluster {cluster} is Unreachable");
+        return Err(if stop {
+            state.cancel(&message)
+        } else {
+            follow::end_pass(state, OperationPhase::Failed, Reason::AgentUnreachable, &message)
+        });
+    }
+    let Some(report) = report else {
+        state.status.operation.message = format!("waiting for the agent of {cluster}");
+        outage::note_problem(state, cluster, work, None);
+        return Err(keep(stop || (work.cancel && work.updates_mirror())));
+    };
+    if report.progress != Progress::default() && !work.is_dry_run() {
+        state.status.operation.progress = report.progress.clone();
+    }
+    let problem = report.problem.as_ref();
+    if let Some((phase, message)) = not_cleaned_up(work, problem, stop) {
+        interrupt_mirror(state, work, true);
+        return Err(state.finish(phase, Reason::NotCleanedUp, &message));
+    }
+    let cannot_begin = (work.is_dry_run() || (*work.task() == Task::Check && report.progress.files_total == 0))
+        && problem.is_some()
+        && work.pass.as_ref().is_some_and(|pass| inputs.now.duration_since(pass.assigned) > PATIENCE);
+    Err(match report.phase {
+        MigratePhase::Done | MigratePhase::Failed if !stop && !work.cancel => return Ok(report.clone()),
+        _ if cannot_begin => return Ok(MigrateReport { phase: MigratePhase::Failed, ..report.clone() }),
+        MigratePhase::Discarded if !stop && work.updates_mirror() => {
+            interrupt_mirror(state, work, report.kept);
+            space::collect(state, cluster, work);
+            (state.status.passes.ended, state.status.passes.estimated) = (work.pass_number(), false);
+            Next::Continue
+        }
+        MigratePhase::Discarded => discarded(state, work, report),
+        // Keep the failure reason until the copy is removed.
+        _ if work.cancel && !stop => keep(true),
+        phase => {
+            state.status.operation.reason = phase_reason(phase, stop);
+            let problem = if stop { problem } else { inputs.not_served.or(problem) };
+            state.status.operation.message =
+                problem.map_or_else(String::new, |p| format!("{}: {}", p.reason, p.message));
+            outage::note_problem(state, cluster, work, problem);
+            let is_futile = outage::is_obsolete(state, work) || outage::gives_up_sources(state, work);
+            keep(stop || is_futile || space::should_restart(state, work, report))
+        }
+    })
+}
+
+/// A message that names the pass's agent or relay cluster, if that cluster was removed and so will send no more
+/// reports.
+fn removed_cluster(inputs: &Inputs<'_>, cluster: &str, work: &MigrateWork, stop: bool) -> Option<String> {
+    if !inputs.clusters.contains_key(cluster) {
+        return Some(format!("cluster {cluster}, whose agent was running the operation, was removed"));
+    }
+    let gone = work.relay.as_ref().filter(|relay| !stop && !inputs.clusters.contains_key(&relay.cluster))?;
+    Some(format!("cluster {}, through whose agent the sources were read, was removed", gone.cluster))
+}
+
+fn discarded(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Next {
+    if matches!(work.task(), Task::Mirror { .. }) {
+        interrupt_mirror(state, work, report.kept);
+        return state.cancel("stopped; the copy stays, and the next sync continues it");
+    }
+    if let Some(continued) = state.home_of(work) {
+        home_state::retired(continued);
+    }
+    if state.is_stopping() {
+        return state.cancel("stopped, and its partial output was removed");
+    }
+    let (reason, message) = (state.status.operation.reason.clone(), state.status.operation.message.clone());
+    state.fail(reason, &message)
+}
+
+/// Records that a pass over a mirror ended early. If this operation created the mirror and never wrote to it, the
+/// mirror is removed from the catalog.
+pub(super) fn interrupt_mirror(state: &mut State<'_>, work: &MigrateWork, has_written: bool) {
+    if !matches!(work.task(), Task::Mirror { .. }) {
+        return;
+    }
+    let operation = &state.inputs.operation.metadata.uid;
+    let Some(home) = state.home_of(work) else { return };
+    if has_written {
+        home_state::may_have_changed(home);
+    } else if home.root.is_empty() && home.operation == *operation {
+        let unused = home.clone();
+        state.known.homes.retain(|home| *home != unused);
+    }
+}
+
+/// The final phase and message of an operation whose agent has given up removing its partial output. `None` otherwise.
+pub(crate) fn not_cleaned_up(
+    work: &MigrateWork,
+    problem: Option<&Problem>,
+    stop: bool,
+) -> Option<(OperationPhase, String)> {
+    let why = &problem.filter(|problem| problem.reason == Reason::NotCleanedUp)?.message;
+    let phase = if stop { OperationPhase::Cancelled } else { OperationPhase::Failed };
+    Some((phase, format!("stopped, but its output may remain at {}: {why}", work.target.uri)))
+}
+
+/// Maps the agent's phase to a status reason.
+pub(crate) const fn phase_reason(phase: MigratePhase, stop: bool) -> Reason {
+    match phase {
+        _ if stop => Reason::Cancelling,
+        MigratePhase::Planning => Reason::Planning,
+        MigratePhase::Copying => Reason::Copying,
+        MigratePhase::Verifying => Reason::Verifying,
+        MigratePhase::Done | MigratePhase::Failed | MigratePhase::Discarded => Reason::CuttingOver,
+    }
+}

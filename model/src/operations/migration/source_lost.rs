@@ -1,0 +1,258 @@
+//! ③ A cutover whose source is gone or damaged. A copy is read in full and then becomes the source, with either its own
+//! version or the version that the operation names.
+//!
+//! Invariants: the old source is never written, so it loses nothing if it returns; if some copy has a later version,
+//! that version is kept, so that no sync from the new source destroys it.
+
+use super::context::{Next, State};
+use super::{check, cutover, going_back, preconditions};
+use crate::copies::{claims, kept, versions};
+use crate::datasets::dataset_controller::{derive_size_texts, rescan};
+use crate::file_report::FileReason;
+use crate::kinds::datamigrate::{CheckResult, CheckedCopy};
+use crate::kinds::dataset::history::Version;
+use crate::kinds::dataset::scanned;
+use crate::kinds::{Dataset, DatasetStatus, Home, HomeState, MigrateVerify, OperationPhase, Storage};
+use crate::reason::Reason;
+use crate::uri::Uri;
+
+pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
+    let (inputs, spec) = (state.inputs, &state.inputs.operation.spec);
+    if let Some(engine) = state.known.engines.iter().find(|engine| engine.source) {
+        return state.fail(
+            Reason::Unsupported,
+            &format!("{} holds the dataset's files: create a dataset on a copy", engine.name),
+        );
+    }
+    if let Some(rollback) = &state.known.rollback {
+        let message = format!("it is rolled back to version {}: release that first", rollback.version);
+        return state.fail(Reason::RolledBack, &message);
+    }
+    let (home, version) = match choose(state, dataset) {
+        Ok(chosen) => chosen,
+        Err(next) => return next,
+    };
+    if let Err(next) = check_source_is_lost(state, dataset, &home, &version) {
+        return next;
+    }
+    let Some((storage, uri)) = inputs.storages.get(&home.storage).zip(Uri::parse(&home.uri).ok()) else {
+        return state.fail(Reason::StorageNotFound, &format!("there is no Storage {}", home.storage));
+    };
+    state.status.version = Some(version.number);
+    if spec.common.dry_run {
+        let back = if version.has_root(&home.root) { "" } else { "go back, " };
+        let (storage, version) = (&home.storage, describe(&home, &version));
+        let message =
+            format!("planned only: {uri} in {storage} would {back}be verified, and become the source with {version}");
+        return state.finish(OperationPhase::Complete, Reason::DryRun, &message);
+    }
+    if let Some(pass) = home.keeping.pass.as_ref().filter(|name| **name != inputs.operation.metadata.name) {
+        return state.wait(format!("waiting until {pass} has stopped its pass over the copy in {}", home.storage));
+    }
+    if state.known.homes.iter().any(|home| home.claim.caught_up) {
+        // The restored hub has caught up with these copies, and this cutover shows that the user wants to continue with
+        // this hub.
+        let homes = state.known.homes.iter_mut();
+        homes.filter(|home| home.claim.caught_up).for_each(|home| claims::take_over(home, inputs.now));
+        return state.wait("taking over the copies that were ahead of the restored hub".to_owned());
+    }
+    if let Err(next) = preconditions::check_claim(state, &home) {
+        return next;
+    }
+    if state.status.copies.is_empty() {
+        let (storage, uri) = (home.storage.clone(), home.uri.clone());
+        state.status.copies.push(CheckedCopy { storage, uri, ..CheckedCopy::default() });
+    }
+    if !version.has_root(&home.root) {
+        return going_back::begin(state, dataset, &home, storage, &version);
+    }
+    let lost_files = match verify(state, dataset, &home) {
+        Ok(lost_files) => lost_files,
+        Err(next) => return next,
+    };
+    switch(state, dataset, (&home, storage, &uri), &version, &lost_files)
+}
+
+/// Fails the cutover if the source still answers and has files, unless the user has named a version to go back to.
+fn check_source_is_lost(state: &mut State<'_>, dataset: &Dataset, home: &Home, version: &Version) -> Result<(), Next> {
+    let inputs = state.inputs;
+    let is_settled = !inputs.operation.spec.version.is_empty() || !state.status.copies.is_empty();
+    if is_settled || state.known.source_problem().is_some() || dataset.sources().is_empty() {
+        return Ok(());
+    }
+    if let Some(why) = rescan::scan_first(&mut state.status.operation, &mut state.known, inputs.clusters, inputs.now) {
+        return Err(state.wait(why));
+    }
+    if rescan::problem(&state.known, inputs.clusters).is_some() || state.known.files == 0 {
+        return Ok(());
+    }
+    let advice = match state.known.protection.as_ref().and_then(|protection| protection.alarm.clone()) {
+        Some(alarm) => alarm,
+        None => format!(
+            "if they are damaged, name the version to go back to, as in `fluvial cutover {}@{} --to {} --source-lost`; if they \
+             are good, cut over without --source-lost, which copies the latest changes first",
+            dataset.metadata.name, version.number, home.storage
+        ),
+    };
+    let message = format!("its source can be listed, and has {} files; {advice}", state.known.files);
+    Err(state.fail(Reason::SourceNotLost, &message))
+}
+
+/// Reads the whole copy and repairs it. If files remain lost and the user accepts that, returns a remark about them for
+/// the result message.
+fn verify(state: &mut State<'_>, dataset: &Dataset, home: &Home) -> Result<String, Next> {
+    let operation = state.inputs.operation;
+    let checked = check::check(state, dataset, home, MigrateVerify::ReadBack, true)?;
+    let (name, report) = (&operation.metadata.name, checked.report.clone().unwrap_or_default());
+    state.status.operation.report = checked.report.clone().filter(|report| report.failed > 0);
+    let advice = match checked.result {
+        CheckResult::Intact => None,
+        CheckResult::Damaged if operation.spec.allow_left_out => None,
+        CheckResult::Damaged => Some(format!(
+            "`fluvial op report {name}` lists the lost files; go on without them with --allow-left-out, or choose another copy \
+             with --to"
+        )),
+        CheckResult::NotChecked => Some("choose another copy with --to".to_owned()),
+    };
+    if let Some(advice) = advice {
+        let message = format!("{}; the dataset's source is unchanged: {advice}", check::describe(&checked));
+        return Err(state.fail(checked.result.reason(), &message));
+    }
+    let excluded = state.status.excluded.as_ref().map_or(0, Vec::len) as u64;
+    if report.count(FileReason::Foreign) + report.count(FileReason::Different) > excluded {
+        let message = "the copy has too many other or damaged files to leave out of the dataset; move them away";
+        return Err(state.fail(Reason::ForeignFiles, message));
+    }
+    Ok(match report.failed {
+        0 => String::new(),
+        _ => format!("; lost and left out: {}; `fluvial op report {name}` lists them", report.line()),
+    })
+}
+
+/// Makes the verified copy the source.
+fn switch(
+    state: &mut State<'_>,
+    dataset: &Dataset,
+    (home, storage, uri): (&Home, &Storage, &Uri),
+    version: &Version,
+    lost_files: &str,
+) -> Next {
+    let excluded = state.status.excluded.clone().unwrap_or_default();
+    state.status.root = Some(home.root.clone());
+    let mut status = cutover::switched(state, dataset, storage, uri, &excluded);
+    if let Err(next) = cutover::check_mounts(state, dataset, &status) {
+        return next;
+    }
+    let later = keep_later_version(&mut status, version);
+    versions::switch_to(&mut status, version.number, state.inputs.now);
+    derive_size_texts(&mut status);
+    // The scan results of the old source no longer apply.
+    status
+        .conditions
+        .retain(|condition| ![scanned::CONDITION, rescan::AWAITING_FILES].contains(&condition.kind.as_str()));
+    (status.scanned_root, status.source_outage, status.report) = (Some(home.root.clone()), None, None);
+    status.observed_generation = dataset.metadata.generation;
+    status.homes.iter_mut().filter(|it| it.id() == home.id()).for_each(claims::outdate);
+    if let Some(protection) = &mut status.protection {
+        // The user has chosen this version, so the other copies are updated to it without raising an alarm.
+        (protection.version, protection.files) = (version.number, version.files);
+        (protection.previous, protection.peak, protection.alarm) = (0, None, None);
+        protection.tasks.retain(|task| task.running);
+    }
+    state.known = status;
+    let message = format!(
+        "the dataset now reads from {uri}, which was verified and has {}{lost_files}{later}; later changes at the old source are \
+         not in it; if that returns, `fluvial verify {} --old-source` lists them",
+        describe(home, version),
+        dataset.metadata.name
+    );
+    (state.status.passes.result, state.status.operation.scan) = (Some(message), None);
+    cutover::await_scan(state)
+}
+
+/// Describes a version for messages, with the last time at which the sources were known to have it.
+fn describe(home: &Home, version: &Version) -> String {
+    let time =
+        version.replaced_time.map_or(version.time, |replaced| replaced.min(home.verified_time).max(version.time));
+    let files = if version.files == 1 { "file" } else { "files" };
+    format!("{} of {time:.0} ({} {files})", kept::label(version), version.files)
+}
+
+/// Chooses the copy that becomes the source, and the version that it must have. The copy is the one that the operation
+/// names or has already begun with, and otherwise the best candidate.
+fn choose(state: &mut State<'_>, dataset: &Dataset) -> Result<(Home, Version), Next> {
+    let (inputs, begun) = (state.inputs, state.status.copies.first().cloned());
+    let (operation, name) = (inputs.operation, &dataset.metadata.name);
+    let reference = match state.status.version {
+        Some(number) if begun.is_some() || !operation.spec.version.is_empty() => number.to_string(),
+        _ => operation.spec.version.clone(),
+    };
+    let named = match state.known.resolve_at(&reference, inputs.now).cloned() {
+        _ if reference.is_empty() => None,
+        Ok(version) => Some(version),
+        Err(why) => return Err(state.fail(Reason::NoSuchVersion, &format!("dataset \"{name}\" {why}"))),
+    };
+    let path = operation.spec.to.storage.as_ref().map_or("", |to| to.path.trim_matches('/'));
+    let is_named = |home: &Home| {
+        operation.target().is_none_or(|storage| storage == home.storage)
+            && (path.is_empty() || home.uri.ends_with(&format!("/{path}")))
+            && begun.as_ref().is_none_or(|copy| (&copy.storage, &copy.uri) == (&home.storage, &home.uri))
+    };
+    let mut successors = dataset.successors();
+    successors.retain(|(home, _)| is_named(home));
+    if let Some(version) = &named {
+        if !state.known.homes.iter().any(|home| home.has_files_of(version)) {
+            let message = format!(
+                "no copy has kept {}: `fluvial dataset versions {name}` lists the restore points",
+                kept::label(version)
+            );
+            return Err(state.fail(Reason::VersionGone, &message));
+        }
+        successors.sort_by_key(|(home, _)| (!home.supplies(version), !version.has_root(&home.root), !home.mirror));
+    }
+    if let Some((home, own)) = successors.first() {
+        if named.is_none() && !own.has_root(&home.root) {
+            let (storage, number) = (&home.storage, own.number);
+            let message = format!(
+                "a failed pass has left the copy in {storage} between two versions; to go back to the last whole one, and lose \
+                 what that pass wrote, run `fluvial cutover {name}@{number} --to {storage} --source-lost`"
+            );
+            return Err(state.fail(Reason::NoCopy, &message));
+        }
+        return Ok((Home::clone(home), named.unwrap_or_else(|| Version::clone(own))));
+    }
+    let others = state.known.homes.iter().filter(|home| is_named(home) && home.state != HomeState::Removing);
+    let why = |home: &Home| match &home.claim.conflict {
+        _ if dataset.has_source_in(home) => format!("the copy in {} is the source already", home.storage),
+        Some(conflict) if home.outage.is_none() => conflict.clone(),
+        _ => format!("the copy in {} is {}", home.storage, home.state_name().to_lowercase()),
+    };
+    let reasons: Vec<String> = others.map(why).collect();
+    let place = operation.target().map_or("any Storage".to_owned(), |name| format!("Storage {name}"));
+    let message = if reasons.is_empty() { format!("the dataset has no copy in {place}") } else { reasons.join("; ") };
+    Err(state.fail(Reason::NoCopy, &message))
+}
+
+/// If some copy has a later version than the new source, keeps the latest such version. Returns a remark for the result
+/// message.
+fn keep_later_version(status: &mut DatasetStatus, taken: &Version) -> String {
+    let is_later = |version: &&Version| {
+        version.number != taken.number && (version.number == status.version || version.time > taken.time)
+    };
+    let holders = |version: &Version| -> Vec<&str> {
+        let homes = status.homes.iter().filter(|home| version.roots().any(|root| home.holds_whole(root)));
+        homes.map(|home| home.storage.as_str()).collect()
+    };
+    let held = status.versions.iter().rev().filter(is_later).find(|version| !holders(version).is_empty());
+    let Some((later, storages)) = held.map(|version| (version.clone(), holders(version).join(", "))) else {
+        if status.version == taken.number {
+            return String::new();
+        }
+        return format!("; version {} was only at the old source", status.version);
+    };
+    let outcome = match going_back::keep(status, &later, "before-cutover") {
+        Ok(how) => format!("is kept {how}"),
+        Err(why) => format!("could not be tagged: {why}"),
+    };
+    format!("; the copy in {storages} has the later version {}, which {outcome}", later.number)
+}

@@ -1,0 +1,43 @@
+//! ③ Frees space for a pass that is blocked because the mirror's Storage is full.
+//!
+//! Set-aside files are removed only between passes, and a pass keeps the rules that it began with. So when an `untag`
+//! or `deleteBefore` would help, the pass is stopped, the unneeded files are removed, and a new pass starts.
+
+use super::context::State;
+use crate::copies::kept;
+use crate::kinds::dataset::Maintenance;
+use crate::manifest::short_hash;
+use crate::protocol::desired::{MigrateWork, Task};
+use crate::protocol::report::MigrateReport;
+use crate::reason::Reason;
+
+/// Whether a pass is blocked for lack of space, and a new pass would have more space.
+pub(super) fn should_restart(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> bool {
+    let Task::Mirror { rules, .. } = work.task() else { return false };
+    let is_full = report.problem.as_ref().is_some_and(|problem| problem.retrying && problem.reason == Reason::NoSpace);
+    let removes_first_now = state.inputs.operation.spec.delete_before && !rules.delete_before;
+    is_full && work.updates_mirror() && (removes_first_now || fewer_roots(state, work).is_some())
+}
+
+/// The versions that the pass still has to keep. `None` unless they are fewer than the pass was told to keep.
+fn fewer_roots(state: &mut State<'_>, work: &MigrateWork) -> Option<Vec<String>> {
+    let (keep, home) = (work.keep()?, state.home_of(work)?.clone());
+    // The version that the pass replaces is still the latest one. That is a reason to keep it only if the pass takes
+    // the mirror back to an earlier version.
+    let is_superseded = |root: &str| root == home.root && state.status.version.is_none();
+    let mut roots = keep.roots.clone();
+    roots.retain(|root| {
+        kept::is_requested(&state.known, &home, root) || (kept::is_latest(&state.known, root) && !is_superseded(root))
+    });
+    (roots != keep.roots).then_some(roots)
+}
+
+/// After a pass was stopped, asks its agent to remove the set-aside files that no version needs any more. The next pass
+/// waits for the removal.
+pub(super) fn collect(state: &mut State<'_>, cluster: &str, work: &MigrateWork) {
+    let (roots, now) = (fewer_roots(state, work), state.inputs.now);
+    let Some((home, roots)) = state.home_of(work).zip(roots) else { return };
+    kept::retain(home, &roots);
+    let id = short_hash(&format!("{} {roots:?} {now}", home.id()), 16);
+    home.keeping.maintenance = Some(Maintenance { id, cluster: cluster.to_owned(), roots, ..Maintenance::default() });
+}

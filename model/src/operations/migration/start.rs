@@ -1,0 +1,477 @@
+//! ③ Starts a pass: chooses its route, asks the agent for an estimate if one is needed, prices the pass, and checks the
+//! limits.
+
+use super::context::{Next, State, failure};
+use super::{buckets, cheapest, external, follow, outage, readers, rules};
+use crate::datasets::dataset_controller::rescan;
+use crate::display::human_bytes;
+use crate::kinds::copyrule::FOR_RULE;
+use crate::kinds::datamigrate::MigratePlan;
+use crate::kinds::{Dataset, MigrateMode, MigrateVerify, OperationPhase, Progress, Storage};
+use crate::operations::{chosen_version, hold_up};
+use crate::protocol::desired::{DatasetKey, MigrateWork, Pass, Relocation, Task};
+use crate::protocol::features;
+use crate::protocol::preconditions::FolderCheck;
+use crate::protocol::report::MigrateReport;
+use crate::reason::Reason;
+use crate::routing::bandwidth;
+use crate::routing::pricing::{Prices, Rate};
+use crate::routing::route::{self, NoRoute, Route, Source};
+use crate::tenancy::budget::{self};
+use crate::tenancy::{folders, residency};
+use crate::transfer::{Changes, Payload, Traffic};
+use crate::uri::Uri;
+
+/// The note in a plan that counts every file, although the target already has some of them.
+pub(super) const UPPER_BOUND: &str = "at most: the files that the target has already are not transferred";
+
+/// A pass that is yet to be routed.
+pub(super) struct Request<'a> {
+    pub(super) dataset: &'a Dataset,
+    pub(super) target: &'a Storage,
+    pub(super) uri: Uri,
+    pub(super) task: Task,
+    pub(super) verify: MigrateVerify,
+}
+
+/// Whether a cluster's agent supports passes. An older agent can only make a new copy.
+pub(super) fn knows_passes(state: &State<'_>, cluster: &str) -> bool {
+    state.inputs.clusters.get(cluster).is_some_and(|cluster| features::supports(cluster, features::SYNC))
+}
+
+/// Starts a pass that copies from the best of `sources`. If the pass needs an estimate first, starts the estimate
+/// instead.
+pub(super) fn copy(state: &mut State<'_>, request: &Request<'_>, sources: &[Source]) -> Next {
+    let spec = &state.inputs.operation.spec;
+    if !spec.storage_class.is_empty() && !request.uri.is_object_store() {
+        let message =
+            format!("{} is not in an object store, so it has no storage class {}", request.uri, spec.storage_class);
+        return state.fail(Reason::Invalid, &message);
+    }
+    let prices = cheapest::prices(state, request.dataset, request.verify);
+    let readable = outage::readable(state, sources);
+    let best = |sources: &[Source]| cheapest::route(state, &prices, sources, request.target);
+    let routed = best(&readable).or_else(|_| best(sources));
+    let has_fallback = routed.as_ref().is_ok_and(|route| {
+        let others: Vec<Source> =
+            readable.iter().filter(|it| it.endpoints != route.source.endpoints).cloned().collect();
+        route.source.root.is_some() && route.relay.is_none() && best(&others).is_ok()
+    });
+    let route = match routed {
+        Ok(route) => route,
+        Err(none) => return wait_or_fail(state, request, none),
+    };
+    let rate = prices.rate(&route, request.target);
+    if let Err(next) = check_can_start(state, &prices, request, &route, rate) {
+        return next;
+    }
+    let PricedPass { estimate, is_priced, over_budget, max_bytes } = price(state, &prices, request, &route, rate);
+
+    let mut work = work(state, request, &route);
+    if let Some(pass) = &mut work.pass {
+        pass.max_bytes = if state.status.passes.estimated { max_bytes } else { None };
+        pass.has_fallback = has_fallback;
+        // Some storage classes have a retrieval fee, and only the listing of an estimate shows the objects' classes.
+        let may_have_fees = spec.max_cost.is_some() && work.sources.iter().any(|source| source.uri.is_object_store());
+        let restores = spec.restore_archived.is_some();
+        pass.dry_run =
+            !state.status.passes.estimated && (spec.common.dry_run || is_priced || restores || may_have_fees);
+        if pass.dry_run {
+            if !spec.common.dry_run {
+                pass.relocation = None;
+            }
+            state.wait(format!("waiting until {} has compared source and target", route.executor));
+            return Next::Assign(route.executor, Box::new(work));
+        }
+    }
+    let broken_rule = match (&request.task, &estimate) {
+        (Task::Mirror { rules: mirror_rules, .. }, Some(changes)) => rules::refusal(mirror_rules, changes),
+        _ => None,
+    };
+    let refusal = broken_rule.or(over_budget.map(|why| (Reason::OverBudget, why)));
+    if spec.common.dry_run {
+        return finish_dry_run(state, request, estimate, refusal);
+    }
+    match refusal {
+        Some((reason, message)) => follow::end_pass(state, OperationPhase::Failed, reason, &message),
+        None => assign(state, &route, work),
+    }
+}
+
+/// Handles a pass that has no route. The operation waits if a route may appear later, and fails otherwise.
+fn wait_or_fail(state: &mut State<'_>, request: &Request<'_>, none: NoRoute) -> Next {
+    let inputs = state.inputs;
+    match none {
+        NoRoute { reasons, may_change: true, .. } => {
+            hold_up::wait_for_agent(&mut state.status.operation, &reasons, inputs.now);
+            Next::Idle
+        }
+        NoRoute { missing_grant: Some(why), .. } if state.status.operation.started_time.is_some() => {
+            residency::record_refusal(&mut state.status.operation, &why, inputs.now);
+            state.wait(why)
+        }
+        NoRoute { reasons, .. } => {
+            // The Storage may have been created before its cluster.
+            let reason = if inputs.clusters.contains_key(&request.target.spec.cluster) {
+                Reason::NoRoute
+            } else {
+                Reason::ClusterNotFound
+            };
+            follow::fail_unless_begun(state, reason, &reasons.join("; "))
+        }
+    }
+}
+
+/// Holds back a routed pass whose agent is too old, that needs a scan first, that does not fit into its Storage, or
+/// that will soon have a cheaper copy to read.
+fn check_can_start(
+    state: &mut State<'_>,
+    prices: &Prices<'_>,
+    request: &Request<'_>,
+    route: &Route,
+    rate: Rate,
+) -> Result<(), Next> {
+    let inputs = state.inputs;
+    if state.chosen.is_some()
+        && let Some(why) = chosen_version::too_old(&route.executor, inputs.clusters)
+    {
+        return Err(state.wait(why));
+    }
+    let is_direct = route.relay.is_none() && route.source.maybe_shared;
+    if is_direct
+        && folders::needs_scan(request.dataset, &route.executor, inputs.clusters)
+        && let Some(why) =
+            rescan::scan_first(&mut state.status.operation, &mut state.known, inputs.clusters, inputs.now)
+    {
+        return Err(state.wait(why));
+    }
+    if let Some(message) = lacks_room(state, request) {
+        return Err(follow::end_pass(state, OperationPhase::Failed, Reason::NoSpace, &message));
+    }
+    if let Some(why) = cheapest::reason_to_wait(state, prices, rate, request.target) {
+        return Err(state.wait(why));
+    }
+    Ok(())
+}
+
+/// The results of pricing a pass that decide whether and how the pass runs.
+struct PricedPass {
+    /// The changes that an agent has estimated for this route, if any.
+    estimate: Option<Changes>,
+    /// Whether a Link or a Storage has a price for any part of the route.
+    is_priced: bool,
+    /// Why the plan does not stay within `maxCost`.
+    over_budget: Option<String>,
+    /// How many bytes the pass may read before it exceeds `maxCost`.
+    max_bytes: Option<u64>,
+}
+
+/// Computes the size and the cost of a pass, and stores them in `status.plan`.
+fn price(state: &mut State<'_>, prices: &Prices<'_>, request: &Request<'_>, route: &Route, rate: Rate) -> PricedPass {
+    let (inputs, spec) = (state.inputs, &state.inputs.operation.spec);
+    let mut plan = plan(request, route);
+    // An estimate is valid only for the same source and the same agent, because it depends on the agent's journal.
+    state.status.passes.estimated &=
+        state.status.plan.as_ref().is_none_or(|old| (&old.from_uri, &old.executor) == (&plan.from_uri, &plan.executor));
+    let estimate = if state.status.passes.estimated { state.status.changes } else { None };
+    let traffic = measure(state, prices, request, route, estimate, &mut plan);
+    let files = estimate.map_or(plan.files, |it| it.added + it.changed + it.renamed + it.compared + it.unchanged);
+    prices.fill(&mut plan, route, request.target, &traffic, files);
+    prices.add_archived(&mut plan, route, &traffic, spec.restore_archived.is_some());
+    prices.add_retrieval(&mut plan, route, &traffic);
+    if estimate.is_some()
+        && let Some(estimated) = &state.status.plan
+    {
+        plan.stays_behind.clone_from(&estimated.stays_behind);
+    }
+    // A price of 0 counts as priced too, because only an estimate shows how much must be read back from the target for
+    // comparison.
+    let is_priced = plan.legs.iter().any(|leg| leg.link.is_some()) || plan.requests.iter().any(|it| it.cost.is_some());
+    if is_priced && estimate.is_none() && external::source(inputs.operation).is_some() {
+        let why = state.status.passes.source_problem.as_deref().unwrap_or("its agent has not listed it");
+        plan.unpriced.push(format!("the size of {} is not known: {why}", plan.from_uri));
+        plan.cost = None;
+    }
+    let over_budget = budget::over_limit(&plan, spec.max_cost);
+    let spare = match (spec.max_cost, plan.cost) {
+        (Some(max), Some(cost)) if rate.per_gb > 0.0 => Some(max - cost),
+        _ => None,
+    };
+    #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the conversion saturates")]
+    let max_bytes = spare.map(|spare| plan.bytes.saturating_add((spare * 1e9 / rate.per_gb) as u64));
+    state.status.operation.progress =
+        Progress { bytes_total: plan.bytes, files_total: plan.files, ..Progress::default() };
+    state.status.plan = Some(plan);
+    PricedPass { estimate, is_priced, over_budget, max_bytes }
+}
+
+/// Completes a user's dry run. Its message says whether the real run would be refused, and otherwise what it would do.
+fn finish_dry_run(
+    state: &mut State<'_>,
+    request: &Request<'_>,
+    estimate: Option<Changes>,
+    refusal: Option<(Reason, String)>,
+) -> Next {
+    let refusal = refusal
+        .or_else(|| estimate.and_then(|changes| readers::refusal(state, &changes, &[])))
+        .or_else(|| rules::table_refusal(state));
+    let mut message = "planned only: nothing was copied".to_owned();
+    if let Some(why) = &state.status.passes.source_problem {
+        message += &format!("; the files could not be listed: {why}");
+    }
+    if let Some((_, why)) = refusal {
+        message += &format!("; the real run would stop: {why}");
+    } else if let (Task::Mirror { .. }, Some(changes)) = (&request.task, &estimate) {
+        let failed = state.status.operation.report.as_ref().map_or(0, |report| report.failed);
+        message += &rules::plan_remarks(changes, failed);
+    }
+    state.finish(OperationPhase::Complete, Reason::DryRun, &message)
+}
+
+/// Assigns the pass that `status.plan` describes. If a Link on its route is outside its time windows, queues the
+/// operation instead.
+pub(super) fn assign(state: &mut State<'_>, route: &Route, work: MigrateWork) -> Next {
+    let (inputs, operation) = (state.inputs, &mut state.status.operation);
+    let closed = |plan: &MigratePlan| bandwidth::closed(inputs.links, inputs.clusters, &plan.hops(), inputs.now);
+    if let Some(why) = state.status.plan.as_ref().and_then(closed) {
+        operation.set_queued(why);
+        return Next::Idle;
+    }
+    // An exhausted budget must not keep a copy from being checked and repaired.
+    state.charge = if *work.task() == Task::Check { None } else { state.status.plan.as_ref().map(budget::cost_of) };
+    operation.phase = OperationPhase::Executing;
+    operation.reason = Reason::Planning;
+    operation.message = format!("{} by {}", route.name, route.executor);
+    operation.started_time.get_or_insert(inputs.now);
+    "Unfinished".clone_into(&mut operation.duration);
+    Next::Assign(route.executor.clone(), Box::new(work))
+}
+
+/// Records the result of an estimate. If the estimate failed, a new copy is planned at its full size, and a sync's pass
+/// fails.
+pub(super) fn estimated(state: &mut State<'_>, report: &MigrateReport) -> Next {
+    if report.result.is_none() {
+        let (reason, message) = failure(report);
+        if !state.inputs.operation.spec.mode.makes_new_copy() {
+            return follow::end_pass(state, OperationPhase::Failed, reason, message);
+        }
+        state.status.passes.source_problem = Some(message.to_owned());
+    }
+    state.status.passes.estimated = true;
+    if let Some((plan, result)) = state.status.plan.as_mut().zip(report.result.as_ref()) {
+        plan.stays_behind =
+            result.buckets.iter().flat_map(|(uri, settings)| buckets::stays_behind(uri, settings)).collect();
+    }
+    state.status.passes.traffic = report.result.as_ref().and_then(|result| result.traffic.clone());
+    state.status.changes = report.result.as_ref().map(|result| result.changes);
+    state.status.operation.report = report.result.as_ref().and_then(|result| result.files.clone().non_empty());
+    Next::Continue
+}
+
+/// What a pass has done, in a few words.
+pub(super) fn describe(changes: &Changes) -> String {
+    let Changes { added, changed, renamed, removed, compared, unchanged, bytes, .. } = *changes;
+    let counts = [
+        (added, "added"),
+        (changed, "changed"),
+        (renamed, "renamed"),
+        (removed, "removed"),
+        (compared, "found equal"),
+        (unchanged, "unchanged"),
+    ];
+    let counts = counts.into_iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{count} {what}, "));
+    let inside = match changes.server_side {
+        0 => String::new(),
+        inside => format!("{} copied inside the store, ", human_bytes(inside)),
+    };
+    let transferred = human_bytes(bytes.saturating_sub(changes.server_side));
+    format!("{}{inside}{transferred} transferred", counts.collect::<String>())
+}
+
+fn lacks_room(state: &State<'_>, Request { target, uri, .. }: &Request<'_>) -> Option<String> {
+    let own = state.known.homes.iter().find(|home| home.is_in(target) && home.uri == uri.to_string());
+    let used =
+        target.status.as_ref().map_or(0, |status| status.used_bytes).saturating_sub(own.map_or(0, |home| home.bytes));
+    let (available, needed) = (target.spec.capacity_bytes?.saturating_sub(used), state.total_bytes());
+    (available < needed).then(|| {
+        format!("Storage {} has room for {available} bytes, but the dataset has {needed}", target.metadata.name)
+    })
+}
+
+/// For a CopyRule's pass: how many bytes it may set aside before its Storage exceeds its capacity.
+fn spare_bytes(state: &State<'_>, Request { target, uri, .. }: &Request<'_>) -> Option<u64> {
+    state.inputs.operation.spec.max_replace?;
+    let own = state.known.homes.iter().find(|home| home.is_in(target) && home.uri == uri.to_string())?;
+    let others = target.status.as_ref()?.used_bytes.saturating_sub(own.bytes);
+    Some(target.spec.capacity_bytes?.saturating_sub(others).saturating_sub(state.total_bytes()))
+}
+
+/// For a CopyRule's pass: the root of the version that the rule has accepted. Changes at the sources are measured
+/// against that version.
+fn accepted_root(state: &State<'_>) -> Option<String> {
+    state.inputs.operation.metadata.annotations.get(FOR_RULE)?;
+    let accepted = state.known.version_numbered(state.known.protection.as_ref()?.version)?;
+    (!accepted.lacks_manifest).then(|| accepted.root.clone())
+}
+
+/// What the pass does about tables. Without `relocateTables`, only the first pass of a cutover reads their metadata
+/// files, because the later passes must finish before the deadline.
+fn relocation_step(state: &State<'_>) -> Option<Relocation> {
+    let spec = &state.inputs.operation.spec;
+    if spec.relocate_tables {
+        return Some(Relocation::Check { checked: state.status.root.clone() });
+    }
+    let is_first_pass =
+        spec.mode == MigrateMode::Cutover && !spec.source_lost && state.status.passes.deadline.is_none();
+    is_first_pass.then_some(Relocation::Warn)
+}
+
+pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> MigrateWork {
+    let (operation, metadata) = (state.inputs.operation, &request.dataset.metadata);
+    let (reads_own_sources, is_check) = (route.source.root.is_none(), request.task == Task::Check);
+    let pass = Pass {
+        number: state.status.passes.ended + 1,
+        task: request.task.clone(),
+        dry_run: false,
+        max_bytes: None,
+        assigned: state.inputs.now,
+        keep: None,
+        follows: if reads_own_sources { follow::changes(state) } else { None },
+        // Only the first pass of a cutover reads every file. The later passes just detect writers, and must finish
+        // before the deadline.
+        reads_source: operation.spec.read_source && state.status.passes.deadline.is_none(),
+        server_side: operation.spec.server_side && matches!(request.task, Task::Mirror { .. }),
+        has_fallback: false,
+        replace_limit: route.source.root.clone().or_else(|| state.known.root.clone()).zip(operation.spec.max_replace),
+        replace_base: if reads_own_sources { accepted_root(state) } else { None },
+        spare_bytes: spare_bytes(state, request),
+        imports_kept: false,
+        comparison: None,
+        restore: if is_check { None } else { operation.spec.restore_archived },
+        describes_buckets: operation.spec.common.dry_run && reads_own_sources,
+        relocation: if is_check { None } else { relocation_step(state) },
+    };
+    MigrateWork {
+        dataset: DatasetKey {
+            namespace: metadata.namespace.clone(),
+            name: metadata.name.clone(),
+            uid: metadata.uid.clone(),
+        },
+        operation: operation.metadata.uid.clone(),
+        root: route.source.root.clone(),
+        relay: route.relay.clone(),
+        sources: route.source.endpoints.clone(),
+        allowance: None,
+        shares_target: operation.target().is_none() && request.uri.is_object_store() && request.task == Task::Create,
+        target: buckets::with_options(&operation.spec, route::storage_endpoint(request.target, request.uri.clone())),
+        streams: operation.spec.parallelism.unwrap_or(0),
+        verify: request.verify,
+        cancel: false,
+        preconditions: None,
+        folders: FolderCheck::default(),
+        pass: (request.task != Task::Create || pass.restore.is_some() || knows_passes(state, &route.executor))
+            .then(|| Box::new(pass)),
+    }
+}
+
+/// Sets the size of a pass in its plan, and returns its traffic. The traffic is the agent's estimate if there is one,
+/// and otherwise computed from the totals.
+fn measure(
+    state: &State<'_>,
+    prices: &Prices<'_>,
+    request: &Request<'_>,
+    route: &Route,
+    estimate: Option<Changes>,
+    plan: &mut MigratePlan,
+) -> Traffic {
+    (plan.bytes, plan.files) = match estimate {
+        Some(changes) => (changes.bytes + changes.compared_bytes, changes.added + changes.changed),
+        None if external::source(state.inputs.operation).is_some() => (0, 0),
+        None => (state.total_bytes(), state.total_files()),
+    };
+    if estimate.is_none() && state.known.homes.iter().any(|home| home.is_in(request.target)) {
+        plan.reasons.push(UPPER_BOUND.to_owned());
+    }
+    let spec = &state.inputs.operation.spec;
+    let traffic = estimate.and(state.status.passes.traffic.clone()).unwrap_or_else(|| {
+        let may_copy = if spec.mode.makes_new_copy() {
+            state.known.digested
+        } else {
+            spec.server_side && request.verify == MigrateVerify::Checksum && proves_copies(&request.uri)
+        };
+        expected_traffic(prices, request, route, Payload::of_totals(plan.bytes, plan.files), may_copy, plan)
+    });
+    if traffic.copied.bytes > 0 {
+        plan.reasons.insert(0, format!("server-side copy, directed by {}", plan.executor));
+        "server-side".clone_into(&mut plan.route);
+    }
+    if matches!(request.task, Task::Mirror { .. }) && plan.bytes > 0 {
+        plan.server_side = server_side_note(spec.server_side, request, route, &traffic).unwrap_or_default();
+    }
+    traffic
+}
+
+fn proves_copies(uri: &Uri) -> bool {
+    uri.backend().and_then(|backend| backend.store).is_some_and(|store| store.proves_copies)
+}
+
+/// A note for a sync's plan: how many bytes the store copies by itself, or how many it could copy with `--server-side`.
+fn server_side_note(is_asked: bool, request: &Request<'_>, route: &Route, traffic: &Traffic) -> Option<String> {
+    let (inside, through) = (human_bytes(traffic.copied.bytes), human_bytes(traffic.written.bytes));
+    let has_checksums = proves_copies(&request.uri);
+    let target = route::storage_endpoint(request.target, request.uri.clone());
+    let is_one_store = route.relay.is_none() && route::server_side(&route.source, &target).is_some();
+    let why = match request.verify {
+        _ if !is_asked => {
+            return (is_one_store && has_checksums && traffic.written.bytes > 0).then(|| {
+                format!("source and target are in one store: with --server-side, it copies up to {through} by itself")
+            });
+        }
+        _ if traffic.copied.bytes > 0 => "",
+        MigrateVerify::ReadBack => ", since every byte is to be read back",
+        _ if is_one_store && !has_checksums => ", since this store has no checksums of whole objects",
+        _ => ", unless source and target are in one store and have the same keys",
+    };
+    Some(format!("{inside} copied inside the store, and {through} through the agent{why}"))
+}
+
+/// The traffic of a pass that no agent has estimated. `may_copy` says whether a server-side copy is allowed.
+pub(super) fn expected_traffic(
+    prices: &Prices<'_>,
+    request: &Request<'_>,
+    route: &Route,
+    payload: Payload,
+    may_copy: bool,
+    plan: &mut MigratePlan,
+) -> Traffic {
+    let inside = route::server_side(&route.source, &route::storage_endpoint(request.target, request.uri.clone()));
+    // A new copy must read each file whose digest is unknown. All digests are known only when the source is a copy's
+    // own files, without set-aside ones.
+    let is_plain_copy = route.source.root.is_some() && route.source.endpoints.iter().all(|it| it.version.is_none());
+    let may_copy = may_copy && (is_plain_copy || matches!(request.task, Task::Mirror { .. }));
+    match inside {
+        Some(true) if may_copy => {
+            return Traffic { copied: Payload { requests: plan.files, ..payload }, ..Traffic::default() };
+        }
+        Some(false) if may_copy => {
+            plan.reasons.push("if both ends use the same keys, the store performs the copy itself".to_owned())
+        }
+        _ => {}
+    }
+    prices.through_agent(route, payload, payload)
+}
+
+pub(super) fn plan(request: &Request<'_>, route: &Route) -> MigratePlan {
+    let from: Vec<_> = route.source.endpoints.iter().map(|e| e.uri.to_string()).collect();
+    MigratePlan {
+        route: route.name.to_owned(),
+        executor: route.executor.clone(),
+        through: route.relay.as_ref().map(|relay| relay.cluster.clone()).unwrap_or_default(),
+        from_uri: from.join(", "),
+        from_cluster: route.source.cluster.clone().unwrap_or_default(),
+        to_uri: request.uri.to_string(),
+        to_cluster: request.target.spec.cluster.clone(),
+        reasons: route.reasons.clone(),
+        ..MigratePlan::default()
+    }
+}

@@ -1,0 +1,93 @@
+//! Archived objects, storage classes, and the relocation of tables.
+
+use serde_json::json;
+
+use super::*;
+use crate::archive::{BucketSettings, RestoreTier};
+use crate::kinds::datamigrate::RelocatedTable;
+use crate::transfer::{Payload, Traffic};
+
+fn with(result: PassResult) -> Option<MigrateReport> {
+    Some(MigrateReport { result: Some(Box::new(result)), ..done("full") })
+}
+
+fn table(problem: Option<&str>) -> Option<MigrateReport> {
+    let table = RelocatedTable { path: "t".into(), problem: problem.map(Into::into), ..RelocatedTable::default() };
+    with(PassResult { tables: Some(vec![table]), ..PassResult::default() })
+}
+
+#[test]
+fn restoring_counts_against_the_cost_limit_only_when_it_is_asked_for() {
+    for (tier, price, cost) in [
+        (Some(RestoreTier::Bulk), Some(3.0), Some(6.0)),
+        (Some(RestoreTier::Bulk), None, None),
+        (None, Some(3.0), Some(0.0)),
+    ] {
+        let mut run = Run::new(MigrateMode::Sync);
+        run.world.dataset.spec.mounts[0].mount_point = "s3://old".into();
+        run.world.storage("old", json!({ "uri": "s3://old", "cluster": "a", "pricePerGbRestored": price }));
+        let free = LinkSpec { from: "*".into(), to: "*".into(), egress_price_per_gb: Some(0.0), ..LinkSpec::default() };
+        run.world.links.insert("free".into(), Link::new("", "free", free));
+        let spec = &mut run.world.operation.spec;
+        (spec.restore_archived, spec.max_cost, spec.common.dry_run) = (tier, Some(5.0), true);
+        run.step(None);
+        let traffic = Traffic { archived: vec![Payload { bytes: 2_000_000_000, requests: 7 }], ..Traffic::default() };
+        let settings = BucketSettings { old_versions: Some(2), lifecycle_rules: Some(0), ..BucketSettings::default() };
+        let (_, message) = run.step(with(PassResult {
+            traffic: Some(traffic),
+            buckets: vec![("B".into(), settings)],
+            ..PassResult::default()
+        }));
+        assert_eq!(message.contains("would stop"), tier.is_some(), "{message}");
+        let plan = run.world.operation.status.unwrap().plan.unwrap();
+        assert_eq!((plan.cost, plan.archived.unwrap().files), (cost, 7));
+        assert!(
+            matches!(&plan.stays_behind[..], [old, unknown] if old.starts_with("2 old versions") && unknown.starts_with("any object locks of B"))
+        );
+    }
+}
+
+#[test]
+fn a_storage_class_outlasts_the_refresh_of_a_running_pass_and_needs_a_bucket() {
+    let mut run = Run::new(MigrateMode::Sync);
+    run.world.operation.spec.storage_class = "COLD".into();
+    for _ in 0..2 {
+        run.step(None);
+        assert_eq!(run.work().target.options["storage_class"], "COLD");
+    }
+    let mut run = Run::new(MigrateMode::Sync);
+    run.world.operation.spec.storage_class = "COLD".into();
+    run.world.storage("st", json!({ "uri": "file:///disk", "cluster": "a" }));
+    assert!(run.step(None).1.contains("has no storage class"));
+}
+
+#[test]
+fn a_table_that_goes_bad_in_the_last_pass_stops_the_switch() {
+    let mut run = Run::new(MigrateMode::Cutover);
+    run.world.operation.spec.relocate_tables = true;
+    run.step(None);
+    run.step(table(None));
+    run.wait(3);
+    let (_, message) = run.step(table(Some("why")));
+    assert!(message.starts_with("NotRelocated") && run.known().cutover.is_none(), "{message}");
+}
+
+#[test]
+fn tables_can_be_relocated_after_the_cutover_and_a_failure_is_no_success() {
+    use OperationPhase::{Complete, Failed};
+    for (report, expected) in
+        [(table(None), Complete), (table(Some("why")), Failed), (Some(failed("NoSpace", false)), Failed)]
+    {
+        let (mut run, _) = cut_over(&PassResult::default(), false);
+        (run.world.operation.status, run.world.operation.spec.relocate_tables) = (None, true);
+        run.step(None);
+        run.step(None);
+        assert!(run.work().writes_tables());
+        assert!(
+            crate::protocol::features::needed(&Work::Migrate(run.work().clone())).contains(&"table-relocation".into())
+        );
+        run.step(report);
+        run.answer_scan("True");
+        assert_eq!(run.wait(0), expected);
+    }
+}

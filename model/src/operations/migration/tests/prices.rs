@@ -1,0 +1,139 @@
+//! Sites, legs, prices and the choice of a copy.
+
+use serde_json::{Value, json};
+
+use super::*;
+use crate::kinds::MigrateVerify;
+use crate::kinds::cluster::CLOUD_LABEL;
+use crate::kinds::datamigrate::MigratePlan;
+use crate::kinds::dataset::scanned;
+
+/// 1 GB in a bucket on some server, listed by `a`. The cluster `a` is in AWS, `b` with the Storage `st` in GCP.
+pub(super) fn clouds(source_cloud: &str) -> World {
+    let mut world = world();
+    for (cluster, cloud, price) in [("a", "aws", 0.09), ("b", "gcp", 0.12)] {
+        world.clusters.get_mut(cluster).unwrap().metadata.labels.insert(CLOUD_LABEL.into(), cloud.into());
+        world.link(cloud, json!({ "from": format!("cloud:{cloud}"), "to": "*", "egressPricePerGB": price }));
+    }
+    let source = &mut world.dataset.spec.mounts[0];
+    (source.mount_point, source.cloud) = ("s3://source/d".into(), source_cloud.into());
+    source.options.insert("endpoint".into(), "http://store".into());
+    let known = world.dataset.status.as_mut().unwrap();
+    known.total_bytes = 1_000_000_000;
+    known.conditions = serde_json::from_value(json!([{ "type": scanned::CONDITION, "status": "True" }])).unwrap();
+    world.storage("st", json!({ "uri": "gs://bucket/x", "cluster": "b" }));
+    world
+}
+
+impl World {
+    fn link(&mut self, name: &str, spec: Value) {
+        self.links.insert(name.into(), Link::new("", name, serde_json::from_value(spec).unwrap()));
+    }
+
+    pub(super) fn storage(&mut self, name: &str, spec: Value) {
+        self.storages.insert(name.into(), Storage::new("", name, serde_json::from_value(spec).unwrap()));
+    }
+
+    fn plan(&self) -> MigratePlan {
+        step(&self.inputs(None, None)).status.plan.unwrap()
+    }
+
+    fn legs(&self) -> Vec<String> {
+        self.plan()
+            .legs
+            .iter()
+            .map(|leg| format!("{} {} {} {:?}", leg.kind.as_str(), leg.from, leg.to, leg.cost))
+            .collect()
+    }
+}
+
+#[test]
+fn a_bucket_is_priced_by_where_it_is_and_not_by_who_lists_it() {
+    assert_eq!(clouds("aws").legs(), ["read cloud:aws b Some(0.09)", "write b b Some(0.0)"]);
+    assert_eq!(clouds("gcp").plan().cost, Some(0.0));
+    let mut world = clouds("gcp");
+    world.storage("st", json!({ "uri": "s3://bucket/x", "cluster": "a" }));
+    assert_eq!((world.plan().route.as_str(), world.plan().cost), ("pull", Some(0.12)));
+    // A cluster's name stands for the buckets beside it.
+    world.link("night", json!({ "from": "b", "to": "a", "windows": [{ "start": "02:00", "end": "03:00" }] }));
+    assert!(step(&world.inputs(None, None)).status.operation.message.contains("link night carries nothing"));
+}
+
+#[test]
+fn an_unknown_cost_passes_no_limit() {
+    let mut world = clouds("");
+    world.link("rest", json!({ "from": "*", "to": "*", "egressPricePerGB": 0 }));
+    assert!(matches!(step(&world.inputs(None, None)).charge, Some(Err(_))));
+    world.operation.spec.max_cost = Some(1e6);
+    let refusal = |world: &World| step(&world.inputs(None, None)).status.operation.message;
+    assert!(refusal(&world).contains("nothing says where s3://source/d is"), "{}", refusal(&world));
+    world.storage("around", json!({ "uri": "s3://source", "cluster": "a", "options": { "endpoint": "http://other" } }));
+    assert_eq!(world.plan().cost, None);
+    world.storage("around", json!({ "uri": "s3://source", "cluster": "a", "options": { "endpoint": "http://store" } }));
+    assert_eq!(step(&world.inputs(None, None)).charge, Some(Ok(0.09)));
+    world.links.clear();
+    assert!(refusal(&world).contains("no Link from a to b has a price"), "{}", refusal(&world));
+}
+
+#[test]
+fn a_laptop_between_two_clouds_pays_for_every_leg() {
+    let mut world = clouds("aws");
+    world.clusters.remove("b");
+    world.clusters.get_mut("a").unwrap().metadata.labels.clear();
+    world.storage("st", json!({ "uri": "gs://bucket/x", "cluster": "a" }));
+    world.link("up", json!({ "from": "a", "to": "*", "egressPricePerGB": 0 }));
+    world.link("line", json!({ "from": "*", "to": "*", "bandwidthBytesPerSecond": 1_000_000 }));
+    world.operation.spec.verify = MigrateVerify::ReadBack;
+    assert_eq!(
+        world.legs(),
+        ["read cloud:aws a Some(0.09)", "write a cloud:gcp Some(0.0)", "read-back cloud:gcp a Some(0.12)"]
+    );
+    assert_eq!(world.plan().seconds, Some(3000.0));
+    world.operation.spec.verify = MigrateVerify::Checksum;
+    assert_eq!(world.plan().cost, Some(0.09));
+    world.storage("st", json!({ "uri": "sftp://host/x", "cluster": "a", "cloud": "gcp" }));
+    assert_eq!(world.plan().cost, Some(0.21), "it has no checksums");
+}
+
+#[test]
+fn an_agent_inside_the_cloud_copies_between_its_regions_at_their_price() {
+    let mut world = clouds("gcp");
+    world.storage("st", json!({ "uri": "gs://bucket/x", "cluster": "a", "region": "asia-east1" }));
+    world.link("inside", json!({ "from": "cloud:gcp", "to": "cloud:gcp/asia-east1", "egressPricePerGB": 0.02 }));
+    assert_eq!(world.legs(), ["read cloud:gcp b Some(0.0)", "write b cloud:gcp/asia-east1 Some(0.02)"]);
+}
+
+#[test]
+fn the_copy_in_the_own_cluster_is_read_and_otherwise_the_cheapest() {
+    let mut world = clouds("aws");
+    world.clusters.insert("c".into(), world.clusters["a"].clone());
+    world.clusters.get_mut("c").unwrap().metadata.labels.insert(CLOUD_LABEL.into(), "azure".into());
+    world.storage("st", json!({ "uri": "azblob://second", "cluster": "c" }));
+    world.operation.status = serde_json::from_value(json!({ "scan": { "answeredTime": NOW } })).unwrap();
+    for (name, uri, cluster, expected) in [
+        ("gcs", "gs://bucket", "b", "s3://source/d"),
+        ("disk", "file:///loses-attributes", "c", "s3://source/d"),
+        ("first", "azblob://first", "c", "azblob://first/d"),
+    ] {
+        world.storage(name, json!({ "uri": uri, "cluster": cluster }));
+        let copy = Home { uri: format!("{uri}/d"), cluster: cluster.into(), ..home(name, "listed") };
+        world.dataset.status.as_mut().unwrap().homes.push(copy);
+        assert_eq!(world.plan().from_uri, expected);
+    }
+}
+
+#[test]
+fn a_second_operation_waits_only_for_a_copy_that_will_be_cheaper() {
+    let mut world = clouds("aws");
+    let mut peer = world.operation.clone();
+    (peer.metadata.uid, peer.spec.to.storage.as_mut().unwrap().name) = ("peer".into(), "other".into());
+    let own = order::Peer { migration: &world.operation, is_running: false };
+    assert_eq!(order::earlier(&world.operation, &[order::Peer { migration: &peer, is_running: true }, own]), None);
+    for (uri, cluster, has_work, starts) in
+        [("gs://other", "b", true, false), ("gs://other", "b", false, true), ("s3://other", "a", true, true)]
+    {
+        world.storage("other", json!({ "uri": uri, "cluster": cluster }));
+        let peers = [order::Peer { migration: &peer, is_running: has_work }];
+        assert_eq!(step(&Inputs { peers: &peers, ..world.inputs(None, None) }).assignment.is_some(), starts);
+    }
+}

@@ -1,0 +1,352 @@
+//! ③ The DataProcess state machine.
+//!
+//! Pending → Executing → Complete, Failed or Cancelled. The cluster is chosen once: the named one, or the one that has
+//! the dataset or can get it soonest ([`crate::routing::ranking`]). On a host, the dataset is first mounted through a
+//! DatasetMount owned by the operation. On Kubernetes, pods use a volume, provided by a Placement or the cluster's own
+//! runtime.
+//!
+//! Invariants: the work is assigned to one cluster and only its agent's report ends it, so nothing runs twice; finished
+//! work stays assigned, because the agent keeps the log only that long; a final phase never changes.
+
+mod environment;
+mod inputs;
+mod results;
+mod volumes;
+
+/// How long a process waits for a dataset that does not exist to be created.
+const DATASET_WAIT: SignedDuration = SignedDuration::from_mins(10);
+
+use jiff::SignedDuration;
+
+pub use self::environment::processor;
+pub use self::inputs::Inputs;
+use self::inputs::runs_jobs_on_hosts;
+use self::results::Results;
+pub use self::results::version_change;
+use self::volumes::Unresolved;
+use crate::datasets::unlisted;
+use crate::kinds::dataprocess::{ClaimedDataset, VolumeMode};
+use crate::kinds::{
+    ClusterState, DataProcess, DataProcessStatus, Dataset, DatasetMountPhase, DatasetMountSpec, DatasetMountStatus,
+    OperationPhase, Progress,
+};
+use crate::operations::dependency;
+use crate::protocol::desired::{DatasetKey, JOB_MOUNTS, ProcessMount, ProcessWork};
+use crate::protocol::report::{ProcessPhase, ProcessReport};
+use crate::reason::Reason;
+use crate::routing::ranking::Candidate;
+use crate::tenancy::lending;
+use crate::tenancy::residency::Scope;
+
+/// The desired state after this step.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Plan {
+    pub status: DataProcessStatus,
+    /// The desired mounts, the main dataset's first.
+    pub mounts: Vec<DatasetMountSpec>,
+    /// The desired assignment and its cluster.
+    pub assignment: Option<(String, ProcessWork)>,
+    /// The datasets whose status may have changed: written in the same transaction.
+    pub datasets: Vec<Dataset>,
+}
+
+/// Decides the next state.
+#[must_use]
+pub fn step(inputs: &Inputs<'_>) -> Plan {
+    let mut status = inputs.operation.status.clone().unwrap_or_default();
+    status.operation.observed_generation = inputs.operation.metadata.generation;
+    if status.operation.phase.is_final() {
+        // Finished work stays assigned so that its log can be read, unless that would delay the removal of its cluster.
+        let stays = |cluster: &str| inputs.clusters.get(cluster).is_some_and(|it| it.state() != ClusterState::Leaving);
+        let log = inputs.assigned.filter(|(cluster, _)| stays(cluster));
+        let assignment = log.map(|(cluster, work)| (cluster.to_owned(), work.clone()));
+        return Plan { status, assignment, ..Plan::default() };
+    }
+    let stop = inputs.operation.spec.common.cancel || inputs.operation.metadata.deletion_timestamp.is_some();
+    match inputs.assigned {
+        Some((cluster, work)) => running(inputs, status, cluster, work, stop),
+        None if stop => finish(inputs, status, OperationPhase::Cancelled, Reason::Cancelled, "stopped before it began"),
+        None if status.operation.phase == OperationPhase::Executing => mounting(inputs, status),
+        None => begin(inputs, status),
+    }
+}
+
+fn finish(
+    inputs: &Inputs<'_>,
+    mut status: DataProcessStatus,
+    phase: OperationPhase,
+    reason: Reason,
+    message: &str,
+) -> Plan {
+    status.operation.finish(phase, reason, message, inputs.now);
+    let ended = |work: &ProcessWork| {
+        let has_started = work.has_started || (work.directory.is_empty() && phase == OperationPhase::Complete);
+        ProcessWork { has_started, ..work.clone() }
+    };
+    let assignment = inputs.assigned.map(|(cluster, work)| (cluster.to_owned(), ended(work)));
+    Plan { status, assignment, ..Plan::default() }
+}
+
+/// Handles a process for which no cluster has been chosen yet.
+fn begin(inputs: &Inputs<'_>, mut status: DataProcessStatus) -> Plan {
+    let spec = &inputs.operation.spec;
+    let fail = |status, reason: Reason, message: &str| finish(inputs, status, OperationPhase::Failed, reason, message);
+    let wait = |mut status: DataProcessStatus, message: String| {
+        status.operation.wait(message);
+        Plan { status, ..Plan::default() }
+    };
+    if !spec.common.dry_run && !dependency::check(&mut status.operation, inputs.dependency_state, inputs.now) {
+        return Plan { status, ..Plan::default() };
+    }
+    let Some(dataset) = inputs.dataset() else {
+        return fail(status, Reason::DatasetNotFound, &format!("there is no dataset {}", spec.dataset.name));
+    };
+    if !spec.cluster.is_empty() && !inputs.clusters.contains_key(&spec.cluster) {
+        return fail(status, Reason::ClusterNotFound, &format!("there is no cluster {}", spec.cluster));
+    }
+    let known = dataset.status.clone().unwrap_or_default();
+    if known.root.is_none() {
+        return wait(status, unlisted::waiting_message(&known));
+    }
+    let mut refused = Vec::new();
+    let eligible = inputs.ranked.iter().filter(|at| spec.cluster.is_empty() || at.cluster == spec.cluster);
+    let scope = Scope::of(inputs.grants, &inputs.operation.metadata);
+    let mut eligible = eligible.filter(|at| scope.may_use(&at.cluster, at.cluster == spec.cluster)).peekable();
+    if eligible.peek().is_none() && !inputs.grants.is_open() {
+        refused.push(scope.refusal(Some(spec.cluster.as_str()).filter(|name| !name.is_empty())));
+    }
+    let (near, far): (Vec<_>, Vec<_>) = eligible.partition(|at| volumes::reaches_named_versions(inputs, &at.cluster));
+    let chosen = near.into_iter().chain(far).find(|candidate| match refusal(inputs, candidate) {
+        Some(why) => {
+            refused.push(format!("{}: {why}", candidate.cluster));
+            false
+        }
+        None => true,
+    });
+    let Some(chosen) = chosen else {
+        let why = if refused.is_empty() { "there is none".to_owned() } else { refused.join("; ") };
+        let message = format!("waiting for a cluster that can run it: {why}");
+        return if spec.common.dry_run { fail(status, Reason::NoCluster, &message) } else { wait(status, message) };
+    };
+    let cluster = &chosen.cluster;
+    let volumes = match volumes::resolve(inputs, cluster) {
+        Ok(volumes) => volumes,
+        Err(Unresolved::Waits(message)) => return wait(status, message),
+        Err(Unresolved::Fails(reason, message)) => return fail(status, reason, &message),
+    };
+    let why = if chosen.reasons.is_empty() { String::new() } else { format!(", which {}", chosen.reasons.join("; ")) };
+    status.operation.begin(cluster, format!("by {cluster}{why}"), inputs.now);
+    status.operation.progress =
+        Progress { bytes_total: known.total_bytes, files_total: known.files, ..Progress::default() };
+    if spec.common.dry_run {
+        let message = format!("planned only: it would run in {cluster}{why}");
+        return finish(inputs, status, OperationPhase::Complete, Reason::DryRun, &message);
+    }
+    (status.inputs, status.volumes) = (volumes::read(&volumes, &[]), volumes);
+    place(inputs, status)
+}
+
+/// Why a cluster cannot run the process; `None` if it can.
+fn refusal(inputs: &Inputs<'_>, candidate: &Candidate) -> Option<String> {
+    let cluster = inputs.clusters.get(&candidate.cluster)?;
+    if !candidate.fits {
+        return Some(candidate.reasons.join("; "));
+    }
+    if cluster.state() != ClusterState::Ready {
+        return Some(format!("it is {}", cluster.state().as_str()));
+    }
+    if let Some(why) = identity_refusal(inputs, &candidate.cluster) {
+        return Some(why);
+    }
+    (!runs_jobs_on_hosts(cluster) && !inputs.is_cached(&inputs.operation.spec.dataset.name, &candidate.cluster))
+        .then(|| "its pods do not have the dataset: place it there with a Placement".to_owned())
+}
+
+/// Why the job may not run in a cluster, if it could misuse that cluster's cloud identity.
+fn identity_refusal(inputs: &Inputs<'_>, cluster: &str) -> Option<String> {
+    let metadata = &inputs.operation.metadata;
+    if metadata.trusted() == Some(true) {
+        return None;
+    }
+    let cluster = inputs.clusters.get(cluster)?;
+    lending::program_refusal(cluster, &metadata.namespace)
+}
+
+/// Handles a process whose cluster has been chosen. On a host, requests the mounts first. On Kubernetes, assigns the
+/// work at once.
+fn place(inputs: &Inputs<'_>, status: DataProcessStatus) -> Plan {
+    let cluster = status.operation.executor.clone();
+    if inputs.clusters.get(&cluster).is_none_or(runs_jobs_on_hosts) {
+        return Plan { mounts: mounts(inputs.operation, &status, &cluster), status, ..Plan::default() };
+    }
+    assign(inputs, status, cluster, &[])
+}
+
+/// The mounts that the process needs on a host.
+fn mounts(operation: &DataProcess, status: &DataProcessStatus, cluster: &str) -> Vec<DatasetMountSpec> {
+    let directory = format!("{JOB_MOUNTS}/{}", operation.metadata.uid);
+    let mount = |dataset: &str, directory: String, read_only| DatasetMountSpec {
+        dataset: dataset.to_owned(),
+        cluster: cluster.to_owned(),
+        directory,
+        read_only,
+        ..DatasetMountSpec::default()
+    };
+    let claims = operation.spec.claims();
+    let others = claims.iter().enumerate();
+    let others = others.map(|(number, claim)| mount(&claim.dataset, format!("{directory}.{number}"), claim.read_only));
+    let mut all: Vec<_> =
+        [mount(&operation.spec.dataset.name, directory.clone(), false)].into_iter().chain(others).collect();
+    for (mount, volume) in all.iter_mut().zip(&status.volumes).filter(|(_, it)| it.mode == VolumeMode::Pinned) {
+        mount.version = volume.start.version.to_string();
+    }
+    all
+}
+
+/// Assigns the work to a cluster. `mounts` are the host mounts, in order.
+fn assign(inputs: &Inputs<'_>, mut status: DataProcessStatus, cluster: String, mounts: &[DatasetMountSpec]) -> Plan {
+    let Some(dataset) = inputs.dataset() else {
+        return finish(inputs, status, OperationPhase::Failed, Reason::DatasetNotFound, "the dataset was deleted");
+    };
+    let DataProcess { metadata, spec, .. } = inputs.operation;
+    let work = ProcessWork {
+        dataset: DatasetKey {
+            namespace: dataset.metadata.namespace.clone(),
+            name: dataset.metadata.name.clone(),
+            uid: dataset.metadata.uid.clone(),
+        },
+        operation: metadata.uid.clone(),
+        name: metadata.name.clone(),
+        mount_path: spec.dataset.mount_path.clone(),
+        sub_path: spec.dataset.sub_path.clone().unwrap_or_default(),
+        processor: Box::new(processor(spec)),
+        retries: spec.retries(),
+        timeout_seconds: spec.timeout_seconds,
+        cancel: false,
+        has_started: false,
+        folder_access: Default::default(),
+        hidden_folders: Vec::new(),
+        confined: metadata.trusted() == Some(false),
+        versions: volumes::pinned_claims(if mounts.is_empty() { &status.volumes } else { &[] }),
+        directory: mounts.first().map(|mount| mount.directory.clone()).unwrap_or_default(),
+        others: spec.claims().into_iter().zip(mounts.iter().skip(1)).map(shown).collect(),
+    };
+    for volume in &mut status.volumes {
+        volume.write_token = inputs.write_tokens.get(&volume.start.dataset).cloned();
+    }
+    status.operation.reason = Reason::Starting;
+    Plan { status, mounts: mounts.to_vec(), assignment: Some((cluster, work)), ..Plan::default() }
+}
+
+fn shown((claim, mount): (ClaimedDataset, &DatasetMountSpec)) -> ProcessMount {
+    let ClaimedDataset { mount_path, sub_path, .. } = claim;
+    ProcessMount { directory: mount.directory.clone(), mount_path, sub_path }
+}
+
+/// Handles a process whose datasets are being mounted on the chosen host.
+fn mounting(inputs: &Inputs<'_>, mut status: DataProcessStatus) -> Plan {
+    let cluster = status.operation.executor.clone();
+    if !inputs.clusters.contains_key(&cluster) {
+        let message = format!("cluster {cluster}, which was to run it, was removed");
+        return finish(inputs, status, OperationPhase::Failed, Reason::ClusterRemoved, &message);
+    }
+    if let Some(why) = identity_refusal(inputs, &cluster) {
+        return finish(inputs, status, OperationPhase::Failed, Reason::IdentityNotLent, &why);
+    }
+    let wanted = mounts(inputs.operation, &status, &cluster);
+    let current = |spec: &DatasetMountSpec| {
+        let mount = inputs.mounts.iter().find(|mount| mount.spec.directory == spec.directory);
+        mount.and_then(|mount| mount.status.clone()).unwrap_or_default()
+    };
+    let all: Vec<_> = wanted.iter().map(|spec| (&spec.dataset, current(spec))).collect();
+    let is_overdue = status.operation.started_time.is_some_and(|time| inputs.now.duration_since(time) > DATASET_WAIT);
+    let has_failed = |mount: &DatasetMountStatus| {
+        mount.phase == DatasetMountPhase::Failed || (is_overdue && mount.effective_reason() == Reason::DatasetNotFound)
+    };
+    if let Some((dataset, failed)) = all.iter().find(|(_, current)| has_failed(current)) {
+        let message = format!("dataset {dataset} cannot be mounted: {}", failed.message);
+        return finish(inputs, status, OperationPhase::Failed, Reason::NotMounted, &message);
+    }
+    let Some((dataset, waits)) = all.iter().find(|(_, current)| current.phase != DatasetMountPhase::Mounted) else {
+        return assign(inputs, status, cluster, &wanted);
+    };
+    status.operation.reason = Reason::Mounting;
+    if !waits.message.is_empty() {
+        status.operation.message = format!("dataset {dataset} is being mounted: {}", waits.message);
+    }
+    place(inputs, status)
+}
+
+/// Handles a process that is assigned.
+fn running(inputs: &Inputs<'_>, mut status: DataProcessStatus, cluster: &str, work: &ProcessWork, stop: bool) -> Plan {
+    if !inputs.clusters.contains_key(cluster) {
+        let message = format!("cluster {cluster}, which ran it, was removed");
+        return finish(inputs, status, OperationPhase::Failed, Reason::ClusterRemoved, &message);
+    }
+    let report = inputs.report.cloned().unwrap_or_default();
+    status.result.clone_from(&report.result);
+    let mounts = if work.directory.is_empty() { Vec::new() } else { mounts(inputs.operation, &status, cluster) };
+    match report.phase {
+        ProcessPhase::Done | ProcessPhase::Stopped | ProcessPhase::Failed => {
+            return exited(inputs, status, &report, mounts, stop);
+        }
+        ProcessPhase::Running => {
+            status.operation.record_progress(Reason::Running, &Progress::default(), report.problem.as_ref());
+            status.operation.message = report.message;
+        }
+        ProcessPhase::Waiting => {
+            status.operation.record_progress(Reason::Starting, &Progress::default(), report.problem.as_ref());
+            if status.operation.message.is_empty() {
+                let silent = format!("waiting for the agent of {cluster}");
+                status.operation.message = if report.message.is_empty() { silent } else { report.message };
+            }
+        }
+    }
+    if stop {
+        status.operation.reason = Reason::Cancelling;
+    }
+    let has_started = work.has_started || (work.directory.is_empty() && report.phase == ProcessPhase::Running);
+    let work = ProcessWork { cancel: work.cancel || stop, has_started, ..work.clone() };
+    Plan { status, mounts, assignment: Some((cluster.to_owned(), work)), ..Plan::default() }
+}
+
+/// Finishes a process that has exited, once its results have been listed. Its mounts stay until then, because they
+/// report whether it wrote.
+fn exited(
+    inputs: &Inputs<'_>,
+    mut status: DataProcessStatus,
+    report: &ProcessReport,
+    mounts: Vec<DatasetMountSpec>,
+    stop: bool,
+) -> Plan {
+    let Results { datasets, waits_for, failure, warnings } = results::collect(inputs, &mut status, !mounts.is_empty());
+    let (phase, reason, message) = match (report.phase, waits_for, failure) {
+        (ProcessPhase::Stopped, ..) => (OperationPhase::Cancelled, Reason::Cancelled, report.message.clone()),
+        (_, Some(_), _) if stop => {
+            (OperationPhase::Cancelled, Reason::Cancelled, format!("{}; its results were not awaited", report.message))
+        }
+        (_, Some(message), _) => {
+            (status.operation.reason, status.operation.message) = (Reason::ListingResults, message);
+            let started = |work: &ProcessWork| ProcessWork { has_started: work.directory.is_empty(), ..work.clone() };
+            let assignment = inputs.assigned.map(|(cluster, work)| (cluster.to_owned(), started(work)));
+            return Plan { status, mounts, assignment, datasets };
+        }
+        (ProcessPhase::Done, None, None) => (OperationPhase::Complete, Reason::Processed, report.message.clone()),
+        (ProcessPhase::Done, None, Some((reason, message))) => (OperationPhase::Failed, reason, message),
+        (_, None, failure) => {
+            let (reason, message) = report
+                .problem
+                .as_ref()
+                .map_or((Reason::Failed, &report.message), |it| (it.reason.clone(), &it.message));
+            (
+                OperationPhase::Failed,
+                reason,
+                failure.map_or_else(|| message.clone(), |(_, why)| format!("{message}; {why}")),
+            )
+        }
+    };
+    Plan { datasets, ..finish(inputs, status, phase, reason, &(message + &warnings)) }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,131 @@
+//! ⑧ After a job has exited, finds out whether each input stayed at one version, and which versions contain the job's
+//! output.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jiff::SignedDuration;
+
+use super::inputs::Inputs;
+use super::volumes;
+use crate::copies::versions::lineage;
+use crate::datasets::dataset_controller::{rescan, writes};
+use crate::kinds::dataprocess::VolumeMode;
+use crate::kinds::dataset::history::{Cause, VersionId};
+use crate::kinds::{DataProcess, DataProcessStatus, Dataset};
+use crate::reason::Reason;
+
+/// A mount reports writes two seconds after the last write. If it reports none for this long, the job only read from
+/// it.
+const WRITE_REPORT_TIMEOUT: SignedDuration = SignedDuration::from_secs(8);
+/// How long the scan of a job's output may keep failing before the job fails.
+const SCAN_TIMEOUT: SignedDuration = SignedDuration::from_mins(5);
+/// The maximum number of jobs that a version records as its producers.
+const MAX_PRODUCERS: usize = 16;
+
+#[derive(Default)]
+pub(super) struct Results {
+    /// The job's datasets, updated with scan requests or with the job's lineage.
+    pub datasets: Vec<Dataset>,
+    pub waits_for: Option<String>,
+    /// The reason and message with which the job fails, if it does.
+    pub failure: Option<(Reason, String)>,
+    /// Warnings to append to the job's message.
+    pub warnings: String,
+}
+
+/// Requests a scan of each writable dataset. Once the scans are done, records the job's inputs and outputs.
+pub(super) fn collect(inputs: &Inputs<'_>, status: &mut DataProcessStatus, is_on_host: bool) -> Results {
+    let exited = *status.exited_time.get_or_insert(inputs.now);
+    let waited = inputs.now.duration_since(exited);
+    let (mut datasets, mut outputs) = (inputs.datasets.clone(), BTreeSet::new());
+    let mut results = Results { failure: unreadable_input(inputs), ..Results::default() };
+    if status.volumes.is_empty() {
+        // An older hub started the job and recorded no volumes.
+        datasets.values_mut().for_each(|dataset| _ = writes::record_process_end(dataset));
+    }
+    for (index, volume) in status.volumes.iter_mut().enumerate().filter(|(_, volume)| volume.mode != VolumeMode::Pinned)
+    {
+        let VersionId { dataset: name, uid, version: start, .. } = &volume.start;
+        let Some(dataset) = datasets.get_mut(name).filter(|dataset| dataset.metadata.uid == *uid) else { continue };
+        let known = dataset.status.get_or_insert_default();
+        let change = version_change(&volume.start, known.version);
+        if volume.mode == VolumeMode::Following {
+            results.failure = results.failure.or(change.map(|message| (Reason::DatasetChanged, message)));
+            continue;
+        }
+        // Only Fluvial's own mounts on hosts report whether this job wrote. In all other cases, assume that it did.
+        let has_written = inputs.write_tokens.get(name) != volume.write_token.as_ref()
+            || !is_on_host
+            || known.engine_in(&status.operation.executor).is_some();
+        // A dataset that was restored and never scanned is scanned only if the job wrote to it.
+        if volume.awaited_scan.is_none() && (has_written || known.scanned_root.is_some()) {
+            volume.awaited_scan = Some(rescan::request_soon(known));
+        }
+        let is_listed = volume.awaited_scan.is_some_and(|scan| known.scan.listed_changes >= scan);
+        match rescan::problem(known, inputs.clusters) {
+            _ if is_listed && change.is_none() => {}
+            _ if is_listed && has_written => {
+                let current = known.current_version().cloned();
+                outputs.extend(current.map(|version| dataset.version_id(&version)));
+            }
+            _ if !has_written && waited > WRITE_REPORT_TIMEOUT => {
+                // Fail the job only if its main dataset changed before it exited. A change that only the final scan
+                // found may be older than the job, and another volume may be an output that the job did not use.
+                let replaced = known.versions.iter().find(|it| it.number == *start).and_then(|it| it.replaced_time);
+                if index == 0 && replaced.is_none_or(|time| time < exited) {
+                    results.failure = results.failure.or(change.map(|message| (Reason::DatasetChanged, message)));
+                } else {
+                    results.warnings.extend(change.map(|it| format!("; warning: {it}")));
+                }
+            }
+            Some(why) if waited > SCAN_TIMEOUT => {
+                let message = format!("its files are at the sources of dataset {name}, which cannot be listed: {why}");
+                results.failure = Some((Reason::ResultsNotListed, message));
+            }
+            why => {
+                let why = why.map(|why| format!(": {why}")).unwrap_or_default();
+                results.waits_for = Some(format!("it has exited; waiting until dataset {name} is listed{why}"));
+            }
+        }
+    }
+    if results.waits_for.is_none() {
+        status.outputs = outputs.into_iter().collect();
+        status.inputs = volumes::read(&status.volumes, &status.outputs);
+        record(inputs.operation, status, &mut datasets);
+    }
+    Results { datasets: datasets.into_values().collect(), ..results }
+}
+
+/// The message for a job whose volume follows its dataset, if the dataset's version has changed since the job started.
+#[must_use]
+pub fn version_change(VersionId { dataset, version: start, .. }: &VersionId, current: u64) -> Option<String> {
+    (current != *start).then(|| {
+        format!(
+            "dataset {dataset} went from version {start} to {current} while the job ran, so it may have read parts of \
+             both; name a version, as in {dataset}@{current}"
+        )
+    })
+}
+
+/// The failure of a job whose mount could not read a file. Even if the job ignored the error, it has not seen its whole
+/// version.
+fn unreadable_input(inputs: &Inputs<'_>) -> Option<(Reason, String)> {
+    inputs.mounts.iter().find_map(|mount| {
+        let why = &mount.status.as_ref().filter(|status| !status.unreadable.is_empty())?.unreadable;
+        let (name, version) = (&mount.spec.dataset, &mount.spec.version);
+        Some((Reason::DatasetChanged, format!("it could not read version {version} of dataset {name}: {why}")))
+    })
+}
+
+/// Records the job as a producer of the versions that it wrote.
+fn record(process: &DataProcess, status: &DataProcessStatus, datasets: &mut BTreeMap<String, Dataset>) {
+    let producer = lineage::producer(&DataProcess { status: Some(status.clone()), ..process.clone() });
+    for output in &status.outputs {
+        let known = datasets.get_mut(&output.dataset).and_then(|dataset| dataset.status.as_mut());
+        if let Some(version) = known.and_then(|it| it.versions.iter_mut().find(|it| it.number == output.version)) {
+            version.cause = Cause::Job;
+            version.made_by.extend(producer.clone());
+            version.made_by.truncate(MAX_PRODUCERS);
+        }
+    }
+}

@@ -1,0 +1,289 @@
+//! Tests of the DataProcess state machine with a simulated agent.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jiff::Timestamp;
+use serde_json::json;
+
+use super::*;
+use crate::kinds::{Cluster, ClusterSpec, ClusterStatus, DatasetMount, DatasetMountStatus, DatasetSpec, DatasetStatus};
+use crate::reason::Reason;
+
+fn cluster(name: &str, platform: &str) -> (String, Cluster) {
+    let mut cluster = Cluster::new("", name, ClusterSpec::default());
+    let status = ClusterStatus { state: ClusterState::Ready, platform: platform.to_owned(), ..Default::default() };
+    cluster.status = Some(status);
+    (name.to_owned(), cluster)
+}
+
+/// The simulated stored state.
+struct Fixture {
+    operation: DataProcess,
+    clusters: BTreeMap<String, Cluster>,
+    caches: BTreeSet<(String, String)>,
+    mount: Option<DatasetMount>,
+    assigned: Option<(String, ProcessWork)>,
+    report: Option<ProcessReport>,
+    dataset: Dataset,
+    write_tokens: BTreeMap<String, String>,
+    now: Timestamp,
+}
+
+impl Fixture {
+    fn new(spec: serde_json::Value) -> Self {
+        let mut spec = spec;
+        spec["dataset"] = json!({ "name": "d", "mountPath": "/data" });
+        spec["processor"] = json!({ "script": { "source": "exit 0" } });
+        let mut operation = DataProcess::new("n", "train", serde_json::from_value(spec).unwrap());
+        operation.metadata.uid = "u".to_owned();
+        let status = json!({ "root": "r", "version": 1, "versions": [{ "number": 1 }, { "number": 2 }] });
+        let dataset = Dataset {
+            status: serde_json::from_value(status).unwrap(),
+            ..Dataset::new("n", "d", DatasetSpec::default())
+        };
+        let clusters = [cluster("machine", "host"), cluster("pods", "kubernetes")].into();
+        Self {
+            operation,
+            clusters,
+            caches: BTreeSet::new(),
+            mount: None,
+            assigned: None,
+            report: None,
+            dataset,
+            write_tokens: BTreeMap::new(),
+            now: Timestamp::UNIX_EPOCH,
+        }
+    }
+
+    /// Phase, reason and message after the next step.
+    fn step(&mut self) -> (OperationPhase, String, String) {
+        let ranked = ["pods", "machine"].map(|name| Candidate {
+            cluster: name.to_owned(),
+            fits: true,
+            reasons: vec!["has the whole dataset cached".to_owned()],
+            ..Candidate::default()
+        });
+        let next = step(&Inputs {
+            grants: &Default::default(),
+            operation: &self.operation,
+            datasets: &[("d".to_owned(), self.dataset.clone())].into(),
+            write_tokens: &self.write_tokens,
+            clusters: &self.clusters,
+            storages: &BTreeMap::new(),
+            ranked: &ranked,
+            caches: &self.caches,
+            mounts: &self.mount.iter().collect::<Vec<_>>(),
+            assigned: self.assigned.as_ref().map(|(cluster, work)| (cluster.as_str(), work)),
+            report: self.report.as_ref(),
+            dependency_state: None,
+            now: self.now,
+        });
+        let known = self.mount.take().and_then(|mount| mount.status);
+        self.mount = next
+            .mounts
+            .into_iter()
+            .next()
+            .map(|spec| DatasetMount { status: known, ..DatasetMount::new("n", "m", spec) });
+        self.assigned = next.assignment;
+        let reported = next.status.operation.clone();
+        self.operation.status = Some(next.status);
+        (reported.phase, reported.reason.to_string(), reported.message)
+    }
+
+    fn known(&mut self) -> &mut DatasetStatus {
+        self.dataset.status.as_mut().unwrap()
+    }
+
+    fn mounted(&mut self, phase: DatasetMountPhase) {
+        let status = DatasetMountStatus { phase, message: "no room".to_owned(), ..DatasetMountStatus::default() };
+        self.mount.as_mut().unwrap().status = Some(status);
+    }
+
+    fn set_report(&mut self, phase: ProcessPhase, message: &str) {
+        self.report = Some(ProcessReport { phase, message: message.to_owned(), ..ProcessReport::default() });
+    }
+}
+
+#[test]
+fn host_is_assigned_after_mounting_and_stays_assigned_for_the_log() {
+    use OperationPhase::{Complete, Executing};
+    let mut played = Fixture::new(json!({}));
+    let (phase, _, message) = played.step();
+    assert_eq!(
+        (phase, message.as_str()),
+        (Executing, "by machine, which has the whole dataset cached"),
+        "no pod can read it"
+    );
+    assert_eq!(played.step().1, "Mounting");
+    assert_eq!(played.assigned, None);
+    played.mounted(DatasetMountPhase::Mounted);
+    assert_eq!(played.step().1, "Starting");
+    assert_eq!(played.assigned.as_ref().unwrap().1.directory, "/run/fluvial/processes/u");
+    played.set_report(ProcessPhase::Running, "");
+    assert_eq!(played.step().1, "Running");
+    assert!(played.mount.is_some());
+    played.set_report(ProcessPhase::Done, "it ended with 0");
+    assert_eq!(played.step(), (Complete, "Processed".to_owned(), "it ended with 0".to_owned()));
+    played.report = None;
+    assert_eq!(played.step().0, Complete);
+    assert!(played.assigned.is_some() && played.mount.is_none());
+    played.clusters.remove("machine");
+    played.step();
+    assert_eq!(played.assigned, None);
+}
+
+#[test]
+fn kubernetes_cluster_is_assigned_only_if_it_caches_the_dataset() {
+    let mut played = Fixture::new(json!({ "cluster": "pods" }));
+    let (phase, _, message) = played.step();
+    assert!(
+        phase == OperationPhase::Pending && message.contains("pods: its pods do not have the dataset"),
+        "{message}"
+    );
+    played.caches.insert(("d".to_owned(), "pods".to_owned()));
+    assert_eq!(played.step().0, OperationPhase::Executing);
+    let (cluster, work) = played.assigned.clone().unwrap();
+    assert_eq!((cluster.as_str(), work.directory.as_str()), ("pods", ""));
+    assert_eq!(played.mount, None);
+
+    let mut has_started_after = |phase| {
+        played.set_report(phase, "");
+        played.step();
+        played.assigned.as_ref().unwrap().1.has_started
+    };
+    let reported = [ProcessPhase::Waiting, ProcessPhase::Running, ProcessPhase::Waiting, ProcessPhase::Done];
+    assert_eq!(reported.map(&mut has_started_after), [false, true, true, true]);
+}
+
+#[test]
+fn cancellation_waits_for_the_agents_report() {
+    let mut played = Fixture::new(json!({}));
+    played.step();
+    played.mounted(DatasetMountPhase::Mounted);
+    played.step();
+    played.operation.spec.common.cancel = true;
+    assert_eq!(played.step().1, "Cancelling");
+    assert!(played.assigned.as_ref().unwrap().1.cancel);
+    assert_eq!(played.step().0, OperationPhase::Executing);
+    played.set_report(ProcessPhase::Stopped, "stopped");
+    assert_eq!(played.step().0, OperationPhase::Cancelled);
+    let mut early = Fixture::new(json!({ "cancel": true }));
+    assert_eq!(early.step().0, OperationPhase::Cancelled);
+    assert_eq!(early.assigned, None);
+}
+
+#[test]
+fn failures_and_dry_runs_report_their_reasons() {
+    let mut unmounted = Fixture::new(json!({}));
+    unmounted.step();
+    unmounted.mounted(DatasetMountPhase::Failed);
+    let (phase, reason, message) = unmounted.step();
+    assert_eq!((phase, reason.as_str()), (OperationPhase::Failed, "NotMounted"));
+    assert!(message.contains("no room"), "{message}");
+    assert_eq!(Fixture::new(json!({ "cluster": "other" })).step().1, "ClusterNotFound");
+    let planned = Fixture::new(json!({ "dryRun": true })).step();
+    assert_eq!((planned.0, planned.1.as_str()), (OperationPhase::Complete, "DryRun"));
+    let mut removed = Fixture::new(json!({}));
+    removed.step();
+    removed.clusters.clear();
+    assert_eq!(removed.step().1, "ClusterRemoved");
+}
+
+#[test]
+fn process_fails_if_a_dataset_to_mount_stays_missing() {
+    let mut process = Fixture::new(json!({}));
+    process.step();
+    let message = "dataset \"misspelt\" does not exist".to_owned();
+    process.mount.as_mut().unwrap().status =
+        Some(DatasetMountStatus { reason: Reason::DatasetNotFound, message, ..DatasetMountStatus::default() });
+    assert_eq!(process.step().1, "Mounting");
+    process.operation.status.as_mut().unwrap().operation.started_time = Some(Timestamp::UNIX_EPOCH - DATASET_WAIT * 2);
+    let (phase, _, message) = process.step();
+    assert!(phase == OperationPhase::Failed && message.contains("misspelt"), "{message}");
+}
+
+#[test]
+fn a_new_version_fails_only_a_process_whose_agent_cannot_pin() {
+    for (features, pin, reason) in
+        [(crate::protocol::features::supported(), "1", "Processed"), (Vec::new(), "", "DatasetChanged")]
+    {
+        let mut process = Fixture::new(json!({}));
+        process.clusters.get_mut("machine").unwrap().status.as_mut().unwrap().features = features;
+        process.step();
+        process.mounted(DatasetMountPhase::Mounted);
+        process.known().version = 2;
+        process.step();
+        assert_eq!(process.mount.as_ref().unwrap().spec.version, pin);
+        process.set_report(ProcessPhase::Done, "");
+        assert_eq!(process.step().1, reason);
+    }
+}
+
+#[test]
+fn a_new_version_is_an_output_only_if_the_process_has_written() {
+    use OperationPhase::{Complete, Failed};
+    for (has_written, seconds_after_exit, expected) in [(true, -1, Complete), (false, 1, Complete), (false, -1, Failed)]
+    {
+        let mut process = Fixture::new(json!({}));
+        process.dataset.spec.access_modes = vec!["ReadWriteMany".to_owned()];
+        process.write_tokens.insert("d".to_owned(), "mounted".to_owned());
+        process.step();
+        process.mounted(DatasetMountPhase::Mounted);
+        process.step();
+        process.write_tokens.extend(has_written.then(|| ("d".to_owned(), "written".to_owned())));
+        process.set_report(ProcessPhase::Done, "");
+        assert_eq!(process.step().1, "ListingResults");
+        process.known().version = 2;
+        process.known().scan.listed_changes = 1;
+        process.known().versions[0].replaced_time = Some(process.now + SignedDuration::from_secs(seconds_after_exit));
+        process.now += SignedDuration::from_secs(10);
+        let (phase, _, message) = process.step();
+        assert_eq!((phase, message.contains("may have read parts of both")), (expected, !has_written));
+        assert_eq!(process.operation.status.unwrap().outputs.len(), usize::from(has_written));
+    }
+}
+
+impl Fixture {
+    fn lend_on(&mut self, cluster: &str) {
+        let grant = serde_json::from_value(json!({ "clusters": [cluster], "storages": ["s"] })).unwrap();
+        let loans = std::sync::Arc::new(lending::Loans { grants: vec![grant], ..Default::default() });
+        self.clusters.values_mut().for_each(|cluster| lending::attach(&loans, cluster));
+    }
+
+    fn with_trust(mark: Option<&str>) -> Self {
+        let mut played = Self::new(json!({}));
+        played.operation.metadata.annotations.extend(mark.map(|mark| (crate::meta::TRUSTED.into(), mark.into())));
+        played.caches.insert(("d".to_owned(), "pods".to_owned()));
+        played
+    }
+}
+
+#[test]
+fn only_an_administrators_job_goes_to_a_cluster_that_lends_its_identity() {
+    for (mark, cluster, confined) in
+        [(Some("true"), "pods", false), (Some("false"), "machine", true), (None, "machine", false)]
+    {
+        let mut played = Fixture::with_trust(mark);
+        played.lend_on("pods");
+        played.step();
+        if played.assigned.is_none() {
+            played.mounted(DatasetMountPhase::Mounted);
+            played.step();
+        }
+        let (assigned, work) = played.assigned.unwrap();
+        assert_eq!((assigned.as_str(), work.confined), (cluster, confined), "{mark:?}");
+    }
+}
+
+#[test]
+fn a_users_job_waits_for_a_grant_and_does_not_start_if_lending_begins_first() {
+    let mut played = Fixture::with_trust(Some("false"));
+    played.lend_on("*");
+    let (phase, _, message) = played.step();
+    assert!(phase == OperationPhase::Pending && message.contains("--cluster machine --namespace n --programs"));
+    played.lend_on("pods");
+    played.step();
+    played.mounted(DatasetMountPhase::Mounted);
+    played.lend_on("*");
+    assert_eq!((played.step().1.as_str(), played.assigned), ("IdentityNotLent", None));
+}

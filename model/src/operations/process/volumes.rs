@@ -1,0 +1,122 @@
+//! ③ Resolves the dataset versions that a job starts with, and decides whether each stays fixed while the job runs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::inputs::{Inputs, runs_jobs_on_hosts};
+use crate::copies::versions;
+use crate::datasets::dataset_controller::rescan;
+use crate::datasets::dataset_controller::writes::{WriteAccess, access};
+use crate::kinds::dataprocess::{ClaimedDataset, JobVolume, VolumeMode};
+use crate::kinds::dataset::history::VersionId;
+use crate::kinds::{Cluster, Dataset};
+use crate::protocol::features;
+use crate::reason::Reason;
+use crate::registration;
+use crate::routing::{reads, route};
+
+/// Why a job does not start.
+pub(super) enum Unresolved {
+    Waits(String),
+    /// The job fails, with this reason and message.
+    Fails(Reason, String),
+}
+
+/// Resolves the job's datasets for a cluster, in the order of the job's mounts.
+pub(super) fn resolve(inputs: &Inputs<'_>, cluster: &str) -> Result<Vec<JobVolume>, Unresolved> {
+    let known =
+        inputs.clusters.get(cluster).ok_or_else(|| Unresolved::Waits(format!("waiting for cluster {cluster}")))?;
+    let spec = &inputs.operation.spec;
+    // A pod may also have claims that are not datasets.
+    let is_dataset = |claim: &ClaimedDataset| {
+        runs_jobs_on_hosts(known) || claim.version.is_some() || inputs.is_cached(&claim.dataset, cluster)
+    };
+    [spec.own_claim()]
+        .into_iter()
+        .chain(spec.claims().into_iter().filter(is_dataset))
+        .map(|claim| volume(inputs, known, &claim))
+        .collect()
+}
+
+fn volume(inputs: &Inputs<'_>, cluster: &Cluster, claim: &ClaimedDataset) -> Result<JobVolume, Unresolved> {
+    let name = &claim.dataset;
+    let dataset = inputs
+        .datasets
+        .get(name)
+        .ok_or_else(|| Unresolved::Fails(Reason::DatasetNotFound, format!("there is no dataset {name}")))?;
+    let mut status = dataset.status.clone().unwrap_or_default();
+    versions::start_history(&mut status, inputs.now);
+    if let Some(reference) = &claim.version {
+        let version = status
+            .resolve_at(reference, inputs.now)
+            .map_err(|why| Unresolved::Fails(Reason::NoSuchVersion, format!("dataset {name} {why}")))?;
+        if let Some(why) = features::cluster_too_old(cluster, &[features::VERSIONS.to_owned()]) {
+            return Err(Unresolved::Waits(why));
+        }
+        let (claim, start) = (format!("{name}@{reference}"), dataset.version_id(version));
+        return Ok(JobVolume { claim, start, mode: VolumeMode::Pinned, write_token: None, awaited_scan: None });
+    }
+    // Wait for at most one scan of reported changes, so that a constantly changing dataset does not delay the job for
+    // ever.
+    let is_stale = rescan::pending_scan(&status, inputs.clusters).is_some()
+        && status.scanned_time < inputs.operation.metadata.creation_timestamp;
+    let is_listed = status.observed_generation == dataset.metadata.generation && !is_stale;
+    let current = if is_listed { status.current_version() } else { None };
+    let version =
+        current.ok_or_else(|| Unresolved::Waits(format!("waiting until the sources of dataset {name} are listed")))?;
+    let is_native = status.engine_in(&cluster.metadata.name).is_none()
+        && !registration::is_served_by_fluid(dataset, &cluster.metadata.name);
+    let mode = if !claim.read_only && status.rollback.is_none() && is_writable(dataset, cluster, is_native) {
+        VolumeMode::Writable
+    } else if is_native && features::supports(cluster, features::VERSIONS) {
+        VolumeMode::Pinned
+    } else {
+        VolumeMode::Following
+    };
+    Ok(JobVolume {
+        claim: name.clone(),
+        start: dataset.version_id(version),
+        mode,
+        write_token: None,
+        awaited_scan: None,
+    })
+}
+
+/// Whether a cluster can reach a copy of each version that the job names. The ranking of clusters does not cover this,
+/// because it considers only the main dataset's current version.
+pub(super) fn reaches_named_versions(inputs: &Inputs<'_>, cluster: &str) -> bool {
+    let reaches = |(claim, reference): (ClaimedDataset, String)| {
+        let dataset = inputs.datasets.get(&claim.dataset)?;
+        let root = dataset.status.as_ref()?.resolve_at(&reference, inputs.now).ok()?.root.parse().ok()?;
+        let holders = reads::sources(dataset, inputs.storages, root);
+        Some(route::nearest(&route::lent_to(&holders, inputs.clusters.get(cluster)), cluster).is_some())
+    };
+    inputs.operation.spec.named_versions().all(|named| reaches(named) != Some(false))
+}
+
+fn is_writable(dataset: &Dataset, cluster: &Cluster, is_native: bool) -> bool {
+    match access(&dataset.spec.access_modes) {
+        WriteAccess::None => false,
+        _ if runs_jobs_on_hosts(cluster) || !is_native => true,
+        WriteAccess::Once => false,
+        WriteAccess::Many => route::mount_endpoints(dataset).iter().all(|source| !source.uri.is_local()),
+    }
+}
+
+/// The versions that a job has read: that of its main dataset, and those of its other datasets, except the writable
+/// ones that are among its `outputs`.
+pub(super) fn read(volumes: &[JobVolume], outputs: &[VersionId]) -> Vec<VersionId> {
+    let is_output = |it: &JobVolume| it.mode == VolumeMode::Writable && outputs.iter().any(|id| id.uid == it.start.uid);
+    let mut seen = BTreeSet::new();
+    let inputs = volumes.iter().enumerate().filter(|(index, volume)| *index == 0 || !is_output(volume));
+    inputs.map(|(_, volume)| &volume.start).filter(|id| seen.insert(*id)).cloned().collect()
+}
+
+/// The number of each pinned version, by claim name. The job's main dataset has the empty name.
+pub(super) fn pinned_claims(volumes: &[JobVolume]) -> BTreeMap<String, u64> {
+    // One claim may be mounted read-only at one path, and writable at another.
+    let is_written =
+        |claim: &str| volumes.iter().skip(1).any(|it| it.claim == claim && it.mode == VolumeMode::Writable);
+    let pinned = volumes.iter().enumerate().filter(|(_, it)| it.mode == VolumeMode::Pinned);
+    let named = pinned.map(|(index, it)| (if index == 0 { String::new() } else { it.claim.clone() }, it.start.version));
+    named.filter(|(claim, _)| !is_written(claim)).collect()
+}

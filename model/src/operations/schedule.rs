@@ -1,0 +1,262 @@
+//! ③ Scheduling of recurring operations (`policy` Cron and OnEvent).
+//!
+//! A recurring operation does no work itself. Each run is an owned operation of the same kind, and the parent's status
+//! mirrors the latest run. The scheduling state is in the status and is written in the transaction that creates the
+//! run, so no run is duplicated or lost across leader changes.
+//!
+//! Invariants: each scheduled time and each event is handled once; at most one run starts per second; the final phase
+//! of a cancelled operation never changes.
+
+use jiff::{SignedDuration, Timestamp};
+
+use crate::kinds::trigger::{ConcurrencyPolicy, CronSchedule, Repetition};
+use crate::kinds::{EventKind, OperationPhase, OperationProblem, OperationStatus, RunsStatus};
+use crate::reason::Reason;
+
+/// The label that names a run's parent operation.
+pub const RUN_OF: &str = "fluvial.io/run-of";
+/// Maximum concurrent runs of one operation, even with `Allow`.
+const MAX_ACTIVE_RUNS: usize = 100;
+
+/// If the clock goes back by less than this, the schedule waits for the clock to catch up, so that no run is repeated.
+pub const MAX_CLOCK_SKEW: SignedDuration = SignedDuration::from_hours(3);
+
+/// One run of a recurring operation.
+#[derive(Debug, Clone, Copy)]
+pub struct Run<'a> {
+    pub name: &'a str,
+    /// `None` before the run's first reconcile.
+    pub status: Option<&'a OperationStatus>,
+}
+
+impl Run<'_> {
+    fn has_ended(&self) -> bool {
+        self.status.is_some_and(|status| status.phase.is_final())
+    }
+}
+
+/// The inputs for reconciling a recurring operation.
+#[derive(Debug, Clone, Copy)]
+pub struct Inputs<'a> {
+    pub name: &'a str,
+    pub created: Timestamp,
+    pub generation: i64,
+    pub repetition: &'a Repetition,
+    /// Start no more runs, and cancel the active ones.
+    pub cancel: bool,
+    pub status: &'a OperationStatus,
+    /// The operation's runs, oldest first.
+    pub runs: &'a [Run<'a>],
+    /// For each event rule, a token that changes whenever the event occurs; empty if it has not occurred.
+    pub events: &'a [String],
+    pub now: Timestamp,
+}
+
+/// The desired state after this step.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Plan {
+    pub status: OperationStatus,
+    /// The name of the run to start, if any.
+    pub begin: Option<String>,
+    /// Runs that are to be cancelled.
+    pub cancel: Vec<String>,
+    /// Finished runs beyond the history limit, to be deleted.
+    pub forget: Vec<String>,
+}
+
+/// Decides the next state.
+#[must_use]
+pub fn step(inputs: &Inputs<'_>) -> Plan {
+    let mut status = inputs.status.clone();
+    if has_lost_dataset(&status) && !inputs.cancel {
+        // The dataset exists under its name again, so scheduling resumes. Runs that were due meanwhile are skipped.
+        status.wait(String::new());
+        (status.started_time, status.finished_time) = (None, None);
+        status.conditions.clear();
+        status.runs = Some(RunsStatus { decided_time: Some(inputs.now), ..RunsStatus::default() });
+    }
+    status.observed_generation = inputs.generation;
+    let active: Vec<&str> = inputs.runs.iter().filter(|run| !run.has_ended()).map(|run| run.name).collect();
+    let ended: Vec<&str> = inputs.runs.iter().filter(|run| run.has_ended()).map(|run| run.name).collect();
+    let forget = ended[..ended.len().saturating_sub(inputs.repetition.history())].iter().map(|&name| name.into());
+    let mut next = Plan { status, begin: None, cancel: Vec::new(), forget: forget.collect() };
+    if let Some(newest) = inputs.runs.last() {
+        copy_run_status(&mut next.status, newest);
+    }
+    for ended in inputs.runs.iter().filter_map(|run| run.status).filter(|run| run.phase == OperationPhase::Complete) {
+        next.status.last_successful_time = next.status.last_successful_time.max(ended.finished_time);
+    }
+    if inputs.cancel {
+        next.cancel = active.iter().map(|&name| name.into()).collect();
+        if active.is_empty() && inputs.status.phase != OperationPhase::Cancelled {
+            next.status.finish(
+                OperationPhase::Cancelled,
+                Reason::Cancelled,
+                "no further runs are scheduled",
+                inputs.now,
+            );
+        } else if active.is_empty() {
+            next.status.clone_from(inputs.status);
+        }
+        return next;
+    }
+    next.status.problem = problem(inputs);
+    let mut runs = next.status.runs.take().unwrap_or_default();
+    runs.active = active.iter().map(|&name| name.into()).collect();
+    let due = match &inputs.repetition.schedule {
+        Some(schedule) => by_clock(inputs, schedule, &mut runs),
+        None => by_events(inputs, &mut runs),
+    };
+    let named = due.map(|due| (due, format!("{}-{}", inputs.name, due.as_second())));
+    if let Some((due, name)) = named.filter(|(_, name)| !inputs.runs.iter().any(|run| run.name == *name)) {
+        let policy = inputs.repetition.trigger.concurrency_policy.unwrap_or_default();
+        let waits = policy == ConcurrencyPolicy::Forbid && !active.is_empty() || active.len() >= MAX_ACTIVE_RUNS;
+        if waits {
+            next.status.message = format!("the next run is waiting for {} to end", active.join(", "));
+            // Keep the run due, so that it is reconciled again while it waits.
+            if runs.next_schedule_time.is_some() {
+                runs.next_schedule_time = Some(due);
+            }
+        } else {
+            if policy == ConcurrencyPolicy::Replace {
+                next.cancel.clone_from(&runs.active);
+            }
+            runs.decided_time = Some(due);
+            for (seen, current) in runs.seen.iter_mut().zip(inputs.events).filter(|(_, current)| !current.is_empty()) {
+                seen.clone_from(current);
+            }
+            next.status.last_schedule_time = Some(due);
+            next.begin = Some(name);
+        }
+    }
+    if inputs.runs.is_empty() && next.status.started_time.is_none() && next.begin.is_none() {
+        next.status.wait(idle(inputs, &runs));
+    }
+    next.status.runs = Some(runs);
+    next
+}
+
+/// The problem to show for a recurring operation. If the last run that completed or failed has failed, that failure is
+/// shown until a later run completes. Otherwise the problem is whatever blocks the latest run. A suspended schedule
+/// shows only what blocks a run.
+fn problem(inputs: &Inputs<'_>) -> Option<Box<OperationProblem>> {
+    let mut newest_first = inputs.runs.iter().rev().filter_map(|run| Some((run.name, run.status?)));
+    let held_up = newest_first.clone().find_map(|(_, run)| run.problem.clone());
+    let earlier = inputs.status.problem.as_ref().filter(|problem| problem.reason == Reason::LastRunFailed);
+    let failed =
+        match newest_first.find(|(_, run)| matches!(run.phase, OperationPhase::Complete | OperationPhase::Failed)) {
+            Some((_, run)) if run.phase == OperationPhase::Complete => None,
+            Some((name, run)) => Some(Box::new(OperationProblem {
+                reason: Reason::LastRunFailed,
+                message: format!("{name}: {}", run.message),
+                since: earlier.map(|earlier| earlier.since).or(run.finished_time).unwrap_or(inputs.now),
+            })),
+            // No remaining run has a result, for example because of the history limit, so keep the earlier failure.
+            None => earlier.cloned(),
+        };
+    if inputs.repetition.trigger.suspend { held_up } else { failed.or(held_up) }
+}
+
+/// The status of a recurring operation whose dataset was deleted. It is no longer scheduled.
+#[must_use]
+pub fn without_dataset(status: &OperationStatus, why: &str, now: Timestamp) -> OperationStatus {
+    let message = format!("no further runs are scheduled: {why}");
+    if has_lost_dataset(status) && status.message == message {
+        return status.clone();
+    }
+    let mut ended = OperationStatus {
+        observed_generation: status.observed_generation,
+        last_schedule_time: status.last_schedule_time,
+        last_successful_time: status.last_successful_time,
+        dataset_uids: status.dataset_uids.clone(),
+        ..OperationStatus::default()
+    };
+    ended.finish(OperationPhase::Failed, Reason::DatasetDeleted, &message, now);
+    ended
+}
+
+/// Whether [`without_dataset`] made this status, as opposed to a status that was copied from a run.
+fn has_lost_dataset(status: &OperationStatus) -> bool {
+    status.reason == Reason::DatasetDeleted && status.runs.is_none()
+}
+
+/// Copies the latest run's status to the recurring operation.
+fn copy_run_status(status: &mut OperationStatus, newest: &Run<'_>) {
+    let fresh = OperationStatus::default();
+    let run = newest.status.unwrap_or(&fresh);
+    *status = OperationStatus {
+        observed_generation: status.observed_generation,
+        last_schedule_time: status.last_schedule_time,
+        last_successful_time: status.last_successful_time,
+        runs: status.runs.take(),
+        dataset_uids: std::mem::take(&mut status.dataset_uids),
+        ..run.clone()
+    };
+}
+
+fn idle(inputs: &Inputs<'_>, runs: &RunsStatus) -> String {
+    match (inputs.repetition.trigger.suspend, runs.next_schedule_time) {
+        (true, _) => "suspended".to_owned(),
+        (false, Some(at)) => format!("the first run is at {at}"),
+        (false, None) => "waiting for its event".to_owned(),
+    }
+}
+
+/// The scheduled time that is due and not yet handled, if any.
+fn by_clock(inputs: &Inputs<'_>, schedule: &str, runs: &mut RunsStatus) -> Option<Timestamp> {
+    let trigger = &inputs.repetition.trigger;
+    // Drop runs that were due under a previous schedule or while suspended.
+    let trigger_key = if trigger.suspend { String::new() } else { format!("{schedule} {}", trigger.time_zone) };
+    // If `decided_time` was set while the clock was far ahead, no run would start until that time. Reset it in that
+    // case.
+    let is_from_future = runs.decided_time.is_some_and(|time| time.duration_since(inputs.now) > MAX_CLOCK_SKEW);
+    if runs.decided_time.is_none() || runs.trigger_key != trigger_key || is_from_future {
+        runs.decided_time = Some(if runs.decided_time.is_none() { inputs.created } else { inputs.now });
+        runs.next_schedule_time = None;
+        runs.trigger_key = trigger_key;
+    }
+    let decided = runs.decided_time?;
+    if trigger.suspend || runs.next_schedule_time.is_some_and(|next| inputs.now < next) {
+        return None;
+    }
+    let clockwork = CronSchedule::read(schedule, &trigger.time_zone).ok()?;
+    let due = clockwork.last(inputs.now).filter(|due| *due > decided);
+    let deadline = trigger.starting_deadline_seconds.map(i64::from);
+    let late = due.filter(|due| deadline.is_some_and(|max| inputs.now.duration_since(*due).as_secs() > max));
+    runs.next_schedule_time = clockwork.next(inputs.now);
+    if late.is_some() {
+        runs.decided_time = late;
+        return None;
+    }
+    due
+}
+
+/// Returns the current time if there is an unhandled event.
+fn by_events(inputs: &Inputs<'_>, runs: &mut RunsStatus) -> Option<Timestamp> {
+    runs.next_schedule_time = None;
+    let rules = &inputs.repetition.trigger.events;
+    let trigger_key = serde_json::json!(rules).to_string();
+    // An earlier release stored the rules in their debug format. Convert that key, or it would count as a change of the
+    // rules and pending events would be dropped.
+    if runs.trigger_key == rules.iter().map(|rule| format!("{rule:?}")).collect::<Vec<_>>().join(" ") {
+        runs.trigger_key.clone_from(&trigger_key);
+    }
+    if inputs.repetition.trigger.suspend || runs.trigger_key != trigger_key || runs.seen.len() != inputs.events.len() {
+        // The existing state is the baseline, not an event.
+        runs.seen = inputs.events.to_vec();
+        runs.trigger_key = trigger_key;
+        return None;
+    }
+    // A threshold event is re-armed when the level rises above the threshold.
+    let rules = inputs.repetition.trigger.events.iter().map(|rule| rule.event == EventKind::CacheBelow);
+    for ((seen, current), by_level) in runs.seen.iter_mut().zip(inputs.events).zip(rules) {
+        if by_level && current.is_empty() {
+            seen.clear();
+        }
+    }
+    let mut all = runs.seen.iter().zip(inputs.events);
+    all.any(|(seen, current)| !current.is_empty() && seen != current).then_some(inputs.now)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,557 @@
+//! ④ Desired state: the assignments of an agent, and the rule by which it accepts them.
+//!
+//! An assignment is stored under `/assignments/CLUSTER/ID` and sent with a generation that increases on every change.
+//! It refers to secrets by name; their values are added when it is sent and are never stored with it.
+//!
+//! Invariants: an id is never reused for other work; an agent never reverts to an older generation; the same generation
+//! never has different content.
+
+mod acceptance;
+mod comparison;
+mod copies;
+mod fallback;
+mod follows;
+mod pinned;
+mod process;
+mod watch;
+
+use std::collections::BTreeMap;
+
+pub use fluvial_base::cache::{DatasetKey, caches_of};
+pub use fluvial_base::folder_access::FolderAccess;
+use fluvial_base::incarnation::Incarnation;
+pub use fluvial_base::store::ASSIGNMENTS;
+use serde::{Deserialize, Serialize};
+
+pub use self::acceptance::{Acceptance, accept};
+pub use self::comparison::Comparison;
+pub use self::copies::{
+    Allowance, ClaimWork, DescribeWork, Keep, KeepWork, MigrateWork, Pass, Relay, Relocation, RemoveWork, ServeWork,
+    Task,
+};
+pub use self::fallback::Fallback;
+pub use self::follows::Follows;
+pub use self::pinned::PinnedVersion;
+pub use self::process::{ProcessMount, ProcessWork};
+pub use self::watch::{WatchTask, WatchWork};
+pub use crate::endpoint::{Endpoint, KeptVersion, WorkerNodes};
+use crate::engines::EngineWork;
+use crate::kinds::{LoadTier, Retention};
+use crate::manifest::{Digest, short_hash};
+use crate::owner::Owner;
+use crate::protocol::preconditions::{FolderCheck, Preconditions};
+use crate::uri::Uri;
+
+/// The host directory for the mounts of processes.
+pub const JOB_MOUNTS: &str = "/run/fluvial/processes";
+
+/// The key prefix of one cluster's assignments.
+#[must_use]
+pub fn assignments_prefix(cluster: &str) -> String {
+    format!("{ASSIGNMENTS}{cluster}/")
+}
+
+/// The key of one assignment.
+#[must_use]
+pub fn assignment_key(cluster: &str, id: &str) -> String {
+    format!("{ASSIGNMENTS}{cluster}/{id}")
+}
+
+/// Cluster and id of an assignment's key.
+#[must_use]
+pub fn split_assignment_key(key: &str) -> Option<(&str, &str)> {
+    key.strip_prefix(ASSIGNMENTS)?.split_once('/')
+}
+
+/// List the sources of a dataset.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ScanWork {
+    pub dataset: DatasetKey,
+    /// The dataset's generation: a change triggers a new scan.
+    pub generation: i64,
+    /// The request ID; a new value triggers a new scan.
+    #[serde(default)]
+    pub request: String,
+    pub sources: Vec<Endpoint>,
+    /// The dataset is writable, so a prefix without objects is empty, not a mistyped path.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_empty: bool,
+    /// The root of the dataset's current version, if that has digests. The scan reports this root if the sources still
+    /// have the same files.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub current_root: Option<String>,
+    /// For a partial scan: the root of the last scan, and the prefixes of the paths that have changed since. An agent
+    /// may list everything instead.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub changes: Option<(String, Vec<String>)>,
+    /// A sync is about to read the objects. So if their metadata would cost one request each, the scan only lists them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub leaves_objects: bool,
+    #[serde(default, skip_serializing_if = "FolderCheck::is_default")]
+    pub folders: FolderCheck,
+}
+
+/// Keep a dataset in the cache.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct CacheWork {
+    pub dataset: DatasetKey,
+    /// The root of the version to cache.
+    pub root: String,
+    /// The number of that version, if it is the dataset's current version.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub current_version: Option<u64>,
+    /// The endpoints from which the version's files are read.
+    pub sources: Vec<Endpoint>,
+    /// The version has digests, but the files in `sources` may change, because they are the user's sources or a mirror.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub sources_may_change: bool,
+    /// The places to read from if `sources` fail, nearest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub fallbacks: Vec<Fallback>,
+    /// The versions that mounts, Placements and jobs have pinned, the newest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub versions: Vec<PinnedVersion>,
+    /// The current version is not cached, and `root` is that of the first entry in `versions`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub only_pinned: bool,
+    /// Paths to hold; all if empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub paths: Vec<String>,
+    #[serde(default)]
+    pub pinned: bool,
+    /// Do not prefetch: files are cached as they are read.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub on_demand: bool,
+    /// The cluster registered the dataset from its own API server.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub own: bool,
+    /// Fluid serves the dataset in this cluster; the agent only reports what Fluid's cache holds.
+    #[serde(rename = "adopted", default, skip_serializing_if = "std::ops::Not::not")]
+    pub served_by_fluid: bool,
+    /// The external engine that caches the dataset. `None` if the native cache does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub external: Option<ExternalCache>,
+    /// How many nodes keep data that is cached on demand; the others evict it when they have no readers. All nodes if
+    /// unset.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replicas: Option<u32>,
+    /// The nodes that may cache the dataset; any if unset.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub worker_nodes: Option<WorkerNodes>,
+    /// Per-node limit on bytes cached on demand; limited only by capacity if unset.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quota_bytes: Option<u64>,
+    /// Pods start only after the whole dataset is loaded into this tier.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub load_first: Option<LoadTier>,
+    /// The endpoints that the dataset's volumes write to; empty if it is read-only.
+    #[serde(default, skip_serializing_if = "Vec::is_empty", rename = "homes")]
+    pub write_targets: Vec<Endpoint>,
+    /// Paths that stay read-only in writable volumes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub read_only_paths: Vec<String>,
+    /// The user and group that volumes show as the owner of the files.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<Owner>,
+    /// The files that the last scan could not read, for the status of the cluster's Dataset.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub unreadable: String,
+    /// Like [`MountWork::hold`], for writable volumes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hold: Option<String>,
+}
+
+impl CacheWork {
+    /// Identifies [`Self::paths`] in reports, which are frequent and must stay small.
+    #[must_use]
+    pub fn paths_digest(&self) -> String {
+        let mut paths = self.paths.join("\0");
+        for version in self.versions.iter().filter(|version| !version.on_demand && version.root != self.root) {
+            paths += &format!("\0\0{}\0{}", version.number, version.paths.join("\0"));
+        }
+        Digest::of(paths.as_bytes()).to_string()
+    }
+
+    /// The roots of all versions to hold.
+    pub fn roots(&self) -> impl Iterator<Item = &String> {
+        std::iter::once(&self.root).chain(self.versions.iter().map(|version| &version.root))
+    }
+
+    /// The version that pods may mount as `NAME@reference`.
+    #[must_use]
+    pub fn version(&self, reference: &str) -> Option<&PinnedVersion> {
+        self.versions.iter().find(|version| version.references.iter().any(|known| known == reference))
+    }
+}
+
+/// An external engine that caches a dataset in place of the native cache.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ExternalCache {
+    pub engine: String,
+    /// The names of the engine's worker nodes.
+    pub workers: Vec<String>,
+}
+
+/// Mount a dataset on the member's machine. The dataset's cache assignment provides the data.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct MountWork {
+    pub dataset: DatasetKey,
+    /// The uid of the DatasetMount.
+    pub mount: String,
+    /// The user to whom the mount's reads are attributed, if known.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub reader: String,
+    /// The version to mount; empty for a writable mount.
+    pub root: String,
+    /// The mount is pinned: it never switches to another version, and it reports a file that it cannot read.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub pinned: bool,
+    /// The absolute path of the mount point.
+    pub directory: String,
+    /// The node to mount on; the agent's own machine if empty.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub node: String,
+    /// The endpoints that a writable mount writes to; empty if the mount serves a fixed version.
+    #[serde(default, skip_serializing_if = "Vec::is_empty", rename = "homes")]
+    pub write_targets: Vec<Endpoint>,
+    /// Paths that stay read-only in a writable mount.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub read_only_paths: Vec<String>,
+    /// The mode of a read-only mount's top directory, unless it is the default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub top_mode: Option<u32>,
+    /// The features that the cache of this version needs. An agent without them keeps the mount as it is.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cache_features: Vec<String>,
+    /// The id of a cutover's write hold. Writes wait for as long as this is set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hold: Option<String>,
+    /// The folders in which `directory` may lie.
+    #[serde(default, skip_serializing_if = "FolderAccess::is_unrestricted")]
+    pub folder_access: FolderAccess,
+}
+
+/// Write a snapshot of a dataset into a repository.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct BackupWork {
+    pub dataset: DatasetKey,
+    /// The dataset's namespace, with which the snapshot is tagged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub incarnation: Option<Box<Incarnation>>,
+    /// The uid of the DataBackup.
+    pub operation: String,
+    /// The repository; its secret [`REPOSITORY_PASSWORD`] opens it.
+    pub repository: Endpoint,
+    pub sources: Vec<Endpoint>,
+    /// The root of the version to back up, if the sources are a copy. Otherwise the backup takes what the sources hold
+    /// now.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub root: Option<String>,
+    /// The catalog objects to save with the data, as JSON.
+    pub catalog: String,
+    /// The retention policy to apply afterwards.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retention: Option<Retention>,
+    /// Check the repository's structure afterwards.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub check: bool,
+    /// Fail if the sources have no files.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub expects_files: bool,
+    #[serde(default, skip_serializing_if = "FolderCheck::is_default")]
+    pub folders: FolderCheck,
+}
+
+/// Restore all or part of a snapshot: a copy whose source is a repository.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct RestoreWork {
+    /// The target and the cancel flag. The source is the repository.
+    pub copy: MigrateWork,
+    /// A snapshot id prefix, or `latest`.
+    pub snapshot: String,
+    /// Namespace and name of the dataset whose newest snapshot `latest` means.
+    pub origin: (String, String),
+    /// The namespaces whose snapshots may be restored; all if unset.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub namespaces: Option<Vec<String>>,
+    /// The incarnation of each of those namespaces, by name. Snapshots from another namespace that had the same name
+    /// are not restored.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub incarnations: BTreeMap<String, Incarnation>,
+    /// Files and directories to restore; everything if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub paths: Vec<String>,
+}
+
+/// Run a maintenance task on a repository.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct RepositoryWork {
+    /// Name and uid of the BackupRepository; it has no namespace.
+    pub repository: DatasetKey,
+    #[serde(rename = "place")]
+    pub endpoint: Endpoint,
+    /// The request ID; a new value runs the task again.
+    pub request: String,
+    pub task: RepositoryTask,
+    #[serde(rename = "guard", default, skip_serializing_if = "Option::is_none")]
+    pub preconditions: Option<Box<Preconditions>>,
+}
+
+/// A repository maintenance task.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(tag = "task", rename_all = "lowercase")]
+pub enum RepositoryTask {
+    /// List the snapshots. With `create`, initialize a missing repository.
+    List { create: bool },
+    /// Check the repository, and read all its contents if `read_data` is set.
+    Check { read_data: bool },
+    /// Apply the retention policy and remove unreferenced data.
+    Prune { retention: Option<Retention> },
+}
+
+/// The endpoint option that holds a repository's password.
+pub const REPOSITORY_PASSWORD: &str = "password";
+
+/// Prefetch files into the cache that the dataset's cache assignment maintains.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct LoadWork {
+    pub dataset: DatasetKey,
+    /// The uid of the DataLoad.
+    pub operation: String,
+    /// The version that the cache is to hold.
+    pub root: String,
+    /// Files and directories; everything if empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub paths: Vec<String>,
+    /// Also load the files into the page cache.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub page_cache: bool,
+    /// Fluid serves the dataset in this cluster and performs the load.
+    #[serde(rename = "adopted", default, skip_serializing_if = "std::ops::Not::not")]
+    pub served_by_fluid: bool,
+}
+
+/// The cluster is being removed: delete the objects that the agent created in its API server, and uninstall the agent.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct LeaveWork {
+    /// Name and uid of the Cluster; it has no namespace.
+    pub cluster: DatasetKey,
+}
+
+/// Suspend work so that it can be resumed later.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct PausedWork {
+    pub paused: Box<Work>,
+    /// The work lacks a grant, so the values of its Secrets are not sent to the agent.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub without_secrets: bool,
+}
+
+/// What an assignment asks for.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(tag = "work", rename_all = "lowercase")]
+pub enum Work {
+    Scan(ScanWork),
+    Cache(CacheWork),
+    Engine(EngineWork),
+    Migrate(MigrateWork),
+    Remove(RemoveWork),
+    Keep(KeepWork),
+    Claim(ClaimWork),
+    Watch(WatchWork),
+    Mount(MountWork),
+    Serve(ServeWork),
+    Backup(BackupWork),
+    Restore(RestoreWork),
+    Repository(RepositoryWork),
+    Load(LoadWork),
+    Process(ProcessWork),
+    Paused(PausedWork),
+    Leave(LeaveWork),
+}
+
+impl Work {
+    /// The underlying work, whether paused or not.
+    #[must_use]
+    pub fn underlying(&self) -> &Self {
+        if let Self::Paused(work) = self { &work.paused } else { self }
+    }
+
+    /// The uid of the operation that this work belongs to, if any.
+    #[must_use]
+    pub fn operation(&self) -> Option<&str> {
+        match self.underlying() {
+            Self::Migrate(w) | Self::Restore(RestoreWork { copy: w, .. }) => Some(&w.operation),
+            Self::Serve(w) => Some(&w.operation),
+            Self::Backup(w) => Some(&w.operation),
+            Self::Load(w) => Some(&w.operation),
+            Self::Process(w) => Some(&w.operation),
+            Self::Scan(_)
+            | Self::Cache(_)
+            | Self::Engine(_)
+            | Self::Remove(_)
+            | Self::Keep(_)
+            | Self::Claim(_)
+            | Self::Watch(_)
+            | Self::Mount(_)
+            | Self::Repository(_)
+            | Self::Paused(_)
+            | Self::Leave(_) => None,
+        }
+    }
+
+    /// The id of the assignment: one for each piece of work.
+    #[must_use]
+    pub fn id(&self) -> String {
+        match self {
+            Self::Scan(w) => format!("scan/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.dataset.uid),
+            Self::Cache(w) => w.dataset.cache_id(),
+            Self::Engine(w) => format!("engine/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.dataset.uid),
+            Self::Migrate(w) => format!("migrate/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.operation),
+            Self::Remove(w) if w.mirror_root.is_some() => {
+                let location = short_hash(&format!("{} {}", w.target.server(), w.target.uri), 16);
+                format!("remove/{}/{}/{location}", w.dataset.namespace, w.dataset.name)
+            }
+            Self::Remove(w) => format!(
+                "remove/{}/{}/{}",
+                w.dataset.namespace,
+                w.dataset.name,
+                w.target.uri.path().rsplit('/').next().unwrap_or_default()
+            ),
+            Self::Keep(w) => format!("keep/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.request),
+            Self::Claim(w) => format!("claim/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.request),
+            Self::Watch(w) => format!("watch/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.request),
+            Self::Mount(w) => format!("mount/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.mount),
+            Self::Serve(w) => format!("serve/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.operation),
+            Self::Backup(w) => format!("backup/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.operation),
+            Self::Restore(w) => {
+                format!("restore/{}/{}/{}", w.copy.dataset.namespace, w.copy.dataset.name, w.copy.operation)
+            }
+            // `-` is not a valid namespace name.
+            Self::Repository(w) => format!("repository/-/{}/{}", w.repository.name, w.repository.uid),
+            Self::Load(w) => format!("load/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.operation),
+            Self::Process(w) => format!("process/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.operation),
+            Self::Paused(w) => w.paused.id(),
+            Self::Leave(w) => format!("leave/-/{}/{}", w.cluster.name, w.cluster.uid),
+        }
+    }
+
+    /// The dataset that the work is for.
+    #[must_use]
+    pub fn dataset(&self) -> &DatasetKey {
+        match self {
+            Self::Scan(w) => &w.dataset,
+            Self::Cache(w) => &w.dataset,
+            Self::Engine(w) => &w.dataset,
+            Self::Migrate(w) => &w.dataset,
+            Self::Remove(w) => &w.dataset,
+            Self::Keep(w) => &w.dataset,
+            Self::Claim(w) => &w.dataset,
+            Self::Watch(w) => &w.dataset,
+            Self::Mount(w) => &w.dataset,
+            Self::Serve(w) => &w.dataset,
+            Self::Backup(w) => &w.dataset,
+            Self::Restore(w) => &w.copy.dataset,
+            Self::Repository(w) => &w.repository,
+            Self::Load(w) => &w.dataset,
+            Self::Process(w) => &w.dataset,
+            Self::Paused(w) => w.paused.dataset(),
+            Self::Leave(w) => &w.cluster,
+        }
+    }
+
+    /// The sources of a dataset that the work reads, unless another agent reads them for it.
+    #[must_use]
+    pub fn sources(&self) -> &[Endpoint] {
+        match self.underlying() {
+            Self::Scan(w) => &w.sources,
+            Self::Watch(w) => &w.sources,
+            Self::Cache(w) => &w.sources,
+            Self::Migrate(w) if w.relay.is_none() => &w.sources,
+            Self::Serve(w) => &w.sources,
+            Self::Backup(w) => &w.sources,
+            Self::Keep(w) => &w.imports,
+            Self::Engine(_)
+            | Self::Migrate(_)
+            | Self::Remove(_)
+            | Self::Claim(_)
+            | Self::Mount(_)
+            | Self::Restore(_)
+            | Self::Repository(_)
+            | Self::Load(_)
+            | Self::Process(_)
+            | Self::Paused(_)
+            | Self::Leave(_) => &[],
+        }
+    }
+
+    /// The area of kept files that the work uses in addition to its target.
+    #[must_use]
+    pub fn target_area(&self) -> Option<&Uri> {
+        match self.underlying() {
+            Self::Migrate(w) => w.keep().map(|keep| &keep.area),
+            Self::Remove(w) => w.area.as_ref(),
+            Self::Keep(w) => Some(&w.area.uri),
+            _ => None,
+        }
+    }
+
+    /// What the work must check before it changes its target.
+    #[must_use]
+    pub fn preconditions(&self) -> Option<&Preconditions> {
+        match self.underlying() {
+            Self::Migrate(w) | Self::Restore(RestoreWork { copy: w, .. }) => w.preconditions.as_deref(),
+            Self::Remove(w) => w.preconditions.as_deref(),
+            Self::Keep(w) => w.preconditions.as_deref(),
+            Self::Repository(w) => w.preconditions.as_deref(),
+            Self::Claim(w) => Some(&w.preconditions),
+            _ => None,
+        }
+    }
+
+    /// What the work must check before it lists the folders among its [`Self::sources`].
+    #[must_use]
+    pub fn folders(&self) -> Option<&FolderCheck> {
+        match self {
+            Self::Scan(w) => Some(&w.folders),
+            Self::Migrate(w) => Some(&w.folders),
+            Self::Serve(w) => Some(&w.folders),
+            Self::Backup(w) => Some(&w.folders),
+            _ => None,
+        }
+    }
+
+    /// The endpoints of the fallbacks. The work opens them if it can, and runs without them otherwise.
+    pub fn fallback_endpoints(&self) -> impl Iterator<Item = &Endpoint> {
+        let cache = if let Self::Cache(w) = self.underlying() { Some(w) } else { None };
+        let pinned = cache.into_iter().flat_map(|w| &w.versions).flat_map(|version| &version.fallbacks);
+        cache.into_iter().flat_map(|w| &w.fallbacks).chain(pinned).flat_map(|fallback| &fallback.sources)
+    }
+
+    /// Every endpoint that the work must open, [`Self::sources`] first.
+    pub fn endpoints(&self) -> impl Iterator<Item = &Endpoint> {
+        let (others, target): (&[Endpoint], Option<&Endpoint>) = match self.underlying() {
+            Self::Cache(w) => (&w.write_targets, None),
+            Self::Mount(w) => (&w.write_targets, None),
+            Self::Watch(w) => (&w.mirrors, None),
+            Self::Migrate(w) => (&[], w.comparison().is_none().then_some(&w.target)),
+            Self::Remove(w) => (&[], Some(&w.target)),
+            Self::Keep(w) => (&[], Some(&w.area)),
+            Self::Claim(w) => (&[], Some(&w.target)),
+            Self::Backup(w) => (&[], Some(&w.repository)),
+            Self::Restore(w) => (&w.copy.sources, Some(&w.copy.target)),
+            Self::Repository(w) => (&[], Some(&w.endpoint)),
+            Self::Scan(_)
+            | Self::Engine(_)
+            | Self::Serve(_)
+            | Self::Load(_)
+            | Self::Process(_)
+            | Self::Paused(_)
+            | Self::Leave(_) => (&[], None),
+        };
+        let mounts = if let Self::Engine(w) = self { &w.mounts[..] } else { &[] };
+        let pinned = if let Self::Cache(w) = self { &w.versions[..] } else { &[] };
+        let others = others.iter().chain(pinned.iter().flat_map(|version| &version.sources));
+        self.sources().iter().chain(others).chain(target).chain(mounts.iter().map(|mount| &mount.endpoint))
+    }
+}

@@ -1,0 +1,306 @@
+//! ④ The work on a dataset's copies: passes, relays, claims, the maintenance of kept versions, and removals.
+
+use fluvial_base::cache::DatasetKey;
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::comparison::Comparison;
+use super::follows::Follows;
+use crate::archive::RestoreTier;
+use crate::endpoint::Endpoint;
+use crate::kinds::MigrateVerify;
+use crate::protocol::preconditions::{FolderCheck, Preconditions};
+use crate::transfer::MirrorRules;
+use crate::uri::Uri;
+
+/// Copy a dataset into a Storage.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct MigrateWork {
+    pub dataset: DatasetKey,
+    /// The uid of the DataMigrate, which identifies the work in all journals.
+    pub operation: String,
+    pub sources: Vec<Endpoint>,
+    /// The root of the version to copy, if the sources are a copy. Otherwise the work copies what the sources hold now.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub root: Option<String>,
+    /// The location of the copy.
+    pub target: Endpoint,
+    /// Whether others may write into the target: it is in an object store, and not in a Storage.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub shares_target: bool,
+    /// The sources are read through another agent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub relay: Option<Relay>,
+    /// The number of parallel streams. 0 lets the agent choose, except in a restore.
+    pub streams: u32,
+    #[serde(default)]
+    pub verify: MigrateVerify,
+    /// Stop, and remove what was written, unless the work updates a mirror in place.
+    #[serde(default)]
+    pub cancel: bool,
+    /// The pass to run. Without a pass, the work makes a new copy that either gets all files or leaves nothing behind.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pass: Option<Box<Pass>>,
+    #[serde(rename = "guard", default, skip_serializing_if = "Option::is_none")]
+    pub preconditions: Option<Box<Preconditions>>,
+    #[serde(default, skip_serializing_if = "FolderCheck::is_default")]
+    pub folders: FolderCheck,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub allowance: Option<Box<Allowance>>,
+}
+
+/// How large a Quota lets a copy become. See [`crate::datasets::quota::copies`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Allowance {
+    /// The largest allowed size of the copy. Nothing is written if the sources are larger.
+    pub bytes: u64,
+    /// The part of `bytes` that the copy does not have yet.
+    pub reserved: u64,
+    /// The message with which a larger copy fails. Without a message, the agent waits for a new allowance.
+    pub refusal: Option<String>,
+}
+
+impl MigrateWork {
+    /// The pass number that reports on this work carry; 0 for work without a pass.
+    #[must_use]
+    pub fn pass_number(&self) -> u32 {
+        self.pass.as_ref().map_or(0, |pass| pass.number)
+    }
+
+    #[must_use]
+    pub fn task(&self) -> &Task {
+        self.pass.as_ref().map_or(&Task::Create, |pass| &pass.task)
+    }
+
+    #[must_use]
+    pub fn is_dry_run(&self) -> bool {
+        self.pass.as_ref().is_some_and(|pass| pass.dry_run)
+    }
+
+    #[must_use]
+    pub fn updates_mirror(&self) -> bool {
+        matches!(self.task(), Task::Mirror { .. }) && !self.is_dry_run()
+    }
+
+    #[must_use]
+    pub fn imports_kept(&self) -> bool {
+        self.pass.as_ref().is_some_and(|pass| pass.imports_kept)
+    }
+
+    #[must_use]
+    pub fn reads_source(&self) -> bool {
+        self.pass.as_ref().is_some_and(|pass| pass.reads_source)
+    }
+
+    #[must_use]
+    pub fn comparison(&self) -> Option<&Comparison> {
+        self.pass.as_ref()?.comparison.as_ref()
+    }
+
+    #[must_use]
+    pub fn relocation(&self) -> Option<&Relocation> {
+        self.pass.as_ref()?.relocation.as_ref()
+    }
+
+    #[must_use]
+    pub fn only_warns_of_tables(&self) -> bool {
+        self.relocation() == Some(&Relocation::Warn)
+    }
+
+    #[must_use]
+    pub fn writes_tables(&self) -> bool {
+        matches!(self.relocation(), Some(Relocation::Write { .. }))
+    }
+
+    #[must_use]
+    pub fn keep(&self) -> Option<&Keep> {
+        self.pass.as_ref()?.keep.as_ref()
+    }
+}
+
+/// One pass of an operation. A pass reports the files that it cannot copy, and keeps the files that it has copied.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Pass {
+    /// The number of the pass within its operation, starting at 1.
+    pub number: u32,
+    pub task: Task,
+    /// Only plan the pass, and change nothing.
+    pub dry_run: bool,
+    /// Stop before copying anything if the plan would read more than this many bytes.
+    pub max_bytes: Option<u64>,
+    /// When the pass was assigned, by the hub's clock. The pass's listing is at least this recent.
+    pub assigned: Timestamp,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keep: Option<Keep>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub follows: Option<Follows>,
+    /// Read every file at both ends, whatever the journal has recorded.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reads_source: bool,
+    /// Let the store copy files by itself where checksums can prove the result.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub server_side: bool,
+    /// The version can be read elsewhere too, so the pass ends if its sources do not answer.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_fallback: bool,
+    /// The root that the sources are known to have, and the most files of the mirror that a sync to this root may
+    /// replace or remove.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replace_limit: Option<(String, u64)>,
+    /// The root against which `replace_limit` is counted, instead of the mirror's previous root.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replace_base: Option<String>,
+    /// With `replace_limit`: the bytes that the Storage has free for the files that are set aside.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spare_bytes: Option<u64>,
+    /// Instead of checking the copy, import the version in `keep`: write the files in which it differs from the work's
+    /// root to the area.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub imports_kept: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub comparison: Option<Comparison>,
+    /// Restore archived objects, and go on until they are copied.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore: Option<RestoreTier>,
+    /// Report the settings of sources that are whole buckets.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub describes_buckets: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub relocation: Option<Relocation>,
+}
+
+/// What a pass of a cutover does about tables with absolute paths.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(tag = "step", rename_all = "lowercase")]
+pub enum Relocation {
+    /// After copying, find metadata that refers to the old location. Older agents ignore this step.
+    Warn,
+    /// After copying, find out which tables can be relocated, unless the mirror still has the root that was `checked`.
+    Check { checked: Option<String> },
+    /// Copy nothing: the target has become the source. Write the new metadata, and add the tables to the rows of
+    /// `report`.
+    Write { report: Option<String> },
+}
+
+/// The versions that a pass over a mirror must not lose, or that a check reads too.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Keep {
+    /// The directory in which the files of these versions are set aside. It is opened with the target's options.
+    pub area: Uri,
+    pub roots: Vec<String>,
+}
+
+/// Maintain a copy's area: remove all files except those of some versions, and import versions from another copy.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct KeepWork {
+    pub dataset: DatasetKey,
+    pub request: String,
+    pub area: Endpoint,
+    /// The root of the copy's own manifest.
+    pub root: String,
+    /// The roots of the versions whose files stay, including the imported versions.
+    pub roots: Vec<String>,
+    pub imports: Vec<Endpoint>,
+    /// If this is not empty, the area is left unchanged. The agent only finds out for which of these roots the copy has
+    /// every file.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub candidates: Vec<String>,
+    #[serde(rename = "guard", default, skip_serializing_if = "Option::is_none")]
+    pub preconditions: Option<Box<Preconditions>>,
+}
+
+/// What a pass does to its target.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(tag = "task", rename_all = "lowercase")]
+pub enum Task {
+    /// Make a new copy.
+    Create,
+    /// Continue a new copy that another operation left incomplete.
+    Continue,
+    /// Update a mirror, whose last pass ended with `previous_root`.
+    Mirror {
+        previous_root: Option<String>,
+        #[serde(flatten)]
+        rules: MirrorRules,
+    },
+    /// Compare a copy with the work's root, and repair it from the sources if there are any.
+    Check,
+}
+
+/// An agent that relays sources which the executor cannot reach.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Relay {
+    pub cluster: String,
+    /// The relay's listen address, `HOST:PORT`. If empty, the relay dials the executor.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub address: String,
+}
+
+/// Serve a migration's sources to its executor for as long as this is assigned.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ServeWork {
+    pub dataset: DatasetKey,
+    /// The uid of the DataMigrate.
+    pub operation: String,
+    /// The only cluster whose agent may read.
+    pub peer: String,
+    /// The peer's listen address, as `HOST:PORT`. This agent connects to it in case the peer cannot connect to this
+    /// agent. Empty if the peer does not listen.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub peer_address: String,
+    pub sources: Vec<Endpoint>,
+    /// The peer updates a mirror and removes the files that a listing lacks, so it must be told which entries the
+    /// listing skipped.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub for_mirror: bool,
+    #[serde(default, skip_serializing_if = "FolderCheck::is_default")]
+    pub folders: FolderCheck,
+}
+
+/// Remove a copy from its Storage.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct RemoveWork {
+    pub dataset: DatasetKey,
+    pub target: Endpoint,
+    /// Set for a mirror, from which only the files that Fluvial wrote are removed. The value is the root of the
+    /// mirror's manifest, or empty if it has none yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mirror_root: Option<String>,
+    /// The copy's area, if files may have been set aside there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub area: Option<Uri>,
+    #[serde(rename = "guard", default, skip_serializing_if = "Option::is_none")]
+    pub preconditions: Option<Box<Preconditions>>,
+}
+
+/// Check or write a copy's claim, without running a pass.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ClaimWork {
+    pub dataset: DatasetKey,
+    pub request: String,
+    pub target: Endpoint,
+    #[serde(rename = "guard")]
+    pub preconditions: Preconditions,
+    /// Only report whether the copy could be removed. Otherwise the stored claim is compared with the one in
+    /// `preconditions`, and replaced if that one is newer.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub checks_removal: bool,
+    /// Write the copy's description instead.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub describe: Option<Box<DescribeWork>>,
+}
+
+/// One entry of a copy's description.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct DescribeWork {
+    /// The JSON of a [`crate::copies::description::Description`].
+    pub text: String,
+    pub series: u64,
+    /// The entry's position in its series. The claim is compared before entry 0 is written.
+    pub number: u32,
+    /// The roots of the manifests to store, starting with the copy's own.
+    pub roots: Vec<String>,
+    /// The roots of the previous entry, whose manifest blocks the series has already stored.
+    pub written_roots: Vec<String>,
+}

@@ -1,0 +1,31 @@
+//! ④ A version that a cache keeps even when the dataset's current version changes.
+
+use serde::{Deserialize, Serialize};
+
+use super::fallback::Fallback;
+use crate::endpoint::Endpoint;
+
+/// A pinned version in a cache assignment. If its root is the assignment's own root, it only adds references and
+/// further sources.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PinnedVersion {
+    pub number: u64,
+    pub root: String,
+    /// The version's other roots. A mount keeps the root with which it started.
+    pub aliases: Vec<String>,
+    /// The numbers, tags and roots by which pods may mount the version.
+    pub references: Vec<String>,
+    /// The endpoints from which the version is read; empty if the cluster reaches none.
+    pub sources: Vec<Endpoint>,
+    /// The files in `sources` may have changed since the version was recorded.
+    pub sources_may_change: bool,
+    /// The places to read from if `sources` fail, nearest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub fallbacks: Vec<Fallback>,
+    /// The agent reads through the cluster's nodes, and is not told the sources.
+    pub through_nodes: bool,
+    /// Paths to hold; all if empty.
+    pub paths: Vec<String>,
+    pub on_demand: bool,
+}

@@ -1,0 +1,260 @@
+//! ④ Feature negotiation. Agents ignore fields that they do not know, so without it an old agent would do only part of
+//! newer work.
+//!
+//! A field or kind of work that an agent must not ignore gets a constant here, a place in `SUPPORTED` and a case in
+//! [`needed`]. Sessions, the ledger and the planner do the rest. A name is never reused or given a wider meaning.
+
+use std::collections::BTreeSet;
+
+use crate::backends;
+use crate::kinds::Cluster;
+use crate::protocol::desired::{Endpoint, Pass, Relocation, RestoreWork, Task, Work};
+
+/// Writes that the hub passes on, without a mount.
+pub const DIRECT_WRITES: &str = "direct-writes";
+/// Copies that are updated in place, and their verification.
+pub const SYNC: &str = "sync";
+/// The option `deleteForeign` of a sync.
+pub const DELETE_FOREIGN: &str = "delete-foreign";
+/// The option `serverSide` of a sync.
+pub const SERVER_SIDE: &str = "server-side";
+/// The options `allowEmpty`, `keepForeign` and `deleteBefore` of a sync.
+pub const MIRROR_RULES: &str = "mirror-rules";
+/// Files that are set aside for earlier versions, and copies of a chosen version.
+pub const KEPT_VERSIONS: &str = "kept-versions";
+/// Kept versions are imported directly into a copy's area, and a copy's files are searched for tagged versions.
+pub const KEPT_IMPORTS: &str = "kept-imports";
+/// Reads are counted and reported. No work needs it, but without it a cluster never counts as idle.
+pub const USAGE: &str = "usage";
+/// `include`, `exclude` and `followLinks` of a source.
+pub const SOURCE_FILTERS: &str = "source-filters";
+/// A source at the root of a dataset with others beside it.
+pub const NESTED_SOURCES: &str = "nested-sources";
+/// Caches, mounts and volumes that are pinned to a version.
+pub const VERSIONS: &str = "versions";
+/// A node copies files and parts for the agent of its cluster.
+pub const SHARED_COPIES: &str = "shared-copies";
+/// Work on the claims of copies. An agent without this feature ignores the preconditions of other work.
+pub const CLAIMS: &str = "claims";
+/// Copies are described in their Storages, and adopted from there.
+pub const DESCRIPTIONS: &str = "descriptions";
+
+/// Health checks of whether a Storage answers and still has its copies.
+pub const HEALTH_CHECKS: &str = "looks";
+/// The option `maxReplace` of a sync.
+pub const REPLACE_LIMIT: &str = "replace-limit";
+
+/// Passes that read every file of the sources, or compare them with a version.
+pub const SOURCE_COMPARISON: &str = "source-comparison";
+
+/// Reads switch to other copies when one fails. No work needs this feature: an agent without it is given no fallbacks.
+pub const READ_FALLBACKS: &str = "read-fallbacks";
+
+/// `credentials=agent`, where the hub has lent it.
+pub const AGENT_IDENTITY: &str = "agent-identity";
+
+/// Work keeps to the folders that its namespace is granted.
+pub const GRANTED_FOLDERS: &str = "granted-folders";
+
+/// Copies and restores keep to the size that a Quota allows.
+pub const STORAGE_QUOTA: &str = "storage-quota";
+
+/// The option `restoreArchived` of a copy, and storage classes in other stores than S3.
+pub const ARCHIVES: &str = "archives";
+/// The option `relocateTables` of a cutover.
+pub const TABLE_RELOCATION: &str = "table-relocation";
+
+/// Watched folders, polls, and the option `sqs_queue`. If an agent lacks this feature, followers run without watches
+/// and polls.
+pub const WATCHES: &str = "watches";
+
+/// A cache's fields `owner` and `unreadable`. They are left empty for an agent without this feature.
+pub const VOLUME_OWNERS: &str = "volume-owners";
+
+/// The features of this build, besides those in the table of backends.
+const SUPPORTED: &[&str] = &[
+    AGENT_IDENTITY,
+    ARCHIVES,
+    CLAIMS,
+    DESCRIPTIONS,
+    DIRECT_WRITES,
+    GRANTED_FOLDERS,
+    KEPT_IMPORTS,
+    KEPT_VERSIONS,
+    HEALTH_CHECKS,
+    MIRROR_RULES,
+    NESTED_SOURCES,
+    READ_FALLBACKS,
+    REPLACE_LIMIT,
+    SHARED_COPIES,
+    SOURCE_COMPARISON,
+    SOURCE_FILTERS,
+    STORAGE_QUOTA,
+    SYNC,
+    TABLE_RELOCATION,
+    USAGE,
+    VERSIONS,
+    VOLUME_OWNERS,
+    DELETE_FOREIGN,
+    SERVER_SIDE,
+    WATCHES,
+];
+
+/// The features that an agent needs for this work.
+#[must_use]
+pub fn needed(work: &Work) -> Vec<String> {
+    let mut features = BTreeSet::from_iter(needed_to_read(work.sources()));
+    // An agent cannot parse work with an unknown scheme, even if another agent is to open it.
+    let relayed = if let Work::Migrate(migrate) = work.underlying() { &migrate.sources[..] } else { &[] };
+    features.extend(work.endpoints().chain(relayed).filter_map(of_scheme).map(str::to_owned));
+    if let Work::Mount(mount) = work.underlying() {
+        features.extend(mount.cache_features.iter().cloned());
+        features.extend(mount.pinned.then(|| VERSIONS.to_owned()));
+    }
+    if let Work::Cache(cache) = work
+        && (cache.only_pinned || cache.roots().any(|root| *root != cache.root))
+    {
+        features.insert(VERSIONS.to_owned());
+        features.extend(cache.versions.iter().flat_map(|version| needed_to_read(&version.sources)));
+    }
+    if let Work::Migrate(migrate) = work.underlying() {
+        features.extend(migrate.pass.iter().flat_map(|pass| of_pass(pass)).map(str::to_owned));
+        let target = &migrate.target;
+        let has_class = target.options.contains_key("storage_class")
+            && backends::store(target.uri.scheme()).is_some_and(|store| store.has_recent_classes);
+        features.extend(has_class.then(|| ARCHIVES.to_owned()));
+    }
+    if let Work::Migrate(copy) | Work::Restore(RestoreWork { copy, .. }) = work.underlying() {
+        features.extend(copy.allowance.as_ref().map(|_| STORAGE_QUOTA.to_owned()));
+    }
+    let works_in_passes = match work.underlying() {
+        Work::Migrate(migrate) => migrate.pass.is_some(),
+        // An older agent would remove other people's files with the mirror's.
+        Work::Remove(remove) => remove.mirror_root.is_some(),
+        Work::Serve(serve) => serve.for_mirror,
+        Work::Mount(mount) => mount.hold.is_some() || hides_files(&mount.write_targets),
+        Work::Cache(cache) => cache.hold.is_some() || hides_files(&cache.write_targets),
+        _ => false,
+    };
+    features.extend(matches!(work, Work::Cache(it) if it.owner.is_some()).then(|| VOLUME_OWNERS.to_owned()));
+    features.extend(matches!(work, Work::Watch(_)).then(|| WATCHES.to_owned()));
+    features.extend(matches!(work, Work::Claim(_)).then(|| CLAIMS.to_owned()));
+    features.extend(matches!(work, Work::Claim(it) if it.describe.is_some()).then(|| DESCRIPTIONS.to_owned()));
+    features.extend(matches!(work, Work::Keep(it) if !it.candidates.is_empty()).then(|| KEPT_IMPORTS.to_owned()));
+    features.extend(work.target_area().map(|_| KEPT_VERSIONS.to_owned()));
+    features.extend(work.endpoints().any(|it| it.identity.is_some()).then(|| AGENT_IDENTITY.to_owned()));
+    features.extend(has_granted_folders(work).then(|| GRANTED_FOLDERS.to_owned()));
+    features.extend(works_in_passes.then(|| SYNC.to_owned()));
+    features.into_iter().collect()
+}
+
+fn of_pass(pass: &Pass) -> Vec<&'static str> {
+    // All fields are named, so that whoever adds a field must decide whether it needs a feature or older agents may
+    // ignore it.
+    let Pass {
+        task,
+        replace_limit,
+        imports_kept,
+        reads_source,
+        comparison,
+        restore,
+        relocation,
+        server_side,
+        number: _,
+        dry_run: _,
+        max_bytes: _,
+        assigned: _,
+        keep: _,
+        replace_base: _,
+        spare_bytes: _,
+        follows: _,
+        has_fallback: _,
+        describes_buckets: _,
+    } = pass;
+    let needs = [
+        (matches!(task, Task::Mirror { rules, .. } if rules.has_options()), MIRROR_RULES),
+        (matches!(task, Task::Mirror { rules, .. } if rules.delete_foreign), DELETE_FOREIGN),
+        (replace_limit.is_some(), REPLACE_LIMIT),
+        (*reads_source || comparison.is_some(), SOURCE_COMPARISON),
+        (*server_side, SERVER_SIDE),
+        (*imports_kept, KEPT_IMPORTS),
+        (restore.is_some(), ARCHIVES),
+        (relocation.as_ref().is_some_and(|step| *step != Relocation::Warn), TABLE_RELOCATION),
+    ];
+    needs.into_iter().filter_map(|(is_needed, feature)| is_needed.then_some(feature)).collect()
+}
+
+fn has_granted_folders(work: &Work) -> bool {
+    let own = match work.underlying() {
+        Work::Mount(mount) => Some(&mount.folder_access),
+        Work::Process(process) => Some(&process.folder_access),
+        _ => None,
+    };
+    let endpoints = work.endpoints().chain(work.fallback_endpoints());
+    endpoints.map(|endpoint| &endpoint.folder_access).chain(own).any(|access| access.granted().is_some())
+}
+
+/// Whether writes go to a mirror that has other people's files.
+fn hides_files(write_targets: &[Endpoint]) -> bool {
+    write_targets.iter().any(|target| !target.filter.is_empty())
+}
+
+/// The features that an agent needs to read a dataset from these sources.
+#[must_use]
+pub fn needed_to_read(sources: &[Endpoint]) -> Vec<String> {
+    let nested = Endpoint::are_nested(sources.iter()).then_some(NESTED_SOURCES);
+    let filtered = sources.iter().any(|source| !source.filter.is_empty()).then_some(SOURCE_FILTERS);
+    let kept = reads_area(sources).then_some(KEPT_VERSIONS);
+    let schemes: BTreeSet<_> = sources.iter().filter_map(of_scheme).collect();
+    let identity = sources.iter().any(|source| source.identity.is_some()).then_some(AGENT_IDENTITY);
+    let queue = sources.iter().any(Endpoint::has_queue).then_some(WATCHES);
+    identity
+        .into_iter()
+        .chain(kept)
+        .chain(nested)
+        .chain(schemes)
+        .chain(filtered)
+        .chain(queue)
+        .map(str::to_owned)
+        .collect()
+}
+
+fn of_scheme(endpoint: &Endpoint) -> Option<&'static str> {
+    endpoint.uri.backend()?.feature
+}
+
+/// Whether an agent without [`KEPT_VERSIONS`] would read another version from these sources.
+pub(crate) fn reads_area(sources: &[Endpoint]) -> bool {
+    sources.iter().flat_map(|source| &source.version).any(|version| !version.is_present)
+}
+
+/// The features of this build, as an agent reports them.
+#[must_use]
+pub fn supported() -> Vec<String> {
+    let schemes = backends::ALL.iter().filter_map(|backend| backend.feature);
+    SUPPORTED.iter().copied().chain(schemes).map(str::to_owned).collect()
+}
+
+/// Whether the cluster's agent has reported this feature.
+#[must_use]
+pub fn supports(cluster: &Cluster, feature: &str) -> bool {
+    cluster.status.as_ref().is_some_and(|status| status.features.iter().any(|known| known == feature))
+}
+
+/// Why `agent`, which has the features `offered`, cannot be given work; `None` if it can.
+#[must_use]
+pub fn too_old(agent: impl std::fmt::Display, offered: &[impl AsRef<str>], needed: &[String]) -> Option<String> {
+    let is_missing = |feature: &&str| !offered.iter().any(|known| known.as_ref() == *feature);
+    let missing: Vec<&str> = needed.iter().map(String::as_str).filter(is_missing).collect();
+    (!missing.is_empty())
+        .then(|| format!("{agent} is too old: it lacks support for {}; upgrade it", missing.join(", ")))
+}
+
+/// Like [`too_old`], for a cluster's agent. `None` also for an agent that has never connected, because its features are
+/// unknown.
+#[must_use]
+pub fn cluster_too_old(cluster: &Cluster, needed: &[String]) -> Option<String> {
+    let status = cluster.status.as_ref().filter(|status| !status.agent_version.is_empty())?;
+    let (name, version) = (&cluster.metadata.name, &status.agent_version);
+    too_old(format_args!("the agent of cluster \"{name}\" (version {version})"), &status.features, needed)
+}

@@ -1,0 +1,660 @@
+//! ⑦ Agents' reports on their assignments. Stored under `/reports/CLUSTER/ID`, so that any hub can take over.
+//!
+//! Invariants: a report describes one assignment at one generation; a later report fully replaces the earlier one.
+
+use std::collections::BTreeSet;
+
+pub use fluvial_base::cache::{CachePhase, CacheReport, VolumeWriters};
+use fluvial_base::place::SourceFolder;
+pub use fluvial_base::problem::Problem;
+use serde::{Deserialize, Serialize};
+
+use crate::archive::{BucketSettings, Restores};
+use crate::endpoint::Endpoint;
+use crate::engines::{self, EngineReport};
+use crate::file_report::Summary;
+use crate::kinds::datamigrate::RelocatedTable;
+use crate::kinds::{NodeUsage, Progress, SnapshotInfo};
+use crate::manifest::Digest;
+use crate::reason::Reason;
+use crate::transfer::{Changes, Limit, Traffic};
+
+/// The key prefix of all reports.
+pub const REPORTS: &str = "/reports/";
+
+/// The key prefix of one cluster's reports.
+#[must_use]
+pub fn reports_prefix(cluster: &str) -> String {
+    format!("{REPORTS}{cluster}/")
+}
+
+/// The key of one report.
+#[must_use]
+pub fn report_key(cluster: &str, id: &str) -> String {
+    format!("{REPORTS}{cluster}/{id}")
+}
+
+/// Cluster and assignment id of a report's key.
+#[must_use]
+pub fn split_report_key(key: &str) -> Option<(&str, &str)> {
+    key.strip_prefix(REPORTS)?.split_once('/')
+}
+
+/// Totals of a version.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Totals {
+    pub files: u64,
+    pub directories: u64,
+    pub bytes: u64,
+}
+
+/// A version of a dataset, as an agent has found it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Version {
+    pub root: String,
+    pub totals: Totals,
+    /// Whether every file's digest is in the manifest.
+    pub digested: bool,
+}
+
+/// The state of a piece of work.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(tag = "report", rename_all = "lowercase")]
+pub enum Report {
+    Scan(ScanReport),
+    Cache(CacheReport),
+    Engine(EngineReport),
+    Migrate(MigrateReport),
+    Remove(RemoveReport),
+    Keep(KeepReport),
+    Claim(ClaimReport),
+    Watch(crate::protocol::watch::WatchReport),
+    Mount(MountReport),
+    Serve(ServeReport),
+    Backup(BackupReport),
+    Restore(RestoreReport),
+    Repository(RepositoryReport),
+    Load(LoadReport),
+    Process(ProcessReport),
+    Leave(LeaveReport),
+}
+
+/// The result of a scan.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScanReport {
+    /// The dataset generation that was scanned.
+    pub generation: i64,
+    /// The scan's request ID.
+    #[serde(default)]
+    pub request: String,
+    pub found: Option<Version>,
+    /// The totals of the listing. Set instead of `found` by a first scan that leaves the objects' metadata to a sync.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub listed: Option<Totals>,
+    /// Like [`PassResult::listed_as`]. Set if the version has some digests.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub listed_as: Option<String>,
+    /// A file was written since the last scan, but still has the same size and time.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_rewrites: bool,
+    /// A human-readable summary of what the scan skipped; empty if it skipped nothing.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub skipped: String,
+    /// The full report on the skipped and unreadable files, which `skipped` summarises.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub files: Option<Summary>,
+    /// The mode of the top directory, unless it is the default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub top_mode: Option<u32>,
+    /// Where the folders among the sources were found.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub folders: Vec<SourceFolder>,
+    pub problem: Option<Problem>,
+}
+
+/// The result of removing the agent's objects from its cluster's API server.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeaveReport {
+    pub left: bool,
+    pub problem: Option<Problem>,
+}
+
+/// The phase of a process.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ProcessPhase {
+    /// The process cannot start yet.
+    #[default]
+    Waiting,
+    Running,
+    /// The process exited successfully.
+    Done,
+    Failed,
+    /// The process was stopped on request.
+    Stopped,
+}
+
+/// The state of a process.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProcessReport {
+    pub phase: ProcessPhase,
+    /// What the process waits for, or how it ended.
+    pub message: String,
+    /// The process's output for later steps; at most [`MAX_RESULT_BYTES`] bytes.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub result: String,
+    pub problem: Option<Problem>,
+}
+
+/// The limit of a container's termination message in Kubernetes.
+pub const MAX_RESULT_BYTES: u64 = 4096;
+
+/// Merges the cache reports of the agent's machine (`own`) and the other nodes into one for the cluster.
+///
+/// Placed data is cached on every node, and on-demand data on each node that reads it, so the cluster holds at least as
+/// much as its fullest node; the workers of a distributed engine add up. The phase is that of the least advanced node.
+#[must_use]
+pub fn merge<'a>(own: CacheReport, others: impl Iterator<Item = &'a CacheReport>) -> CacheReport {
+    let mut merged = own;
+    for other in others.filter(|other| other.phase == CachePhase::Failed || !other.root.is_empty()) {
+        let is_up_to_date = !other.describes_other_paths(&merged.paths_digest);
+        for version in &mut merged.versions {
+            match other.versions.iter().find(|theirs| is_up_to_date && theirs.root == version.root) {
+                Some(theirs) => *version = merge(std::mem::take(version), std::iter::once(theirs)),
+                None => version.phase = version.phase.min(CachePhase::Filling),
+            }
+        }
+        if !other.written.is_empty() {
+            // Hashing keeps the token's length fixed for any number of nodes.
+            merged.written = Digest::of(format!("{},{}", merged.written, other.written).as_bytes()).to_string();
+        }
+        merged.nodes.extend(other.nodes.iter().cloned());
+        // A node that holds another version or other paths contributes only its space usage, and any failure.
+        if other.root != merged.root || other.describes_other_paths(&merged.paths_digest) {
+            if other.phase == CachePhase::Failed {
+                merged.phase = other.phase;
+            }
+            merged.problem = merged.problem.or_else(|| other.problem.clone());
+            merged.phase = if merged.phase == CachePhase::Ready { CachePhase::Filling } else { merged.phase };
+            continue;
+        }
+        merged.phase = merged.phase.min(other.phase);
+        if engines::definition(&other.engine).is_some_and(|engine| engine.distributed) {
+            merged.cached_bytes = merged.cached_bytes.saturating_add(other.cached_bytes);
+            merged.cached_files = merged.cached_files.max(other.cached_files);
+        } else if other.cached_bytes > merged.cached_bytes {
+            (merged.cached_bytes, merged.cached_files) = (other.cached_bytes, other.cached_files);
+        }
+        if merged.problem.is_none() {
+            merged.problem.clone_from(&other.problem);
+        }
+    }
+    merged
+}
+
+/// Merges the nodes' load reports: progress is summed, and the phase is that of the least advanced node.
+#[must_use]
+pub fn merge_loads(root: &str, reported: &[LoadReport]) -> LoadReport {
+    let sum = |of: fn(&Progress) -> u64| reported.iter().map(|load| of(&load.progress)).sum();
+    let progress = Progress {
+        files_done: sum(|progress| progress.files_done),
+        files_total: sum(|progress| progress.files_total),
+        bytes_done: sum(|progress| progress.bytes_done),
+        bytes_total: sum(|progress| progress.bytes_total),
+        bytes_per_second: reported.iter().map(|load| load.progress.bytes_per_second).sum(),
+        eta_seconds: reported.iter().filter_map(|load| load.progress.eta_seconds).reduce(f64::max),
+        bottleneck: None,
+        nodes: None,
+    };
+    let is_over = !reported.is_empty() && reported.iter().all(|load| load.phase != LoadPhase::Loading);
+    let phase = match reported.iter().any(|load| load.phase == LoadPhase::Failed) {
+        _ if !is_over => LoadPhase::Loading,
+        true => LoadPhase::Failed,
+        false => LoadPhase::Done,
+    };
+    let nobody = || Problem {
+        reason: Reason::NodeAway,
+        message: "no node that may cache the dataset is connected to the cluster's agent".to_owned(),
+        retrying: true,
+    };
+    let problem = reported.iter().find_map(|load| load.problem.clone()).or_else(|| reported.is_empty().then(nobody));
+    LoadReport {
+        phase,
+        idle: false,
+        root: root.to_owned(),
+        progress,
+        page_cache_bytes: reported.iter().filter_map(|load| load.page_cache_bytes).reduce(u64::saturating_add),
+        message: reported
+            .iter()
+            .map(|load| load.message.clone())
+            .find(|message| !message.is_empty())
+            .unwrap_or_default(),
+        problem,
+    }
+}
+
+/// The phase of a migration on the agent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MigratePhase {
+    Planning,
+    Copying,
+    Verifying,
+    /// The target holds the whole verified version: the hub may cut over.
+    Done,
+    Failed,
+    /// Cancelled, and nothing is left at the target.
+    Discarded,
+}
+
+/// The progress of a migration.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct MigrateReport {
+    pub phase: MigratePhase,
+    pub progress: Progress,
+    /// With `Done`: bytes taken from the previous copy at the target instead of the sources.
+    #[serde(default)]
+    pub unchanged_bytes: u64,
+    /// With `Done`: the target's option `endpoint`, which users may edit while the copy runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub endpoint: Option<String>,
+    /// With `Done`: the version at the target.
+    pub version: Option<Version>,
+    pub problem: Option<Problem>,
+    /// The number of the pass that this report describes; 0 for work without a pass.
+    #[serde(default)]
+    pub pass: u32,
+    /// With `Failed` and `Discarded`: the pass has changed the target, and the changes were not undone.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub kept: bool,
+    /// The result of a pass that ran to its end or hit a limit. The phase is `Failed` unless the pass has done all its
+    /// work.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub result: Option<Box<PassResult>>,
+}
+
+/// What a pass did or, in a dry run, would do.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PassResult {
+    pub changes: Changes,
+    /// For an estimate: what the pass would move. Older agents leave it out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub traffic: Option<Traffic>,
+    pub files: Summary,
+    pub stopped_by: Option<Limit>,
+    /// The root that a scan of the same files would find. The blocks of that manifest are not stored.
+    pub listed_as: Option<String>,
+    /// A file of a mirror got other contents of the same size and time.
+    pub has_rewrites: bool,
+    /// The first few paths of other people's files at the target.
+    pub foreign: Vec<String>,
+    /// The first few paths at which a check has found other contents.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub different: Vec<String>,
+    /// The first few directories of Iceberg tables, whose metadata name files by absolute paths.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub iceberg_tables: Vec<String>,
+    /// Whether the files include table metadata. It is not sent, because only the agent needs it, to decide whether to
+    /// read those files.
+    #[serde(skip)]
+    pub has_metadata: bool,
+    /// The paths in `foreign` that are inside a table or a marked directory.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub foreign_in_tables: Vec<String>,
+    /// Warnings from the metadata files about what programs would notice after a cutover. `None` if those files were
+    /// not read.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warnings: Option<Vec<String>>,
+    /// The first few tables that the pass has checked or relocated, starting with those that have a problem.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tables: Option<Vec<RelocatedTable>>,
+    /// The URI and settings of each source that is a whole bucket, if they were asked for.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub buckets: Vec<(String, BucketSettings)>,
+    /// The restores of archived objects. They are not sent, because only the agent needs them, to decide whether the
+    /// pass continues.
+    #[serde(skip)]
+    pub restores: Restores,
+    /// The names at the top of the source that Fluvial reserves at the top of a Storage.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub reserved: Vec<String>,
+    /// What the copy has of its kept versions. `None` if the pass had no versions to keep, or has changed nothing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub inventory: Option<Inventory>,
+    /// Like [`ScanReport::folders`], if the pass has listed the folders itself.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub folders: Vec<SourceFolder>,
+}
+
+/// The result of checking or writing a claim. A refusal is a problem with the reason `Overlap` or `NotOwner`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ClaimReport {
+    /// Neither the claim nor any file of the copy is there.
+    pub is_missing: bool,
+    /// The claim was refused, but the copy's files are still those that the hub has recorded.
+    pub has_known_files: bool,
+    /// The claim lacks a pass that the hub knows of, as when a volume is restored from a snapshot.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_behind: bool,
+    pub problem: Option<Problem>,
+}
+
+/// What a copy has of its kept versions.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Inventory {
+    /// The size of the files that are set aside.
+    pub bytes: u64,
+    /// The root of each version that was checked, with the path of its first missing file, if any.
+    pub versions: Vec<(String, Option<String>)>,
+}
+
+/// The result of maintaining a copy's area.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeepReport {
+    /// Set when the work is done. The inventory's versions are the imported ones.
+    pub inventory: Option<Inventory>,
+    /// The roots of the candidates whose files are all in the copy, each with a manifest that has digests.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub covered: Vec<(String, Version)>,
+    pub problem: Option<Problem>,
+}
+
+impl MigrateReport {
+    /// The report of a copy that is not done.
+    #[must_use]
+    pub const fn unfinished(phase: MigratePhase, progress: Progress, problem: Option<Problem>) -> Self {
+        Self {
+            phase,
+            progress,
+            unchanged_bytes: 0,
+            endpoint: None,
+            version: None,
+            problem,
+            pass: 0,
+            kept: false,
+            result: None,
+        }
+    }
+
+    /// Whether the copy was made on another server than the one that `target` names.
+    #[must_use]
+    pub fn is_elsewhere(&self, target: &Endpoint) -> bool {
+        self.endpoint.as_ref().is_some_and(|written| written != target.server())
+    }
+}
+
+/// The result of removing a copy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RemoveReport {
+    pub removed: bool,
+    pub problem: Option<Problem>,
+}
+
+/// The state of relaying sources to another agent.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServeReport {
+    pub problem: Option<Problem>,
+}
+
+/// The state of a mount.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MountReport {
+    /// Whether the mount is serving readers.
+    pub mounted: bool,
+    /// The mounted version.
+    pub root: String,
+    /// The id of the process that serves the mount.
+    pub process: Option<u32>,
+    /// Complete files are read by the kernel from the cache.
+    pub passthrough: bool,
+    /// Why passthrough is not in use.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub without_passthrough: String,
+    /// The mount is writable; writes go to the dataset's sources.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub writable: bool,
+    /// A token that changes on every write.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub written: String,
+    /// The first file that the mount could not read from its sources, and why.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub unreadable: String,
+    /// The id of the last write hold that the mount has confirmed, because no file was open for writing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub held: Option<String>,
+    pub problem: Option<Problem>,
+}
+
+/// The progress of a backup.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct BackupReport {
+    pub progress: Progress,
+    /// When finished: the snapshot, the bytes read, and the number of snapshots removed by retention.
+    pub written: Option<WrittenSnapshot>,
+    /// Set instead of `written` for a snapshot that lacks files. The report then also has a `problem`, which is all
+    /// that an older hub sees.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub incomplete: Option<Box<WrittenSnapshot>>,
+    pub problem: Option<Problem>,
+}
+
+impl BackupReport {
+    /// The report of a backup that has written its snapshot.
+    #[must_use]
+    pub fn finished(progress: Progress, written: WrittenSnapshot) -> Self {
+        let Some(files) = written.files.as_ref().filter(|files| files.failed > 0) else {
+            return Self { progress, written: Some(written), ..Self::default() };
+        };
+        let message = format!("snapshot {:.8}; {}", written.snapshot.id, files.line());
+        let problem = Problem { reason: Reason::Incomplete, message, retrying: false };
+        Self { progress, written: None, incomplete: Some(Box::new(written)), problem: Some(problem) }
+    }
+}
+
+/// A snapshot committed to its repository.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WrittenSnapshot {
+    pub snapshot: SnapshotInfo,
+    pub bytes_read: u64,
+    pub forgotten: u64,
+    /// What the check found, if there was one.
+    pub check_problems: Option<Vec<String>>,
+    /// Why retention or the check could not run. The snapshot exists regardless.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub remark: String,
+    /// The root of the snapshot's manifest without digests.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub listed_as: Option<String>,
+    /// The files that the snapshot lacks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub files: Option<Summary>,
+}
+
+/// The progress of a restore.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct RestoreReport {
+    /// The progress of the copy, as for a migration.
+    pub copy: MigrateReport,
+    /// When finished: the restored snapshot.
+    pub snapshot: Option<SnapshotInfo>,
+    /// When finished: the catalog objects saved in the snapshot, as JSON.
+    pub catalog: Option<String>,
+    /// When finished: the permission bits of the top directory, unless they are 0755.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub top_mode: Option<u32>,
+}
+
+/// The result of a repository maintenance task.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RepositoryReport {
+    /// The task's request ID.
+    pub request: String,
+    /// The repository's snapshots, once the task is done.
+    pub found: Option<FoundSnapshots>,
+    /// The problems found by a check.
+    pub problems: Option<Vec<String>>,
+    pub problem: Option<Problem>,
+}
+
+/// Snapshots of a repository.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FoundSnapshots {
+    /// The most recent snapshots, newest first.
+    pub newest: Vec<SnapshotInfo>,
+    pub count: u64,
+}
+
+/// The phase of a load on the agent.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LoadPhase {
+    #[default]
+    Loading,
+    Done,
+    Failed,
+}
+
+/// The progress of a load.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct LoadReport {
+    pub phase: LoadPhase,
+    /// The node is not a cache worker for the dataset, and has nothing to do unless it replaces a worker.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub idle: bool,
+    /// The version that is loaded.
+    pub root: String,
+    pub progress: Progress,
+    /// Bytes in the page cache, if that tier was requested.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub page_cache_bytes: Option<u64>,
+    /// With `Done`: a note on the result.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub message: String,
+    pub problem: Option<Problem>,
+}
+
+/// A stored report with the assignment generation that it describes.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct StoredReport {
+    pub generation: u64,
+    /// Increases with each report of a generation; 0 from agents that do not number their reports.
+    #[serde(default)]
+    pub sequence: u64,
+    pub report: Report,
+}
+
+/// An agent's description of itself, sent when it connects and when it changes.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct AgentReport {
+    /// `host` or `kubernetes`.
+    pub platform: String,
+    pub version: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub control_plane: Option<crate::kinds::cluster::ControlPlane>,
+    /// See [`crate::protocol::features`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub features: Vec<String>,
+    /// Identifies one installation of the agent (one data directory).
+    pub instance: String,
+    /// Identifies one process of that installation; regenerated at each start.
+    #[serde(default)]
+    pub process: String,
+    /// Identifies the machine and mount namespace: agents with the same value see the same mounts.
+    #[serde(default)]
+    pub machine: String,
+    pub engines: Vec<String>,
+    /// Whether the machine still has the directory of an external engine, which holds secrets.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_engine_data: bool,
+    /// For a node: the uids of the datasets that its pods have mounted.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub mounted: BTreeSet<String>,
+    pub nodes: Vec<NodeUsage>,
+    /// The address at which other agents reach this agent, as `HOST:PORT`; empty if it does not listen.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub address: String,
+    /// For a PVC exporter pod: the directories that it exports from its namespace, as `CLAIM/DIR`.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub claims: BTreeSet<String>,
+}
+
+impl AgentReport {
+    /// Whether the agent has one of the [`crate::protocol::features`].
+    #[must_use]
+    pub fn supports(&self, feature: &str) -> bool {
+        self.features.iter().any(|known| known == feature)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn cache_report(node: &str, phase: CachePhase, root: &str, cached_bytes: u64) -> CacheReport {
+        let nodes = vec![NodeUsage { node: node.to_owned(), ..NodeUsage::default() }];
+        let root = root.to_owned();
+        CacheReport { phase, root, cached_bytes, total_bytes: 100, nodes, ..CacheReport::default() }
+    }
+
+    #[test]
+    fn merged_report_has_the_worst_phase_and_the_most_cached_bytes() {
+        let (ready, filling) =
+            (cache_report("a", CachePhase::Ready, "r", 100), cache_report("b", CachePhase::Filling, "r", 40));
+        let merged = merge(ready.clone(), [&filling].into_iter());
+        assert_eq!((merged.phase, merged.cached_bytes, merged.nodes.len()), (CachePhase::Filling, 100, 2));
+        let merged = merge(filling, [&ready].into_iter());
+        assert_eq!((merged.phase, merged.cached_bytes, merged.nodes.len()), (CachePhase::Filling, 100, 2));
+        let older = cache_report("b", CachePhase::Ready, "before", 300);
+        let merged = merge(ready.clone(), [&older].into_iter());
+        assert_eq!((merged.phase, merged.cached_bytes), (CachePhase::Filling, 100), "it holds another version");
+        let problem = Some(Problem { reason: "AccessDenied".into(), message: "no".into(), retrying: false });
+        let stuck = CacheReport { problem: problem.clone(), ..cache_report("b", CachePhase::Failed, "before", 300) };
+        let merged = merge(ready.clone(), [&stuck].into_iter());
+        assert_eq!((merged.phase, merged.cached_bytes, merged.problem), (CachePhase::Failed, 100, problem));
+        assert_eq!(merge(ready.clone(), std::iter::empty()), ready);
+    }
+
+    #[test]
+    fn cluster_is_not_ready_while_a_node_reports_earlier_paths() {
+        let ready = |digest: &str| CacheReport {
+            paths_digest: digest.into(),
+            ..cache_report("a", CachePhase::Ready, "r", 100)
+        };
+        let phase = |own: &str, node: &str| merge(ready(own), [ready(node)].iter()).phase;
+        assert_eq!(phase("new", "old"), CachePhase::Filling);
+        assert_eq!(phase("new", "new"), CachePhase::Ready);
+        assert_eq!(phase("new", ""), CachePhase::Ready, "a node that is not upgraded yet sends no digest");
+    }
+
+    #[test]
+    fn merged_write_token_changes_when_any_node_writes() {
+        let wrote = |node: &str, written: &str| CacheReport {
+            written: written.into(),
+            ..cache_report(node, CachePhase::Ready, "r", 1)
+        };
+        let of = |a: &str, b: &str| {
+            merge(cache_report("own", CachePhase::Ready, "r", 1), [wrote("a", a), wrote("b", b)].iter()).written
+        };
+        assert_eq!(of("", ""), "");
+        let all = BTreeSet::from([of("1", ""), of("2", ""), of("", "1"), of("1", "1"), of("1", "2"), of("2", "1")]);
+        // The token need not identify the node: two nodes do not write at the same instant.
+        assert_eq!(all.len(), 5);
+    }
+
+    fn load(phase: LoadPhase, bytes_done: u64) -> LoadReport {
+        let progress = Progress { bytes_done, bytes_total: 10, ..Progress::default() };
+        LoadReport { phase, progress, ..LoadReport::default() }
+    }
+
+    #[test]
+    fn a_load_on_several_nodes_is_over_when_all_of_them_have_ended() {
+        use LoadPhase::{Done, Failed, Loading};
+        let phase = |reported: &[LoadReport]| merge_loads("r", reported).phase;
+        assert_eq!(phase(&[load(Done, 10), load(Loading, 3)]), Loading);
+        assert_eq!(phase(&[load(Done, 10), load(Done, 10)]), Done);
+        assert_eq!(phase(&[load(Done, 10), load(Failed, 3)]), Failed);
+        let progress = merge_loads("r", &[load(Done, 10), load(Loading, 3)]).progress;
+        assert_eq!((progress.bytes_done, progress.bytes_total), (13, 20));
+        let nobody = merge_loads("r", &[]);
+        assert_eq!((nobody.phase, nobody.problem.unwrap().reason.as_str()), (Loading, "NodeAway"));
+    }
+}

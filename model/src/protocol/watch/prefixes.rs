@@ -1,0 +1,47 @@
+//! Sets of path prefixes of bounded size. If there are too many prefixes, they are replaced by shorter common ones.
+
+/// The prefix of all paths.
+pub const ANYWHERE: &str = "";
+pub(crate) const MAX_PREFIX_BYTES: usize = 256;
+/// The most bytes for the prefixes of one change, which is enough for about two hundred keys.
+pub(crate) const MAX_BYTES: usize = 8 << 10;
+
+pub(crate) fn bytes(prefixes: &[String]) -> usize {
+    // Each prefix takes three more bytes in JSON, for its quotes and a comma.
+    prefixes.iter().map(|prefix| prefix.len() + 3).sum()
+}
+
+/// Prefixes that cover `paths` and fit into [`MAX_BYTES`]. If the paths must be shortened, the result takes at most
+/// half of the limit, to leave room for further paths.
+pub(crate) fn bounded<'a>(paths: impl Iterator<Item = &'a str>) -> Vec<String> {
+    let whole = disjoint(paths, MAX_PREFIX_BYTES);
+    if bytes(&whole) <= MAX_BYTES {
+        return whole;
+    }
+    // Adjacent paths with the longest common prefix are merged first, so a path that resembles no other stays complete.
+    let shared =
+        |one: &str, other: &str| one.bytes().zip(other.bytes()).take_while(|(one, other)| one == other).count();
+    let mut lengths: Vec<_> = whole.windows(2).map(|pair| shared(&pair[0], &pair[1])).collect();
+    lengths.sort_unstable();
+    lengths.dedup();
+    let merged = |length: usize| {
+        let groups = whole.chunk_by(|one, other| shared(one, other) >= length);
+        let common = groups.map(|group| cut(&group[0], shared(&group[0], &group[group.len() - 1])));
+        disjoint(common, MAX_PREFIX_BYTES)
+    };
+    lengths.into_iter().rev().map(merged).find(|prefixes| bytes(prefixes) <= MAX_BYTES / 2).unwrap_or_default()
+}
+
+/// The first `length` bytes of a path at most. A trailing slash is removed, so that the prefix also covers the
+/// directory's own entry.
+pub(crate) fn cut(path: &str, length: usize) -> &str {
+    path[..path.floor_char_boundary(length)].trim_end_matches('/')
+}
+
+/// The paths cut to `length` bytes and sorted, without those that begin with another of them.
+pub(crate) fn disjoint<'a>(paths: impl Iterator<Item = &'a str>, length: usize) -> Vec<String> {
+    let mut prefixes: Vec<_> = paths.map(|path| cut(path, length)).collect();
+    prefixes.sort_unstable();
+    prefixes.dedup_by(|later, earlier| later.starts_with(*earlier));
+    prefixes.into_iter().map(str::to_owned).collect()
+}

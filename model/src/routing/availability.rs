@@ -1,0 +1,187 @@
+//! ⑧ Which Storages, copies and sources can be read at present.
+//!
+//! The leader has agents run a health check on each Storage and on its copies in turn ([`choose_checker`],
+//! [`record_health_check`]). The dataset controller then passes a Storage's outage on to the copies in that Storage,
+//! and to the sources on the same server.
+//!
+//! Invariant: an outage does not change a copy's state, so the copy counts again as soon as the outage ends.
+
+use std::collections::BTreeMap;
+
+use jiff::{SignedDuration, Timestamp};
+
+use crate::endpoint::mount_endpoints;
+use crate::kinds::{Cluster, ClusterState, Dataset, DatasetStatus, Home, HomeState, Outage, Storage};
+use crate::protocol::features;
+use crate::reason::Reason;
+use crate::routing::{route, sites};
+use crate::tenancy::lending;
+use crate::tenancy::lending::Access;
+
+/// How old a copy's `seenTime` may get before a successful health check updates it. Each update is a write to the
+/// store.
+const SEEN_PRECISION: SignedDuration = SignedDuration::from_hours(1);
+
+/// If a rule's scans are further apart than this, the rule has thousands of datasets or a long interval, and no extra
+/// scan is requested.
+const PACED_SCANS: SignedDuration = SignedDuration::from_mins(11);
+
+/// Which agent can run a Storage's health check.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum HealthChecker<'a> {
+    /// The agent of this cluster runs the check.
+    Agent(&'a str),
+    /// The Storage's agent is connected, but is too old for health checks or lacks the cloud identity.
+    Unable,
+    /// No agent can reach the Storage. The values are the reason and message of the resulting outage.
+    Nobody(Reason, String),
+}
+
+/// Chooses the agent for a Storage's health check: the Storage's own agent or, for a bucket whose cluster is not Ready,
+/// another agent that reaches the bucket.
+#[must_use]
+pub fn choose_checker<'a>(storage: &'a Storage, clusters: &'a BTreeMap<String, Cluster>) -> HealthChecker<'a> {
+    let (own, endpoint) = (&storage.spec.cluster, sites::endpoint_of(storage));
+    let can_check = |cluster: &Cluster| {
+        features::supports(cluster, features::HEALTH_CHECKS)
+            && lending::refusal_in(cluster, endpoint.as_slice(), Access::Read).is_none()
+    };
+    let Some(cluster) = clusters.get(own).filter(|cluster| cluster.metadata.deletion_timestamp.is_none()) else {
+        let name = &storage.metadata.name;
+        let advice = format!("; give it another with `fluvial storage set {name} --cluster CLUSTER`");
+        let advice = if storage.is_local() { "" } else { &advice };
+        return HealthChecker::Nobody(Reason::ClusterRemoved, format!("its cluster {own} was removed{advice}"));
+    };
+    let is_open =
+        !storage.is_local() && endpoint.iter().flat_map(|it| it.secrets.values()).all(|it| it.cluster.is_empty());
+    let is_ready = |cluster: &Cluster| cluster.state() == ClusterState::Ready;
+    let needs_other = is_open && !is_ready(cluster);
+    match clusters.iter().find(|(_, other)| needs_other && is_ready(other) && can_check(other)) {
+        Some((other, _)) => HealthChecker::Agent(other),
+        None if !route::is_available(cluster) => {
+            HealthChecker::Nobody(Reason::NoAgent, format!("its cluster {own} is {}", cluster.state().as_str()))
+        }
+        None if can_check(cluster) => HealthChecker::Agent(own),
+        None => HealthChecker::Unable,
+    }
+}
+
+/// Whether most Storages have no connected agent. It is then more likely that the hub is cut off than that the Storages
+/// have failed.
+#[must_use]
+pub fn is_cut_off(storages: &BTreeMap<String, Storage>) -> bool {
+    let unseen =
+        storages.values().filter_map(Storage::outage).filter(|outage| outage.reason == Reason::NoAgent).count();
+    unseen >= 2 && unseen * 2 > storages.len()
+}
+
+/// Records whether a health check that started at `began` has found files of the copy at `uri`. Returns whether the
+/// dataset's status changed.
+pub fn record_health_check(dataset: &mut Dataset, storage: &str, uri: &str, is_there: bool, began: Timestamp) -> bool {
+    let is_it = |home: &Home| home.storage == storage && home.uri == uri;
+    // A copy that is the source may have been emptied on purpose.
+    let is_emptied = |status: &DatasetStatus| {
+        status.files == 0 && status.homes.iter().any(|it| is_it(it) && dataset.has_source_in(it))
+    };
+    let is_there = is_there || dataset.status.as_ref().is_some_and(is_emptied);
+    let Some(home) = dataset.status.iter_mut().flat_map(|status| &mut status.homes).find(|home| is_it(home)) else {
+        return false;
+    };
+    // The result is ignored for a copy that is not expected to have files, and if a pass is running or has verified the
+    // copy since the check began.
+    if home.state != HomeState::Ready || home.files == 0 || home.keeping.pass.is_some() || home.verified_time >= began {
+        return false;
+    }
+    let was_missing = home.outage.as_ref().is_some_and(|it| it.is_missing());
+    if !is_there && !was_missing {
+        let message = format!("Storage {storage} answers, and has no file of it");
+        home.outage = Some(Box::new(Outage { reason: Reason::Missing, message, since: began }));
+        return true;
+    }
+    let is_news = is_there && (was_missing || is_stale(home.seen_time.unwrap_or(home.verified_time), began));
+    if is_news {
+        home.outage.take_if(|outage| outage.is_missing());
+        home.seen_time = Some(began);
+    }
+    is_news
+}
+
+/// Whether a copy's `seenTime` is old enough to be updated.
+#[must_use]
+pub fn is_stale(seen: Timestamp, now: Timestamp) -> bool {
+    now.duration_since(seen).abs() > SEEN_PRECISION
+}
+
+/// Brings the outages of a dataset's copies and sources up to date.
+pub(crate) fn reconcile(
+    dataset: &Dataset,
+    status: &mut DatasetStatus,
+    storages: &BTreeMap<String, Storage>,
+    clusters: &BTreeMap<String, Cluster>,
+    now: Timestamp,
+) {
+    for home in status.homes.iter_mut().filter(|home| !home.outage.as_ref().is_some_and(|it| it.is_missing())) {
+        let outage = storages.get(&home.storage).and_then(Storage::outage);
+        home.claim.has_returned |= home.outage.is_some() && outage.is_none() && home.claim.changed_at > 0;
+        home.outage = outage.map(|outage| Box::new(Outage::unreachable(&outage.message, outage.since)));
+    }
+    let since = status.source_outage.as_ref().map_or(now, |outage| outage.since);
+    let why = source_outage(dataset, status, storages, clusters);
+    status.source_outage = why.map(|message| Box::new(Outage::unreachable(message, since)));
+
+    // If the cluster that scanned the sources is gone or unreachable, their bucket may have failed too. A scan by
+    // another cluster shows whether it has.
+    let lister = status.source_cluster.as_ref().map(|name| clusters.get(name));
+    let is_doubtful = lister.is_some_and(|cluster| cluster.is_none_or(|it| it.state() == ClusterState::Unreachable));
+    // When rules cover very many datasets, each dataset waits for its scheduled scan instead.
+    let turn = status.protection.as_ref().and_then(|it| it.scan_time).zip(status.scanned_time);
+    let is_paced = turn.is_some_and(|(next, last)| next.duration_since(last) > PACED_SCANS);
+    if is_doubtful && !is_paced && status.source_outage.is_none() && !status.homes.is_empty() {
+        request_scan(status);
+    }
+}
+
+/// Requests a scan of the sources, unless a request is already open or the last scan has failed.
+pub(crate) fn request_scan(status: &mut DatasetStatus) {
+    if status.is_scanned() && !status.scan.has_open_request() {
+        status.scan.request();
+    }
+}
+
+fn source_outage(
+    dataset: &Dataset,
+    status: &DatasetStatus,
+    storages: &BTreeMap<String, Storage>,
+    clusters: &BTreeMap<String, Cluster>,
+) -> Option<String> {
+    let name = status.source_cluster.as_ref()?;
+    let cluster = clusters.get(name);
+    let is_away = !cluster.is_some_and(route::is_available);
+    let has_outage = || storages.values().any(|storage| storage.outage().is_some());
+    let has_home_in_outage = status.homes.iter().any(|home| home.outage.is_some());
+    if !(is_away || has_home_in_outage || has_outage()) || status.engines.iter().any(|engine| engine.source) {
+        return None;
+    }
+    let around = status.homes.iter().find(|home| home.outage.is_some() && dataset.has_source_in(home));
+    if let Some(outage) = around.and_then(|home| home.outage.as_ref()) {
+        return Some(outage.message.clone());
+    }
+    let endpoints = mount_endpoints(dataset);
+    if endpoints.iter().any(|endpoint| endpoint.uri.is_local()) {
+        let state = cluster.map_or_else(|| "was removed".to_owned(), |it| format!("is {}", it.state().as_str()));
+        return is_away.then(|| format!("its cluster {name} {state}"));
+    }
+    storages.values().find_map(|storage| {
+        let outage = storage.outage().filter(|outage| outage.reason == Reason::Unreachable)?;
+        let down = sites::endpoint_of(storage)?;
+        // A provider's default endpoint stands for many servers, so without an explicit endpoint only the same bucket
+        // counts.
+        let is_there = |source: &crate::protocol::desired::Endpoint| {
+            sites::is_same_server(source, &down)
+                && (!down.server().is_empty() || source.uri.authority() == down.uri.authority())
+        };
+        let was_listed_since = status.is_scanned() && status.scanned_time > Some(outage.since);
+        (endpoints.iter().any(is_there) && !was_listed_since)
+            .then(|| format!("its server, which is that of Storage {}, does not answer", storage.metadata.name))
+    })
+}

@@ -1,0 +1,264 @@
+//! ③ Estimates the cost of a route from its legs and its requests, and says what a user must declare where a price is
+//! missing.
+
+use std::collections::BTreeMap;
+
+use crate::backends;
+use crate::display::{amount, human_bytes};
+use crate::kinds::datamigrate::{ArchivedObjects, Leg, LegKind, MigratePlan, Requests};
+use crate::kinds::{Link, MigrateVerify, Site, Storage};
+use crate::protocol::desired::Endpoint;
+use crate::routing::bandwidth;
+use crate::routing::route::Route;
+use crate::routing::sites::{self, Sites};
+use crate::transfer::{Payload, Traffic};
+
+/// The number of objects in one page of a bucket listing.
+const PAGE: u64 = 1000;
+
+/// The price of one GB on a route. Rates sort from the most preferred to the least.
+#[derive(Debug, Clone, Copy, PartialEq, PartialOrd)]
+pub(crate) struct Rate {
+    pub(crate) is_unknown: bool,
+    /// The sum of the prices that are known.
+    pub(crate) per_gb: f64,
+    /// Whether any leg moves data between different places.
+    pub(crate) travels: bool,
+}
+
+/// The price list for one operation.
+pub(crate) struct Prices<'a> {
+    pub(crate) sites: Sites<'a>,
+    pub(crate) links: &'a BTreeMap<String, Link>,
+    pub(crate) verify: MigrateVerify,
+}
+
+impl Prices<'_> {
+    fn leg(&self, kind: LegKind, from: &Site, to: &Site, bytes: u64) -> Leg {
+        bandwidth::leg(self.links, self.sites.clusters, kind, from, to, bytes)
+    }
+
+    /// Whether a route at the rate `new` is worth a detour or a wait.
+    pub(crate) fn saves(&self, old: Rate, new: Rate) -> bool {
+        let has_prices = || self.links.values().any(|link| link.spec.egress_price_per_gb > Some(0.0));
+        !new.is_unknown && (new.per_gb < old.per_gb || (old.is_unknown && new.per_gb == 0.0 && has_prices()))
+    }
+
+    pub(crate) fn rate(&self, route: &Route, target: &Storage) -> Rate {
+        let byte = Payload { bytes: 1, requests: 0 };
+        let legs = self.legs(route, target, &self.through_agent(route, byte, byte));
+        Rate {
+            is_unknown: legs.iter().any(|leg| leg.cost.is_none()),
+            per_gb: legs.iter().filter(|leg| leg.bytes > 0).filter_map(|leg| leg.price_per_gb).sum(),
+            travels: legs.iter().any(|leg| !bandwidth::is_one_place(self.sites.clusters, &leg.from, &leg.to)),
+        }
+    }
+
+    /// The traffic of a pass through the agent when only totals are known. All reads are attributed to the most
+    /// expensive source.
+    pub(crate) fn through_agent(&self, route: &Route, read: Payload, written: Payload) -> Traffic {
+        let (reader, sources) = (self.reader(route), self.sites.of_source(&route.source));
+        let price = |at: &usize| self.leg(LegKind::Read, &sources[*at], &reader, 0).price_per_gb.unwrap_or_default();
+        let dearest = (0..sources.len()).max_by(|a, b| price(a).total_cmp(&price(b)));
+        let read = (0..sources.len()).map(|at| if Some(at) == dearest { read } else { Payload::default() }).collect();
+        Traffic { read, written, ..Traffic::default() }
+    }
+
+    fn reader(&self, route: &Route) -> Site {
+        self.sites.of_agent(route.relay.as_ref().map_or(&route.executor, |relay| &relay.cluster))
+    }
+
+    /// The data that is read back from the target. With checksum verification this excludes the written files, because
+    /// object stores confirm checksums and a folder is compared while it is written.
+    fn read_back(&self, target: &Storage, traffic: &Traffic) -> Payload {
+        if self.verify == MigrateVerify::Checksum
+            && sites::endpoint_of(target).is_some_and(|it| it.uri.is_object_store() || it.uri.is_folder())
+        {
+            traffic.compared
+        } else {
+            traffic.compared + traffic.written + traffic.copied + traffic.reused
+        }
+    }
+
+    fn legs(&self, route: &Route, target: &Storage, traffic: &Traffic) -> Vec<Leg> {
+        let (reader, agent) = (self.reader(route), self.sites.of_agent(&route.executor));
+        let (sources, store) = (self.sites.of_source(&route.source), self.sites.of_target(target, &route.executor));
+        let mut legs = Vec::new();
+        if traffic.copied.bytes > 0
+            && let Some(source) = sources.first()
+        {
+            legs.push(self.leg(LegKind::ServerSide, source, &store, traffic.copied.bytes));
+        }
+        let read_at = |site: Option<&Site>| {
+            let chosen = sources.iter().zip(&traffic.read).filter(|(it, _)| site.is_none_or(|site| site == *it));
+            chosen.fold(Payload::default(), |sum, (_, read)| sum + *read).bytes
+        };
+        // Empty legs stay in the plan, since the source may change before the pass lists it.
+        if !sources.is_empty() && (legs.is_empty() || read_at(None) > 0) {
+            let distinct = sources.iter().enumerate().filter(|(at, site)| !sources[..*at].contains(site));
+            legs.extend(distinct.map(|(_, site)| self.leg(LegKind::Read, site, &reader, read_at(Some(site)))));
+            if route.relay.is_some() {
+                legs.push(self.leg(LegKind::Relay, &reader, &agent, read_at(None)));
+            }
+            legs.push(self.leg(LegKind::Write, &agent, &store, traffic.written.bytes));
+        }
+        let back = self.read_back(target, traffic).bytes;
+        if back > 0 {
+            legs.push(self.leg(LegKind::ReadBack, &store, &agent, back));
+        }
+        legs
+    }
+
+    /// The Storage whose request prices apply to a location: the one around it, or one on the same server.
+    fn price_list(&self, endpoint: &Endpoint) -> Option<&Storage> {
+        let has_prices =
+            |it: &&Storage| it.spec.price_per_thousand_reads.or(it.spec.price_per_thousand_writes).is_some();
+        let is_there = |it: &&Storage| sites::endpoint_of(it).is_some_and(|it| sites::is_same_server(&it, endpoint));
+        self.sites
+            .storage_around(endpoint, "")
+            .or_else(|| self.sites.storages.values().filter(has_prices).find(is_there))
+    }
+
+    #[allow(clippy::cast_precision_loss, reason = "an estimate")]
+    fn requests(&self, endpoint: &Endpoint, reads: u64, writes: u64) -> Option<Requests> {
+        let cost = self.price_list(endpoint).and_then(|Storage { spec, .. }| {
+            let parts = [(reads, spec.price_per_thousand_reads), (writes, spec.price_per_thousand_writes)];
+            parts.into_iter().filter_map(|(count, price)| Some(count as f64 * price? / 1e3)).reduce(|a, b| a + b)
+        });
+        endpoint.uri.is_object_store().then(|| Requests { uri: endpoint.uri.to_string(), reads, writes, cost })
+    }
+
+    /// The requests for listing `files` files `count` times, if they are in an object store.
+    pub(crate) fn listings(&self, endpoint: &Endpoint, files: u64, count: u64) -> Option<Requests> {
+        self.requests(endpoint, 0, (files / PAGE + 1).saturating_mul(count))
+    }
+
+    /// A note if the requests to a store have no price. Unlike a leg without a price, such requests do not make the
+    /// total cost unknown.
+    fn uncharged(&self, endpoint: &Endpoint) -> Option<String> {
+        let prices = self.price_list(endpoint).map(|it| &it.spec);
+        let is_priced =
+            prices.is_some_and(|it| it.price_per_thousand_reads.and(it.price_per_thousand_writes).is_some());
+        (endpoint.uri.is_object_store() && !is_priced).then(|| {
+            format!(
+                "requests to {} that have no price count as 0: give a Storage on its server pricePerThousandReads and \
+                 pricePerThousandWrites",
+                endpoint.uri
+            )
+        })
+    }
+
+    /// The Storages whose prices may apply to a source, the nearest first.
+    fn storages_at<'s>(&'s self, source: &'s Endpoint) -> impl Iterator<Item = &'s Storage> {
+        let is_there = |it: &&Storage| sites::endpoint_of(it).is_some_and(|it| sites::is_same_server(&it, source));
+        self.sites.storage_around(source, "").into_iter().chain(self.sites.storages.values().filter(is_there))
+    }
+
+    /// Adds the fees for reading cold storage classes to a plan that [`Self::fill`] has filled. If a fee has no price,
+    /// the plan's cost becomes unknown.
+    #[allow(clippy::cast_precision_loss, reason = "an estimate")]
+    pub(crate) fn add_retrieval(&self, plan: &mut MigratePlan, route: &Route, traffic: &Traffic) {
+        for (source, &bytes) in route.source.endpoints.iter().zip(&traffic.retrieved).filter(|(_, it)| **it > 0) {
+            let what =
+                format!("up to {} of {} are in a storage class with a retrieval fee", human_bytes(bytes), source.uri);
+            let cost =
+                self.storages_at(source).find_map(|it| it.spec.price_per_gb_restored).map(|it| it * bytes as f64 / 1e9);
+            plan.cost = plan.cost.zip(cost).map(|(sum, cost)| sum + cost);
+            match cost {
+                Some(cost) => plan.reasons.push(format!("{what}, which adds {}", amount(cost))),
+                None => plan.unpriced.push(format!("{what}: give a Storage on its server pricePerGbRestored")),
+            }
+        }
+    }
+
+    /// Adds the archived objects to a plan that [`Self::fill`] has filled. If the pass `restores` them, their price is
+    /// added to the plan's cost.
+    #[allow(clippy::cast_precision_loss, reason = "an estimate")]
+    pub(crate) fn add_archived(&self, plan: &mut MigratePlan, route: &Route, traffic: &Traffic, restores: bool) {
+        for (source, found) in route.source.endpoints.iter().zip(&traffic.archived).filter(|(_, it)| it.requests > 0) {
+            let cost = self.storages_at(source).find_map(|Storage { spec, .. }| {
+                let parts = [
+                    (found.bytes as f64 / 1e9, spec.price_per_gb_restored),
+                    (found.requests as f64 / 1e3, spec.price_per_thousand_restores),
+                ];
+                parts.into_iter().filter_map(|(units, price)| Some(units * price?)).reduce(|a, b| a + b)
+            });
+            let own = ArchivedObjects { files: found.requests, bytes: found.bytes, cost };
+            plan.archived = Some(plan.archived.map_or(own, |others| others + own));
+            if restores {
+                plan.cost = plan.cost.zip(cost).map(|(sum, cost)| sum + cost);
+            }
+            if restores && backends::store(source.uri.scheme()).is_some_and(|store| store.restores_in_place) {
+                plan.reasons.push(format!(
+                    "restoring moves the objects of {} out of the archive: a fee for early deletion may apply, and a lifecycle \
+                     rule that has archived them does so again unless you pause it",
+                    source.uri
+                ));
+            }
+            if cost.is_none() {
+                let notes = if restores { &mut plan.unpriced } else { &mut plan.reasons };
+                notes.push(format!(
+                    "restoring from {} has no price: give a Storage on its server pricePerGbRestored and \
+                     pricePerThousandRestores",
+                    source.uri
+                ));
+            }
+        }
+    }
+
+    /// Fills in the legs, requests, time and cost of a pass over a dataset of `files` files.
+    pub(crate) fn fill(&self, plan: &mut MigratePlan, route: &Route, target: &Storage, traffic: &Traffic, files: u64) {
+        plan.legs = self.legs(route, target, traffic);
+        let (sources, written_to) = (&route.source.endpoints, sites::endpoint_of(target));
+        let listing = Payload { bytes: 0, requests: files / PAGE + 1 };
+        // A server-side copy reads the object's metadata at both ends. The target is listed before and after the pass.
+        let at_sources = sources.iter().enumerate().filter_map(|(at, source)| {
+            let reads = traffic.read.get(at).copied().unwrap_or_default() + traffic.copied;
+            self.requests(source, reads.requests, listing.requests.div_ceil(sources.len() as u64))
+        });
+        let reads = self.read_back(target, traffic) + traffic.copied + traffic.reused + traffic.reused;
+        let writes = traffic.written + traffic.copied + traffic.reused + listing + listing;
+        plan.requests = at_sources
+            .chain(written_to.iter().filter_map(|it| self.requests(it, reads.requests, writes.requests)))
+            .collect();
+
+        let located = sources.iter().zip(self.sites.of_source(&route.source));
+        let located: Vec<_> =
+            located.chain(written_to.iter().map(|it| (it, self.sites.of_target(target, &route.executor)))).collect();
+        let unplaced = located.iter().find(|(_, site)| !site.is_known()).map(|(endpoint, _)| *endpoint);
+        let in_clouds = located.iter().filter(|(_, site)| !site.cloud.is_empty());
+        let uncharged = in_clouds.filter_map(|(endpoint, _)| self.uncharged(endpoint));
+        plan.unpriced.extend(plan.legs.iter().filter(|leg| leg.cost.is_none()).map(|leg| remedy(leg, unplaced)));
+        plan.unpriced.dedup();
+        let costs = plan.legs.iter().map(|leg| leg.cost).chain(plan.requests.iter().map(|requests| requests.cost));
+        plan.cost = plan.unpriced.is_empty().then(|| costs.flatten().fold(0.0, |sum, cost| sum + cost));
+        if plan.cost.is_some() {
+            plan.reasons.extend(uncharged);
+        }
+        let forecast = bandwidth::forecast(self.links, self.sites.clusters, &plan.legs);
+        plan.seconds = forecast.seconds;
+        plan.reasons.extend(forecast.reasons);
+    }
+}
+
+/// Advice on what to declare so that a leg gets a price.
+fn remedy(Leg { from, to, .. }: &Leg, unplaced: Option<&Endpoint>) -> String {
+    if (!from.is_known() || !to.is_known())
+        && let Some(Endpoint { uri, .. }) = unplaced
+    {
+        return format!(
+            "nothing says where {uri} is: set its cloud and region (for a dataset, `fluvial dataset set-source NAME \
+             --cloud CLOUD --region REGION`), or create a Storage that contains it"
+        );
+    }
+    let mut text =
+        format!("no Link from {from} to {to} has a price: create one with egressPricePerGB (0 if it is free)");
+    for (site, other) in [(from, to), (to, from)] {
+        if site.cloud.is_empty() && !other.cloud.is_empty() {
+            text += &format!(", or give cluster {site} the labels fluvial.io/cloud and topology.kubernetes.io/region");
+        } else if site.is_in(&other.cloud) && site.region.is_empty() {
+            text += &format!(", or declare the region of {site}");
+        }
+    }
+    text
+}

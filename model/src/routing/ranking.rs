@@ -1,0 +1,213 @@
+//! ③ Ranks clusters for a job that reads a dataset, best first, with reasons.
+//!
+//! Criteria in order: the cluster accepts new work and reaches the dataset; its cache has space; lowest cost to fetch
+//! the missing data; shortest time; fewest missing bytes.
+//!
+//! Deliberately absent: CPU and memory, whose availability only the cluster knows ([`ClusterChoice`] restricts the
+//! candidates).
+
+use std::cmp::{Ordering, Reverse};
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+use crate::caching::placement;
+use crate::kinds::datamigrate::LegKind;
+use crate::kinds::{CacheLocation, Cluster, ClusterChoice, Dataset, Link, Site, Storage};
+use crate::routing::route::Source;
+use crate::routing::sites::Sites;
+use crate::routing::{bandwidth, route};
+
+/// The inputs for ranking.
+#[derive(Debug, Clone, Copy)]
+pub struct Inputs<'a> {
+    pub dataset: &'a Dataset,
+    /// The eligible clusters.
+    pub choice: &'a ClusterChoice,
+    pub clusters: &'a BTreeMap<String, Cluster>,
+    pub storages: &'a BTreeMap<String, Storage>,
+    pub links: &'a BTreeMap<String, Link>,
+    /// The cache locations of this dataset.
+    pub caches: &'a [CacheLocation],
+}
+
+/// The evaluation of one cluster.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Candidate {
+    pub cluster: String,
+    /// Whether the job can run there.
+    pub fits: bool,
+    /// The bytes of the current version that are in the cluster's cache.
+    pub cached_bytes: u64,
+    pub missing_bytes: u64,
+    /// The free bytes in the cluster's cache. Other datasets are evicted if more is needed.
+    pub room_bytes: u64,
+    /// The minimum time to fetch the missing data, given the caps of the Links on the path; absent if none has a cap.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub seconds: Option<f64>,
+    /// The cost of fetching the missing data, given the prices of the Links on the path; absent if none has a price.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cost: Option<f64>,
+    pub reasons: Vec<String>,
+}
+
+/// All clusters, the best first.
+#[must_use]
+pub fn rank(inputs: &Inputs<'_>) -> Vec<Candidate> {
+    // Select all eligible clusters: no count, and no previous selection.
+    let choice = ClusterChoice { count: None, ..inputs.choice.clone() };
+    let chosen = placement::place(&choice, inputs.clusters.values(), &[], None);
+    let refused = |name: &String| {
+        if chosen.clusters.binary_search(name).is_ok() {
+            return None;
+        }
+        chosen.reasons.get(name).map(|why| why.trim_start_matches("not chosen: ").to_owned())
+    };
+    let sources = route::sources(inputs.dataset, inputs.storages);
+    let status = inputs.dataset.status.as_ref();
+    let (root, total_bytes) = status.map_or((None, 0), |status| (status.root.as_ref(), status.total_bytes));
+    let current = inputs.caches.iter().filter_map(|cache| Some((cache.spec.cluster.as_str(), cache.status.as_ref()?)));
+    let cached: BTreeMap<&str, u64> =
+        current.filter_map(|(cluster, cache)| Some((cluster, cache.cached_bytes_of(root?)?))).collect();
+    let candidate = |(name, cluster): (&String, &Cluster)| {
+        let cached_bytes = cached.get(name.as_str()).copied().unwrap_or(0);
+        let cache = cluster.status.as_ref();
+        let known = Candidate {
+            cluster: name.clone(),
+            cached_bytes,
+            missing_bytes: total_bytes.saturating_sub(cached_bytes),
+            room_bytes: cache.map_or(0, |cache| cache.capacity_bytes.saturating_sub(cache.used_bytes)),
+            ..Candidate::default()
+        };
+        evaluate(inputs, &sources, refused(name), known)
+    };
+    let mut all: Vec<Candidate> = inputs.clusters.iter().map(candidate).collect();
+    all.sort_by(best_first);
+    all
+}
+
+/// The order of the ranking.
+pub(crate) fn best_first(a: &Candidate, b: &Candidate) -> Ordering {
+    let key = |of: &Candidate| (!of.fits, of.room_bytes < of.missing_bytes);
+    let figure = |of: Option<f64>| of.unwrap_or(0.0);
+    let by_cost = figure(a.cost).total_cmp(&figure(b.cost));
+    let by_time = figure(a.seconds).total_cmp(&figure(b.seconds));
+    let rest = |of: &Candidate| (of.missing_bytes, Reverse(of.room_bytes));
+    key(a).cmp(&key(b)).then(by_cost).then(by_time).then(rest(a).cmp(&rest(b))).then(a.cluster.cmp(&b.cluster))
+}
+
+/// Evaluates whether and how a cluster can fetch the missing data.
+fn evaluate(inputs: &Inputs<'_>, sources: &[Source], refused: Option<String>, mut candidate: Candidate) -> Candidate {
+    candidate.fits = refused.is_none();
+    candidate.reasons.extend(refused);
+    if candidate.missing_bytes == 0 {
+        candidate.reasons.push("has the whole dataset cached".to_owned());
+        return candidate;
+    }
+    let name = candidate.cluster.clone();
+    let cluster = inputs.clusters.get(&name);
+    if let Some(why) = cluster.and_then(|cluster| route::lacks_identity(sources, cluster)) {
+        candidate.fits = false;
+        candidate.reasons.push(why);
+        return candidate;
+    }
+    let sources = route::lent_to(sources, cluster);
+    let Some(source) = route::nearest(&sources, &name) else {
+        candidate.fits = false;
+        candidate.reasons.push("can reach neither the dataset's sources nor a copy in a Storage".to_owned());
+        return candidate;
+    };
+    let from = source.cluster.as_deref().unwrap_or_default();
+    candidate.reasons.push(match from {
+        from if from == name => {
+            format!("reads the rest from its own {}", source.what.trim_start_matches("the dataset's "))
+        }
+        "" => format!("reads the rest from {}", source.what),
+        from => format!("reads the rest from {} of {from}", source.what),
+    });
+    let sites = Sites::new(inputs.dataset, inputs.storages, inputs.clusters);
+    let (agent, bytes) = (sites.of_agent(&name), candidate.missing_bytes);
+    // An assumed site is treated as known here, because a guess is good enough for comparing clusters.
+    let read = |site| {
+        bandwidth::leg(inputs.links, inputs.clusters, LegKind::Read, &Site { assumed: false, ..site }, &agent, bytes)
+    };
+    let dearest = sites.of_source(source).into_iter().map(read).reduce(|a, b| if b.cost > a.cost { b } else { a });
+    let forecast = bandwidth::forecast(inputs.links, inputs.clusters, dearest.as_slice());
+    (candidate.seconds, candidate.cost) = (forecast.seconds, dearest.and_then(|leg| leg.link.and(leg.cost)));
+    candidate.reasons.extend(forecast.reasons);
+    if candidate.room_bytes < candidate.missing_bytes {
+        candidate.reasons.push("its cache has no room for the whole dataset".to_owned());
+    }
+    candidate
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kinds::cachelocation::CacheLocationSpec;
+    use crate::kinds::{
+        CacheLocationStatus, ClusterSpec, ClusterState, ClusterStatus, DatasetSpec, DatasetStatus, LinkSpec, Mount,
+    };
+
+    const GB: u64 = 1_000_000_000;
+
+    fn cluster(name: &str, state: ClusterState, capacity: u64) -> (String, Cluster) {
+        let mut cluster = Cluster::new("", name, ClusterSpec::default());
+        cluster.status = Some(ClusterStatus { state, capacity_bytes: capacity, ..ClusterStatus::default() });
+        (name.to_owned(), cluster)
+    }
+
+    fn cache(cluster: &str, root: &str, cached_bytes: u64) -> CacheLocation {
+        let spec = CacheLocationSpec { dataset: "d".into(), cluster: cluster.into() };
+        let mut cache = CacheLocation::new("n", &format!("d.{cluster}"), spec);
+        cache.status =
+            Some(CacheLocationStatus { root: Some(root.into()), cached_bytes, ..CacheLocationStatus::default() });
+        cache
+    }
+
+    #[test]
+    fn ranking_prefers_cached_then_cheap_clusters_and_marks_unfit_ones() {
+        let mount = Mount { mount_point: "s3://bucket/d".into(), ..Mount::default() };
+        let mut dataset = Dataset::new("n", "d", DatasetSpec { mounts: vec![mount], ..DatasetSpec::default() });
+        dataset.status =
+            Some(DatasetStatus { root: Some("new".into()), total_bytes: 10 * GB, ..DatasetStatus::default() });
+        let clusters: BTreeMap<String, Cluster> = [
+            cluster("away", ClusterState::Unreachable, 100 * GB),
+            cluster("cheap", ClusterState::Ready, 100 * GB),
+            cluster("dear", ClusterState::Ready, 100 * GB),
+            cluster("full", ClusterState::Ready, GB),
+            cluster("stale", ClusterState::Ready, 100 * GB),
+            cluster("warm", ClusterState::Ready, 100 * GB),
+        ]
+        .into();
+        let link = |name: &str, to: &str, price| {
+            let spec = LinkSpec {
+                from: "*".into(),
+                to: to.into(),
+                egress_price_per_gb: Some(price),
+                bandwidth_bytes_per_second: Some(GB),
+                ..LinkSpec::default()
+            };
+            (name.to_owned(), Link::new("", name, spec))
+        };
+        let links: BTreeMap<String, Link> =
+            [link("a", "cheap", 0.01), link("b", "dear", 0.09), link("c", "warm", 0.02), link("d", "stale", 0.02)]
+                .into();
+        let caches = [cache("warm", "new", 9 * GB), cache("stale", "old", 10 * GB), cache("away", "new", 10 * GB)];
+        let all = rank(&Inputs {
+            dataset: &dataset,
+            choice: &ClusterChoice::default(),
+            clusters: &clusters,
+            storages: &BTreeMap::new(),
+            links: &links,
+            caches: &caches,
+        });
+        let names: Vec<&str> = all.iter().map(|of| of.cluster.as_str()).collect();
+        assert_eq!(names, ["warm", "cheap", "stale", "dear", "full", "away"]);
+        assert_eq!((all[0].missing_bytes, all[0].cost, all[0].seconds), (GB, Some(0.02), Some(1.0)));
+        assert_eq!(all[2].cached_bytes, 0, "a different version does not count");
+        assert!(all[4].fits && all[4].reasons.iter().any(|why| why.contains("no room")), "{:?}", all[4]);
+        assert!(!all[5].fits && all[5].reasons[0].contains("Unreachable"), "{:?}", all[5]);
+    }
+}

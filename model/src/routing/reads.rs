@@ -1,0 +1,219 @@
+//! Reading files without a mount: which agent serves a read, and from which source. [`http`] decides the response to a
+//! request.
+
+pub mod http;
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use url::{Host, Url};
+
+use crate::access::UserInfo;
+use crate::kinds::dataset::history::Version;
+use crate::kinds::dataset::reference::UnknownVersion;
+use crate::kinds::{Cluster, ClusterState, Dataset, DatasetStatus, SnapshotInfo, Storage};
+use crate::manifest::{File, Root};
+use crate::protocol::desired::DatasetKey;
+use crate::protocol::features;
+use crate::routing::route::{self, Source};
+
+/// The version of a dataset that a read refers to.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DatasetVersion {
+    pub dataset: DatasetKey,
+    pub root: Root,
+    /// The version's count of rewrites, which [`http::etag`] needs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rewrites: Option<u32>,
+    /// Whether source files must have the recorded modification time. Copies in Storages may have their own.
+    pub check_mtime: bool,
+    /// The reader's user name, if the dataset records its readers.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub reader: String,
+}
+
+impl DatasetVersion {
+    /// Version `root` as read from `source`.
+    #[must_use]
+    pub fn new(dataset: &Dataset, root: Root, source: &Source) -> Self {
+        let (meta, rewrites) = (&dataset.metadata, rewrites(dataset, root));
+        let dataset = DatasetKey { namespace: meta.namespace.clone(), name: meta.name.clone(), uid: meta.uid.clone() };
+        Self { dataset, root, rewrites, check_mtime: source.root.is_none(), reader: String::new() }
+    }
+
+    /// Records the reading user's name, if the dataset records its readers.
+    #[must_use]
+    pub fn read_by(self, dataset: &Dataset, user: Option<UserInfo<'_>>) -> Self {
+        let user = if crate::usage::records_readers(&dataset.metadata) { user } else { None };
+        Self { reader: user.map(|who| who.user.to_owned()).unwrap_or_default(), ..self }
+    }
+
+    /// Whether the file `found` at the source is still the `recorded` one.
+    #[must_use]
+    pub fn matches(&self, recorded: &File, found: &File) -> bool {
+        recorded.size == found.size && (!self.check_mtime || recorded.mtime_ns == found.mtime_ns)
+    }
+}
+
+/// A version's count of rewrites, which [`http::etag`] needs for the version's files.
+#[must_use]
+pub fn rewrites(dataset: &Dataset, root: Root) -> Option<u32> {
+    dataset.status.as_ref()?.version_of(&root.to_string())?.rewrites
+}
+
+/// The key of the gRPC metadata in which the hub tells an agent why a version was not found.
+pub const REASON_KEY: &str = "fluvial-reason";
+
+/// Where an agent serves reads.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReadEndpoint {
+    /// The S3 endpoint.
+    pub url: String,
+    /// The abstract Unix socket that passes file descriptors, as `@NAME`.
+    pub socket: String,
+}
+
+impl ReadEndpoint {
+    /// Whether the URL only works on the agent's own machine.
+    #[must_use]
+    pub fn is_loopback(&self) -> bool {
+        Url::parse(&self.url).is_ok_and(|url| match url.host() {
+            Some(Host::Ipv4(address)) => address.is_loopback(),
+            Some(Host::Ipv6(address)) => address.is_loopback(),
+            host => host == Some(Host::Domain("localhost")),
+        })
+    }
+}
+
+/// The location that a client reports. Both fields may be empty.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Client<'a> {
+    /// The cluster that the client prefers.
+    pub cluster: &'a str,
+    /// Boot ID and mount namespace, as agents report them.
+    pub machine: &'a str,
+}
+
+/// An agent that can serve a version, and the source that it would use.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Candidate {
+    pub cluster: String,
+    pub source: Source,
+    /// The cluster has a cache of the version.
+    pub cached: bool,
+    /// The agent runs on the client's machine.
+    pub local: bool,
+    /// Whether the agent is lent the cloud identity that the source needs. True if the source needs none.
+    pub is_lent: bool,
+}
+
+/// The root of the manifest that is read for a version reference. A reference that is a full root is used as it is,
+/// unless a copy has since given the version a root with digests.
+///
+/// # Errors
+/// If the history has no such version.
+pub fn manifest(status: &DatasetStatus, reference: &str, now: Timestamp) -> Result<Root, UnknownVersion> {
+    let version = status.resolve_at(reference, now)?;
+    let is_exact = status.root.as_deref() == Some(reference) || (!version.digested && version.has_root(reference));
+    let root = if is_exact { reference } else { &version.root };
+    root.parse().map_err(|_| UnknownVersion::NotFound(reference.to_owned()))
+}
+
+/// The error message for a version that no source or copy holds.
+#[must_use]
+pub fn no_copy_left(dataset: &Dataset, root: &str) -> String {
+    match dataset.status.as_ref().and_then(|status| status.version_of(root)) {
+        Some(version) => version_gone(dataset, version),
+        None => gone(dataset, &format!("{root:.12}")),
+    }
+}
+
+/// Like [`no_copy_left`], for a known version. Looking it up by root could find another version with the same root.
+pub(crate) fn version_gone(dataset: &Dataset, version: &Version) -> String {
+    let tag = version.tags.first().map(|tag| format!(" ({tag})")).unwrap_or_default();
+    gone(dataset, &format!("{}{tag}", version.number))
+}
+
+fn gone(dataset: &Dataset, version: &str) -> String {
+    format!(
+        "no copy of version {version} of dataset \"{}\" is left: its files can be listed, but only a backup can bring them back",
+        dataset.metadata.name
+    )
+}
+
+/// The places from which a version can be read. The dataset's own sources are assumed to hold the current and the last
+/// scanned version. If no place is usable, damaged copies are put first, so that their intact files can still be read.
+#[must_use]
+pub fn sources(dataset: &Dataset, storages: &BTreeMap<String, Storage>, root: Root) -> Vec<Source> {
+    let Some(status) = &dataset.status else { return Vec::new() };
+    let root = root.to_string();
+    let (version, is_current) = (status.version_of(&root), status.root.as_ref() == Some(&root));
+    let is_syncing = status.homes.iter().any(|home| home.keeping.pass.is_some());
+    let outlasts_passes = !is_current || is_syncing || status.kept_versions().any(|kept| kept.root == root);
+    let mut sources = route::copies(status, storages, &root, outlasts_passes);
+    if (is_current && status.rollback.is_none())
+        || status.scanned_root.as_ref() == Some(&root)
+        || (version.is_some() && version == status.version_at_sources())
+    {
+        sources.extend(route::own_sources(dataset, storages));
+    }
+    let is_usable =
+        |source: &Source| !source.has_outage && (source.root.is_some() || status.source_problem().is_none());
+    if let Some(version) = version
+        && !sources.iter().any(is_usable)
+    {
+        sources.splice(..0, route::damaged_copies(status, storages, version));
+    }
+    sources
+}
+
+/// Whether a snapshot is of this dataset, and not of a deleted one that had its name.
+#[must_use]
+pub fn is_snapshot_of(snapshot: &SnapshotInfo, dataset: &Dataset) -> bool {
+    let meta = &dataset.metadata;
+    snapshot.dataset.split_once('/') == Some((&meta.namespace, &meta.name))
+        && meta.creation_timestamp.is_none_or(|created| created <= snapshot.time)
+}
+
+/// Every pair of an agent and a source that it can read, best first. The criteria are, in order: the agent has the
+/// identity that the source needs; it is in the preferred cluster; it is Ready; it runs on the client's machine; it has
+/// the fullest cache; the source is early in `sources`; the source is in the agent's own cluster. `caches` has the
+/// cached bytes by cluster.
+#[must_use]
+pub fn candidates(
+    sources: &[Source],
+    clusters: &[Cluster],
+    caches: &BTreeMap<String, u64>,
+    client: Client<'_>,
+) -> Vec<Candidate> {
+    // Only the boot ID counts: sandboxed programs have their own mount namespace, but share loopback and sockets.
+    let boot = client.machine.split_whitespace().next();
+    let mut ranked = Vec::new();
+    for cluster in clusters {
+        let name = &cluster.metadata.name;
+        let (preferred, cache) = (name == client.cluster, caches.get(name));
+        let local = boot.is_some()
+            && boot == cluster.status.as_ref().and_then(|status| status.machine.split_whitespace().next());
+        for (index, source) in sources.iter().enumerate() {
+            if features::reads_area(&source.endpoints) && !features::supports(cluster, features::KEPT_VERSIONS) {
+                continue;
+            }
+            let is_lent = source.identity_refusal(cluster).is_none();
+            if source.reached_by(name) || (source.maybe_shared && (preferred || cache.is_some())) {
+                let (ready, own) = (cluster.state() == ClusterState::Ready, source.cluster.as_ref() == Some(name));
+                let candidate = Candidate {
+                    cluster: name.clone(),
+                    source: source.clone(),
+                    cached: cache.is_some(),
+                    local,
+                    is_lent,
+                };
+                ranked.push(((is_lent, preferred, ready, local, cache, Reverse(index), own), candidate));
+            }
+        }
+    }
+    ranked.sort_by_key(|(rank, _)| Reverse(*rank));
+    ranked.into_iter().map(|(_, candidate)| candidate).collect()
+}

@@ -1,0 +1,117 @@
+//! Validators, preconditions and ranges of RFC 9110, shared by the hub and the agents' S3 endpoints.
+
+use std::ops::Range;
+
+use jiff::Timestamp;
+use jiff::fmt::rfc2822::{DateTimeParser, DateTimePrinter};
+
+use crate::manifest::File;
+
+/// How to answer a GET or HEAD of a file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Answer {
+    /// 200.
+    Whole,
+    /// 206.
+    Part(Range<u64>),
+    /// 304.
+    NotModified,
+    /// 412.
+    PreconditionFailed,
+    /// 416.
+    Unsatisfiable,
+}
+
+/// A file's entity tag, without quotes, in a version with this count of `rewrites`. The tag does not depend on the
+/// digest, because a file gets its digest only when it is first copied. The dash tells S3 clients that the tag is not
+/// an MD5 hash.
+#[must_use]
+pub fn etag(file: &File, rewrites: Option<u32>) -> String {
+    let rewrites = rewrites.map(|count| format!("-{count:x}")).unwrap_or_default();
+    format!("{:x}-{:x}{rewrites}", file.mtime_ns, file.size)
+}
+
+/// A file's modification time, in whole seconds as HTTP has it.
+#[must_use]
+pub fn modified(file: &File) -> Timestamp {
+    Timestamp::from_second(file.mtime_ns.div_euclid(1_000_000_000)).unwrap_or_default()
+}
+
+impl Answer {
+    /// Evaluates the request's headers, which `header` finds by lower-case name.
+    pub fn decide<'a>(file: &File, tag: &str, header: impl Fn(&'static str) -> Option<&'a str>) -> Self {
+        // Clients may still hold the tags that earlier releases made from digests.
+        let (by_digest, modified) = (file.digest.map(|digest| format!("b3-{digest}")), modified(file));
+        let is_tag = |text: &str| [Some(tag), by_digest.as_deref()].contains(&Some(text.trim_matches('"')));
+        let lists_tag = |name, weak: bool| {
+            let matches = |text: &str| {
+                let listed = if weak { text.strip_prefix("W/").unwrap_or(text) } else { text };
+                text == "*" || is_tag(listed)
+            };
+            Some(header(name)?.split(',').map(str::trim).any(matches))
+        };
+        let date = |name| DateTimeParser::new().parse_timestamp(header(name)?).ok();
+        let unmodified_since = |name| Some(modified <= date(name)?);
+        if lists_tag("if-match", false).or_else(|| unmodified_since("if-unmodified-since")) == Some(false) {
+            return Self::PreconditionFailed;
+        }
+        if lists_tag("if-none-match", true).or_else(|| unmodified_since("if-modified-since")) == Some(true) {
+            return Self::NotModified;
+        }
+        let same = header("if-range").is_none_or(|text| is_tag(text) || date("if-range") == Some(modified));
+        if !same {
+            return Self::Whole;
+        }
+        match header("range").and_then(|text| range(text, file.size)) {
+            None => Self::Whole,
+            Some(range) if range.is_empty() => Self::Unsatisfiable,
+            Some(range) => Self::Part(range),
+        }
+    }
+
+    /// The response's headers, by lower-case name.
+    #[must_use]
+    pub fn headers(&self, file: &File, tag: &str) -> Vec<(&'static str, String)> {
+        let modified = DateTimePrinter::new().timestamp_to_rfc9110_string(&modified(file)).unwrap_or_default();
+        let mut headers =
+            vec![("etag", format!("\"{tag}\"")), ("last-modified", modified), ("accept-ranges", "bytes".to_owned())];
+        if let Some(range) = self.body(file) {
+            headers.push(("content-type", "application/octet-stream".to_owned()));
+            headers.push(("content-length", (range.end - range.start).to_string()));
+        }
+        headers.extend(self.content_range(file).map(|text| ("content-range", text)));
+        headers
+    }
+
+    /// The `Content-Range` header.
+    #[must_use]
+    pub fn content_range(&self, file: &File) -> Option<String> {
+        match self {
+            Self::Part(range) => Some(format!("bytes {}-{}/{}", range.start, range.end - 1, file.size)),
+            Self::Unsatisfiable => Some(format!("bytes */{}", file.size)),
+            Self::Whole | Self::NotModified | Self::PreconditionFailed => None,
+        }
+    }
+
+    /// The bytes to send, if the request succeeds.
+    #[must_use]
+    pub fn body(&self, file: &File) -> Option<Range<u64>> {
+        match self {
+            Self::Whole => Some(0..file.size),
+            Self::Part(range) => Some(range.clone()),
+            Self::NotModified | Self::PreconditionFailed | Self::Unsatisfiable => None,
+        }
+    }
+}
+
+/// One byte range, clamped to the file. `None` for malformed and multiple ranges, which a server may ignore.
+fn range(text: &str, size: u64) -> Option<Range<u64>> {
+    match text.strip_prefix("bytes=")?.split_once('-')? {
+        ("", suffix) => Some(size.saturating_sub(suffix.parse().ok()?)..size),
+        (first, "") => Some(first.parse().ok()?..size),
+        (first, last) => {
+            let (first, last): (u64, u64) = (first.parse().ok()?, last.parse().ok()?);
+            (first <= last).then(|| first..last.saturating_add(1).min(size))
+        }
+    }
+}

@@ -1,0 +1,561 @@
+//! ③ Routing: where a dataset version is read from, and which agent moves it.
+//!
+//! A local path (`file://`), or a store whose credentials are kept in a cluster, is reachable only by that cluster's
+//! agent. Other object stores are reachable by all agents. A local mount outside any Storage may be a shared file
+//! system, so as a last resort another agent may try the same path. A cache compares the files with the
+//! manifest, and a copy must show that it has the same folder (see `folders`).
+//!
+//! If no agent reaches both ends, the target's agent reads through the source's agent (`relay`). One of the two agents
+//! must listen, and the other connects to it.
+//!
+//! Deliberately absent: prices (see `pricing`), relaying through a hub, and checking that an address is reachable. The
+//! agents find out whether it is, and can connect in the other direction if both listen.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::copies::kept;
+use crate::endpoint::home_endpoint;
+pub use crate::endpoint::{mount_endpoints, storage_endpoint};
+use crate::kinds::dataset::history::Version;
+use crate::kinds::{Cluster, ClusterState, Dataset, DatasetStatus, Home, HomeState, Storage};
+use crate::protocol::desired::{Endpoint, KeptVersion, Relay};
+use crate::registration;
+use crate::tenancy::lending::{self, Access};
+use crate::tenancy::residency::Scope;
+use crate::uri::Uri;
+
+/// A place from which a whole version of the dataset can be read: a copy, or the dataset's own sources.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Source {
+    pub endpoints: Vec<Endpoint>,
+    /// The cluster that local endpoints belong to, or that the copy's Storage names.
+    pub cluster: Option<String>,
+    /// The root of the version, if this is a copy.
+    pub root: Option<String>,
+    /// The source is local and in no cluster's Storage, so other machines may see the same files.
+    pub maybe_shared: bool,
+    /// The copy is updated in place, so its files may come to differ from `root`.
+    pub is_mirror: bool,
+    /// The place is known to be unreachable or missing, so it is read only if no other place can be read.
+    pub has_outage: bool,
+    /// A description for messages: `copy in STORAGE` or `the dataset's mounts`.
+    pub what: String,
+}
+
+impl Source {
+    /// Whether the agent of `cluster` can reach this source.
+    #[must_use]
+    pub fn reached_by(&self, cluster: &str) -> bool {
+        let open = |e: &Endpoint| {
+            let kept_elsewhere = |owner: &str| !owner.is_empty() && owner != cluster;
+            !e.uri.is_local() && !e.secrets.values().any(|secret| kept_elsewhere(&secret.cluster))
+        };
+        self.cluster.as_deref() == Some(cluster) || self.endpoints.iter().all(open)
+    }
+
+    /// Whether the agent of `cluster` can reach this source, and is lent the cloud identity if the source needs one.
+    pub(crate) fn opened_by(&self, cluster: &str, clusters: &BTreeMap<String, Cluster>) -> bool {
+        self.reached_by(cluster) && lending::refusal(clusters, cluster, &self.endpoints, Access::Read).is_none()
+    }
+
+    /// Whether only the agent of `cluster` can reach this source.
+    fn is_only_in(&self, cluster: &str) -> bool {
+        self.cluster.as_deref() == Some(cluster) && !self.reached_by("")
+    }
+
+    /// Whether the agent of `cluster` can open this source, and the grants in `scope` allow using that cluster.
+    pub(crate) fn is_granted_to(&self, cluster: &str, clusters: &BTreeMap<String, Cluster>, scope: Scope<'_>) -> bool {
+        self.opened_by(cluster, clusters) && scope.may_use(cluster, self.is_only_in(cluster))
+    }
+
+    pub(crate) fn identity_refusal(&self, cluster: &Cluster) -> Option<String> {
+        lending::refusal_in(cluster, &self.endpoints, Access::Read)
+    }
+}
+
+/// Leaves out the sources that need a cloud identity which the cluster does not lend. If the cluster could then read
+/// nothing, all sources are returned, so that the user sees the refusal with its advice.
+#[must_use]
+pub fn lent_to<'a>(sources: &'a [Source], cluster: Option<&Cluster>) -> Cow<'a, [Source]> {
+    let Some(cluster) = cluster else { return sources.into() };
+    let is_lent = |source: &&Source| source.identity_refusal(cluster).is_none();
+    if sources.iter().all(|source| is_lent(&source)) {
+        return sources.into();
+    }
+    let lent: Vec<Source> = sources.iter().filter(is_lent).cloned().collect();
+    if nearest(&lent, &cluster.metadata.name).is_some() { lent.into() } else { sources.into() }
+}
+
+/// The refusal, if every source that a cluster reaches needs a cloud identity that the cluster does not lend.
+#[must_use]
+pub fn lacks_identity(sources: &[Source], cluster: &Cluster) -> Option<String> {
+    nearest(&lent_to(sources, Some(cluster)), &cluster.metadata.name)?.identity_refusal(cluster)
+}
+
+/// A copy as a source, whatever its state and version.
+#[must_use]
+pub fn home_source(home: &Home, storages: &BTreeMap<String, Storage>) -> Option<Source> {
+    let storage = storages.get(&home.storage)?;
+    Some(Source {
+        endpoints: vec![home_endpoint(home, storage)?],
+        cluster: Some(home.cluster.clone()),
+        root: Some(home.root.clone()),
+        maybe_shared: false,
+        is_mirror: home.mirror,
+        has_outage: home.outage.is_some() || storage.outage().is_some(),
+        what: format!("copy in {}", home.storage),
+    })
+}
+
+/// Like [`sources`], for an operation that reads all files. If the last scan succeeded, the dataset's own sources come
+/// before mirrors, which may change during the operation. If that scan found unreadable entries, copies are left out,
+/// because no copy accounts for those entries.
+#[must_use]
+pub fn sources_to_copy(dataset: &Dataset, storages: &BTreeMap<String, Storage>) -> Vec<Source> {
+    let mut found = sources(dataset, storages);
+    if let Some(status) = dataset.status.as_ref().filter(|status| status.is_scanned()) {
+        found.retain(|source| source.root.is_none() || !status.has_unreadable_files());
+        found.sort_by_key(|source| (source.has_outage, source.is_mirror));
+    }
+    found
+}
+
+/// When a bucket is copied to a bucket, moves the copies in directories to the end, because they lack content types,
+/// user metadata and object tags.
+pub(crate) fn prefer_objects(sources: &mut [Source], target: &Uri) {
+    let is_local = |source: &Source| source.endpoints.iter().all(|endpoint| !endpoint.uri.is_object_store());
+    if target.is_object_store() && sources.iter().any(|source| source.root.is_none() && !is_local(source)) {
+        sources.sort_by_key(is_local);
+    }
+}
+
+/// All places from which the current version can be read: the copies that hold it, then the dataset's own sources. The
+/// own sources are left out if the dataset is rolled back to a version that they no longer have.
+#[must_use]
+pub fn sources(dataset: &Dataset, storages: &BTreeMap<String, Storage>) -> Vec<Source> {
+    let Some(status) = &dataset.status else { return own_sources(dataset, storages) };
+    let mut found = status.root.as_ref().map(|root| copies(status, storages, root, false)).unwrap_or_default();
+    if status.rollback.is_none() || status.version_at_sources().is_some_and(|it| it.number == status.version) {
+        found.extend(own_sources(dataset, storages));
+    }
+    found.sort_by_key(|source| source.has_outage);
+    found
+}
+
+/// The copies that hold a version, the most reliable first. With `outlasts_passes`, a mirror is read together with its
+/// area, so that reads keep working after a pass has replaced the mirror's files.
+pub(crate) fn copies(
+    status: &DatasetStatus,
+    storages: &BTreeMap<String, Storage>,
+    root: &str,
+    outlasts_passes: bool,
+) -> Vec<Source> {
+    let mut homes: Vec<&Home> = status.homes.iter().filter(|home| home.holds(root)).collect();
+    homes.sort_by_key(|home| {
+        let has_outage = home.outage.is_some() || storages.get(&home.storage).is_some_and(|it| it.outage().is_some());
+        (has_outage, !home.holds_whole(root), home.keeping.replaced_by.is_some(), home.mirror)
+    });
+    let source = |home: &Home| {
+        let plain = || if home.is_ready_with(root) { home_source(home, storages) } else { None };
+        let kept = || version_source(home, storages, root);
+        if home.mirror && outlasts_passes { kept().or_else(plain) } else { plain().or_else(kept) }
+    };
+    homes.into_iter().filter_map(source).collect()
+}
+
+/// The damaged copies that have files of a version. Each file that is read from such a copy is first checked against
+/// its digest or checksum.
+pub(crate) fn damaged_copies(
+    status: &DatasetStatus,
+    storages: &BTreeMap<String, Storage>,
+    version: &Version,
+) -> Vec<Source> {
+    let is_damaged = |home: &&Home| home.state == HomeState::Damaged && home.outage.is_none();
+    let homes = status.homes.iter().filter(is_damaged).filter(|home| {
+        home.has_files_of(version)
+            && (version.digested || home.root == version.root || home.kept.contains(&version.root))
+    });
+    homes.filter_map(|home| version_source(home, storages, &version.root)).collect()
+}
+
+/// A source that reads one version from a copy together with the copy's area, whatever the copy's state.
+pub(crate) fn version_source(home: &Home, storages: &BTreeMap<String, Storage>, root: &str) -> Option<Source> {
+    let area = kept::area(home, storages.get(&home.storage)?)?;
+    let version = KeptVersion {
+        root: root.parse().ok()?,
+        area,
+        is_present: home.is_ready_with(root),
+        is_damaged: home.state == HomeState::Damaged,
+    };
+    let mut source = Source { root: Some(root.to_owned()), ..home_source(home, storages)? };
+    source.endpoints.first_mut()?.version = Some(Box::new(version));
+    Some(source)
+}
+
+/// The dataset's own sources, or the external engines through which they are read, whatever version they have.
+pub(crate) fn own_sources(dataset: &Dataset, storages: &BTreeMap<String, Storage>) -> Vec<Source> {
+    let (status, mut found) = (dataset.status.as_ref(), Vec::new());
+    let engines = || status.into_iter().flat_map(|status| &status.engines).filter(|engine| engine.source);
+    found.extend(engines().map(|engine| Source {
+        endpoints: vec![Endpoint::engine()],
+        cluster: Some(engine.cluster.clone()),
+        root: None,
+        maybe_shared: false,
+        is_mirror: false,
+        has_outage: false,
+        what: format!("the mount of {}", engine.name),
+    }));
+    let endpoints = mount_endpoints(dataset);
+    if !endpoints.is_empty() && engines().next().is_none() {
+        let cluster = status.and_then(|status| status.source_cluster.clone());
+        let is_in_storage = owners(&endpoints, storages).iter().any(|it| cluster.as_ref().is_none_or(|own| own == it));
+        let is_registered = registration::cluster_of(dataset).is_some() || is_in_storage;
+        let maybe_shared = endpoints.iter().any(|e| e.uri.is_local()) && !is_registered;
+        found.push(Source {
+            endpoints,
+            cluster,
+            root: None,
+            maybe_shared,
+            is_mirror: false,
+            has_outage: status.is_some_and(|status| status.source_outage.is_some()),
+            what: "the dataset's mounts".to_owned(),
+        });
+    }
+    found
+}
+
+/// A running operation's endpoint with the options and Secrets that its Storage has now.
+#[must_use]
+pub fn refreshed_target(target: &Endpoint, storage: Option<&Storage>) -> Endpoint {
+    let holds = |storage: &&Storage| Uri::parse(&storage.spec.uri).is_ok_and(|base| base.contains(&target.uri));
+    storage.filter(holds).map_or_else(|| target.clone(), |storage| storage_endpoint(storage, target.uri.clone()))
+}
+
+/// A running operation's sources with the options and Secrets that they have now. `None` if they are no longer the
+/// dataset's own sources or one of its copies.
+#[must_use]
+pub fn refreshed_sources(
+    known: &[Endpoint],
+    dataset: &Dataset,
+    storages: &BTreeMap<String, Storage>,
+) -> Option<Vec<Endpoint>> {
+    let is_same =
+        |(old, new): (&Endpoint, &Endpoint)| old.uri == new.uri && old.path == new.path && old.filter == new.filter;
+    let homes = dataset.status.iter().flat_map(|status| &status.homes).filter_map(|home| home_source(home, storages));
+    let mut candidates: Vec<_> = homes.chain(own_sources(dataset, storages)).map(|source| source.endpoints).collect();
+    candidates.retain(|endpoints| endpoints.len() == known.len() && known.iter().zip(endpoints).all(is_same));
+    // Several candidates can match, because the same URI may exist on two servers and a mirror may also be the source.
+    // The closest match is taken.
+    let distance = |(old, new): (&Endpoint, &Endpoint)| (old.server() != new.server(), old.is_home != new.is_home);
+    let found = candidates.into_iter().min_by_key(|endpoints| known.iter().zip(endpoints).map(distance).max())?;
+    Some(known.iter().zip(found).map(|(old, new)| Endpoint { version: old.version.clone(), ..new }).collect())
+}
+
+/// Whether a server-side copy is possible: the source is in the target's object store and region.
+/// `Some(true)` if the credentials are also the same; `Some(false)` if they are in different Secrets, whose values only
+/// the agent can compare. The agent also detects whether the store supports it.
+#[must_use]
+pub fn server_side(source: &Source, target: &Endpoint) -> Option<bool> {
+    let [from] = source.endpoints.as_slice() else { return None };
+    let is_plain = |it: &Endpoint| it.uri.is_object_store() && it.path.is_empty();
+    let option = |key: &str| from.options.get(key) == target.options.get(key);
+    let same_store =
+        from.uri.scheme() == target.uri.scheme() && ["endpoint", "region", "account_name"].into_iter().all(option);
+    let same_identity = from.identity.is_some() == target.identity.is_some()
+        && ["profile", "role_arn", "impersonate_service_account", "client_id"].into_iter().all(option);
+    (is_plain(from) && is_plain(target) && same_store && same_identity).then(|| from.secrets == target.secrets)
+}
+
+/// The clusters of the Storages that contain any of these local endpoints.
+#[must_use]
+pub fn owners(endpoints: &[Endpoint], storages: &BTreeMap<String, Storage>) -> BTreeSet<String> {
+    let holds = |storage: &&Storage| {
+        let base = Uri::parse(&storage.spec.uri);
+        base.is_ok_and(|base| endpoints.iter().any(|e| e.uri.is_local() && base.contains(&e.uri)))
+    };
+    storages.values().filter(holds).map(|storage| storage.spec.cluster.clone()).collect()
+}
+
+/// The best source for `cluster`: one in the cluster itself, then any reachable one (copies before the dataset's own
+/// sources), then a possibly shared file system. Among the reachable sources, those with an outage come last.
+#[must_use]
+pub fn nearest<'a>(sources: &'a [Source], cluster: &str) -> Option<&'a Source> {
+    let reachable = sources.iter().filter(|s| s.reached_by(cluster));
+    let best = reachable.min_by_key(|s| (s.has_outage, s.cluster.as_deref() != Some(cluster)));
+    best.or_else(|| sources.iter().find(|s| s.maybe_shared))
+}
+
+/// The route of a transfer.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Route {
+    /// `pull`, `push`, `local` or `relay`.
+    pub name: &'static str,
+    pub executor: String,
+    pub source: Source,
+    /// The agent through which the source is read.
+    pub relay: Option<Relay>,
+    pub reasons: Vec<String>,
+}
+
+/// The reasons why no agent can do the transfer.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct NoRoute {
+    pub reasons: Vec<String>,
+    /// Whether waiting may help (an agent is offline). If not, the request can never succeed unchanged.
+    pub may_change: bool,
+    /// The first of `reasons` that an AccessGrant would resolve.
+    pub missing_grant: Option<String>,
+}
+
+impl NoRoute {
+    /// The refusal of work whose namespace is granted no cluster that could do it.
+    pub(crate) fn not_granted(why: String) -> Self {
+        Self { reasons: vec![why.clone()], may_change: false, missing_grant: Some(why) }
+    }
+}
+
+/// Chooses a route to `target`. The target's agent pulls if it reaches the source. Otherwise the source's agent pushes,
+/// and as a last resort the target's agent pulls through the source's agent.
+///
+/// # Errors
+/// With the reason for every pair of source and agent, when none can do it.
+pub fn choose(
+    sources: &[Source],
+    target: &Storage,
+    clusters: &BTreeMap<String, Cluster>,
+    scope: Scope<'_>,
+) -> Result<Route, NoRoute> {
+    let mut search = Search::new(target, clusters, scope);
+    search.run(sources).ok_or(search.refused)
+}
+
+/// A route on which one agent reaches both ends.
+///
+/// # Errors
+/// With the reason for every agent, when none does.
+pub fn direct(
+    sources: &[Source],
+    target: &Storage,
+    clusters: &BTreeMap<String, Cluster>,
+    scope: Scope<'_>,
+) -> Result<Route, NoRoute> {
+    let mut search = Search::new(target, clusters, scope);
+    match search.run(sources) {
+        Some(route) if route.relay.is_none() => return Ok(route),
+        Some(_) => search.refuse("only migrations to Storages are relayed".to_owned()),
+        None => {}
+    }
+    Err(search.refused)
+}
+
+/// The search for a route to one target. It collects the reason why each candidate is refused.
+struct Search<'a> {
+    target: &'a Storage,
+    /// The cluster that the target's Storage names.
+    cluster: &'a str,
+    is_local: bool,
+    clusters: &'a BTreeMap<String, Cluster>,
+    scope: Scope<'a>,
+    refused: NoRoute,
+}
+
+impl<'a> Search<'a> {
+    fn new(target: &'a Storage, clusters: &'a BTreeMap<String, Cluster>, scope: Scope<'a>) -> Self {
+        let is_local = Uri::parse(&target.spec.uri).is_ok_and(|uri| uri.is_local());
+        Self { target, cluster: &target.spec.cluster, is_local, clusters, scope, refused: NoRoute::default() }
+    }
+
+    fn run(&mut self, sources: &[Source]) -> Option<Route> {
+        if let Some(route) = sources.iter().find_map(|source| self.by_one_agent(source)) {
+            return Some(route);
+        }
+        let is_granted = self.scope.may_use(self.cluster, self.is_local);
+        if !is_granted && self.is_local {
+            self.refused = NoRoute::not_granted(self.scope.refusal(Some(self.cluster)));
+            return None;
+        }
+        let can_write = is_granted
+            && self.clusters.get(self.cluster).is_some_and(is_available)
+            && self.write_refusal(self.cluster).is_none();
+        // An indirect route is not tried if a direct route fails only because its agent is offline, since waiting is
+        // better.
+        if can_write
+            && !self.refused.may_change
+            && let Some(route) = self.indirectly(sources)
+        {
+            return Some(route);
+        }
+        self.note_offline_relays(sources);
+        if self.refused.reasons.is_empty() {
+            self.refuse("the dataset has no source that this release can read".to_owned());
+        }
+        None
+    }
+
+    /// Tries the target's agent, and then the source's agent. If the target is a bucket whose cluster is not granted,
+    /// any granted cluster is tried too.
+    fn by_one_agent(&mut self, source: &Source) -> Option<Route> {
+        let owner = source.cluster.as_deref();
+        let mut executors: Vec<&str> = [Some(self.cluster), owner].into_iter().flatten().collect();
+        if !self.is_local && !self.scope.may_choose(self.cluster) {
+            let others = self.clusters.keys().map(String::as_str).filter(|name| Some(*name) != owner);
+            executors.extend(others.filter(|name| self.scope.may_choose(name) && source.reached_by(name)));
+        }
+        executors.into_iter().find_map(|executor| self.by(executor, source))
+    }
+
+    fn by(&mut self, executor: &str, source: &Source) -> Option<Route> {
+        let name = match (executor == self.cluster, source.cluster.as_deref() == Some(self.cluster)) {
+            (true, true) => "local",
+            (true, false) => "pull",
+            (false, _) => "push",
+        };
+        let plan = format!("{name} from {} by {executor}", source.what);
+        let identity_refusal = lending::refusal(self.clusters, executor, &source.endpoints, Access::Read)
+            .or_else(|| self.write_refusal(executor));
+        let why = match self.clusters.get(executor) {
+            _ if !source.reached_by(executor) => format!("it does not reach {}", place(source)),
+            _ if self.is_local && executor != self.cluster => format!("it does not reach {}", self.target.spec.uri),
+            _ if !self.scope.may_use(executor, self.is_local || source.is_only_in(executor)) => {
+                self.refuse_without_grant(&plan, executor);
+                return None;
+            }
+            _ if let Some(why) = identity_refusal => why,
+            None => format!("there is no cluster {executor}"),
+            Some(cluster) if cluster.metadata.deletion_timestamp.is_some() => "the cluster is being removed".to_owned(),
+            Some(cluster) if is_available(cluster) => return Some(self.chosen(name, executor, source, &plan)),
+            Some(cluster) => {
+                self.refused.may_change = true;
+                format!("the cluster is {}", cluster.state().as_str())
+            }
+        };
+        self.refuse(format!("{plan}: {why}"));
+        None
+    }
+
+    /// Lets the target's agent read through a relay, or else try the source's folder on its own machine, in case the
+    /// folder is shared.
+    fn indirectly(&mut self, sources: &[Source]) -> Option<Route> {
+        let machine = |cluster: &str| Some(self.clusters.get(cluster)?.status.as_ref()?.machine.as_str());
+        let is_on_same_machine = |source: &Source| {
+            let theirs = source.cluster.as_deref().and_then(machine).filter(|text| !text.is_empty());
+            self.is_local && source.maybe_shared && theirs.is_some() && theirs == machine(self.cluster)
+        };
+        if !sources.iter().any(is_on_same_machine)
+            && let Some(route) = sources.iter().find_map(|source| self.relayed(source))
+        {
+            return Some(route);
+        }
+        let shared = sources.iter().find(|source| self.is_local && source.maybe_shared)?;
+        let plan = format!("pull from {} by {}, which may see the same files", shared.what, self.cluster);
+        Some(self.chosen("pull", self.cluster, shared, &plan))
+    }
+
+    fn relayed(&mut self, source: &Source) -> Option<Route> {
+        let owner = source.cluster.as_deref().filter(|owner| *owner != self.cluster)?;
+        self.clusters
+            .get(owner)
+            .filter(|cluster| is_available(cluster) && source.identity_refusal(cluster).is_none())?;
+        let plan = format!("relay from {} by {} through {owner}", source.what, self.cluster);
+        let relay = Relay { cluster: owner.to_owned(), address: address(owner, self.clusters).to_owned() };
+        if relay.address.is_empty() && address(self.cluster, self.clusters).is_empty() {
+            self.refuse(format!("{plan}: neither listens: run one of them with --listen and --advertise"));
+            return None;
+        }
+        if !self.scope.may_use(owner, source.is_only_in(owner)) {
+            self.refuse_without_grant(&plan, owner);
+            return None;
+        }
+        let dials = if relay.address.is_empty() { ", which dials it" } else { "" };
+        Some(Route { relay: Some(relay), ..self.chosen("relay", self.cluster, source, &format!("{plan}{dials}")) })
+    }
+
+    /// Adds a reason at the front for each relay that would work if both of its clusters were connected.
+    fn note_offline_relays(&mut self, sources: &[Source]) {
+        let (target, clusters) = (self.cluster, self.clusters);
+        for owner in sources.iter().filter_map(|source| source.cluster.as_deref()).filter(|owner| *owner != target) {
+            let one_listens = [owner, target].iter().any(|name| !address(name, clusters).is_empty());
+            let is_away = |name: &&str| clusters.get(*name).is_some_and(|it| it.state() == ClusterState::Unreachable);
+            if one_listens && let Some(away) = [owner, target].into_iter().find(is_away) {
+                self.refused.may_change = true;
+                self.refused
+                    .reasons
+                    .insert(0, format!("relay by {target} through {owner}: cluster {away} is Unreachable"));
+            }
+        }
+    }
+
+    fn write_refusal(&self, cluster: &str) -> Option<String> {
+        let written = Uri::parse(&self.target.spec.uri).ok().map(|uri| storage_endpoint(self.target, uri));
+        lending::refusal(self.clusters, cluster, written.as_slice(), Access::Write)
+    }
+
+    fn chosen(&self, name: &'static str, executor: &str, source: &Source, plan: &str) -> Route {
+        let refused = self.refused.reasons.iter().map(|why| format!("refused: {why}"));
+        let reasons = std::iter::once(format!("chosen: {plan}")).chain(refused).collect();
+        Route { name, executor: executor.to_owned(), source: source.clone(), relay: None, reasons }
+    }
+
+    fn refuse(&mut self, why: String) {
+        self.refused.reasons.push(why);
+    }
+
+    fn refuse_without_grant(&mut self, plan: &str, cluster: &str) {
+        let why = format!("{plan}: {}", self.scope.refusal(Some(cluster)));
+        self.refused.missing_grant.get_or_insert_with(|| why.clone());
+        self.refuse(why);
+    }
+}
+
+/// Routes to a target that belongs to no cluster, through the agent nearest to the data that reaches both ends.
+/// `target` builds the target as a Storage of a given cluster.
+///
+/// # Errors
+/// With the reason for every agent, if none reaches both ends.
+pub fn via_nearest_agent(
+    sources: &[Source],
+    target: impl Fn(&str) -> Storage,
+    clusters: &BTreeMap<String, Cluster>,
+    scope: Scope<'_>,
+) -> Result<Route, NoRoute> {
+    let owners = sources.iter().filter_map(|source| source.cluster.clone());
+    // Waiting is pointless if the ends need a cloud identity that no existing cluster lends.
+    let asks = |source: &Source| source.endpoints.iter().any(|endpoint| endpoint.identity.is_some());
+    let needs_grant = sources.iter().any(asks) || target("").spec.options.contains_key(lending::OPTION);
+    let mut refused = NoRoute {
+        reasons: vec!["there is no cluster".to_owned()],
+        may_change: clusters.is_empty() || !needs_grant,
+        missing_grant: None,
+    };
+    let is_granted = |name: &String| scope.may_use(name, sources.iter().any(|source| source.is_only_in(name)));
+    if !clusters.is_empty() && !clusters.keys().any(is_granted) {
+        return Err(NoRoute::not_granted(scope.refusal(None)));
+    }
+    for cluster in owners.chain(clusters.keys().cloned()).filter(is_granted) {
+        match direct(sources, &target(&cluster), clusters, scope) {
+            Ok(route) => return Ok(route),
+            Err(none) => refused = NoRoute { may_change: refused.may_change || none.may_change, ..none },
+        }
+    }
+    Err(refused)
+}
+
+/// Whether a cluster can be given work.
+#[must_use]
+pub fn is_available(cluster: &Cluster) -> bool {
+    let leaving = cluster.metadata.deletion_timestamp.is_some();
+    !leaving && matches!(cluster.state(), ClusterState::Ready | ClusterState::Suspect)
+}
+
+/// The address on which a cluster's agent listens; empty if the agent does not listen or its address is unknown.
+pub(crate) fn address<'a>(cluster: &str, clusters: &'a BTreeMap<String, Cluster>) -> &'a str {
+    clusters.get(cluster).and_then(|c| c.status.as_ref()).map_or("", |status| &status.address)
+}
+
+fn place(source: &Source) -> String {
+    source.endpoints.iter().map(|e| e.uri.to_string()).collect::<Vec<_>>().join(", ")
+}
+
+#[cfg(test)]
+mod tests;

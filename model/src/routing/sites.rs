@@ -1,0 +1,117 @@
+//! ③ Finds the site (cluster, cloud and region) of a store: from what its owner declares, from a Storage that contains
+//! it, or from its address.
+
+use std::collections::BTreeMap;
+
+use crate::kinds::{Cluster, Dataset, Site, Storage};
+use crate::protocol::desired::Endpoint;
+use crate::routing::route::{self, Source};
+use crate::uri::Uri;
+
+fn of_address(endpoint: &Endpoint) -> Site {
+    Site::of_address(&endpoint.uri, &endpoint.options, endpoint.secrets.contains_key("endpoint"))
+}
+
+pub(crate) fn endpoint_of(storage: &Storage) -> Option<Endpoint> {
+    Some(route::storage_endpoint(storage, Uri::parse(&storage.spec.uri).ok()?))
+}
+
+/// The cloud and region that a Storage declares, or that follow from its address.
+#[must_use]
+pub fn of_storage(storage: &Storage) -> Option<Site> {
+    let site = Site::in_cloud(&storage.spec.cloud, &storage.spec.region).or(&of_address(&endpoint_of(storage)?));
+    (site != Site::default()).then_some(site)
+}
+
+/// A dataset's `status.sourceSites`.
+pub(crate) fn of_sources(
+    dataset: &Dataset,
+    storages: &BTreeMap<String, Storage>,
+    clusters: &BTreeMap<String, Cluster>,
+) -> BTreeMap<String, Site> {
+    let sites = Sites::new(dataset, storages, clusters);
+    let remote = sites.declared.iter().map(|(source, _)| source).filter(|source| !source.uri.is_local());
+    remote
+        .map(|source| (format!("/{}", source.path), sites.of(source, "")))
+        .filter(|(_, site)| site.is_known())
+        .collect()
+}
+
+/// Whether two endpoints are on the same server. The account is compared too, because Azure names containers within an
+/// account.
+pub(crate) fn is_same_server(one: &Endpoint, other: &Endpoint) -> bool {
+    one.uri.scheme() == other.uri.scheme()
+        && one.server().trim_end_matches('/') == other.server().trim_end_matches('/')
+        && one.options.get("account_name") == other.options.get("account_name")
+        && ["endpoint", "connection_string"].iter().all(|key| one.secrets.get(*key) == other.secrets.get(*key))
+}
+
+fn contains(outer: &Endpoint, inner: &Endpoint) -> bool {
+    outer.uri.contains(&inner.uri) && is_same_server(outer, inner)
+}
+
+/// Locates the sources and copies of one dataset.
+pub(crate) struct Sites<'a> {
+    pub(crate) storages: &'a BTreeMap<String, Storage>,
+    pub(crate) clusters: &'a BTreeMap<String, Cluster>,
+    /// The locations that are not Storages, each with the site that its spec declares.
+    pub(crate) declared: Vec<(Endpoint, Site)>,
+}
+
+impl<'a> Sites<'a> {
+    pub(crate) fn new(
+        dataset: &Dataset,
+        storages: &'a BTreeMap<String, Storage>,
+        clusters: &'a BTreeMap<String, Cluster>,
+    ) -> Self {
+        let sites =
+            dataset.readable_sources().into_iter().map(|(mount, _)| Site::in_cloud(&mount.cloud, &mount.region));
+        Self { storages, clusters, declared: route::mount_endpoints(dataset).into_iter().zip(sites).collect() }
+    }
+
+    pub(crate) fn of_agent(&self, cluster: &str) -> Site {
+        Site::of_cluster(cluster).labelled(self.clusters)
+    }
+
+    /// The innermost Storage that contains an endpoint. Among equal Storages, one in `cluster` is preferred.
+    pub(crate) fn storage_around(&self, endpoint: &Endpoint, cluster: &str) -> Option<&'a Storage> {
+        let in_bucket = self.storages.values().filter(|it| it.spec.uri.contains(endpoint.uri.authority()));
+        let around = in_bucket.filter(|it| endpoint_of(it).is_some_and(|outer| contains(&outer, endpoint)));
+        around.max_by_key(|it| (it.spec.uri.len(), it.spec.cluster == cluster))
+    }
+
+    /// The site of an endpoint. `cluster` is the cluster that has the endpoint on its disks or, for a remote store, the
+    /// cluster that scans it.
+    pub(crate) fn of(&self, endpoint: &Endpoint, cluster: &str) -> Site {
+        if endpoint.uri.is_local() {
+            return self.of_agent(cluster);
+        }
+        let storage = self.storage_around(endpoint, cluster);
+        let declared = self.declared.iter().filter(|(outer, _)| contains(outer, endpoint));
+        let declared = declared.max_by_key(|(outer, _)| outer.uri.path().len()).map(|(_, site)| site.clone());
+        // The Storage's site comes first, because an administrator's declaration takes precedence over a user's.
+        let statements = [
+            storage.and_then(of_storage),
+            declared,
+            Some(of_address(endpoint)),
+            storage.map(|it| self.of_agent(&it.spec.cluster)),
+        ];
+        let site = statements.iter().flatten().fold(Site::default(), Site::or);
+        if site.is_known() { site } else { Site { assumed: true, ..self.of_agent(cluster) } }
+    }
+
+    /// The site of each endpoint of a source.
+    pub(crate) fn of_source(&self, source: &Source) -> Vec<Site> {
+        source.endpoints.iter().map(|it| self.of(it, source.cluster.as_deref().unwrap_or_default())).collect()
+    }
+
+    /// The site of a target. A target that is not a Storage in the catalog has an empty name, and `executor` counts as
+    /// the cluster that scans it.
+    pub(crate) fn of_target(&self, target: &Storage, executor: &str) -> Site {
+        match endpoint_of(target) {
+            Some(endpoint) if target.metadata.name.is_empty() => self.of(&endpoint, executor),
+            Some(endpoint) if endpoint.uri.is_local() => self.of_agent(&target.spec.cluster),
+            _ => of_storage(target).unwrap_or_default().or(&self.of_agent(&target.spec.cluster)),
+        }
+    }
+}

@@ -1,0 +1,7 @@
+//! ③④ What a namespace may use: places ([`residency`]), cloud identities ([`lending`]), folders and money.
+
+pub mod budget;
+pub mod folders;
+pub mod grant_impact;
+pub mod lending;
+pub mod residency;

@@ -1,0 +1,181 @@
+//! ③ Ties a dataset's folders to the machine and file system on which they were first scanned.
+//!
+//! The same path on another machine counts as the same folder only if that machine's agent can prove it, or if the user
+//! has named that cluster in the annotation `fluvial.io/source-clusters`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::kinds::dataset::annotations;
+use crate::kinds::{Cluster, Dataset, DatasetStatus};
+use crate::place::SourceFolder;
+use crate::protocol::preconditions::FolderCheck;
+
+/// The URIs of the folders in the spec.
+fn in_spec(dataset: &Dataset) -> Vec<String> {
+    let mounts = dataset.spec.readable_mounts().into_iter();
+    mounts.filter(|(_, uri)| uri.is_folder()).map(|(_, uri)| uri.to_string()).collect()
+}
+
+/// Forgets the folders that are no longer in the spec. Folders that an earlier release scanned without recording them
+/// are tied to the cluster that scanned them.
+pub(crate) fn reconcile(dataset: &Dataset, status: &mut DatasetStatus) {
+    let uris = in_spec(dataset);
+    status.source_folders.retain(|folder| uris.contains(&folder.uri));
+    let reader = match &status.cutover {
+        Some(cutover) => cutover.previous_cluster.clone(),
+        None => status.source_cluster.clone(),
+    };
+    let is_listed = status.observed_generation == dataset.metadata.generation && status.source_folders.is_empty();
+    if is_listed && let Some(cluster) = reader {
+        let pinned =
+            uris.into_iter().map(|uri| SourceFolder { uri, cluster: cluster.clone(), ..SourceFolder::default() });
+        status.source_folders.extend(pinned);
+    }
+}
+
+/// Records where the agent of `cluster` has just found the dataset's folders. `found` is empty if the agent is too old
+/// to report that.
+pub(crate) fn record(dataset: &Dataset, status: &mut DatasetStatus, cluster: &str, found: &[SourceFolder]) {
+    if dataset.cutover().is_some() {
+        return;
+    }
+    let folder = |uri: String| {
+        let found = found.iter().find(|folder| folder.uri == uri).cloned().unwrap_or_default();
+        SourceFolder { uri, cluster: cluster.to_owned(), ..found }
+    };
+    status.source_folders = in_spec(dataset).into_iter().map(folder).collect();
+}
+
+/// The recorded folders among the sources that are read.
+fn known(dataset: &Dataset) -> Vec<&SourceFolder> {
+    if dataset.cutover().is_some() {
+        return Vec::new();
+    }
+    let Some(status) = &dataset.status else { return Vec::new() };
+    let uris = if status.source_folders.is_empty() { Vec::new() } else { in_spec(dataset) };
+    status.source_folders.iter().filter(|folder| uris.contains(&folder.uri)).collect()
+}
+
+/// Whether two clusters' agents see the same folders.
+#[must_use]
+pub fn share_machine(one: &str, other: &str, clusters: &BTreeMap<String, Cluster>) -> bool {
+    let machine = |name: &str| clusters.get(name).and_then(Cluster::machine);
+    one == other || machine(one).is_some_and(|it| machine(other) == Some(it))
+}
+
+/// The clusters that may scan the dataset's folders, the most likely first. `None` if the folders are not tied to a
+/// cluster yet. If the folders lie in Storages, only `storage_clusters` may replace the cluster that has scanned them.
+pub(crate) fn clusters(
+    dataset: &Dataset,
+    clusters: &BTreeMap<String, Cluster>,
+    storage_clusters: &BTreeSet<String>,
+) -> Option<Vec<String>> {
+    let (known, named) = (known(dataset), Vec::from_iter(annotations::source_clusters(&dataset.metadata)));
+    let owner = known.first().map(|folder| folder.cluster.as_str());
+    if !named.is_empty() && dataset.cutover().is_none() && !in_spec(dataset).is_empty() {
+        return Some(owner.filter(|it| named.contains(it)).into_iter().chain(named).map(str::to_owned).collect());
+    }
+    let (owner, is_network) = (owner?, known.iter().all(|folder| folder.is_network));
+    let others = clusters.keys().filter(|name| is_network || share_machine(owner, name, clusters));
+    let others = others.filter(|name| storage_clusters.is_empty() || storage_clusters.contains(*name));
+    Some(std::iter::once(owner.to_owned()).chain(others.cloned()).collect())
+}
+
+/// What the agent of `cluster` must check before it lists the dataset's sources.
+pub(crate) fn check(dataset: &Dataset, cluster: &str, clusters: &BTreeMap<String, Cluster>) -> FolderCheck {
+    let known = known(dataset);
+    let is_elsewhere = known.first().is_some_and(|folder| !share_machine(&folder.cluster, cluster, clusters));
+    if is_elsewhere && annotations::source_clusters(&dataset.metadata).any(|name| name == cluster) {
+        return FolderCheck::default();
+    }
+    let known = known.into_iter().filter(|folder| folder.place.is_some()).cloned().collect();
+    FolderCheck { known, is_elsewhere, accepts_move: false }
+}
+
+/// Whether the folders must first be scanned again on their own machine, because the agent of `cluster` could not
+/// otherwise prove that it has the same folders.
+pub(crate) fn needs_scan(dataset: &Dataset, cluster: &str, clusters: &BTreeMap<String, Cluster>) -> bool {
+    let is_outdated = |folder: &&SourceFolder| {
+        !folder.is_network && clusters.get(&folder.cluster).and_then(Cluster::machine) != Some(&folder.machine)
+    };
+    check(dataset, cluster, clusters).is_elsewhere && known(dataset).iter().any(is_outdated)
+}
+
+/// What an agent finds at the path of a recorded folder.
+#[derive(Debug, Clone, Copy)]
+pub struct Found<'a> {
+    pub folder: &'a SourceFolder,
+    /// The folder's path with all symbolic links resolved.
+    pub real_path: &'a str,
+    pub has_entries: bool,
+}
+
+/// Why the folder that an agent has found is not the folder that was recorded. `None` if it is accepted.
+#[must_use]
+pub fn mismatch(check: &FolderCheck, known: &SourceFolder, found: Found<'_>) -> Option<String> {
+    let (SourceFolder { uri, cluster, mount_point, file_system, .. }, now) = (known, found.folder);
+    if now.place.is_none() || now.place == known.place {
+        return None;
+    }
+    if check.is_elsewhere {
+        return Some(format!(
+            "{uri} is a folder of cluster {cluster}, and nothing shows that this machine has the same one; if it does, name \
+             both clusters with `fluvial dataset set-source --cluster`"
+        ));
+    }
+    let is_uncovered =
+        crate::place::is_within(found.real_path, mount_point) && now.mount_point.len() < mount_point.len();
+    let server = |folder: &SourceFolder| match &folder.place {
+        Some(place) if folder.is_network => Some(place.server.clone()),
+        _ => None,
+    };
+    let is_replaced =
+        now.mount_point == *mount_point && (now.file_system != *file_system || server(now) != server(known));
+    ((is_uncovered || is_replaced) && !(check.accepts_move && found.has_entries)).then(|| {
+        format!(
+            "{uri} was on the {file_system} file system at {mount_point}, which is not mounted there now; mount it, or if the \
+             files have moved, run `fluvial dataset rescan`"
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::place::Place;
+
+    fn folder(mount_point: &str, file_system: &str, server: &str) -> SourceFolder {
+        SourceFolder {
+            uri: "file:///mnt/disk/set".into(),
+            mount_point: mount_point.into(),
+            file_system: file_system.into(),
+            place: Place::new("file:///set", server),
+            is_network: file_system == "nfs4",
+            ..SourceFolder::default()
+        }
+    }
+
+    #[test]
+    fn folder_is_the_same_only_on_its_file_system() {
+        let (disk, share) = (folder("/mnt/disk", "ext4", "boot1 8:1"), folder("/mnt/disk", "nfs4", "filer"));
+        let root = folder("/", "ext4", "boot1 8:0");
+        let here = FolderCheck::default();
+        let rescan = FolderCheck { accepts_move: true, ..FolderCheck::default() };
+        let elsewhere = FolderCheck { is_elsewhere: true, accepts_move: true, ..FolderCheck::default() };
+        let path = "/mnt/disk/set";
+        for (what, check, known, now, real_path, has_entries, is_accepted) in [
+            ("a reboot", &here, &disk, &folder("/mnt/disk", "ext4", "boot2 8:17"), path, true, true),
+            ("unmounted", &here, &disk, &root, path, true, false),
+            ("unmounted, and rescanned", &rescan, &disk, &root, path, false, false),
+            ("moved, and rescanned", &rescan, &disk, &root, path, true, true),
+            ("a link to its new place", &here, &disk, &root, "/data/set", true, true),
+            ("given a disk of its own", &here, &root, &disk, path, true, true),
+            ("another server's share", &here, &share, &folder("/mnt/disk", "nfs4", "other"), path, true, false),
+            ("another machine's disk", &elsewhere, &disk, &folder("/mnt/disk", "ext4", "boot2 8:1"), path, true, false),
+            ("the share on another machine", &elsewhere, &share, &folder("/mnt", "nfs4", "filer"), path, true, true),
+        ] {
+            let why = mismatch(check, known, Found { folder: now, real_path, has_entries });
+            assert_eq!(why.is_none(), is_accepted, "{what}: {why:?}");
+        }
+    }
+}

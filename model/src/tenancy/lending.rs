@@ -1,0 +1,140 @@
+//! ③④ Lends agents' cloud identities to the endpoints that ask for them.
+//!
+//! [`lend`] is the only function that marks an endpoint as lent, and an agent uses its identity only for marked
+//! endpoints ([`Endpoint::identity_refusal`]). The mark is part of the assignment, so withdrawing it creates a new
+//! generation. Jobs and external engines could use the identity without a mark, so [`program_refusal`] keeps them out
+//! of such clusters. The other functions only steer work to clusters where it will be allowed.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+pub use fluvial_kinds::lending::{LOCAL_ANNOTATION, OPTION, asks};
+use fluvial_kinds::loans::Lender;
+pub use fluvial_kinds::loans::{Access, Borrower, Loans};
+
+use crate::kinds::{BackupRepository, Cluster, IdentityGrant, Storage};
+use crate::protocol::desired::{Endpoint, RestoreWork, Work};
+use crate::protocol::preconditions::Preconditions;
+use crate::uri::Uri;
+
+/// Collects the loans of cloud identities that these objects define.
+pub fn loans<'a>(
+    grants: impl Iterator<Item = &'a IdentityGrant>,
+    storages: impl Iterator<Item = &'a Storage>,
+    repositories: impl Iterator<Item = &'a BackupRepository>,
+    clusters: impl Iterator<Item = &'a Cluster>,
+) -> Loans {
+    let storages = storages.map(|it| (&it.metadata.name, &it.spec.uri, &it.spec.options, &it.spec.cluster));
+    let repositories = repositories.map(|it| (&it.metadata.name, &it.spec.uri, &it.spec.options, &it.spec.cluster));
+    let lenders = storages.chain(repositories).filter_map(|(name, uri, options, cluster)| {
+        let uri = Uri::parse(uri).ok().filter(|uri| asks(uri, options))?;
+        Some(Lender { name: name.clone(), uri, cluster: cluster.clone() })
+    });
+    Loans {
+        grants: grants.filter(|it| it.metadata.deletion_timestamp.is_none()).map(|it| it.spec.clone()).collect(),
+        lenders: lenders.collect(),
+        local: clusters.filter(|it| it.has_local_identity()).map(|it| it.metadata.name.clone()).collect(),
+    }
+}
+
+/// Records in an endpoint what the agent of `cluster` may do there with its identity.
+pub fn lend(loans: &Loans, cluster: &str, endpoint: &mut Endpoint) {
+    let is_allowed = |access: &Access| endpoint.request(*access).is_some_and(|request| loans.allow(cluster, request));
+    let lent = [Access::Write, Access::Read].into_iter().find(is_allowed);
+    if let Some(identity) = &mut endpoint.identity {
+        (identity.lent, identity.cluster) = (lent, Some(cluster.to_owned()));
+    }
+}
+
+/// The work with each endpoint marked with what `cluster` lends to it.
+#[must_use]
+pub fn for_cluster<'a>(loans: &Loans, cluster: &str, work: &'a Work) -> Cow<'a, Work> {
+    let mut work = Cow::Borrowed(work);
+    if work.endpoints().chain(work.fallback_endpoints()).any(|endpoint| endpoint.identity.is_some()) {
+        endpoints_mut(work.to_mut()).into_iter().for_each(|endpoint| lend(loans, cluster, endpoint));
+    }
+    if work.preconditions().into_iter().flat_map(Preconditions::endpoints).any(|endpoint| endpoint.identity.is_some()) {
+        let nearby_places =
+            preconditions_mut(work.to_mut()).into_iter().flat_map(|preconditions| &mut preconditions.nearby_places);
+        nearby_places.filter_map(|it| it.endpoint.as_mut()).for_each(|endpoint| lend(loans, cluster, endpoint));
+    }
+    work
+}
+
+pub(crate) fn preconditions_mut(work: &mut Work) -> Option<&mut Preconditions> {
+    match work {
+        Work::Migrate(w) | Work::Restore(RestoreWork { copy: w, .. }) => w.preconditions.as_deref_mut(),
+        Work::Remove(w) => w.preconditions.as_deref_mut(),
+        Work::Repository(w) => w.preconditions.as_deref_mut(),
+        Work::Claim(w) => Some(&mut w.preconditions),
+        Work::Paused(w) => preconditions_mut(&mut w.paused),
+        _ => None,
+    }
+}
+
+pub(crate) fn endpoints_mut(work: &mut Work) -> Vec<&mut Endpoint> {
+    match work {
+        Work::Scan(w) => w.sources.iter_mut().collect(),
+        Work::Watch(w) => w.sources.iter_mut().chain(&mut w.mirrors).collect(),
+        Work::Serve(w) => w.sources.iter_mut().collect(),
+        Work::Cache(w) => {
+            let mut all: Vec<_> = w.sources.iter_mut().chain(&mut w.write_targets).collect();
+            all.extend(w.fallbacks.iter_mut().flat_map(|fallback| &mut fallback.sources));
+            for version in &mut w.versions {
+                all.extend(&mut version.sources);
+                all.extend(version.fallbacks.iter_mut().flat_map(|fallback| &mut fallback.sources));
+            }
+            all
+        }
+        Work::Mount(w) => w.write_targets.iter_mut().collect(),
+        Work::Migrate(w) | Work::Restore(RestoreWork { copy: w, .. }) => {
+            w.sources.iter_mut().chain([&mut w.target]).collect()
+        }
+        Work::Backup(w) => w.sources.iter_mut().chain([&mut w.repository]).collect(),
+        Work::Keep(w) => w.imports.iter_mut().chain([&mut w.area]).collect(),
+        Work::Remove(w) => vec![&mut w.target],
+        Work::Claim(w) => vec![&mut w.target],
+        Work::Repository(w) => vec![&mut w.endpoint],
+        Work::Paused(w) => endpoints_mut(&mut w.paused),
+        // External programs are never lent the identity.
+        Work::Engine(_) | Work::Process(_) | Work::Load(_) | Work::Leave(_) => Vec::new(),
+    }
+}
+
+/// Attaches the loans to a cluster's status, so that routing decisions can take them into account.
+pub fn attach(loans: &Arc<Loans>, cluster: &mut Cluster) {
+    if let Some(status) = &mut cluster.status {
+        status.loans = Some(loans.clone());
+    }
+}
+
+/// Why the agent of a cluster would not be allowed to open these endpoints. `None` also if no loans were [`attach`]ed.
+#[must_use]
+pub fn refusal_in(cluster: &Cluster, endpoints: &[Endpoint], access: Access) -> Option<String> {
+    let (name, loans) = (&cluster.metadata.name, cluster.status.as_ref()?.loans.as_ref()?);
+    endpoints.iter().find_map(|endpoint| {
+        let refused = endpoint.request(access).filter(|request| !loans.allow(name, *request));
+        endpoint.misuse().or_else(|| Some(refused?.refusal(Some(name))))
+    })
+}
+
+/// Why a cluster may not run a user's job or engine for this namespace. `None` also if no loans were [`attach`]ed.
+#[must_use]
+pub fn program_refusal(cluster: &Cluster, namespace: &str) -> Option<String> {
+    cluster.status.as_ref()?.loans.as_ref()?.program_refusal(&cluster.metadata.name, namespace)
+}
+
+/// Like [`refusal_in`], for the cluster with this name.
+#[must_use]
+pub fn refusal(
+    clusters: &BTreeMap<String, Cluster>,
+    cluster: &str,
+    endpoints: &[Endpoint],
+    access: Access,
+) -> Option<String> {
+    refusal_in(clusters.get(cluster)?, endpoints, access)
+}
+
+#[cfg(test)]
+mod tests;

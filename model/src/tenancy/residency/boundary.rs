@@ -1,0 +1,278 @@
+//! ④ The final check of grants that an assignment or a request must pass before it goes to an agent.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::scope::Scope;
+use crate::grants::{Grants, Need, option_path};
+use crate::kinds::{Cluster, DataMigrate, Dataset};
+use crate::meta::ObjectMeta;
+use crate::protocol::desired::{
+    Endpoint, FolderAccess, JOB_MOUNTS, MigrateWork, PausedWork, ProcessWork, RestoreWork, Task, Work,
+};
+use crate::protocol::features;
+use crate::tenancy::{folders, lending};
+use crate::uri::Uri;
+
+/// Enforces a namespace's grants on the work for one object.
+#[derive(Debug, Clone, Copy)]
+pub struct Boundary<'a> {
+    pub scope: Scope<'a>,
+    clusters: &'a BTreeMap<String, Cluster>,
+}
+
+impl<'a> Boundary<'a> {
+    #[must_use]
+    pub fn of(grants: &'a Grants, clusters: &'a BTreeMap<String, Cluster>, object: &'a ObjectMeta) -> Self {
+        Self { scope: Scope::of(grants, object), clusters }
+    }
+
+    /// This cluster, and the clusters on the same machine in which the namespace is granted folders.
+    fn on_machine_of(&self, cluster: &'a str) -> impl Iterator<Item = &'a str> + use<'a> {
+        let Self { scope, clusters } = *self;
+        let named = scope.grants.of(scope.namespace).flat_map(|(_, spec)| &spec.folders).map(|it| it.cluster.as_str());
+        std::iter::once(cluster).chain(named.filter(move |other| folders::share_machine(cluster, other, clusters)))
+    }
+
+    /// Whether the object may name only paths in granted folders.
+    pub(crate) fn is_confined(&self) -> bool {
+        self.scope.trusted == Some(false) || !self.scope.is_exempt()
+    }
+
+    /// The folders in which the object may name paths on this cluster's machine.
+    #[must_use]
+    pub fn folder_access(&self, cluster: &str) -> FolderAccess {
+        if !self.is_confined() {
+            return FolderAccess::Unrestricted;
+        }
+        let lists = self.on_machine_of(cluster).map(|it| self.scope.grants.folders(self.scope.namespace, it));
+        lists.collect::<Option<Vec<_>>>().map_or(FolderAccess::Open, |lists| {
+            FolderAccess::Granted(BTreeSet::from_iter(lists.concat()).into_iter().collect())
+        })
+    }
+
+    /// Limits the folders that an endpoint of the object may access. An administrator's endpoint inside a granted
+    /// folder is limited too, because the namespace's users can put symbolic links there.
+    pub fn confine(&self, cluster: &str, endpoint: &mut Endpoint) {
+        let mut access = self.folder_access(cluster);
+        if access.is_unrestricted() && !self.scope.grants.is_open() && endpoint.uri.is_folder() {
+            let users = self.of_user().folder_access(cluster);
+            if users.granted().into_iter().flatten().any(|folder| crate::place::is_within(endpoint.uri.path(), folder))
+            {
+                access = users;
+            }
+        }
+        endpoint.confine(&access);
+    }
+
+    /// The boundary that would apply if an ordinary user had made the object.
+    pub(crate) fn of_user(&self) -> Self {
+        Self { scope: Scope { trusted: Some(false), ..self.scope }, ..*self }
+    }
+
+    /// Limits the endpoints that the dataset's spec names, according to the rights of the spec's author.
+    pub fn confine_sources<'e>(
+        &self,
+        dataset: &Dataset,
+        cluster: &str,
+        endpoints: impl IntoIterator<Item = &'e mut Endpoint>,
+    ) {
+        let author = Boundary::of(self.scope.grants, self.clusters, &dataset.metadata);
+        if author.is_confined() || !self.scope.grants.is_open() {
+            let named = dataset.spec.readable_mounts();
+            let is_named = |it: &&mut Endpoint| !it.is_home && named.iter().any(|(_, uri)| *uri == it.uri);
+            endpoints.into_iter().filter(is_named).for_each(|endpoint| author.confine(cluster, endpoint));
+        }
+    }
+
+    /// Limits the sources and the target of a pass, where users have named them.
+    pub fn confine_pass(
+        &self,
+        operation: &DataMigrate,
+        dataset: Option<&Dataset>,
+        cluster: &str,
+        work: &mut MigrateWork,
+    ) {
+        let reader = work.relay.as_ref().map_or(cluster, |relay| &relay.cluster);
+        if operation.spec.from.external_storage.is_some() {
+            work.sources.iter_mut().for_each(|source| self.confine(reader, source));
+        } else if let Some(dataset) = dataset {
+            self.confine_sources(dataset, reader, &mut work.sources);
+        }
+        // A cancelled pass removes its output with the same rights with which it wrote the output.
+        if work.cancel {
+            return;
+        }
+        let imports_into = dataset.filter(|it| operation.spec.to.dataset.is_some() && it.cutover().is_none());
+        if let Some(dataset) = imports_into {
+            Boundary::of(self.scope.grants, self.clusters, &dataset.metadata).confine(cluster, &mut work.target);
+        } else if operation.spec.to.external_storage.is_some() {
+            self.confine(cluster, &mut work.target);
+        }
+    }
+
+    /// Limits the folders that a job on a host can see. `stores` has the cluster and URI of each Storage and
+    /// repository.
+    pub fn confine_job<'s>(
+        &self,
+        cluster: &str,
+        stores: impl Iterator<Item = (&'s String, &'s String)>,
+        work: &mut ProcessWork,
+    ) {
+        if work.directory.is_empty() {
+            return;
+        }
+        let access = self.folder_access(cluster);
+        let Some(own) = access.granted() else { return };
+        let is_here =
+            |other: &str| other == fluvial_kinds::lending::ALL || folders::share_machine(cluster, other, self.clusters);
+        let stores = stores.filter(|(other, _)| is_here(other)).filter_map(|(_, uri)| Uri::parse(uri).ok());
+        let granted = self.scope.grants.specs.values().flat_map(|spec| &spec.folders).filter(|it| is_here(&it.cluster));
+        let others = granted
+            .map(|it| it.path.trim_end_matches('/').to_owned())
+            .filter(|path| !path.is_empty() && !own.iter().any(|own| crate::place::is_within(path, own)));
+        let hidden: BTreeSet<String> =
+            stores.filter(Uri::is_folder).map(|uri| uri.path().to_owned()).chain(others).collect();
+        (work.confined, work.hidden_folders, work.folder_access) = (true, hidden.into_iter().collect(), access);
+    }
+
+    /// The folder grants that the namespace lacks for these paths.
+    fn missing_folders<'p>(&self, cluster: &str, paths: impl Iterator<Item = &'p str>) -> Vec<Need> {
+        let need =
+            |cluster: &str, path: &str| Need::Folder { cluster: Some(cluster.to_owned()), path: path.to_owned() };
+        let allows = |need: Need| self.scope.grants.allows(self.scope.namespace, &need);
+        let missing = paths.filter(|path| !self.on_machine_of(cluster).any(|it| allows(need(it, path))));
+        BTreeSet::from_iter(missing).into_iter().map(|path| need(cluster, path)).collect()
+    }
+
+    /// Why the grants do not allow the cluster to do this work. The work's endpoints must have been confined already.
+    #[must_use]
+    pub fn refusal(&self, cluster: &str, work: &Work) -> Option<String> {
+        let (work, mut missing) = (work.underlying(), Vec::new());
+        if self.scope.grants.is_open() || is_maintenance(work) {
+            return None;
+        }
+        let mut check = |cluster: &str, paths: Vec<&str>| {
+            if !self.scope.may_use(cluster, true) {
+                missing.push(Need::Cluster(cluster.to_owned()));
+            }
+            missing.extend(self.missing_folders(cluster, paths.into_iter()));
+        };
+        let mut paths: Vec<&str> = work.endpoints().flat_map(confined_paths).collect();
+        match work {
+            Work::Mount(mount)
+                if !mount.folder_access.is_unrestricted() && !crate::place::is_within(&mount.directory, JOB_MOUNTS) =>
+            {
+                paths.push(&mount.directory);
+            }
+            Work::Migrate(MigrateWork { relay: Some(relay), sources, .. }) => {
+                check(&relay.cluster, sources.iter().flat_map(confined_paths).collect());
+            }
+            _ => {}
+        }
+        check(cluster, paths);
+        self.scope.lacks(&missing)
+    }
+
+    /// The work in the form in which the cluster may have it, or `None` if it may not. An operation's work that
+    /// `is_assigned` already and loses a grant stays assigned, but paused and without Secrets, because an agent
+    /// discards its progress when work is unassigned.
+    #[must_use]
+    pub fn admit<'w>(&self, cluster: &str, work: &'w Work, is_assigned: bool) -> Option<Cow<'w, Work>> {
+        if self.scope.grants.is_open() {
+            return Some(Cow::Borrowed(work));
+        }
+        let (is_refused, mut work) = (self.refusal(cluster, work).is_some(), work.clone());
+
+        match &mut work {
+            _ if !is_refused => {}
+            _ if !is_assigned => return None,
+            Work::Migrate(copy) | Work::Restore(RestoreWork { copy, .. }) if copy.cancel => {
+                copy.sources.iter_mut().for_each(|source| source.secrets.clear());
+            }
+            Work::Process(job) if job.cancel => {}
+            Work::Paused(paused) => paused.without_secrets = true,
+            Work::Migrate(_) | Work::Restore(_) | Work::Backup(_) | Work::Process(_) => {
+                work = Work::Paused(PausedWork { paused: Box::new(work), without_secrets: true });
+            }
+            _ => return None,
+        }
+        self.withhold_nearby_keys(cluster, &mut work);
+        Some(Cow::Owned(work))
+    }
+
+    /// Removes the endpoint of each nearby place whose Secrets the cluster is not entitled to, so that the agent
+    /// compares that place by its address only.
+    fn withhold_nearby_keys(&self, cluster: &str, work: &mut Work) {
+        let own: Vec<_> = work.endpoints().flat_map(Endpoint::hub_secrets).cloned().collect();
+        for nearby in
+            lending::preconditions_mut(work).into_iter().flat_map(|preconditions| &mut preconditions.nearby_places)
+        {
+            nearby.endpoint.take_if(|endpoint| {
+                endpoint
+                    .hub_secrets()
+                    .any(|it| !own.contains(it) && !self.scope.grants.allows_cluster(&it.namespace, cluster))
+            });
+        }
+    }
+
+    /// The confined endpoints with which an agent reads or writes a dataset for a client. This boundary must be that of
+    /// the dataset.
+    ///
+    /// # Errors
+    /// The missing grant, or a message that the agent is too old to enforce folder grants.
+    pub fn for_request(
+        &self,
+        dataset: &Dataset,
+        cluster: &str,
+        endpoints: &[Endpoint],
+    ) -> Result<Vec<Endpoint>, String> {
+        let has_files = endpoints.iter().all(|it| it.uri.is_local())
+            && dataset.status.as_ref().is_some_and(|status| {
+                status.source_cluster.as_deref() == Some(cluster)
+                    || status.homes.iter().any(|home| home.cluster == cluster)
+            });
+        if !self.scope.may_use(cluster, has_files) {
+            return Err(self.scope.refusal(if has_files { Some(cluster) } else { None }));
+        }
+        let mut endpoints = endpoints.to_vec();
+        self.confine_sources(dataset, cluster, &mut endpoints);
+        if endpoints.iter().all(|it| it.folder_access.granted().is_none()) {
+            return Ok(endpoints);
+        }
+        let too_old =
+            || features::cluster_too_old(self.clusters.get(cluster)?, &[features::GRANTED_FOLDERS.to_owned()]);
+        let missing = self.missing_folders(cluster, endpoints.iter().flat_map(confined_paths));
+        self.scope.lacks(&missing).or_else(too_old).map_or(Ok(endpoints), Err)
+    }
+}
+
+/// The paths that a user has named in an endpoint. Empty if the endpoint's folder access is unrestricted.
+fn confined_paths(endpoint: &Endpoint) -> Vec<&str> {
+    if endpoint.folder_access.is_unrestricted() {
+        return Vec::new();
+    }
+    let mut paths: Vec<&str> = endpoint.options.iter().filter_map(|(key, value)| option_path(key, value)).collect();
+    if endpoint.uri.is_folder() {
+        paths.push(endpoint.uri.path());
+    }
+    paths
+}
+
+/// Whether the work only maintains a Storage or a repository, with their own credentials. Such work needs no grant,
+/// because removing a copy depends on it.
+const fn is_maintenance(work: &Work) -> bool {
+    matches!(work, Work::Remove(_) | Work::Claim(_) | Work::Keep(_) | Work::Repository(_) | Work::Leave(_))
+}
+
+/// The cancelled form of work that cannot be resumed before it is stopped. `None` if the work has nothing to clean up.
+#[must_use]
+pub fn cancelled(mut work: Work) -> Option<Work> {
+    match &mut work {
+        Work::Migrate(copy) if copy.is_dry_run() || *copy.task() == Task::Check => return None,
+        Work::Migrate(copy) | Work::Restore(RestoreWork { copy, .. }) => copy.cancel = true,
+        Work::Process(job) => job.cancel = true,
+        _ => return None,
+    }
+    Some(work)
+}

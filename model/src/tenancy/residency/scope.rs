@@ -1,0 +1,106 @@
+//! ③ Decides which clusters and Storages may be used for one object.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jiff::Timestamp;
+
+use crate::grants::{Grants, Need};
+use crate::kinds::{Dataset, OperationStatus, Storage};
+use crate::meta::ObjectMeta;
+use crate::reason::Reason;
+
+/// The grants as they apply to an object.
+#[derive(Debug, Clone, Copy)]
+pub struct Scope<'a> {
+    pub(crate) grants: &'a Grants,
+    pub(crate) namespace: &'a str,
+    /// Whether an administrator wrote the object. `None` if the object is from a release that did not record this.
+    pub(crate) trusted: Option<bool>,
+}
+
+impl<'a> Scope<'a> {
+    #[must_use]
+    pub fn of(grants: &'a Grants, object: &'a ObjectMeta) -> Self {
+        Self { grants, namespace: &object.namespace, trusted: object.trusted() }
+    }
+
+    /// Whether the object may name any place.
+    #[must_use]
+    pub fn is_exempt(&self) -> bool {
+        self.trusted == Some(true) || self.grants.is_open()
+    }
+
+    /// Whether the object is exempt and its namespace has no grants, so that nothing limits the choice of places.
+    fn is_unbound(&self) -> bool {
+        self.is_exempt() && self.grants.of(self.namespace).next().is_none()
+    }
+
+    /// Whether the hub may choose this cluster to do the object's work.
+    #[must_use]
+    pub fn may_choose(&self, cluster: &str) -> bool {
+        self.grants.allows_cluster(self.namespace, cluster) || self.is_unbound()
+    }
+
+    /// Like [`Self::may_choose`], but an exempt object may also use a cluster that it names, directly or through a
+    /// folder there.
+    #[must_use]
+    pub fn may_use(&self, cluster: &str, is_named: bool) -> bool {
+        (is_named && self.is_exempt()) || self.may_choose(cluster)
+    }
+
+    /// Whether a Placement may put a cache in this cluster. Without a grant the Placement must name the cluster, so
+    /// that it does not spread everywhere when the last grant is deleted.
+    #[must_use]
+    pub fn may_place(&self, cluster: &str, is_named: bool) -> bool {
+        self.grants.allows_cluster(self.namespace, cluster) || (is_named && self.is_unbound())
+    }
+
+    /// Why a rule or a drain must not put a copy in this Storage. The rules are those of [`Self::may_place`].
+    pub(crate) fn copy_refusal(&self, storage: &Storage, is_named: bool) -> Option<String> {
+        if self.grants.is_open() || (is_named && self.is_unbound()) {
+            return None;
+        }
+        let mut needs = vec![Need::Storage(storage.metadata.name.clone())];
+        needs.extend(storage.is_local().then(|| Need::Cluster(storage.spec.cluster.clone())));
+        self.lacks(&needs)
+    }
+
+    /// Why nothing may be written to a dataset: it was cut over to a Storage that is not granted.
+    #[must_use]
+    pub fn write_refusal(&self, dataset: &Dataset) -> Option<String> {
+        if self.is_unbound() {
+            return None;
+        }
+        self.lacks(&[Need::Storage(dataset.cutover()?.storage.clone())])
+    }
+
+    /// A message that names the `needs` which the namespace is not granted. `None` if all are granted.
+    #[must_use]
+    pub fn lacks(&self, needs: &[Need]) -> Option<String> {
+        self.grants.check(self.namespace, needs).err().map(|why| format!("NotGranted: {why}"))
+    }
+
+    /// The message that a cluster is not granted or, without `cluster`, that no cluster that could do the work is
+    /// granted.
+    #[must_use]
+    pub fn refusal(&self, cluster: Option<&str>) -> String {
+        let need = cluster.map(|name| Need::Cluster(name.to_owned()));
+        format!("NotGranted: {}", self.grants.refusal(self.namespace, need.as_slice()))
+    }
+}
+
+/// Records a missing grant as an operation's problem, so that the operation counts as stuck.
+pub fn record_refusal(status: &mut OperationStatus, why: &str, now: Timestamp) {
+    status.set_problem(Some((Reason::NotGranted, &why.replace("NotGranted: ", ""))), now);
+}
+
+/// The clusters that may receive the credentials of a Storage or a repository in order to maintain it. These are the
+/// clusters that are granted to the largest number of the namespaces that may use the place.
+#[must_use]
+pub fn caretakers<T>(grants: &Grants, place: &Need, clusters: &BTreeMap<String, T>) -> BTreeSet<String> {
+    let users: Vec<&String> =
+        grants.namespaces.keys().filter(|it| !grants.is_open() && grants.allows(it, place)).collect();
+    let count = |cluster: &String| users.iter().filter(|namespace| grants.allows_cluster(namespace, cluster)).count();
+    let most = clusters.keys().map(count).max().unwrap_or_default().max(usize::from(!users.is_empty()));
+    clusters.keys().filter(|cluster| count(cluster) == most).cloned().collect()
+}
