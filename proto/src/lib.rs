@@ -4,19 +4,19 @@
 //! both the protobuf messages and the base types.
 
 /// Generated from `proto/fluvial/v1/*.proto`.
-#[allow(clippy::all, missing_docs, unused_qualifications)]
+#[allow(clippy::all, clippy::too_many_lines, missing_docs, unused_qualifications)]
 pub mod v1 {
     tonic::include_proto!("fluvial.v1");
 }
 
 /// The Container Storage Interface, from `proto/csi/v1/csi.proto`.
-#[allow(clippy::all, missing_docs, unused_qualifications)]
+#[allow(clippy::all, clippy::too_many_lines, missing_docs, unused_qualifications)]
 pub mod csi {
     tonic::include_proto!("csi.v1");
 }
 
 /// Kubelet plugin registration, from `proto/kubelet/v1/registration.proto`.
-#[allow(clippy::all, missing_docs, unused_qualifications)]
+#[allow(clippy::all, clippy::too_many_lines, missing_docs, unused_qualifications)]
 pub mod registration {
     tonic::include_proto!("pluginregistration");
 }

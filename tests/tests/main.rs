@@ -1,6 +1,7 @@
 //! End-to-end tests, one module per subject. They share one binary because each additional one would take ten seconds
 //! to link.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "tests fail by panicking")]
+#![allow(clippy::too_many_lines, reason = "a scenario is easiest to follow as one list of steps")]
 
 mod access_grants;
 mod admission;

@@ -1,5 +1,6 @@
 //! Integration tests of copies, listings and storage backends. They share one binary, which is compiled and linked once.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "tests fail by panicking")]
+#![allow(clippy::too_many_lines, reason = "a scenario is easiest to follow as one list of steps")]
 
 mod azure;
 mod changed_chunks;
