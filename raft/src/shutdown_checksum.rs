@@ -45,9 +45,9 @@ fn measure_in_ranges(catalog: &Path, length: u64, range: u64) -> io::Result<Chec
 
 /// Writes the checksum of a catalog that has no writers and no write-ahead log.
 pub fn write_checksum(catalog: &Path) -> io::Result<()> {
-    let write_checksum = measure(catalog)?;
+    let checksum = measure(catalog)?;
     let mut temp = tempfile::NamedTempFile::new_in(catalog.parent().unwrap_or(Path::new(".")))?;
-    serde_json::to_writer(&mut temp, &write_checksum)?;
+    serde_json::to_writer(&mut temp, &checksum)?;
     temp.flush()?;
     temp.persist(path_of(catalog)).map_err(|error| error.error)?;
     Ok(())
@@ -64,9 +64,9 @@ pub fn open(catalog: &Path) -> io::Result<bool> {
     std::fs::remove_file(&path)?;
     let log = catalog.with_extension("db-wal");
     let closed = !log.exists() || log.metadata()?.len() == 0;
-    let Ok(write_checksum) = serde_json::from_slice::<Checksum>(&text) else { return Ok(false) };
+    let Ok(checksum) = serde_json::from_slice::<Checksum>(&text) else { return Ok(false) };
     match measure(catalog) {
-        Ok(found) => Ok(closed && found == write_checksum),
+        Ok(found) => Ok(closed && found == checksum),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         Err(error) => Err(error),
     }

@@ -126,8 +126,8 @@ def _may_change(world: World, before: Owners, after: Owners, copy: Copy, holder:
 def _check_orphans(world: World, path: str, how: str, old: Files) -> None:
     roots = {root for root in map(world.place, world.model.storages.values()) if inside(path, root)}
     for orphan in world.orphans:
-        has_witness = not orphan.is_of_other_fleet or roots == {orphan.holder.root}
-        if has_witness and path in old and orphan.files.get(path) == old[path]:
+        has_evidence = not orphan.is_of_other_fleet or roots == {orphan.holder.root}
+        if has_evidence and path in old and orphan.files.get(path) == old[path]:
             raise ViolationError(f"{orphan.what} was changed", f"{path} of dataset {orphan.holder.dataset} was {how}")
 
 

@@ -50,15 +50,15 @@ impl Target {
         Self { federation, address, tls, before, files }
     }
 
-    fn neighbour(&self) -> WellBehavedClient {
+    fn other_client(&self) -> WellBehavedClient {
         WellBehavedClient::start(&self.address, &self.federation.api.kubeconfig)
     }
 
     /// Asserts that memory stayed bounded, sockets were closed, and the legitimate client was served.
-    async fn survives(&self, what: &str, neighbour: WellBehavedClient) {
+    async fn survives(&self, what: &str, other_client: WellBehavedClient) {
         let process = self.federation.hub_process(1);
         let grown = resident(process).saturating_sub(self.before);
-        let (slowest, calls) = neighbour.stop(TIMEOUT).await.unwrap_or_else(|error| panic!("{what}: {error:#}"));
+        let (slowest, calls) = other_client.stop(TIMEOUT).await.unwrap_or_else(|error| panic!("{what}: {error:#}"));
         eprintln!("{what}: memory grew by {} MB, {calls} well-behaved requests, the slowest {slowest:?}", grown >> 20);
         assert!(grown <= GROWTH, "{what}: the hub's memory grew by {grown} bytes");
         // Allow for the hub's transient query and snapshot files.
@@ -103,7 +103,7 @@ async fn idle_slow_or_garbage_connections_do_not_block_others() {
     let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
     setrlimit(Resource::RLIMIT_NOFILE, hard, hard).unwrap();
     let target = Target::new().await;
-    let neighbour = target.neighbour();
+    let other_client = target.other_client();
     let hello = client_hello(&target.tls);
     // 20 addresses keep 250 sockets each open: some idle, some sending a byte a second, some with an unfinished
     // handshake.
@@ -157,9 +157,9 @@ async fn idle_slow_or_garbage_connections_do_not_block_others() {
         opened += sockets;
     }
     assert!(opened >= 20 * 250, "only {opened} sockets could be opened");
-    target.survives("stalled sockets", neighbour).await;
+    target.survives("stalled sockets", other_client).await;
 
-    let neighbour = target.neighbour();
+    let other_client = target.other_client();
     for number in 0..200_u8 {
         let mut socket = connect_from(source(number % 20), &target.address).await.unwrap();
         let garbage: Vec<u8> =
@@ -168,7 +168,7 @@ async fn idle_slow_or_garbage_connections_do_not_block_others() {
         let ended = timeout(LIMIT, async { while socket.read(&mut [0; 4096]).await.is_ok_and(|n| n > 0) {} }).await;
         assert!(ended.is_ok(), "a connection that sent garbage instead of TLS was not closed");
     }
-    target.survives("garbage instead of TLS", neighbour).await;
+    target.survives("garbage instead of TLS", other_client).await;
 }
 
 /// Writes the output of `next` until it ends or the hub disconnects. Returns the bytes sent, the response, and whether
@@ -217,7 +217,7 @@ async fn floods_of_frames_are_cut_off() {
     let target = Target::new().await;
     let anonymous = without_certificate(&target);
     for (who, tls) in [("an anonymous caller", &anonymous), ("a user", &target.tls)] {
-        let neighbour = target.neighbour();
+        let other_client = target.other_client();
         // Endless headers: the hub reads only 16 KiB.
         let started = frame(kind::HEADERS, flag::END_STREAM, 1, &get_version());
         let more = frame(kind::CONTINUATION, 0, 1, &padding(16_000));
@@ -242,14 +242,14 @@ async fn floods_of_frames_are_cut_off() {
             let many = flood.repeat(1000);
             send_until_disconnected(&target, tls, 4, &[], |sent| (sent < 4 << 20).then(|| many.clone())).await;
         }
-        target.survives(&format!("frames of {who}"), neighbour).await;
+        target.survives(&format!("frames of {who}"), other_client).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ping_flood_without_reading_hits_backpressure() {
     let target = Target::new().await;
-    let neighbour = target.neighbour();
+    let other_client = target.other_client();
     let mut stream = tls_from(source(1), &target.address, &target.tls, Protocol::Http2).await.unwrap();
     stream.write_all(HELLO).await.unwrap();
     let many = frame(kind::PING, 0, 0, &[7; 8]).repeat(1000);
@@ -261,7 +261,7 @@ async fn ping_flood_without_reading_hits_backpressure() {
         sent += many.len();
     }
     assert!(sent < 64 << 20, "the hub keeps accepting pings whose replies are never read");
-    target.survives("a ping flood with unread replies", neighbour).await;
+    target.survives("a ping flood with unread replies", other_client).await;
 }
 
 /// The status line of an answer over HTTP/1, whatever was sent.
@@ -276,7 +276,7 @@ async fn http1(target: &Target, tls: &ClientConfig, request: &[u8]) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn oversized_overnested_or_slow_requests_get_specific_errors() {
     let target = Target::new().await;
-    let neighbour = target.neighbour();
+    let other_client = target.other_client();
     let tls = &target.tls;
 
     // Headers.
@@ -348,13 +348,13 @@ async fn oversized_overnested_or_slow_requests_get_specific_errors() {
     assert!(output.contains(" 408 "), "{output}");
 
     assert!(slow_head.await.unwrap() < Duration::from_secs(30));
-    target.survives("large, deep and slow requests", neighbour).await;
+    target.survives("large, deep and slow requests", other_client).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn large_bodies_queue_for_a_permit() {
     let target = Target::new().await;
-    let neighbour = target.neighbour();
+    let other_client = target.other_client();
     // 32 bodies of 600 KB that become ten megabytes each when they are parsed.
     let body = Bytes::from(format!("{{\"spec\":[{}0]}}", "[],".repeat(200_000)));
     let senders: Vec<_> = (0..32)
@@ -377,7 +377,7 @@ async fn large_bodies_queue_for_a_permit() {
         }
         answers.extend(sender.await.unwrap());
     }
-    let (slowest, _) = neighbour.stop(TIMEOUT).await.unwrap();
+    let (slowest, _) = other_client.stop(TIMEOUT).await.unwrap();
     eprintln!(
         "large bodies: memory grew by at most {} MB, the slowest well-behaved request {slowest:?}",
         (max - target.before) >> 20
@@ -390,7 +390,7 @@ async fn large_bodies_queue_for_a_permit() {
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_watches_and_queries_are_limited() {
     let target = Target::new().await;
-    let neighbour = target.neighbour();
+    let other_client = target.other_client();
     let watch = || get(&format!("{DATASETS}?watch=true&timeoutSeconds=600"));
     let (mut open, mut refused, mut connections) = (Vec::new(), 0, Vec::new());
     for _ in 0..16 {
@@ -435,6 +435,6 @@ async fn concurrent_watches_and_queries_are_limited() {
         answers.push(asker.await.unwrap());
     }
     assert!(answers.contains(&422) && answers.iter().all(|code| matches!(code, 422 | 429)), "{answers:?}");
-    target.survives("watches and queries", neighbour).await;
+    target.survives("watches and queries", other_client).await;
     assert_eq!(target.federation.api.query("SELECT 1 AS one").unwrap()[0]["one"], 1);
 }

@@ -131,7 +131,7 @@ async fn claim_fences_a_stale_hub_and_another_fleet_on_every_agent() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn journal_is_the_witness_of_a_mirror_that_fills_its_storage() {
+async fn journal_proves_the_ownership_of_a_mirror_that_fills_its_storage() {
     let bench = Bench::new();
     let (source, storage) = (local(&bench.path("source")), local(&bench.path("storage")));
     fs::create_dir(bench.path("source")).unwrap();

@@ -88,7 +88,7 @@ def _own_package(function: Callable[..., Any]) -> list[ModuleType]:
     return [sys.modules.get(package, sys.modules[name])]
 
 
-def _neighbours(function: Callable[..., Any]) -> list[ModuleType]:
+def _sibling_modules(function: Callable[..., Any]) -> list[ModuleType]:
     """The loaded modules and packages beside the script or notebook. Only what the function uses of them is sent."""
     while isinstance(function, functools.partial):
         function = function.func
@@ -118,7 +118,7 @@ def _pack(
     buffer = io.BytesIO()
     with _registry_lock:
         registered = cloudpickle.list_registry_pickle_by_value()
-        sent = (*_own_package(function), *_neighbours(function), *include)
+        sent = (*_own_package(function), *_sibling_modules(function), *include)
         modules = {module for module in sent if module.__name__ not in registered}
         for module in modules:
             cloudpickle.register_pickle_by_value(module)

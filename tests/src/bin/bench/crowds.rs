@@ -49,7 +49,7 @@ pub(crate) async fn serve(arguments: Arguments) -> Result<()> {
             ("expect", marker) => crowd.expect(marker),
             ("flap", _) => crowd.flap(true),
             ("calm", _) => crowd.flap(false),
-            ("look", _) => {}
+            ("status", _) => {}
             (word, _) => bail!("unknown command for simulated members: \"{word}\""),
         }
         let mut answer = serde_json::to_string(&crowd.count())?;
@@ -91,7 +91,7 @@ impl MemberProcesses {
             processes.push(Process { _child: child, words, answers: BufReader::new(answers).lines() });
         }
         let mut crowds = Self { processes };
-        crowds.send("look").await?;
+        crowds.send("status").await?;
         Ok(crowds)
     }
 

@@ -111,7 +111,7 @@ impl<'a> Fleet<'a> {
         tokio::time::sleep(Duration::from_secs(3)).await;
         let addresses: Vec<String> = (0..count).map(|hub| hubs.address(hub)).collect();
         let mut crowds = MemberProcesses::start(&hubs.data_dir(0), &addresses, plan.members).await?;
-        crowds.send("look").await?;
+        crowds.send("status").await?;
         let empty_kib = resident(&hubs)?;
         Ok(Self { hubs, crowds, plan, report, empty_kib, changes: 0 })
     }
@@ -189,7 +189,7 @@ impl<'a> Fleet<'a> {
         let (members, started) = (self.plan.members, Instant::now());
         let mut reported = Instant::now();
         loop {
-            let connected = self.crowds.send("look").await?.connected;
+            let connected = self.crowds.send("status").await?.connected;
             if connected >= members {
                 return Ok(());
             }
@@ -276,7 +276,7 @@ impl<'a> Fleet<'a> {
     async fn wait_for_acks(&mut self, members: usize) -> Result<Vec<u64>> {
         let started = Instant::now();
         loop {
-            let seen = self.crowds.send("look").await?.seen;
+            let seen = self.crowds.send("status").await?.seen;
             if seen.len() >= members {
                 return Ok(seen);
             }
@@ -290,10 +290,10 @@ impl<'a> Fleet<'a> {
     /// Waits until reports stop arriving.
     async fn settled(&mut self) -> Result<()> {
         let started = Instant::now();
-        let mut last = (self.crowds.send("look").await?.stored, Instant::now());
+        let mut last = (self.crowds.send("status").await?.stored, Instant::now());
         while last.1.elapsed() < Duration::from_secs(6) && started.elapsed() < LIMIT {
             tokio::time::sleep(POLL_INTERVAL).await;
-            let stored = self.crowds.send("look").await?.stored;
+            let stored = self.crowds.send("status").await?.stored;
             if stored != last.0 {
                 last = (stored, Instant::now());
             }
@@ -342,7 +342,7 @@ impl<'a> Fleet<'a> {
             self.hubs.kill(hub);
         }
         // Wait until every member has noticed the disconnect.
-        while self.crowds.send("look").await?.connected > 0 {
+        while self.crowds.send("status").await?.connected > 0 {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         for hub in 0..self.hubs.count() {
