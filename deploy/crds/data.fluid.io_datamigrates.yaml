@@ -1491,6 +1491,16 @@ spec:
                     description: Why this route was chosen, and why the others were not.
                 description: The chosen route and the reasons for it.
                 x-kubernetes-preserve-unknown-fields: true
+              refusal:
+                type: object
+                properties:
+                  reason:
+                    type: string
+                    description: The reason with which the real run would fail, such as `TooManyDeletions` or `OverBudget`.
+                  message:
+                    type: string
+                description: 'After a dry run: why the real run would stop. Absent if the dry run found nothing that would stop it.'
+                x-kubernetes-preserve-unknown-fields: true
               root:
                 type: string
                 description: The manifest root of the data at the target.

@@ -12,6 +12,18 @@ use serde::{Deserialize, Serialize};
 /// versions.
 pub const DIRECTORY: &str = ".fluvial-versions";
 
+/// The words that begin the last piece of advice in the message of a conflict. That advice applies only to mirrors.
+const OVERWRITE_ADVICE: &str = "; to overwrite it";
+
+/// Rewrites a message of [`Token::describe`] for a copy that is not a mirror, and so cannot be synced to.
+#[must_use]
+pub fn advise_verification(message: &str) -> String {
+    match message.rsplit_once(OVERWRITE_ADVICE) {
+        Some((fact, _)) => format!("{fact}; to make it this hub's, run `fluvial verify --take-over`"),
+        None => message.to_owned(),
+    }
+}
+
 /// Identifies a fleet, and which restore of its hubs is meant.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -126,7 +138,7 @@ impl Token {
     pub fn describe(&self, conflict: Conflict, found: &Claim, place: &str) -> String {
         if conflict == Conflict::Foreign && self.is_inherited(found) {
             return format!(
-                "{place} has a copy that a deleted namespace has left; to overwrite it, an administrator must sync to it with \
+                "{place} has a copy that a deleted namespace has left{OVERWRITE_ADVICE}, an administrator must sync to it with \
                  --take-over; otherwise use another --path"
             );
         }
@@ -162,7 +174,7 @@ impl Token {
             _ => "",
         };
         format!(
-            "{place} {whose}{adoption}; to overwrite it{loss}, sync to it with --take-over; otherwise use another --path"
+            "{place} {whose}{adoption}{OVERWRITE_ADVICE}{loss}, sync to it with --take-over; otherwise use another --path"
         )
     }
 }

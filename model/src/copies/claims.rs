@@ -7,7 +7,7 @@
 
 use jiff::Timestamp;
 
-use crate::claim::{Claim, TaggedVersion, Token};
+use crate::claim::{Claim, TaggedVersion, Token, advise_verification};
 use crate::copies::home_state;
 use crate::copies::overlaps::Registry;
 use crate::kinds::{Dataset, DatasetStatus, Home, Storage};
@@ -95,11 +95,7 @@ pub(crate) fn take_over(home: &mut Home, now: Timestamp) {
 
 /// Records that an agent has found the copy to belong to someone else, or its claim to be ahead of the hub.
 pub(crate) fn lose(home: &mut Home, message: &str, has_known_files: bool) {
-    // The agent's message ends with advice that applies only to mirrors, so other copies get different advice.
-    let message = match message.rsplit_once("; to overwrite it") {
-        Some((fact, _)) if !home.mirror => format!("{fact}; to make it this hub's, run `fluvial verify --take-over`"),
-        _ => message.to_owned(),
-    };
+    let message = if home.mirror { message.to_owned() } else { advise_verification(message) };
     (home.claim.conflict, home.claim.unconfirmed, home.claim.writing) = (Some(message), false, None);
     if !has_known_files {
         home_state::distrusted(home);

@@ -32,8 +32,11 @@ async function removeCopies(path: string) {
       if (status.removal?.refusal) throw new Error(`the dataset and its copies stay: ${status.removal.refusal}`);
       continue;
     }
-    const { reason, message = '' } = condition(status, 'UntrackedCopies') ?? {};
-    if (reason !== 'InUse' || !removing.some((uri) => message.startsWith(`${uri} `))) return;
+    const newest = status.untracked?.[0];
+    if (newest && !removing.includes(newest.uri)) return;
+    // An older hub writes only the condition, which has the reason of the newest untracked copy.
+    const { reason, message = '' } = newest ?? condition(status, 'UntrackedCopies') ?? {};
+    if (reason !== 'InUse') return;
     throw new Error(`the dataset stays, because a copy was not removed: ${message}`);
   }
   throw new Error('its copies are still being removed: delete it again later');

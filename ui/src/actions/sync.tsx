@@ -22,8 +22,6 @@ interface Storage {
 
 const PLAN_TIMEOUT = 3600_000;
 const MAX_STORAGES = 12;
-/** In the message of a dry run, this comes before the hub's reason to refuse the sync. */
-const WOULD_STOP = '; the real run would stop: ';
 /** The fields of a spec that have a flag of the same name. */
 const FLAGS =
   'maxCost maxDelete allowEmpty allowStale keepForeign deleteBefore verify parallelism priority storageClass'.split(
@@ -39,7 +37,7 @@ async function dryRun(dataset: DatasetName, spec: Spec, signal: AbortSignal, rep
     for (let wait = 150; Date.now() < deadline; wait = Math.min(2000, wait * 1.5)) {
       await pause(wait);
       const operation = await json<Operation>(path, { signal });
-      const { phase, message = '', plan, changes = {} } = operation.status ?? {};
+      const { phase, message = '', plan, changes = {}, refusal } = operation.status ?? {};
       report(message);
       if (!hasEnded(operation)) continue;
       if (phase !== 'Complete' || !plan) throw new Error(message);
@@ -51,7 +49,7 @@ async function dryRun(dataset: DatasetName, spec: Spec, signal: AbortSignal, rep
         files,
         storage: spec.to?.storage?.name ?? '',
         message,
-        refusal: message.split(WOULD_STOP)[1],
+        refusal,
       };
     }
     throw new Error('there is no plan after an hour');
@@ -150,7 +148,7 @@ function Plan({
       />
       {refusal && (
         <Notice tone="bad" title="The sync would stop">
-          {refusal.replace('use --max-delete', 'set “Most files to remove” to')}
+          {refusal.message.replace('use --max-delete', 'set “Most files to remove” to')}
         </Notice>
       )}
       {remarks && <Notice tone="warn">{remarks}</Notice>}
@@ -241,7 +239,7 @@ export function SyncDialog({ close, given: initial, ...dataset }: DatasetName & 
         <Field label="Cost limit" placeholder="None" pattern={AMOUNT} {...field('maxCost')} />
         <Field label="Directory in the Storage" placeholder="The last sync’s, or the name" {...field('path')} />
       </div>
-      {(allowEmpty || result?.refusal?.includes('--allow-empty')) && (
+      {(allowEmpty || result?.refusal?.reason === 'SourceEmpty') && (
         <Check checked={allowEmpty} change={setAllowEmpty}>
           Let the empty source empty the copy
         </Check>

@@ -63,6 +63,7 @@ export interface Dataset {
     cutover?: { storage: string };
     rollback?: object;
     removal?: { refusal?: string };
+    untracked?: { uri: string; reason: string; message: string }[];
     protection?: { rules?: { rule: string }[] };
     conditions?: Condition[];
   };
@@ -230,6 +231,7 @@ export interface Operation {
     conditions?: Condition[];
     report?: ReportSummary;
     plan?: Plan;
+    refusal?: { reason: string; message: string };
     changes?: Changes;
     follow?: { lagSeconds?: number; passes?: number; failures?: number };
     copies?: { report?: ReportSummary }[];

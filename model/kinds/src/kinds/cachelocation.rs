@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 pub use fluvial_base::cache::{MediumUsage, NodeUsage};
+use fluvial_base::reason::Reason;
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -75,6 +76,9 @@ pub struct VersionCacheStatus {
     pub total_files: u64,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
+    /// `NoSuchVersion` or `VersionGone`, if that is why the Placement was refused.
+    #[serde(skip_serializing_if = "Reason::is_unset")]
+    pub reason: Reason,
 }
 
 impl CacheLocationStatus {

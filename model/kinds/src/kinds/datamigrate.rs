@@ -15,7 +15,8 @@ use serde::{Deserialize, Serialize};
 
 pub use self::plan::{ArchivedObjects, IdleMonth, Leg, LegKind, MigratePlan, Requests, TargetStatus};
 pub use self::sync::{
-    CheckResult, CheckedCopy, Follow, FollowStatus, PassStatus, Polls, RecentRemovals, RelocatedTable, Removed,
+    CheckResult, CheckedCopy, DryRunRefusal, Follow, FollowStatus, PassStatus, Polls, RecentRemovals, RelocatedTable,
+    Removed,
 };
 use super::common_spec::{self, CommonSpec};
 use super::dataset::reference::validate_reference;
@@ -295,6 +296,9 @@ pub struct DataMigrateStatus {
     pub version: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub plan: Option<MigratePlan>,
+    /// After a dry run: why the real run would stop. Absent if the dry run found nothing that would stop it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refusal: Option<DryRunRefusal>,
     /// The manifest root of the data at the target.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub root: Option<String>,

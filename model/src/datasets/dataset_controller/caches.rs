@@ -139,8 +139,10 @@ fn desired_caches<'a>(inputs: &Inputs<'a>, pins: &Pins<'a>, next: &Plan) -> BTre
                 version.references.extend([pin.number.to_string(), placement.spec.version.clone()]);
             }
             Err(Refusal::Waits(why)) => cache.refused.push(refused(PENDING, why)),
-            Err(Refusal::Fails(why) | Refusal::NoVersion(_, why)) => {
-                cache.refused.push(refused(CachePhase::Failed.as_str(), why))
+            Err(Refusal::Fails(why)) => cache.refused.push(refused(CachePhase::Failed.as_str(), why)),
+            Err(Refusal::NoVersion(reason, why)) => {
+                let failed = refused(CachePhase::Failed.as_str(), why);
+                cache.refused.push(VersionCacheStatus { reason: reason.clone(), ..failed });
             }
         }
     }

@@ -11,6 +11,7 @@ use crate::copies::{home_state, homes, kept};
 use crate::datasets::dataset_controller::{derive_size_texts, first_sync, hold};
 use crate::file_report::FileReason;
 use crate::kinds::copyrule::FOR_RULE;
+use crate::kinds::datamigrate::DryRunRefusal;
 use crate::kinds::dataset::history::Cause;
 use crate::kinds::{
     Cluster, DataMigrate, DataMigrateStatus, Dataset, DatasetMount, DatasetStatus, Home, HomeState, Link, MigrateMode,
@@ -359,6 +360,13 @@ impl<'a> State<'a> {
 
     pub(super) fn cancel(&mut self, message: &str) -> Next {
         self.finish(OperationPhase::Cancelled, Reason::Cancelled, message)
+    }
+
+    /// Records why the run that a dry run has planned would stop. Returns the clause that says so in the message.
+    pub(super) fn record_refusal(&mut self, reason: Reason, message: String) -> String {
+        let clause = format!("; the real run would stop: {message}");
+        self.status.refusal = Some(DryRunRefusal { reason, message });
+        clause
     }
 
     pub(super) fn finish(&mut self, phase: OperationPhase, reason: Reason, message: &str) -> Next {

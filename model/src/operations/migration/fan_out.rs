@@ -213,7 +213,9 @@ impl Round<'_> {
         self.state.status.plan = Some(plan);
         if operation.spec.common.dry_run {
             let mut message = "planned only: nothing was copied".to_owned();
-            message.extend(refusal.map(|why| format!("; the real run would stop: {why}")));
+            if let Some(why) = refusal {
+                message += &self.state.record_refusal(Reason::OverBudget, why);
+            }
             return Err(match summary::message(self.targets.iter().filter(|target| has_failed(target))) {
                 failures if failures.is_empty() => {
                     self.state.finish(OperationPhase::Complete, Reason::DryRun, &message)

@@ -219,8 +219,8 @@ fn finish_dry_run(
     if let Some(why) = &state.status.passes.source_problem {
         message += &format!("; the files could not be listed: {why}");
     }
-    if let Some((_, why)) = refusal {
-        message += &format!("; the real run would stop: {why}");
+    if let Some((reason, why)) = refusal {
+        message += &state.record_refusal(reason, why);
     } else if let (Task::Mirror { .. }, Some(changes)) = (&request.task, &estimate) {
         let failed = state.status.operation.report.as_ref().map_or(0, |report| report.failed);
         message += &rules::plan_remarks(changes, failed);

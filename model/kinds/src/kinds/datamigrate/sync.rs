@@ -166,6 +166,15 @@ pub struct RelocatedTable {
     pub problem: Option<String>,
 }
 
+/// Why the run that a dry run has planned would stop before it copies anything.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct DryRunRefusal {
+    /// The reason with which the real run would fail, such as `TooManyDeletions` or `OverBudget`.
+    pub reason: Reason,
+    pub message: String,
+}
+
 /// What the controller remembers between the passes of an operation.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

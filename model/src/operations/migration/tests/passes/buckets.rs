@@ -39,7 +39,9 @@ fn restoring_counts_against_the_cost_limit_only_when_it_is_asked_for() {
             ..PassResult::default()
         }));
         assert_eq!(message.contains("would stop"), tier.is_some(), "{message}");
-        let plan = run.world.operation.status.unwrap().plan.unwrap();
+        let status = run.world.operation.status.unwrap();
+        assert_eq!(status.refusal.as_ref().map(|it| it.reason.as_str()), tier.and(Some("OverBudget")));
+        let plan = status.plan.unwrap();
         assert_eq!((plan.cost, plan.archived.unwrap().files), (cost, 7));
         assert!(
             matches!(&plan.stays_behind[..], [old, unknown] if old.starts_with("2 old versions") && unknown.starts_with("any object locks of B"))
