@@ -10,6 +10,7 @@ pub mod bucket;
 pub(crate) mod calls;
 mod checksum_probe;
 mod dal;
+mod download;
 mod exchange;
 pub(crate) mod hf;
 mod http;
@@ -41,6 +42,7 @@ use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
 use tokio::sync::mpsc;
 
 pub use self::attributes::Attributes;
+pub use self::download::Download;
 pub use self::types::{Detail, Found, PartLimits, Tag, TargetState, Written, check_link, is_md5_tag, written_mode};
 pub(crate) use self::types::{PROBE, if_present};
 use crate::TransferError;
@@ -96,6 +98,15 @@ pub trait Reader: Send + Sync + 'static {
         offset: u64,
         length: u64,
     ) -> Result<Bytes, TransferError>;
+
+    /// Like [`Reader::read`] for a range that lies inside the file, but may return before the bytes have arrived.
+    async fn download(
+        &self,
+        path: &RelativePath,
+        tag: Option<&Tag>,
+        offset: u64,
+        length: u64,
+    ) -> Result<Download, TransferError>;
 
     /// Reads a whole file of about `size` bytes, with the [`Reader::stat`] result for exactly that version.
     async fn fetch(&self, path: &RelativePath, size: u64) -> Result<(Found, Bytes), TransferError>;
@@ -192,7 +203,8 @@ pub trait StorageBackend: Reader {
     /// Whether an upload that was started can still be continued.
     async fn can_continue(&self, path: &RelativePath, upload: &str) -> Result<bool, TransferError>;
 
-    /// Writes one part and returns its receipt. Parts may be repeated and in any order. On this machine they are not durable yet.
+    /// Writes one part and returns its receipt. Parts may be repeated and in any order. A directory on this machine
+    /// also accepts a part in several calls, and its parts are not durable until they are synced.
     async fn put_part(
         &self,
         path: &RelativePath,

@@ -43,6 +43,7 @@ mod server_side;
 mod shared;
 mod spool;
 mod steps;
+mod streamed;
 pub(crate) mod tables;
 mod top_modes;
 mod traffic;

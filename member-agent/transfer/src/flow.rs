@@ -314,6 +314,11 @@ pub(crate) struct Slot {
 impl Slot {
     /// Runs one step of the transfer.
     pub(crate) async fn run<T, E>(&self, step: Step, call: impl Future<Output = Result<T, E>>) -> Result<T, E> {
+        self.flow.time(step, self.listen(step, Box::pin(call))).await
+    }
+
+    /// Runs a call, and reports its failures and throttled requests to the window.
+    async fn listen<T, E>(&self, step: Step, call: impl Future<Output = Result<T, E>>) -> Result<T, E> {
         let (flow, load, ticket, is_disturbed) = (self.flow.clone(), self.load, self.ticket, self.is_disturbed.clone());
         let listener = move |signal| {
             flow.note(step, signal);
@@ -322,7 +327,7 @@ impl Slot {
                 flow.state().windows[load as usize].refused(ticket, matches!(signal, Signal::Throttled));
             }
         };
-        let result = self.flow.time(step, signals::listen(listener, Box::pin(call))).await;
+        let result = signals::listen(listener, call).await;
         self.is_disturbed.fetch_or(result.is_err(), Ordering::Relaxed);
         result
     }
@@ -332,26 +337,32 @@ impl Slot {
     where
         F: Future<Output = Result<Bytes, E>>,
     {
+        let ranges = self.flow.time(Step::Source, self.in_ranges(1, read)).await?;
+        if let [whole] = &ranges[..] {
+            return Ok(whole.clone());
+        }
+        // The ranges are joined without an await in between, so at most one part per thread is in memory twice.
+        let mut part = BytesMut::with_capacity(self.bytes as usize);
+        part.extend(ranges);
+        Ok(part.freeze())
+    }
+
+    /// Calls `read` for all [`ranges`] of a part at once, and returns the results in order. Each range begins at a
+    /// multiple of `alignment`, and may therefore be empty. The caller times its own steps.
+    pub(crate) async fn in_ranges<T, E, F>(&self, alignment: u64, read: impl Fn(u64, u64) -> F) -> Result<Vec<T>, E>
+    where
+        F: Future<Output = Result<T, E>>,
+    {
         let (flow, began) = (&self.flow, Instant::now());
         let may_split = flow.adapts && self.bytes >= flow.part_size && flow.ends[0] == End::Store;
         let count = if may_split { flow.state().ranges.count() } else { 1 };
-        let whole = async {
-            if count == 1 {
-                return read(0, self.bytes).await;
-            }
-            let start = |number| self.bytes * number / count;
-            let reads: FuturesOrdered<_> = (0..count).map(|at| read(start(at), start(at + 1) - start(at))).collect();
-            // The ranges are joined without an await in between, so at most one part per thread is in memory twice.
-            let ranges: Vec<Bytes> = reads.try_collect().await?;
-            let mut part = BytesMut::with_capacity(self.bytes as usize);
-            part.extend(ranges);
-            Ok(part.freeze())
-        };
-        let data = self.run(Step::Source, whole).await?;
+        let start = |number: u64| (self.bytes * number / count).next_multiple_of(alignment).min(self.bytes);
+        let reads: FuturesOrdered<_> = (0..count).map(|at| read(start(at), start(at + 1) - start(at))).collect();
+        let results = self.listen(Step::Source, reads.try_collect()).await?;
         if may_split {
             flow.state().ranges.read(count, began.elapsed());
         }
-        Ok(data)
+        Ok(results)
     }
 }
 

@@ -10,6 +10,7 @@ mod contract;
 mod copies;
 mod credentials;
 mod directories;
+mod downloads;
 mod faults;
 mod gate;
 mod hf;

@@ -1,4 +1,4 @@
-//! Sends one request to an object store and reads its whole response, within limits of time and size.
+//! Sends one request to an object store and reads its response, within limits of time and size.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -20,11 +20,23 @@ pub(super) const MAX_BUFFERED: u64 = 2 << 20;
 const MAX_ERROR: u64 = 16 << 20;
 const TOO_LONG: &str = "too many bytes";
 
+/// What the body of a successful response may be.
+#[derive(Clone, Copy)]
+pub(super) enum Expected {
+    /// At most this many bytes, which are read into memory.
+    AtMost(u64),
+    /// A range of this length. A response that announces exactly this range is left unread for the caller to stream, and
+    /// any other response is treated as with `AtMost`.
+    Stream(u64),
+}
+
 /// A response of any status.
 pub(super) struct Reply {
     pub(super) status: StatusCode,
     pub(super) headers: HeaderMap,
     pub(super) body: Bytes,
+    /// The response whose body is still to be read, after [`Expected::Stream`]. `body` is then empty.
+    pub(super) unread: Option<Box<reqwest::Response>>,
 }
 
 impl Reply {
@@ -88,15 +100,15 @@ impl Connection {
         Self { http, calls: Calls::of(&backend, context), backend }
     }
 
-    /// Sends a signed request. It fails after `limit` without progress, or if a successful response has more than
-    /// `most` bytes. A request that changes the store runs to its end even if the caller is dropped.
+    /// Sends a signed request. It fails after `limit` without progress, or if a successful response is longer than
+    /// expected. A request that changes the store runs to its end even if the caller is dropped.
     pub(super) async fn transmit(
         &self,
         op: &'static str,
         path: &str,
         mut request: http::Request<Bytes>,
         limit: Duration,
-        most: u64,
+        expected: Expected,
     ) -> Result<Reply, TransferError> {
         crate::access::metadata_services::check(request.uri().host().unwrap_or_default())
             .map_err(|why| TransferError::BadLocation { uri: self.backend.clone(), why: why.to_owned() })?;
@@ -108,7 +120,7 @@ impl Connection {
         let (http, request) = (self.http.clone(), request.map(|body| watchdog.body(body)));
         let exchange = Box::pin(async move {
             tokio::select! {
-                answer = exchange(&http, request, most, &watchdog) => answer,
+                answer = exchange(&http, request, expected, &watchdog) => answer,
                 () = watchdog.stalled(limit) => Err(TransportError::Stalled),
             }
         });
@@ -140,15 +152,23 @@ impl Connection {
 async fn exchange(
     http: &reqwest::Client,
     request: http::Request<reqwest::Body>,
-    max: u64,
+    expected: Expected,
     watchdog: &Watchdog,
 ) -> Result<Reply, TransportError> {
     let mut response = http.execute(request.try_into()?).await?;
     let (status, headers) = (response.status(), std::mem::take(response.headers_mut()));
-    // Stream into one buffer; collecting frames first would double the memory.
-    let max = if status.is_success() { max } else { MAX_ERROR };
-    let expected = response.content_length().unwrap_or(0).min(MAX_RESERVED).min(max);
-    let mut body = BytesMut::with_capacity(usize::try_from(expected).unwrap_or(0));
+    let max = match expected {
+        _ if !status.is_success() => MAX_ERROR,
+        Expected::Stream(length)
+            if status == StatusCode::PARTIAL_CONTENT && response.content_length() == Some(length) =>
+        {
+            return Ok(Reply { status, headers, body: Bytes::new(), unread: Some(Box::new(response)) });
+        }
+        Expected::AtMost(length) | Expected::Stream(length) => length,
+    };
+    // Read into one buffer; collecting frames first would double the memory.
+    let reserved = response.content_length().unwrap_or(0).min(MAX_RESERVED).min(max);
+    let mut body = BytesMut::with_capacity(usize::try_from(reserved).unwrap_or(0));
     while let Some(frame) = response.chunk().await? {
         if body.len() as u64 + frame.len() as u64 > max {
             return Err(TransportError::TooLong);
@@ -156,5 +176,5 @@ async fn exchange(
         body.extend_from_slice(&frame);
         watchdog.progress();
     }
-    Ok(Reply { status, headers, body: body.freeze() })
+    Ok(Reply { status, headers, body: body.freeze(), unread: None })
 }

@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use super::Reader;
 use super::attributes::Attributes;
 use super::bucket::Bucket;
+use super::download::Download;
 use super::relay::Relay;
 pub use super::types::Rate;
 use super::types::{Detail, Found, Tag};
@@ -165,6 +166,17 @@ impl Reader for Limited {
     ) -> Result<Bytes, TransferError> {
         self.limit.take(length).await;
         self.backend.read(path, tag, offset, length).await
+    }
+
+    async fn download(
+        &self,
+        path: &RelativePath,
+        tag: Option<&Tag>,
+        offset: u64,
+        length: u64,
+    ) -> Result<Download, TransferError> {
+        self.limit.take(length).await;
+        self.backend.download(path, tag, offset, length).await
     }
 
     async fn attributes(&self, path: &RelativePath) -> Result<Attributes, TransferError> {

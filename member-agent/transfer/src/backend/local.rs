@@ -38,7 +38,7 @@ use super::relay::Relay;
 use super::selector::Selector;
 use super::skipped::SkipLog;
 use super::types::{Detail, Found, PartLimits, RESERVED_NAME, Tag, TargetState, Written};
-use super::{Reader, StorageBackend, read_if_listed};
+use super::{Download, Reader, StorageBackend, read_if_listed};
 use crate::TransferError;
 use crate::access::context::TransferContext;
 use crate::access::location::{Access, Location};
@@ -285,6 +285,16 @@ impl Reader for LocalBackend {
         length: u64,
     ) -> Result<Bytes, TransferError> {
         self.read_version(path, tag, move |file| read_range(file, offset, length)).await.map(Bytes::from)
+    }
+
+    async fn download(
+        &self,
+        path: &RelativePath,
+        tag: Option<&Tag>,
+        offset: u64,
+        length: u64,
+    ) -> Result<Download, TransferError> {
+        self.read(path, tag, offset, length).await.map(Download::from)
     }
 
     fn capabilities(&self) -> Capabilities {

@@ -53,7 +53,7 @@ use super::skipped::SkipLog;
 use super::types::{
     Detail, Found, PartLimits, RESERVED_NAME, Tag, TargetState, Written, check_link, if_possible, is_probe, listed_file,
 };
-use super::{Reader, StorageBackend};
+use super::{Download, Reader, StorageBackend};
 use crate::TransferError;
 use crate::access::location::Access;
 
@@ -253,13 +253,27 @@ impl Reader for Objects {
         if length == 0 {
             return Ok(Bytes::new());
         }
-        let data = self.service.read(&self.key_to_read(path).await?, version, offset, length).await?;
+        let data = self.service.get(&self.key_to_read(path).await?, version).range(offset, length).await?;
         match expected.filter(|expected| *expected > data.len() as u64) {
             // The wanted version has this range, so if the store returns nothing, the object has changed.
             Some(_) if data.is_empty() => Err(self.changed(path)),
             Some(expected) => self.whole(data, expected),
             None => Ok(data),
         }
+    }
+
+    async fn download(
+        &self,
+        path: &RelativePath,
+        tag: Option<&Tag>,
+        offset: u64,
+        length: u64,
+    ) -> Result<Download, TransferError> {
+        if length == 0 {
+            return Ok(Download::default());
+        }
+        let (version, _) = tag.map(|tag| self.version_in(path, tag)).transpose()?.unzip();
+        self.service.get(&self.key_to_read(path).await?, version).download(offset, length).await
     }
 
     async fn attributes(&self, path: &RelativePath) -> Result<Attributes, TransferError> {

@@ -12,6 +12,7 @@ use tokio::sync::mpsc;
 use super::Reader;
 use super::attributes::Attributes;
 use super::bucket::Bucket;
+use super::download::Download;
 use super::relay::Relay;
 use super::types::{Detail, Found, Tag};
 use crate::TransferError;
@@ -142,6 +143,16 @@ impl<S: Source> Reader for ReadOnly<S> {
         length: u64,
     ) -> Result<Bytes, TransferError> {
         self.0.read(path, tag, offset, length).await
+    }
+
+    async fn download(
+        &self,
+        path: &RelativePath,
+        tag: Option<&Tag>,
+        offset: u64,
+        length: u64,
+    ) -> Result<Download, TransferError> {
+        self.read(path, tag, offset, length).await.map(Download::from)
     }
 
     fn take_skipped(&self) -> Vec<ReportedFile> {

@@ -45,7 +45,7 @@ use super::relay::Relay;
 use super::selector::Selector;
 use super::temporaries::Temporaries;
 use super::types::{Detail, Found, PartLimits, RESERVED_NAME, Tag, TargetState, Written};
-use super::{Reader, StorageBackend, read_if_listed};
+use super::{Download, Reader, StorageBackend, read_if_listed};
 use crate::TransferError;
 use crate::access::location::{Access, Location};
 
@@ -263,6 +263,16 @@ impl Reader for Sftp {
     ) -> Result<Bytes, TransferError> {
         let (path, tag) = (self.locate("read", path).await?, tag.cloned());
         self.tree.run("read", path, move |at| async move { at.read(tag.as_ref(), offset, length).await }).await
+    }
+
+    async fn download(
+        &self,
+        path: &RelativePath,
+        tag: Option<&Tag>,
+        offset: u64,
+        length: u64,
+    ) -> Result<Download, TransferError> {
+        self.read(path, tag, offset, length).await.map(Download::from)
     }
 
     async fn list_prefixes(&self, _: &[&str], _: mpsc::Sender<Found>) -> Result<bool, TransferError> {

@@ -9,6 +9,7 @@ use super::buffered::deliver;
 use super::delta::Delta;
 use super::leased::Offered;
 use super::shared::{FileError, Shared, hash, part_length};
+use super::streamed::Part;
 use crate::TransferError;
 use crate::backend::local::LocalBackend;
 use crate::backend::uploads::{MAX_COPY_WITHOUT_PARTS, UNRECORDED_COPY, UNRECORDED_UPLOAD};
@@ -225,6 +226,13 @@ impl Shared {
             Offered::Done(part) => return Ok(part),
             Offered::Here(lease) => lease,
         };
+        let number = u32::try_from(number).map_err(|_| TransferError::BadJob {
+            what: format!("{:?} has too many parts; use a larger part size", row.path.as_str()),
+        })?;
+        let part = Part { row, upload, number, offset, length };
+        if delta.is_none() && self.can_stream(part) {
+            return Box::pin(self.stream_part(part)).await;
+        }
         let (data, slot) = if let Some(delta) = delta {
             self.read_changed(row, delta, offset, length).await?
         } else {
@@ -237,9 +245,6 @@ impl Shared {
         let _held = self.buffered.hold();
         let value = self.flow.time(Step::Hash, hash(data.clone(), move |data| part_value(offset, data))).await?;
         self.meter.copied(length);
-        let number = u32::try_from(number).map_err(|_| TransferError::BadJob {
-            what: format!("{:?} has too many parts; use a larger part size", row.path.as_str()),
-        })?;
         let put = deliver(&self.meter, || self.target.put_part(&row.path, upload, number, offset, data.clone()));
         let receipt = slot.run(Step::Target, self.spool.during((row, offset, &data), put)).await?;
         drop((data, slot));

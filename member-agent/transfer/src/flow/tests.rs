@@ -69,6 +69,9 @@ async fn ranges_from_slow_connections_are_joined_in_order() {
         assert!(flow.admit(Load::Part, part.len() as u64).await.unwrap().read_part(read).await.unwrap() == part);
     }
     assert_eq!(flow.state().ranges.count(), 8);
+    let slot = flow.admit(Load::Part, 9 * MIB).await.unwrap();
+    let aligned = slot.in_ranges(2 * MIB, async |offset, length| Ok::<_, Infallible>((offset / MIB, length / MIB)));
+    assert_eq!(aligned.await.unwrap(), [(0, 2), (2, 2), (4, 0), (4, 2), (6, 0), (6, 2), (8, 0), (8, 1)]);
 }
 
 #[tokio::test(start_paused = true)]

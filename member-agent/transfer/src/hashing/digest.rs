@@ -68,7 +68,8 @@ pub(crate) fn merge(size: u64, part_size: u64, values: &[ChainingValue]) -> Dige
     Digest::from_bytes(*merge_subtrees_root(&left_value, &right_value, Mode::Hash).as_bytes())
 }
 
-fn subtree(size: u64, part_size: u64, values: &[ChainingValue]) -> ChainingValue {
+/// The chaining value of `size` bytes of a file, from the values of the smaller parts that they consist of.
+pub(crate) fn subtree(size: u64, part_size: u64, values: &[ChainingValue]) -> ChainingValue {
     if let [value] = values {
         return *value;
     }

@@ -66,6 +66,10 @@ pub async fn reads(location: &Location, missing: &Location, files: &BTreeMap<Rel
             let from = usize::try_from(offset).unwrap();
             let to = data.len().min(from + usize::try_from(length).unwrap());
             assert_eq!(backend.read(&large, tag, offset, length).await.unwrap(), data[from..to], "{offset} {length}");
+            let mut download = backend.download(&large, tag, offset, (to - from) as u64).await.unwrap();
+            assert_eq!(download.next(2).await.unwrap(), data[from..from + 2]);
+            assert_eq!(download.next(to - from - 2).await.unwrap(), data[from + 2..to]);
+            assert_eq!(download.next(1).await, None);
         }
         assert_eq!(backend.read(&large, tag, data.len() as u64 + 9, 5).await.unwrap(), Bytes::new());
     } else {
@@ -88,6 +92,8 @@ pub async fn reads(location: &Location, missing: &Location, files: &BTreeMap<Rel
         let other = backend.read(&path(name), tag, if ranges { offset } else { 0 }, 1000).await;
         assert!(matches!(other, Err(TransferError::Changed { .. })), "{name} at {offset}: {other:?}");
     }
+    let other = backend.download(&path("plain.txt"), tag, 0, 1000).await.map(drop);
+    assert!(matches!(other, Err(TransferError::Changed { .. })), "{other:?}");
     if backends::of_uri(&location.uri).unwrap().is_writable() {
         return;
     }

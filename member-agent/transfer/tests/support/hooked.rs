@@ -12,7 +12,7 @@ use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
 use fluvial_transfer::backend::bucket::Bucket;
 use fluvial_transfer::backend::relay::Relay;
 use fluvial_transfer::backend::{
-    Attributes, Capabilities, Detail, Found, PartLimits, Reader, StorageBackend, Tag, TargetState, Written,
+    Attributes, Capabilities, Detail, Download, Found, PartLimits, Reader, StorageBackend, Tag, TargetState, Written,
 };
 use fluvial_transfer::{Access, TransferError};
 use tokio::sync::mpsc;
@@ -97,6 +97,9 @@ impl Reader for Hooked {
             std::future::pending::<()>().await;
         }
         self.reader.read(path, tag, offset, length).await
+    }
+    async fn download(&self, path: &RelativePath, tag: Option<&Tag>, offset: u64, length: u64) -> Result<Download> {
+        self.read(path, tag, offset, length).await.map(Download::from)
     }
     async fn fetch(&self, path: &RelativePath, size: u64) -> Result<(Found, Bytes)> {
         let found = self.stat(path).await?;

@@ -60,6 +60,8 @@ pub enum Act {
     EditAnswer(Edit),
     /// Forwards the request but drops the response.
     Lose,
+    /// Closes the connection after this many bytes of the response's body.
+    Truncate(u64),
     /// Forwards the request, and answers 200 with this body.
     ReplaceAnswer(String),
     /// Responds with this status and headers, without contacting the store.
@@ -178,6 +180,6 @@ fn pass(
         _ => answer,
     };
     client.write_all(answer.as_bytes()).ok()?;
-    client.write_all(&first).ok()?;
-    std::io::copy(&mut upstream, &mut client).ok().map(drop)
+    let most = if let Act::Truncate(length) = act { length } else { u64::MAX };
+    std::io::copy(&mut first.as_slice().chain(upstream).take(most), &mut client).ok().map(drop)
 }

@@ -16,7 +16,7 @@ use url::Url;
 use crate::TransferError;
 use crate::access::location::Location;
 use crate::backend::advice;
-use crate::backend::exchange::{Connection, Reply};
+use crate::backend::exchange::{Connection, Expected, Reply};
 use crate::backend::http::{REQUEST_LIMIT, client_of};
 
 const DEFAULT_ENDPOINT: &str = "https://huggingface.co";
@@ -146,7 +146,7 @@ impl Client {
             most = most.max(length);
         }
         let request = request.body(Bytes::new()).map_err(|_| self.connection.malformed(op, path, "an invalid link"))?;
-        let reply = self.connection.transmit(op, path, request, REQUEST_LIMIT, most).await?;
+        let reply = self.connection.transmit(op, path, request, REQUEST_LIMIT, Expected::AtMost(most)).await?;
         if reply.status.as_u16() < 400 || reply.status == StatusCode::RANGE_NOT_SATISFIABLE {
             return Ok(reply);
         }
@@ -221,7 +221,7 @@ mod tests {
             ("retry-after", "soon", None),
         ] {
             let headers = [(name.parse().unwrap(), value.parse().unwrap())].into_iter().collect();
-            let reply = Reply { status: StatusCode::TOO_MANY_REQUESTS, headers, body: Bytes::new() };
+            let reply = Reply { status: StatusCode::TOO_MANY_REQUESTS, headers, body: Bytes::new(), unread: None };
             assert_eq!(wait_of(&reply), seconds.map(Duration::from_secs), "{value}");
         }
     }

@@ -34,7 +34,7 @@ use crate::backend::calls::Calls;
 use crate::backend::relay::Relay;
 use crate::backend::temporaries::Temporaries;
 use crate::backend::types::{Detail, Found, PartLimits, Tag, TargetState, Written};
-use crate::backend::{Reader, StorageBackend, advice};
+use crate::backend::{Download, Reader, StorageBackend, advice};
 
 /// A directory as a target that is always visible.
 pub(crate) struct InPlace {
@@ -204,6 +204,16 @@ impl Reader for InPlace {
         length: u64,
     ) -> Result<Bytes, TransferError> {
         self.tree.read(path, tag, offset, length).await
+    }
+
+    async fn download(
+        &self,
+        path: &RelativePath,
+        tag: Option<&Tag>,
+        offset: u64,
+        length: u64,
+    ) -> Result<Download, TransferError> {
+        self.read(path, tag, offset, length).await.map(Download::from)
     }
 
     fn capabilities(&self) -> Capabilities {

@@ -274,12 +274,12 @@ impl Service for Azure {
         Ok(object(key, &self.encrypted("stat", Method::HEAD, key).send().await?))
     }
 
-    async fn read(&self, key: &str, version: Option<&str>, offset: u64, length: u64) -> Result<Bytes, TransferError> {
-        self.encrypted("read", Method::GET, key).if_match(version).range(offset, length).await
+    fn get<'a>(&'a self, key: &'a str, version: Option<&str>) -> Request<'a> {
+        self.encrypted("read", Method::GET, key).if_match(version)
     }
 
     async fn fetch(&self, key: &str, version: Option<&str>, most: u64) -> Result<(Object, Bytes), TransferError> {
-        let reply = self.encrypted("read", Method::GET, key).if_match(version).expecting(most).send().await?;
+        let reply = self.get(key, version).expecting(most).send().await?;
         Ok((object(key, &reply), reply.body))
     }
 

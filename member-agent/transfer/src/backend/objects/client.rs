@@ -22,7 +22,8 @@ use super::types::{MTIME, Object, is_archive, show_seconds};
 use crate::TransferError;
 use crate::backend::attributes::{AttributeSupport, Attributes};
 use crate::backend::checksum_probe::ChecksumProbes;
-use crate::backend::exchange::{Connection, MAX_BUFFERED, Reply, element, is_too_long};
+use crate::backend::download::Download;
+use crate::backend::exchange::{Connection, Expected, MAX_BUFFERED, Reply, element, is_too_long};
 use crate::backend::http::{DOT_SEGMENT, REQUEST_LIMIT, body_limit, has_dot_segment, retried};
 
 /// How often one attempt may change its route: once for the region, and once for the addressing style.
@@ -83,7 +84,7 @@ impl Client {
             headers: Vec::new(),
             body: Bytes::new(),
             limit: REQUEST_LIMIT,
-            most: MAX_DOCUMENT,
+            expected: Expected::AtMost(MAX_DOCUMENT),
             crc_headers: Vec::new(),
             payload: None,
             expects_damage: false,
@@ -167,8 +168,7 @@ pub(super) struct Request<'a> {
     body: Bytes,
     /// How long the request may go without progress.
     limit: Duration,
-    /// The longest response that is accepted, in bytes.
-    most: u64,
+    expected: Expected,
     expects_damage: bool,
     needs_result: bool,
 }
@@ -266,7 +266,7 @@ impl<'a> Request<'a> {
     }
 
     pub(super) fn expecting(self, most: u64) -> Self {
-        Self { most, ..self }
+        Self { expected: Expected::AtMost(most), ..self }
     }
 
     /// Sends the request until it succeeds, fails permanently, or runs out of attempts.
@@ -337,15 +337,30 @@ impl<'a> Request<'a> {
 
     /// Reads a range that is not empty; fewer bytes at the end of the object.
     pub(super) async fn range(self, offset: u64, length: u64) -> Result<Bytes, TransferError> {
+        let reply = self.expecting(length).send_range(offset, length).await?;
+        Ok(reply.map(|reply| reply.body).unwrap_or_default())
+    }
+
+    /// Begins to read a range that is not empty. The download has no bytes unless the store offers the whole range.
+    pub(super) async fn download(self, offset: u64, length: u64) -> Result<Download, TransferError> {
+        Ok(match (Self { expected: Expected::Stream(length), ..self }).send_range(offset, length).await? {
+            Some(Reply { unread: Some(response), .. }) => Download::of(response),
+            Some(reply) if reply.body.len() as u64 == length => reply.body.into(),
+            _ => Download::default(),
+        })
+    }
+
+    /// Asks for a range. Returns `None` if the range begins after the end of the object.
+    async fn send_range(self, offset: u64, length: u64) -> Result<Option<Reply>, TransferError> {
         let last = offset.saturating_add(length - 1).min(i64::MAX.cast_unsigned());
-        let request = self.header("range", format!("bytes={offset}-{last}")).expecting(length);
+        let request = self.header("range", format!("bytes={offset}-{last}"));
         let start = format!("bytes {offset}-");
         match request.read().await {
             Ok(reply) if reply.header("content-range").map_or(offset == 0, |range| range.starts_with(&start)) => {
-                Ok(reply.body)
+                Ok(Some(reply))
             }
             Ok(_) => Err(request.malformed("another range")),
-            Err(TransferError::Server { status: 416, .. }) => Ok(Bytes::new()),
+            Err(TransferError::Server { status: 416, .. }) => Ok(None),
             Err(error) => Err(error),
         }
     }
@@ -382,7 +397,7 @@ impl<'a> Request<'a> {
                 parts.uri = self.parts(endpoint, with_crc)?.uri;
             }
             let request = http::Request::from_parts(parts, self.body.clone());
-            let mut reply = client.connection.transmit(op, path, request, self.limit, self.most).await?;
+            let mut reply = client.connection.transmit(op, path, request, self.limit, self.expected).await?;
             if reply.status.is_success() {
                 if !self.needs_result || is_finished(&reply.text(), dialect) {
                     return Ok(reply);

@@ -75,12 +75,6 @@ impl Gcs {
         request.query("prefix", prefix).query("pageToken", token)
     }
 
-    fn download<'a>(&'a self, key: &'a str, generation: Option<&str>) -> Request<'a> {
-        let request = self.request("read", Method::GET, key).flag("alt=media").encrypted();
-        // GCS would otherwise decompress objects with `Content-Encoding: gzip`, ignoring the range and the listed size.
-        request.query("ifGenerationMatch", generation.unwrap_or_default()).header("accept-encoding", "gzip")
-    }
-
     fn object(&self, resource: &Resource) -> Result<Object, TransferError> {
         let own = |key: &str| {
             let found = resource.metadata.iter().flatten().find(|(name, _)| name.eq_ignore_ascii_case(key));
@@ -153,8 +147,10 @@ impl Service for Gcs {
         self.object(&self.request("stat", Method::GET, key).encrypted().json().await?)
     }
 
-    async fn read(&self, key: &str, version: Option<&str>, offset: u64, length: u64) -> Result<Bytes, TransferError> {
-        self.download(key, version).range(offset, length).await
+    fn get<'a>(&'a self, key: &'a str, generation: Option<&str>) -> Request<'a> {
+        let request = self.request("read", Method::GET, key).flag("alt=media").encrypted();
+        // GCS would otherwise decompress objects with `Content-Encoding: gzip`, ignoring the range and the listed size.
+        request.query("ifGenerationMatch", generation.unwrap_or_default()).header("accept-encoding", "gzip")
     }
 
     async fn fetch(&self, key: &str, version: Option<&str>, most: u64) -> Result<(Object, Bytes), TransferError> {
@@ -162,7 +158,7 @@ impl Service for Gcs {
             Some(resource) => self.object(&resource)?,
             None => self.stat(key).await?,
         };
-        let reply = self.download(key, version.or(Some(&object.version))).expecting(most).send().await?;
+        let reply = self.get(key, version.or(Some(&object.version))).expecting(most).send().await?;
         Ok((object, reply.body))
     }
 

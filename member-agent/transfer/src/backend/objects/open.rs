@@ -235,8 +235,12 @@ mod tests {
             (&aws, "<Region>eu-west-1</Region>", Some("https://s3.eu-west-1.amazonaws.com/b-1")),
             (&aws, "<Region>other.test/</Region><Endpoint>other.test</Endpoint>", None),
         ] {
-            let reply =
-                Reply { status: http::StatusCode::BAD_REQUEST, headers: http::HeaderMap::new(), body: body.into() };
+            let reply = Reply {
+                status: http::StatusCode::BAD_REQUEST,
+                headers: http::HeaderMap::new(),
+                body: body.into(),
+                unread: None,
+            };
             assert_eq!(route.corrected("b-1", &reply).as_ref().map(|route| route.url.as_str()), expected);
         }
     }

@@ -49,7 +49,7 @@ impl S3 {
             Err(TransferError::Denied { .. } | TransferError::Server { status: 400, .. })
                 if self.client.dialect.has_s3_errors =>
             {
-                self.read(key, None, 0, 1).await?;
+                self.get(key, None).range(0, 1).await?;
                 request.read().await?
             }
             reply => reply?,
@@ -155,12 +155,12 @@ impl Service for S3 {
         listing::old_versions(&self.client, token).await
     }
 
-    async fn read(&self, key: &str, version: Option<&str>, offset: u64, length: u64) -> Result<Bytes, TransferError> {
+    fn get<'a>(&'a self, key: &'a str, version: Option<&str>) -> Request<'a> {
         let mut request = self.client.request("read", Method::GET, key).encrypted().if_match(version);
         if let Some((name, value)) = self.client.dialect.strict_ranges {
             request = request.header(name, value);
         }
-        request.range(offset, length).await
+        request
     }
 
     async fn fetch(&self, key: &str, version: Option<&str>, most: u64) -> Result<(Object, Bytes), TransferError> {

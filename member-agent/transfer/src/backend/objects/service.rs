@@ -8,7 +8,7 @@ use fluvial_base::archive::{BucketSettings, RestoreTier};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::checksum::{Payload, Receipt};
-use super::client::Client;
+use super::client::{Client, Request};
 use super::multipart;
 use super::types::{Created, Object, Page};
 use crate::TransferError;
@@ -53,8 +53,8 @@ pub(super) trait Service: Send + Sync {
     /// The sizes of the old versions on one page of all versions.
     async fn old_versions(&self, token: &str) -> Result<key_ranges::Page<u64>, TransferError>;
 
-    /// Reads a range that is not empty.
-    async fn read(&self, key: &str, version: Option<&str>, offset: u64, length: u64) -> Result<Bytes, TransferError>;
+    /// The request for an object's contents, to which the caller adds a range.
+    fn get<'a>(&'a self, key: &'a str, version: Option<&str>) -> Request<'a>;
 
     /// Reads a whole object of at most `most` bytes, with its metadata.
     async fn fetch(&self, key: &str, version: Option<&str>, most: u64) -> Result<(Object, Bytes), TransferError>;

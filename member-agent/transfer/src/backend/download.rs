@@ -1,0 +1,91 @@
+//! A range of a file that is handed out in chunks while the rest of it is still arriving.
+
+use bytes::{Bytes, BytesMut};
+use tokio::time::timeout;
+
+use super::http::{REQUEST_LIMIT, innermost};
+use super::signals::{self, Signal};
+
+/// The result of `Reader::download`. The default is a download without any bytes.
+#[derive(Default)]
+pub struct Download {
+    /// The bytes that have arrived and have not been handed out.
+    arrived: Bytes,
+    /// The response that has the rest of the range.
+    response: Option<Box<reqwest::Response>>,
+    /// The memory of a chunk. The next chunk reuses it if the caller has dropped the previous one.
+    buffer: BytesMut,
+}
+
+impl From<Bytes> for Download {
+    fn from(arrived: Bytes) -> Self {
+        Self { arrived, ..Self::default() }
+    }
+}
+
+impl Download {
+    pub(super) fn of(response: Box<reqwest::Response>) -> Self {
+        Self { response: Some(response), ..Self::default() }
+    }
+
+    /// Returns exactly the next `length` bytes, or `None` if the download ends, breaks or stalls before them. The caller
+    /// then gets the rest with `Reader::read`, which retries and reports the cause of a failure.
+    pub async fn next(&mut self, length: usize) -> Option<Bytes> {
+        if self.arrived.len() >= length {
+            return Some(self.arrived.split_to(length));
+        }
+        self.buffer.reserve(length);
+        while self.buffer.len() + self.arrived.len() < length {
+            // The frame is dropped before the next one is received, so that the connection can reuse its memory.
+            self.buffer.extend_from_slice(&std::mem::take(&mut self.arrived));
+            self.arrived = self.receive().await?;
+        }
+        self.buffer.extend_from_slice(&self.arrived.split_to(length - self.buffer.len()));
+        Some(self.buffer.split().freeze())
+    }
+
+    async fn receive(&mut self) -> Option<Bytes> {
+        let why = match timeout(REQUEST_LIMIT, self.response.as_mut()?.chunk()).await {
+            Ok(Ok(frame)) => return frame,
+            // The URL may hold a token.
+            Ok(Err(error)) => innermost(&error.without_url()),
+            Err(_) => "no progress".to_owned(),
+        };
+        tracing::debug!(why, "a download broke off");
+        signals::send(Signal::Failed);
+        *self = Self::default();
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+
+    use futures::{StreamExt as _, stream};
+
+    use super::*;
+
+    /// A download that stalls after these frames. An empty frame stands for a broken connection.
+    fn download(frames: &'static [&'static str]) -> Download {
+        let frames = frames.iter().map(|it| if it.is_empty() { Err(io::Error::other("reset")) } else { Ok(*it) });
+        let body = reqwest::Body::wrap_stream(stream::iter(frames).chain(stream::pending()));
+        Download::of(Box::new(http::Response::new(body).into()))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn chunks_are_whole_wherever_the_frames_end() {
+        for mut download in [
+            download(&["a", "b", "cdefg", "hi"]),
+            download(&["abc", "de", "fghij"]),
+            download(&["abcdefghij", "", "klmnop"]),
+            Download::from(Bytes::from("abcdefghijk")),
+        ] {
+            let mut chunks = Vec::new();
+            while let Some(chunk) = download.next(3).await {
+                chunks.push(chunk);
+            }
+            assert_eq!(chunks, ["abc", "def", "ghi"]);
+        }
+    }
+}
