@@ -111,7 +111,7 @@ fn section<'a>(page: &'a str, title: &str) -> &'a str {
 #[test]
 fn readme_figures_are_those_of_the_benchmarks() {
     let [readme, benchmarks] = ["README.md", "docs/benchmarks.md"].map(|page| prose(&repo_root().join(page)));
-    // The source of each figure, in the README's order: the area, the case (`Case` is the header) and the column.
+    // The source of each figure, in the README's order: the area, the case (`Case` and `Query` are headers) and the column.
     let sources = [
         ("hub", "write-64", 1),
         ("hub", "write-64", 0),
@@ -119,8 +119,8 @@ fn readme_figures_are_those_of_the_benchmarks() {
         ("hub", "write-64-grpc", 2),
         ("hub", "leader-kill", 1),
         ("fleet", "Case", 0),
-        ("catalog", "Case", 3),
-        ("catalog", "indexed-p99", 3),
+        ("catalog", "Query", 0),
+        ("catalog", "indexed-p99", 1),
         ("transfer", "large", 1),
         ("transfer", "large-checked", 2),
         ("transfer", "large", 2),
