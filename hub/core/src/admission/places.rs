@@ -68,7 +68,12 @@ pub(crate) async fn check(
         return Ok(());
     }
     let (grants, namespace) = (load(objects).await?, stored::meta(object, "namespace"));
-    grants.admit(namespace, &needs).map_err(|message| AdmissionError::Forbidden { message })?;
+    let checked = match origin {
+        // A cluster can name any namespace, so its refusal must not list the places that the namespace may use.
+        Origin::Cluster(_) => grants.check(namespace, &needs),
+        _ => grants.admit(namespace, &needs),
+    };
+    checked.map_err(|message| AdmissionError::Forbidden { message })?;
     if declares && !grants.is_open_to(namespace) {
         return Err(AdmissionError::Forbidden { message: format!("{DECLARED_SITE}: leave out `cloud` and `region`") });
     }
