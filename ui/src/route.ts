@@ -21,7 +21,9 @@ function read() {
 }
 
 const route = new Store(read());
-addEventListener('hashchange', () => route.set(read()));
+// `popstate` fires as the address changes. `hashchange` is queued, and input that came before it would reach the
+// previous screen, whose filters would restore the previous address.
+addEventListener('popstate', () => route.set(read()));
 
 export const useRoute = () => useStore(route);
 export const href = (segments: string[], query: Query = {}) => `#/${segments.join('/')}${queryString(query)}`;

@@ -1,5 +1,5 @@
 // What surrounds every screen: navigation, the user, the theme and the state of the connection.
-import { useEffect, useErrorBoundary, useRef, useState } from 'preact/hooks';
+import { useErrorBoundary, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { messageOf } from './format.ts';
 import { json, request } from './hub/api.ts';
 import { hasKinds, loadKinds } from './hub/discovery.ts';
@@ -101,13 +101,14 @@ export function Shell() {
   const screen = segments[0] === 'datasets' ? segments.slice(0, 3).join('/') : address;
 
   const shown = useRef(screen);
-  useEffect(() => {
+  // The focus moves before the screen is painted. Later, it could be taken from a field in which the user is typing.
+  useLayoutEffect(() => {
     if (shown.current === screen) return;
     shown.current = screen;
     main.current?.focus({ preventScroll: true });
     scrollTo(0, 0);
   }, [screen]);
-  useEffect(() => {
+  useLayoutEffect(() => {
     const open = (event: KeyboardEvent) => {
       const isTyping = event.target instanceof Element && event.target.closest('input, textarea, select, dialog');
       if (event.ctrlKey || event.metaKey ? event.key !== 'k' : event.key !== '/' || isTyping) return;

@@ -54,7 +54,7 @@ pageTest('names, descriptions, logs and previews stay text', '', async (page) =>
   await shows(page.locator('pre'), 'inside');
 
   await link(page.getByRole('banner').first(), 'Datasets').click();
-  await page.getByRole('searchbox').fill(`' or 1=1 --`);
+  await page.getByRole('searchbox', { name: 'Dataset, label or file name' }).fill(`' or 1=1 --`);
   await page.getByText('No dataset matches.').waitFor();
   assert.deepEqual(dialogs, []);
 });

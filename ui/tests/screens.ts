@@ -64,6 +64,35 @@ pageTest('the keyboard alone finds a dataset and runs a query', '', async (page)
   await shows(page.getByRole('alert'), /cannot modify datasets/);
 });
 
+pageTest(
+  'what is typed right after a click on a link goes to the new screen',
+  'datasets/default/trips',
+  async (page) => {
+    // A busy browser handles input before its other tasks. This script does both steps in one task, to force that order.
+    const clickAndType = async (section: string, text: string) => {
+      await link(page.getByRole('navigation', { name: 'Sections' }), section).evaluate(
+        async (it: HTMLElement, text) => {
+          it.click();
+          await Promise.resolve();
+          const field = document.querySelector<HTMLInputElement>('main :is([type=search], textarea)');
+          if (!field) throw new Error('the screen has no field');
+          field.focus();
+          field.value = text;
+          field.dispatchEvent(new Event('input'));
+        },
+        text,
+      );
+      await settled(page);
+    };
+    await clickAndType('Datasets', 'til');
+    await page.keyboard.type('es');
+    assert.equal(new URL(page.url()).hash, '#/datasets?q=tiles');
+    await clickAndType('SQL', 'select');
+    await page.keyboard.type(' 1');
+    assert.equal(await page.getByLabel('Statement').inputValue(), 'select 1');
+  },
+);
+
 pageTest('each example has an answer, and statements get the rules of PostgreSQL', 'sql', async (page) => {
   const examples = page.getByLabel('Examples');
   for (const label of (await examples.locator('option').allInnerTexts()).slice(1)) {

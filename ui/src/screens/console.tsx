@@ -1,5 +1,5 @@
 // The SQL console. The statement is in the address, and every statement only reads.
-import { useEffect, useState } from 'preact/hooks';
+import { useLayoutEffect, useState } from 'preact/hooks';
 import { download } from '../download.ts';
 import { bytes, command, csvField, plural } from '../format.ts';
 import { FLEET } from '../hub/kinds.ts';
@@ -164,7 +164,7 @@ export function Console() {
   const { sql = LARGEST } = useRoute().query;
   const [draft, setDraft] = useState(sql);
   const [runs, setRuns] = useState(0);
-  useEffect(() => setDraft(sql), [sql]);
+  useLayoutEffect(() => setDraft(sql), [sql]);
   const run = (event: Event) => {
     event.preventDefault();
     if (draft === sql) setRuns(runs + 1);
