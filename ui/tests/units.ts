@@ -4,10 +4,17 @@ import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { compare, hunks, MAX_EDITS } from '../src/diff.ts';
 import { briefly, csvField, withoutRepeats } from '../src/format.ts';
+import { refusalIn } from '../src/hub/old-messages.ts';
 import { firstRows } from '../src/parquet.ts';
 
 test('saved CSV has no formulas', () => {
   assert.deepEqual(['=SUM("a")', ' @x', '-1.5', 'a=b'].map(csvField), [`"'=SUM(""a"")"`, `"' @x"`, '"-1.5"', '"a=b"']);
+});
+
+test("an older hub's refusal is found in the message of a dry run", () => {
+  const [planned, message] = ['planned only: nothing was copied', 'the source is empty; use --allow-empty'];
+  assert.deepEqual(refusalIn(`${planned}; the real run would stop: ${message}`), { reason: 'SourceEmpty', message });
+  assert.equal(refusalIn(`${planned}; the files could not be listed`), undefined);
 });
 
 test('a preview of Parquet has the values that PyArrow wrote', async () => {

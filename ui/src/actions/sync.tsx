@@ -4,6 +4,7 @@ import { amount, bytes, command, duration, flags, inNamespace, numberIn, place, 
 import { json, lines, pause, request } from '../hub/api.ts';
 import { type DatasetName, FLEET, hasEnded, type Operation } from '../hub/kinds.ts';
 import { ONCE, useLive, useObject } from '../hub/live.ts';
+import { refusalIn } from '../hub/old-messages.ts';
 import { useRight } from '../hub/rights.ts';
 import { contains, ofDataset, text, useSql, where } from '../hub/sql.ts';
 import { Facts, Notice, Problem } from '../parts/basics.tsx';
@@ -49,7 +50,7 @@ async function dryRun(dataset: DatasetName, spec: Spec, signal: AbortSignal, rep
         files,
         storage: spec.to?.storage?.name ?? '',
         message,
-        refusal,
+        refusal: refusal ?? refusalIn(message),
       };
     }
     throw new Error('there is no plan after an hour');
