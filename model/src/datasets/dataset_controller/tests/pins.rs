@@ -83,6 +83,19 @@ fn a_placement_keeps_its_version_when_the_tag_moves() {
 }
 
 #[test]
+fn a_cache_gives_the_reason_why_a_placement_has_no_version() {
+    for (version, reason) in [("3", "NoSuchVersion"), ("1", "VersionGone")] {
+        let mut world = World::tagged();
+        world.move_on("2");
+        world.place_in(&["a"]);
+        world.placements[0].0.spec.version = version.into();
+        let cache = world.plan().cache_locations.remove(0).status.unwrap();
+        let [refused] = &cache.versions[..] else { panic!("{cache:?}") };
+        assert_eq!((refused.phase.as_str(), refused.reason.as_str()), ("Failed", reason));
+    }
+}
+
+#[test]
 fn caches_and_pins_of_a_copy_fall_back_on_the_source() {
     let mut world = World::tagged();
     world.clusters.get_mut("a").unwrap().status.as_mut().unwrap().features = crate::protocol::features::supported();
