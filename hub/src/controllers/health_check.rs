@@ -16,7 +16,7 @@ use fluvial_model::routing::availability::{self, HealthChecker};
 use fluvial_model::routing::route;
 use fluvial_model::storage_check::CheckedCopy;
 use fluvial_model::tenancy::lending;
-use fluvial_model::tenancy::residency::caretakers;
+use fluvial_model::tenancy::residency::maintenance_clusters;
 use fluvial_model::uri::Uri;
 use fluvial_proto::v1::CheckStorage;
 use fluvial_proto::v1::ask::Question;
@@ -138,7 +138,7 @@ async fn relevant_clusters(state: &ViewsState, storage: &Storage) -> Result<BTre
     let mut found: BTreeMap<_, _> = found.into_iter().map(|cluster| (cluster.metadata.name.clone(), cluster)).collect();
     if !is_enough {
         let grants = fluvial_hub_core::grants::load(&state.objects).await?;
-        let able = caretakers(&grants, &Need::Storage(storage.metadata.name.clone()), &found);
+        let able = maintenance_clusters(&grants, &Need::Storage(storage.metadata.name.clone()), &found);
         found.retain(|name, _| *name == storage.spec.cluster || able.contains(name));
     }
     Ok(found)

@@ -10,7 +10,7 @@ mod boundary;
 mod scope;
 
 pub use self::boundary::{Boundary, cancelled};
-pub use self::scope::{Scope, caretakers, record_refusal};
+pub use self::scope::{Scope, maintenance_clusters, record_refusal};
 
 #[cfg(test)]
 pub(crate) mod tests;

@@ -14,7 +14,7 @@ use crate::meta::{Condition, ConditionStatus, set_condition};
 use crate::protocol::desired::{DatasetKey, RepositoryTask, RepositoryWork};
 use crate::protocol::report::{Problem, RepositoryReport};
 use crate::reason::Reason;
-use crate::tenancy::residency::{Scope, caretakers};
+use crate::tenancy::residency::{Scope, maintenance_clusters};
 
 /// The inputs for reconciling a repository.
 #[derive(Debug, Clone, Copy)]
@@ -58,7 +58,7 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
     let Some((request, task)) = next_task(inputs, &status) else { return Plan { status, assignment: None } };
     let chosen = match repository.spec.cluster.as_str() {
         "" => {
-            let mut able = caretakers(
+            let mut able = maintenance_clusters(
                 &inputs.registry.grants,
                 &Need::Repository(repository.metadata.name.clone()),
                 inputs.clusters,

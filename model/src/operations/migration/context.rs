@@ -363,7 +363,7 @@ impl<'a> State<'a> {
     }
 
     /// Records why the run that a dry run has planned would stop. Returns the clause that says so in the message.
-    pub(super) fn record_refusal(&mut self, reason: Reason, message: String) -> String {
+    pub(super) fn record_dry_run_refusal(&mut self, reason: Reason, message: String) -> String {
         let clause = format!("; the real run would stop: {message}");
         self.status.refusal = Some(DryRunRefusal { reason, message });
         clause

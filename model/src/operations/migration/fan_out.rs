@@ -214,7 +214,7 @@ impl Round<'_> {
         if operation.spec.common.dry_run {
             let mut message = "planned only: nothing was copied".to_owned();
             if let Some(why) = refusal {
-                message += &self.state.record_refusal(Reason::OverBudget, why);
+                message += &self.state.record_dry_run_refusal(Reason::OverBudget, why);
             }
             return Err(match summary::message(self.targets.iter().filter(|target| has_failed(target))) {
                 failures if failures.is_empty() => {

@@ -220,7 +220,7 @@ fn finish_dry_run(
         message += &format!("; the files could not be listed: {why}");
     }
     if let Some((reason, why)) = refusal {
-        message += &state.record_refusal(reason, why);
+        message += &state.record_dry_run_refusal(reason, why);
     } else if let (Task::Mirror { .. }, Some(changes)) = (&request.task, &estimate) {
         let failed = state.status.operation.report.as_ref().map_or(0, |report| report.failed);
         message += &rules::plan_remarks(changes, failed);

@@ -97,7 +97,7 @@ pub fn record_refusal(status: &mut OperationStatus, why: &str, now: Timestamp) {
 /// The clusters that may receive the credentials of a Storage or a repository in order to maintain it. These are the
 /// clusters that are granted to the largest number of the namespaces that may use the place.
 #[must_use]
-pub fn caretakers<T>(grants: &Grants, place: &Need, clusters: &BTreeMap<String, T>) -> BTreeSet<String> {
+pub fn maintenance_clusters<T>(grants: &Grants, place: &Need, clusters: &BTreeMap<String, T>) -> BTreeSet<String> {
     let users: Vec<&String> =
         grants.namespaces.keys().filter(|it| !grants.is_open() && grants.allows(it, place)).collect();
     let count = |cluster: &String| users.iter().filter(|namespace| grants.allows_cluster(namespace, cluster)).count();

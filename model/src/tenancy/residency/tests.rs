@@ -157,7 +157,7 @@ fn an_administrators_placement_does_not_spread_when_the_last_grant_goes() {
 
 #[test]
 fn a_store_is_looked_after_from_the_clusters_of_its_namespaces() {
-    let of = |name: &str| Vec::from_iter(caretakers(&grants(), &Need::Storage(name.to_owned()), &clusters()));
+    let of = |name: &str| Vec::from_iter(maintenance_clusters(&grants(), &Need::Storage(name.to_owned()), &clusters()));
     assert_eq!(of("two"), ["eu", "eu2"]);
     assert_eq!(of("unused").len(), 4);
 }
