@@ -17,7 +17,7 @@ use crate::backend::{Attributes, Tag, Written};
 use crate::flow::{Load, Step};
 use crate::hashing::digest::{merge, part_value};
 use crate::kept::Method;
-use crate::records::journal::{Done, DonePart, Upload};
+use crate::records::journal::{DonePart, Upload};
 use crate::records::listing::Listed;
 
 impl Shared {
@@ -248,9 +248,7 @@ impl Shared {
         let put = deliver(&self.meter, || self.target.put_part(&row.path, upload, number, offset, data.clone()));
         let receipt = slot.run(Step::Target, self.spool.during((row, offset, &data), put)).await?;
         drop((data, slot));
-        let part = DonePart { path: row.path.clone(), number, value, receipt };
-        self.flow.time(Step::Record, self.recorder.record(Done::Part(part.clone()))).await?;
-        Ok(part)
+        self.record_part(part, value, receipt).await
     }
 
     /// Whether a part read back from the target has the source's hash.

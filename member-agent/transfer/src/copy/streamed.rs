@@ -50,6 +50,16 @@ impl Shared {
         let (values, mut receipts): (Vec<_>, Vec<_>) = chunks.map(|chunk| (chunk.value, chunk.receipt)).unzip();
         // A local file gives the same receipt for every write.
         let (value, receipt) = (subtree(part.length, CHUNK, &values), receipts.pop().unwrap_or_default());
+        self.record_part(part, value, receipt).await
+    }
+
+    /// Records a written part in the journal, and returns once the part and its record are durable.
+    pub(super) async fn record_part(
+        &self,
+        part: Part<'_>,
+        value: ChainingValue,
+        receipt: String,
+    ) -> Result<DonePart, FileError> {
         let done = DonePart { path: part.row.path.clone(), number: part.number, value, receipt };
         self.flow.time(Step::Record, self.recorder.record(Done::Part(done.clone()))).await?;
         Ok(done)
