@@ -162,7 +162,8 @@ fn listings_are_in_key_order_for_every_prefix_delimiter_and_page_size() {
     for prefix in ["", "set", "set/", "set/a", "set/a/", "set/a-b", "set/a/y", "set/b", "set/b/", "none/", "/"] {
         for delimiter in ["", "/", "-"] {
             let entry = |key: &String| {
-                let at = key.strip_prefix(prefix)?.find(delimiter).filter(|_| !delimiter.is_empty());
+                let rest = key.strip_prefix(prefix)?;
+                let at = if delimiter.is_empty() { None } else { rest.find(delimiter) };
                 Some(key[..at.map_or(key.len(), |at| prefix.len() + at + 1)].to_owned())
             };
             let expected = Vec::from_iter(keys.iter().filter_map(entry).collect::<BTreeSet<_>>());

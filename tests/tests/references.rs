@@ -32,9 +32,9 @@ fn describe_command(words: &[&str], page: &mut String) {
     // Each entry on one line, without the options that every command has.
     let mut entries: Vec<String> = Vec::new();
     for line in usage.lines().map(str::trim_end) {
-        match entries.last_mut().filter(|_| line.starts_with("          ")) {
-            Some(entry) => write!(entry, " {}", line.trim_start()).unwrap(),
-            None => entries.push(line.to_owned()),
+        match entries.last_mut() {
+            Some(entry) if line.starts_with("          ") => write!(entry, " {}", line.trim_start()).unwrap(),
+            _ => entries.push(line.to_owned()),
         }
     }
     let is_common =

@@ -18,7 +18,9 @@ fn join(fleet: &Federation, machine: &str, token: &str, name: &str, timeout: &st
     let data_dir = fleet.member_dir(machine);
     let mut words = vec!["member", "join", "--hub", &fleet.urls[0], "--token", token, "--timeout", timeout];
     words.extend(["--data-dir", data_dir.to_str().unwrap()]);
-    words.extend(["--cluster", name].iter().filter(|_| !name.is_empty()));
+    if !name.is_empty() {
+        words.extend(["--cluster", name]);
+    }
     fleet.api.fluvial(&words)
 }
 

@@ -51,8 +51,10 @@ impl Gate {
         if machine == STRANGER {
             return Verdict::Deny;
         }
-        let path = request.uri.path().split_once("/files/").filter(|_| request.method == "PUT");
-        let Some((_, name)) = path else { return Verdict::Pass };
+        if request.method != "PUT" {
+            return Verdict::Pass;
+        }
+        let Some((_, name)) = request.uri.path().split_once("/files/") else { return Verdict::Pass };
         let is_part = request.uri.query().is_some_and(|query| query.contains("partNumber="));
         let write = Write { machine: machine.clone(), path: format!("files/{name}"), is_part };
         self.arrived.insert(write.clone());

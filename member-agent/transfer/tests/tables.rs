@@ -73,7 +73,7 @@ impl Lake {
 
     fn job(&self) -> CopyJob {
         let [source, target] = ["source", "mirror"].map(|name| local(&self.bench.path(name)));
-        let last = self.last.lock().unwrap().clone().filter(|_| self.is_incremental);
+        let last = if self.is_incremental { self.last.lock().unwrap().clone() } else { None };
         CopyJob { keeps_listings: self.is_incremental, ..mirror(&source, &target, last.as_ref()) }
     }
 

@@ -142,7 +142,9 @@ fn known_bugs_are_found() {
         || known.next().map(|(bug, seed)| with(bug, seed)),
         |options, report| {
             println!("{:?}, seed {}: {:?}", options.bug, options.seed, report.fault);
-            missed.extend(options.bug.filter(|_| report.fault.is_none()));
+            if report.fault.is_none() {
+                missed.extend(options.bug);
+            }
             true
         },
     );

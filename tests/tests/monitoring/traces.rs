@@ -28,11 +28,11 @@ fn collector() -> (String, Arc<Mutex<Vec<Value>>>) {
                 vec![0; head.iter().find_map(|line| line.strip_prefix("content-length: ")).unwrap().parse().unwrap()];
             stream.read_exact(&mut body).unwrap();
             let batch = &serde_json::from_slice::<Value>(&body).unwrap()["resourceSpans"][0];
-            for mut span in
-                batch["scopeSpans"][0]["spans"].as_array().unwrap().clone().into_iter().filter(|_| number > 0)
-            {
-                span["service"] = batch["resource"]["attributes"][0]["value"]["stringValue"].clone();
-                received.lock().unwrap().push(span);
+            if number > 0 {
+                for mut span in batch["scopeSpans"][0]["spans"].as_array().unwrap().clone() {
+                    span["service"] = batch["resource"]["attributes"][0]["value"]["stringValue"].clone();
+                    received.lock().unwrap().push(span);
+                }
             }
             let status = if number == 0 { "503 Service Unavailable" } else { "200 OK" };
             write!(stream.get_mut(), "HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: 2\r\n\r\n{{}}")

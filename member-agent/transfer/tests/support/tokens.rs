@@ -102,7 +102,10 @@ impl Tokens {
         let get = |name: &str| asked.get(name).map_or("", String::as_str);
         let (end, keys) = (jiff::Timestamp::now() + self.life, self.state().keys.clone());
         let (id, secret) = keys.clone().unwrap_or(("ASIAISSUED".to_owned(), "hidden-key".to_owned()));
-        let session = |service| Some(self.issue(service)).filter(|_| keys.is_none()).unwrap_or_default();
+        let session = |service| {
+            let token = self.issue(service);
+            if keys.is_none() { token } else { String::new() }
+        };
         let aws = |service| json!({ "Code": "Success", "AccessKeyId": id, "SecretAccessKey": secret, "Token": session(service), "Expiration": end });
         let alibaba = |service| {
             let token = self.issue(service);

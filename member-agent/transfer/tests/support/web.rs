@@ -110,7 +110,7 @@ fn answer(mut stream: impl Read + Write, folder: &Path, capabilities: ServerCapa
             if capabilities.etags {
                 head.push(format!("etag: {etag}"));
             }
-            let range = header("range").filter(|_| capabilities.ranges);
+            let range = if capabilities.ranges { header("range") } else { None };
             let range = range.and_then(|range| {
                 range.strip_prefix("bytes=")?.split_once('-').map(|(a, b)| (a.to_owned(), b.to_owned()))
             });

@@ -75,7 +75,9 @@ impl<'a> Deployment<'a> {
 
     pub(super) fn create_dataset(&self, source: &Place<'_>, flags: &[&str]) -> Result<()> {
         let mut arguments = source.arguments();
-        arguments.extend(self.settings.source_options().filter(|_| !matches!(source, Place::Folder(_))));
+        if !matches!(source, Place::Folder(_)) {
+            arguments.extend(self.settings.source_options());
+        }
         self.fluvial(&[&["dataset", "create", DATASET], flags, &["--mount"]].concat(), &arguments)
     }
 

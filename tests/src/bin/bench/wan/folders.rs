@@ -32,9 +32,12 @@ pub(super) fn first(run: &mut Run<'_>, workload: Workload) -> Result<()> {
         results.add(OURS, ours.first_copy(&source)?, Served::default());
         drop(ours);
         workload.compare(&source, &target)?;
+        if run.settings.no_peers {
+            continue;
+        }
         let tuned = ["--transfers=16", "--ignore-checksum", "--no-update-dir-modtime"];
         let settings = [("rclone", &[][..]), ("rclone, tuned", &tuned[..])];
-        for (name, flags) in settings.into_iter().filter(|_| !run.settings.no_peers) {
+        for (name, flags) in settings {
             target.clear()?;
             let mut rclone = Peer::Rclone.command("sync", &[&source, &target])?;
             rclone.args(flags);
