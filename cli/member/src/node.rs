@@ -260,9 +260,11 @@ async fn run_download(pod: PodConfig, folder: &Path, paths: &[String]) -> Result
         downloaded = download => downloaded?,
         () = shutdown_signal()? => bail!("the download was stopped before it was complete"),
     };
-    let (size, by_digest) = (output::bytes(bytes), files - without_digest);
+    let size = output::bytes(bytes);
+    let by_digest = files - without_digest;
+    let files = output::count(files, "file", "files");
     output::print(&format!(
-        "downloaded {files} files ({size}) of version {root}: {by_digest} verified by digest, {without_digest} by size and time"
+        "downloaded {files} ({size}) of version {root}: {by_digest} verified by digest, {without_digest} by size and time"
     ))
 }
 

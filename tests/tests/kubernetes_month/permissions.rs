@@ -26,12 +26,12 @@ fn restricted(name: &str, claim: &str, user: u32) -> Value {
     pod
 }
 
-/// Runs a pod to its end, and returns its output.
+/// Runs a pod to its end, and returns the output of its main container.
 fn output_of(bed: &Installation, pod: &Value) -> String {
     let name = pod["metadata"]["name"].as_str().unwrap();
     bed.cluster.create(&pod.to_string()).unwrap();
     bed.cluster.wait_long(LONG, "pod", name, "/status/phase", |phase| phase == "Succeeded" || phase == "Failed");
-    bed.cluster.kubectl(&["logs", name, "--all-containers"]).unwrap()
+    bed.cluster.kubectl(&["logs", name, "--container=main"]).unwrap()
 }
 
 /// Makes `private/file` in a node's folder, which only user 1000 and group 2000 may read.
@@ -73,9 +73,12 @@ pub fn a_pod_without_privileges_downloads_its_dataset(bed: &Installation) {
     promised("kubernetes/download");
     let mut pod = restricted("downloads", "own", 3000);
     pod["metadata"]["annotations"] = json!({ "fluvial.io/download": "true" });
-    let output = output_of(bed, &pod);
-    assert!(output.contains("downloaded 1 files") && output.ends_with("private text"), "{output}");
-    let volumes = bed.cluster.get("pod", "downloads").unwrap()["spec"]["volumes"].to_string();
+    assert_eq!(output_of(bed, &pod), "private text");
+    let spec = bed.cluster.get("pod", "downloads").unwrap()["spec"].take();
+    let downloader = spec["initContainers"][0]["name"].as_str().unwrap();
+    let log = bed.cluster.kubectl(&["logs", "downloads", "--container", downloader]).unwrap();
+    assert!(log.contains("downloaded 1 file ("), "{log}");
+    let volumes = spec["volumes"].to_string();
     assert!(!volumes.contains("persistentVolumeClaim"), "{volumes}");
 }
 
