@@ -7,6 +7,7 @@
 //! API server can call webhooks in pods. Deliberately absent: registries; load images with [`Node::import`].
 
 mod audit;
+mod balancer;
 mod certificates;
 mod cluster;
 mod command;
@@ -18,12 +19,14 @@ mod member;
 mod node;
 pub mod privileges;
 pub mod reader;
+mod site;
 
 pub use self::cluster::Cluster;
 pub use self::image::{BUSYBOX, Image};
 pub use self::installation::{IMAGE, Installation, image_of, load_fluvial};
 pub use self::member::{Member, deployed};
 pub use self::node::Node;
+pub use self::site::Site;
 
 /// Flags that limit the API server's in-flight requests, so that it rejects the excess with 429.
 pub const SCARCE: [(&str, &str); 2] = [("max-requests-inflight", "8"), ("max-mutating-requests-inflight", "4")];

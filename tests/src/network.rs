@@ -11,6 +11,8 @@ use crate::output::stdout_of;
 
 /// The modulus that maps pids to network ids.
 const PROCESSES: u32 = 64 * 256;
+/// The machine number that is reserved for a network's public address.
+const PUBLIC: usize = 249;
 /// Networks that this process has made.
 static MADE: AtomicU32 = AtomicU32::new(0);
 
@@ -92,6 +94,25 @@ impl Network {
             ip(&format!("-n {space} addr add {own} peer {peer} dev wan"));
             ip(&format!("-n {space} link set wan up"));
         }
+    }
+
+    /// Gives `machine` of this network and of `other` their [public addresses](Self::public_address), and links the two
+    /// machines. Each gets a route to the other's public address, and to nothing else in that network.
+    #[track_caller]
+    pub fn connect_public_addresses(&self, other: &Self, machine: usize) {
+        ip(&format!("-n {} link add wan type veth peer name wan netns {}", self.space(machine), other.space(machine)));
+        for (own, peer) in [(self, other), (other, self)] {
+            let space = own.space(machine);
+            ip(&format!("-n {space} addr add {} peer {} dev wan", own.public_address(), peer.public_address()));
+            ip(&format!("-n {space} link set wan up"));
+            // On this interface, the test reaches the address too.
+            ip(&format!("-n {space} addr add {} dev eth0", own.public_address()));
+        }
+    }
+
+    /// The only address that another network can reach, after [`Self::connect_public_addresses`].
+    pub fn public_address(&self) -> String {
+        self.address(PUBLIC)
     }
 
     fn bridge(&self) -> String {

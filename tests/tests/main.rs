@@ -93,6 +93,7 @@ mod suites;
 mod sync;
 mod table_readers;
 mod three_clouds;
+mod two_clusters;
 mod upgrade;
 mod usage;
 mod volumes;

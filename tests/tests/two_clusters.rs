@@ -1,0 +1,54 @@
+//! Two Kubernetes clusters that reach only each other's load balancers, set up by the commands of the guide "Use a
+//! dataset in another cluster".
+//!
+//! The clusters are expensive, so one pair serves all steps. No step depends on another, and a failed step does not stop
+//! the rest. `FLUVIAL_STEPS=claim,tag` runs only the named steps.
+
+mod fleet;
+mod placements;
+mod routes;
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Instant;
+
+use self::fleet::Fleet;
+
+type Step = (&'static str, fn(&Fleet));
+
+const STEPS: &[Step] = &[
+    ("network", routes::the_clusters_reach_only_each_others_load_balancers),
+    ("claim", placements::a_pod_in_b_reads_a_claim_of_a),
+    ("bucket", placements::a_pod_in_b_reads_a_private_bucket_of_a),
+    ("tag", placements::a_tag_in_b_keeps_its_files_when_the_claim_changes),
+    ("sync", routes::a_claim_of_a_is_synced_to_a_private_bucket_of_b),
+    // This step changes the charts' values, so it comes last.
+    ("direct", routes::an_exposed_agent_is_read_without_the_hub),
+];
+
+fn chosen_steps() -> Vec<Step> {
+    let Ok(names) = std::env::var("FLUVIAL_STEPS") else { return STEPS.to_vec() };
+    let known: Vec<&str> = STEPS.iter().map(|step| step.0).collect();
+    let find = |name| {
+        let step = STEPS.iter().find(|step| step.0 == name);
+        *step.unwrap_or_else(|| panic!("FLUVIAL_STEPS names {name:?}, which is not one of {known:?}"))
+    };
+    names.split(',').map(find).collect()
+}
+
+#[test]
+fn a_teams_datasets_in_one_cluster_are_usable_in_the_other() {
+    let steps = chosen_steps();
+    let fleet = Fleet::start();
+    let mut failed = Vec::new();
+    for (name, step) in steps {
+        let started = Instant::now();
+        if catch_unwind(AssertUnwindSafe(|| step(&fleet))).is_ok() {
+            eprintln!("step {name} passed in {:.0?}", started.elapsed());
+        } else {
+            eprintln!("step {name} failed after {:.0?}", started.elapsed());
+            fleet.print_state();
+            failed.push(name);
+        }
+    }
+    assert!(failed.is_empty(), "these steps failed: {failed:?}");
+}
