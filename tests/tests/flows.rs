@@ -318,3 +318,32 @@ fn migrations_queue_for_link_slots_and_pause_outside_its_windows() {
     let order = api.query("select name from operations order by started_at").unwrap();
     assert_eq!(order, json!([{ "name": "first" }, { "name": "third" }, { "name": "second" }]));
 }
+
+#[test]
+fn a_flow_runs_in_the_namespace_of_its_manifest() {
+    let federation = Federation::start(1, &[]);
+    let api = &federation.api;
+    api.fluvial(&["namespace", "create", "vision"]).unwrap();
+    let file = federation.folder().join("flow.yaml");
+    for (own, options, expected, is_warned) in [
+        ("vision", &[][..], "vision", false),
+        ("vision", &["--namespace=vision"], "vision", false),
+        ("vision", &["--namespace=default"], "default", true),
+        ("", &["--namespace=vision"], "vision", false),
+        ("", &[], "default", false),
+    ] {
+        let flow = json!({
+            "apiVersion": "fluvial.io/v1alpha1", "kind": "DataFlow", "metadata": { "name": "load", "namespace": own },
+            "spec": { "steps": [{ "name": "load", "kind": "DataLoad", "spec": { "dataset": { "name": "photos" } } }] },
+        });
+        std::fs::write(&file, flow.to_string()).unwrap();
+
+        let output =
+            api.command().args(["flow", "run", "-o", "json", "--file"]).arg(&file).args(options).output().unwrap();
+
+        let warnings = String::from_utf8_lossy(&output.stderr);
+        let created: Value = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{warnings}"));
+        assert_eq!(created["metadata"]["namespace"], expected, "{own:?} {options:?}");
+        assert_eq!(warnings.contains("does not match --namespace"), is_warned, "{own:?} {options:?}: {warnings}");
+    }
+}

@@ -72,10 +72,7 @@ pub(super) struct Document<'a> {
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
     let found = load(&arguments.files, "apply")?;
     let client = client::connect(kubeconfig).await?;
-    if let Some(namespace) = &arguments.namespace.namespace {
-        warn_of_other_namespaces(&found, namespace);
-    }
-    apply(&client, arguments.namespace.of(&client), found, arguments.dry_run, output::print).await
+    apply(&client, &arguments.namespace, found, arguments.dry_run, output::print).await
 }
 
 /// Loads the documents of all files, and fails if there are none. `verb` names the command in that error.
@@ -105,11 +102,15 @@ fn warn_of_other_namespaces(found: &[Loaded], namespace: &str) {
 /// Applies documents, each given with its position for errors, and reports one line for each.
 pub(crate) async fn apply(
     client: &Client,
-    namespace: &str,
+    namespace: &Namespace,
     found: Vec<Loaded>,
     dry_run: bool,
     report: fn(&str) -> Result<()>,
 ) -> Result<()> {
+    if let Some(chosen) = &namespace.namespace {
+        warn_of_other_namespaces(&found, chosen);
+    }
+    let namespace = namespace.of(client);
     let kinds = Kinds::discover(client).await?;
     let found =
         found.into_iter().map(|loaded| parse_document(&kinds, namespace, loaded)).collect::<Result<Vec<_>>>()?;

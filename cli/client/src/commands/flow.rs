@@ -61,8 +61,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     let client = client::connect(kubeconfig).await?;
     match command {
         Command::Run { file, parameters, dry_run, start } => {
-            let namespace = in_path("namespace", start.namespace.of(&client))?.to_owned();
             let FlowFile { mut flow, others } = read(&file)?;
+            let namespace = in_path("namespace", namespace_of(&flow, &start.namespace, &client))?.to_owned();
             for (name, value) in parameters {
                 let Some(known) = flow.spec.parameters.get_mut(&name) else {
                     let known: Vec<&str> = flow.spec.parameters.keys().map(String::as_str).collect();
@@ -77,7 +77,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
                     eprintln!("{line}");
                     Ok(())
                 };
-                apply::apply(&client, &namespace, others, flow.spec.common.dry_run, report).await?;
+                apply::apply(&client, &start.namespace, others, flow.spec.common.dry_run, report).await?;
             }
             flow.spec.common.priority = start.priority.or(flow.spec.common.priority);
             flow.metadata.namespace.clone_from(&namespace);
@@ -102,6 +102,23 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             }
             operation::wait(&client, (&DataFlow::INFO, namespace, &name), timeout, output::Form::Table).await
         }
+    }
+}
+
+/// The namespace in which a flow runs. `--namespace` overrides the manifest, as `--name` and `--priority` do.
+fn namespace_of<'a>(flow: &'a DataFlow, option: &'a Namespace, client: &'a Client) -> &'a str {
+    let own = flow.metadata.namespace.as_str();
+    match option.namespace.as_deref() {
+        _ if own.is_empty() => option.of(client),
+        Some(chosen) if chosen != own => {
+            let own = output::plain(own);
+            eprintln!(
+                "warning: the flow's namespace \"{own}\" does not match --namespace {chosen}, and it runs in \
+                 \"{chosen}\": leave out the option to run it in \"{own}\""
+            );
+            chosen
+        }
+        _ => own,
     }
 }
 
