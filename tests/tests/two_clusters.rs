@@ -5,6 +5,7 @@
 //! the rest. `FLUVIAL_STEPS=claim,tag` runs only the named steps.
 
 mod fleet;
+mod grants;
 mod placements;
 mod routes;
 
@@ -21,6 +22,7 @@ const STEPS: &[Step] = &[
     ("bucket", placements::a_pod_in_b_reads_a_private_bucket_of_a),
     ("tag", placements::a_tag_in_b_keeps_its_files_when_the_claim_changes),
     ("sync", routes::a_claim_of_a_is_synced_to_a_private_bucket_of_b),
+    ("grant", grants::a_migration_waits_for_its_storage_and_one_grant),
     // This step changes the charts' values, so it comes last.
     ("direct", routes::an_exposed_agent_is_read_without_the_hub),
 ];

@@ -80,6 +80,9 @@ pub enum AdmissionError {
     /// A rule forbids the write.
     #[error("{message}")]
     Forbidden { message: String },
+    /// The object uses a place that an administrator has not granted or shared.
+    #[error("{message}")]
+    NotGranted { message: String },
     #[error("there is no namespace {0}")]
     NoNamespace(String),
     /// The object conflicts with another object, such as a running migration. A later attempt may succeed.
@@ -100,7 +103,11 @@ impl AdmissionError {
     #[must_use]
     pub const fn is_final(&self) -> bool {
         match self {
-            Self::Invalid(_) | Self::Forbidden { .. } | Self::NoNamespace(_) | Self::Decode(_) => true,
+            Self::Invalid(_)
+            | Self::Forbidden { .. }
+            | Self::NotGranted { .. }
+            | Self::NoNamespace(_)
+            | Self::Decode(_) => true,
             Self::Conflict { .. } | Self::OverQuota { .. } | Self::Objects(_) | Self::Store(_) => false,
         }
     }
@@ -113,9 +120,9 @@ pub fn is<R: Resource>(info: &KindInfo) -> bool {
 pub fn refused(subject: Subject, error: AdmissionError) -> ApiError {
     match error {
         AdmissionError::Invalid(errors) => ApiError::Invalid { subject, errors },
-        AdmissionError::Forbidden { message } | AdmissionError::OverQuota { message } => {
-            ApiError::Forbidden { subject: Some(subject), message }
-        }
+        AdmissionError::Forbidden { message }
+        | AdmissionError::NotGranted { message }
+        | AdmissionError::OverQuota { message } => ApiError::Forbidden { subject: Some(subject), message },
         AdmissionError::NoNamespace(name) => ApiError::NotFound(Subject::new(&Namespace::INFO, &name)),
         AdmissionError::Conflict { message } => ApiError::Conflict { subject, message },
         AdmissionError::Objects(error) => error.into(),

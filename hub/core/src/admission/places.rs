@@ -73,7 +73,7 @@ pub(crate) async fn check(
         Origin::Cluster(_) => grants.check(namespace, &needs),
         _ => grants.admit(namespace, &needs),
     };
-    checked.map_err(|message| AdmissionError::Forbidden { message })?;
+    checked.map_err(|message| AdmissionError::NotGranted { message })?;
     if declares && !grants.is_open_to(namespace) {
         return Err(AdmissionError::Forbidden { message: format!("{DECLARED_SITE}: leave out `cloud` and `region`") });
     }

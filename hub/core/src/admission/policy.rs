@@ -4,6 +4,7 @@
 //! Invariant: a rule checks only what a write adds, so an operation that would no longer be admitted can still be
 //! paused and cancelled.
 
+use fluvial_kinds::grants::{self, Need, OPEN};
 use fluvial_kinds::kinds::{BackupRepository, DataBackup, DataLoad, DataMigrate, Dataset, Storage};
 use fluvial_kinds::registration::operation::{HubOperation, Target};
 use fluvial_kinds::registration::{SHARED_WITH, cluster_of, is_shared_with};
@@ -12,9 +13,10 @@ use fluvial_raft::Consistency;
 use serde_json::Value;
 
 use super::common::{AdmissionError, Origin, is};
+use crate::grants::load_all;
 use crate::objects::Objects;
 
-/// Fails with [`AdmissionError::Forbidden`] if a rule forbids the operation.
+/// Fails with [`AdmissionError::Forbidden`] or [`AdmissionError::NotGranted`] if a rule forbids the operation.
 pub(super) async fn check(
     objects: &Objects,
     info: &KindInfo,
@@ -45,7 +47,8 @@ const fn forbidden(message: String) -> AdmissionError {
     AdmissionError::Forbidden { message }
 }
 
-/// A cluster copies only its own datasets, and only to targets that it owns or that are shared with it.
+/// A cluster copies only its own datasets, and only to targets that it owns, that are shared with it, or that are
+/// granted to the namespace together with the cluster.
 async fn permit<O: HubOperation>(
     objects: &Objects,
     cluster: &str,
@@ -67,23 +70,42 @@ async fn permit<O: HubOperation>(
         )));
     }
     for target in targets {
-        let (kind, name, found) = match target {
+        let (kind, name, need, found) = match target {
             Target::Storage(name) => {
                 let found = objects.get::<Storage>("", name, Consistency::Linearizable).await?;
-                (Storage::INFO.kind, name, found.map(|it| (it.object.spec.cluster, it.object.metadata)))
+                (
+                    Storage::INFO.kind,
+                    name,
+                    Need::Storage(name.to_owned()),
+                    found.map(|it| (it.object.spec.cluster, it.object.metadata)),
+                )
             }
             Target::Repository(name) => {
                 let found = objects.get::<BackupRepository>("", name, Consistency::Linearizable).await?;
-                (BackupRepository::INFO.kind, name, found.map(|it| (it.object.spec.cluster, it.object.metadata)))
+                (
+                    BackupRepository::INFO.kind,
+                    name,
+                    Need::Repository(name.to_owned()),
+                    found.map(|it| (it.object.spec.cluster, it.object.metadata)),
+                )
             }
             Target::Outside => continue,
         };
-        if !found.is_some_and(|(owner, metadata)| owner == cluster || is_shared_with(&metadata, cluster)) {
+        let needs = [Need::Cluster(cluster.to_owned()), need];
+        let is_permitted = match found {
+            None => false,
+            Some((owner, metadata)) if owner == cluster || is_shared_with(&metadata, cluster) => true,
+            // `open` does not count: nobody chose it for this cluster, which can name any namespace.
+            Some(_) => load_all(objects, Consistency::Stale).await?.without(OPEN).missing(namespace, &needs).is_empty(),
+        };
+        if !is_permitted {
             // Do not reveal whether the target exists.
-            return Err(forbidden(format!(
-                "the hub has no {kind} \"{name}\" that this cluster may use: the annotation {SHARED_WITH} names the \
-                 clusters it is shared with"
-            )));
+            let message = format!(
+                "the hub has no {kind} \"{name}\" that this cluster may use: if it exists, an administrator can run \
+                 `{}`, or name the cluster in its annotation {SHARED_WITH}",
+                grants::command(namespace, &needs)
+            );
+            return Err(AdmissionError::NotGranted { message });
         }
     }
     Ok(())

@@ -14,7 +14,7 @@ use futures::future::BoxFuture;
 use serde_json::Value;
 
 use super::{Registrar, no_json};
-use crate::admission::{self, Admitted, Origin, refused};
+use crate::admission::{self, AdmissionError, Admitted, Origin, refused};
 use crate::clock::begin;
 use crate::delete::{Deletion, Preconditions, delete_object};
 use crate::objects::Stored;
@@ -82,7 +82,14 @@ impl Registrar<'_> {
         let mut object = operation.to_value().map_err(no_json)?;
         let old = old.map(O::to_value).transpose().map_err(no_json)?;
         let admitted = admission::admit(self.objects, &kind, &mut object, old.as_ref(), origin).await;
-        let admitted = admitted.map_err(|error| refused(Subject::new(&O::INFO, &operation.meta().name), error))?;
+        let admitted = admitted.map_err(|error| match error {
+            // The cluster has already accepted the object, and a final refusal would end it for good. It waits instead
+            // for what can change without an edit of the operation.
+            AdmissionError::NotGranted { message } | AdmissionError::OverQuota { message } => {
+                ApiError::NotNow { message }
+            }
+            error => refused(Subject::new(&O::INFO, &operation.meta().name), error),
+        })?;
         Ok((O::from_value(&object).map_err(|error| ApiError::BadRequest(error.to_string()))?, admitted))
     }
 

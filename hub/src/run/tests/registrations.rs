@@ -274,7 +274,8 @@ async fn cluster_migrates_only_its_own_datasets_to_permitted_targets() {
     for nowhere in ["closed", "none"] {
         let refused = alpha.operate(&migration(nowhere)).await.unwrap_err();
         assert!(
-            refused.message().contains(&format!("no Storage \"{nowhere}\" that this cluster may use")),
+            refused.code() == Code::Aborted
+                && refused.message().contains(&format!("no Storage \"{nowhere}\" that this cluster may use")),
             "{refused}"
         );
     }
