@@ -11,9 +11,11 @@
 
 pub mod accept;
 mod connection;
+mod dialled;
 mod handler;
 pub mod reverse;
+pub mod splice;
 pub mod unauthenticated;
 
 pub use self::accept::{RunningServer, serve};
-pub use self::handler::{Answer, Authenticator, Limits, Peer, RequestHandler};
+pub use self::handler::{Answer, Authenticator, Limits, Peer, RequestHandler, Splice};

@@ -92,6 +92,13 @@ impl Reloadable {
     pub fn client_config(&self) -> Arc<ClientConfig> {
         self.current.load().client.clone()
     }
+
+    /// Like [`Self::client_config`], for a connection that speaks the protocol `alpn`.
+    pub fn client_config_for(&self, alpn: &[u8]) -> Arc<ClientConfig> {
+        let mut config = self.client_config();
+        Arc::make_mut(&mut config).alpn_protocols = vec![alpn.to_vec()];
+        config
+    }
 }
 
 fn build(bundle: Bundle, client_alpn: &[&[u8]], renews: Option<&TrustDomain>) -> Result<Current, Error> {

@@ -32,6 +32,8 @@ use crate::revocation::DenyList;
 pub const ALPN_H2: &[u8] = b"h2";
 /// ALPN of a reverse connection: HTTP/2 with the accepting side as the client ([`crate::listen::reverse`]).
 pub const ALPN_REVERSE: &[u8] = b"fluvial-reverse";
+/// ALPN of a connection that a hub splices with another ([`crate::listen::splice`]).
+pub const ALPN_SPLICE: &[u8] = b"fluvial-splice";
 /// ALPN of HTTP/1.1: browsers and scripts.
 pub const ALPN_HTTP1: &[u8] = b"http/1.1";
 
@@ -87,7 +89,7 @@ pub(crate) fn server_config_with(bundle: &Bundle, renews: Option<&TrustDomain>) 
         .with_client_cert_verifier(verifier)
         .with_single_cert(bundle.chain().to_vec(), bundle.key())
         .map_err(Error::Credentials)?;
-    config.alpn_protocols = protocols(&[ALPN_H2, ALPN_HTTP1, ALPN_REVERSE]);
+    config.alpn_protocols = protocols(&[ALPN_H2, ALPN_HTTP1, ALPN_REVERSE, ALPN_SPLICE]);
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Ok(config)

@@ -35,6 +35,7 @@ struct Arguments {
 }
 
 #[derive(Debug, Subcommand)]
+#[allow(clippy::large_enum_variant, reason = "a process parses one command")]
 enum Command {
     /// Run a fleet on this machine.
     Up(up::Arguments),

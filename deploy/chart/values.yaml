@@ -33,6 +33,11 @@ kueue: false
 # Turns on the read-only S3 endpoint: the URL at which clients reach port 7464 of the Service `fluvial-member`, such as
 # http://fluvial-member.fluvial-system.svc:7464.
 s3Url: ""
+# Exposes the agent with a LoadBalancer Service: the HOST:PORT at which other clusters reach it, such as a.example.com:7462.
+# Data between two clusters passes through a hub unless one of them has such an address.
+publicAddress: ""
+# Annotations of that Service, such as those that choose an internal load balancer or a reserved address.
+publicAnnotations: {}
 # The external cache engines that runtimes may start. Any entry lets the agent create privileged pods in its namespace.
 #   juicefs: { image: "juicedata/mount:ce-v1.3.0" }
 #   alluxio: { image: "alluxio/alluxio-dev:2.9.0" }

@@ -12,6 +12,10 @@ names: []
 trustDomain: fluvial.local
 # Begin without the AccessGrant "open". It has no effect on a fleet that exists or is restored.
 separateTeams: false
+# The bytes per second that each hub relays between agents that cannot reach each other, or unlimited, or off. Default: 100Mi.
+relayLimit: ""
+# Where the hubs are, such as {topology.kubernetes.io/region: eu}. They relay only for namespaces that are granted such a place.
+relayLabels: {}
 # Further arguments of `fluvial hub run`, such as [--certificate-lifetime=48h], and environment variables.
 extraArgs: []
 env: []

@@ -28,6 +28,8 @@ use fluvial_certs::DenyList;
 use fluvial_certs::authority::LEAF_LIFETIME;
 use fluvial_certs::renewal::GRACE_PERIOD;
 pub use fluvial_hub_core::openlineage::LineageServer;
+use fluvial_hub_fleet::splices::Splices;
+use fluvial_model::kinds::cluster::HubRelay;
 use fluvial_proto::services::GrpcServices;
 use fluvial_raft::{Leadership, Store, Timings, add_peer_service};
 use fluvial_runtime::Listener;
@@ -85,6 +87,9 @@ const GRACE: Duration = Duration::from_secs(5);
 /// Timeout for leadership transfer at shutdown: one failed and one successful election.
 const HAND_OVER: Duration = Duration::from_secs(3);
 
+/// The default bandwidth of all relays through one hub, in bytes per second. It leaves room on a line of 1 Gbit/s.
+pub const RELAY_LIMIT: u64 = 100 << 20;
+
 /// Runtime configuration; the rest is in the data directory.
 pub struct HubConfig {
     pub data_dir: PathBuf,
@@ -108,6 +113,8 @@ pub struct HubConfig {
     pub certificate_lifetime: Duration,
     /// How long after its expiry the certificate of an agent or a node is still renewed.
     pub certificate_grace_period: Duration,
+    /// What this hub offers to agents that cannot reach each other; `None` to relay nothing.
+    pub relay: Option<HubRelay>,
     /// Overrides the etcd settings in the data directory.
     pub etcd: Option<EtcdOptions>,
     /// Overrides the etcd password file.
@@ -130,6 +137,7 @@ impl HubConfig {
             log: LogLimits::default(),
             certificate_lifetime: LEAF_LIFETIME,
             certificate_grace_period: GRACE_PERIOD,
+            relay: Some(HubRelay { bytes_per_second: Some(RELAY_LIMIT), ..HubRelay::default() }),
             etcd: None,
             etcd_password: None,
         }
@@ -203,7 +211,7 @@ impl Hub {
             let store = HubStore::open(&dir, &record, options, &dialler).await?;
 
             let foundation = Foundation { record, keys, certificate, dialler, store, clock };
-            let components = Components::new(foundation, &dir, config.names.public_addresses, lifetime)?;
+            let components = Components::new(foundation, &dir, config.names.public_addresses, lifetime, config.relay)?;
             let serving = components.serve(listener, config.data_dir, config.certificate_grace_period)?;
             let options = TaskOptions {
                 postgres_listener,
@@ -264,6 +272,7 @@ impl Components {
         dir: &DataDirectory,
         public_addresses: Vec<String>,
         lifetime: Duration,
+        relay: Option<HubRelay>,
     ) -> Result<Self, RunError> {
         let Foundation { record, keys, dialler, store, clock, .. } = &foundation;
         let shared: Arc<dyn Store> = Arc::new(store.clone());
@@ -286,6 +295,7 @@ impl Components {
             blocks: blocks.clone(),
             peers,
             issuer,
+            relay,
             denied,
             denied_changed,
             recovering,
@@ -358,8 +368,9 @@ impl Components {
         );
         let api = crate::api::router(api);
         let (rest, hook_task) = hooks::router(objects.clone(), clock.clone(), views::router(views.clone(), api));
+        let splices = Arc::new(Splices::new(context.registry.clone(), peers.clone(), context.relay.as_ref()));
         let services =
-            Services { grpc, rest: crate::web::router(objects.clone(), rest), requests, peers: peers.clone() };
+            Services { grpc, rest: crate::web::router(objects.clone(), rest), requests, peers: peers.clone(), splices };
         let authenticator = Authenticator {
             credentials: credentials.clone(),
             trust_domain: trust_domain.clone(),

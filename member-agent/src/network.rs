@@ -5,3 +5,4 @@ pub mod denied;
 pub mod dial;
 pub mod join;
 pub(crate) mod outbound;
+pub(crate) mod splices;

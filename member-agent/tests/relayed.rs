@@ -17,7 +17,7 @@ use jiff::Timestamp;
 use tokio::sync::mpsc;
 use tonic::service::Routes;
 
-use crate::reverse::{Agent, OPERATION, domain};
+use crate::reverse::{Agent, OPERATION, direct, domain};
 
 const ADVICE: &str = "the object is archived; restore it in the store first";
 
@@ -103,7 +103,8 @@ async fn relayed(routes: Option<Routes>, check: impl AsyncFnOnce(RelayBackend)) 
     }
     let _served = source.relays.serve(OPERATION, "target", vec![Arc::new(ReadOnly(Bucket::default()))]);
     let (_server, address) = source.listen().await;
-    let connections = target.handler.awaited.connections(&target.dialler, "source", &address, OPERATION).unwrap();
+    let connections =
+        target.handler.awaited.connections(&target.dialler, &direct("source", &address), OPERATION).unwrap();
     check(RelayBackend::new(connections, "the source".to_owned(), 0).with_scheme("s3")).await;
 }
 

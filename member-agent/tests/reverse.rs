@@ -17,6 +17,7 @@ use fluvial_member_agent::peers::listener::{self, AgentHandler, Port, Rules};
 use fluvial_member_agent::peers::relay::reverse::CONNECTIONS;
 use fluvial_member_agent::peers::relay::{Connections, RelayBackend, Relays, ReverseConnections};
 use fluvial_model::manifest::RelativePath;
+use fluvial_model::protocol::desired::Relay;
 use fluvial_proto::v1;
 use fluvial_proto::v1::relay_service_server::RelayServiceServer;
 use fluvial_transfer::backend::readonly::Source as _;
@@ -29,6 +30,11 @@ use tonic::service::Routes;
 /// A generous timeout, because the machine may be busy.
 const DEADLINE: Duration = Duration::from_secs(60);
 pub const OPERATION: &str = "op-1";
+
+/// A relay that no hub takes part in.
+pub fn direct(cluster: &str, address: &str) -> Relay {
+    Relay { cluster: cluster.to_owned(), address: address.to_owned(), ..Relay::default() }
+}
 
 pub fn domain() -> TrustDomain {
     TrustDomain::new("test.example").unwrap()
@@ -95,7 +101,7 @@ impl Agent {
 
     /// The connections to `cluster`'s agent, which has no listen address.
     fn connections(&self, cluster: &str) -> Arc<Connections> {
-        self.handler.awaited.connections(&self.dialler, cluster, "", OPERATION).unwrap()
+        self.handler.awaited.connections(&self.dialler, &direct(cluster, ""), OPERATION).unwrap()
     }
 
     fn deny(&self, cluster: &str) {
@@ -148,7 +154,8 @@ async fn unreachable_source_is_read_over_reverse_connection() {
 
     // The peer is authenticated, so it cannot read another cluster's operation.
     let _offered = a.dialling("b", &address, "op-2");
-    let refused = read(&b.handler.awaited.connections(&b.dialler, "a", "", "op-2").unwrap()).await.unwrap_err();
+    let refused =
+        read(&b.handler.awaited.connections(&b.dialler, &direct("a", ""), "op-2").unwrap()).await.unwrap_err();
     assert!(refused.to_string().contains("op-2 is not served to this caller"), "{refused}");
 
     // The connection recovers after a break.
@@ -218,7 +225,7 @@ async fn the_ranges_of_one_read_use_all_connections_whichever_side_dials() {
         let (_server, address) = if is_reversed { &b } else { &a }.listen().await;
         let _dialling = is_reversed.then(|| a.dialling("b", &address, OPERATION));
         let address = if is_reversed { "" } else { &address };
-        let connections = b.handler.awaited.connections(&b.dialler, "a", address, OPERATION).unwrap();
+        let connections = b.handler.awaited.connections(&b.dialler, &direct("a", address), OPERATION).unwrap();
         let (backend, started) = (RelayBackend::new(connections, "the source".to_owned(), 0), Instant::now());
         // A connection's first call is an empty batch.
         while calls.lock().unwrap().values().filter(|calls| **calls > 1).count() < CONNECTIONS {

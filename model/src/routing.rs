@@ -6,5 +6,6 @@ pub mod fallbacks;
 pub(crate) mod pricing;
 pub mod ranking;
 pub mod reads;
+pub mod relays;
 pub mod route;
 pub mod sites;

@@ -67,6 +67,30 @@ fn engines_and_their_permissions_are_rendered_only_when_enabled() {
 }
 
 #[test]
+fn one_value_exposes_the_agent_and_gives_its_address() {
+    let values = "hub=h,token=t,publicAddress=a.example.com:443";
+    let by_helm = run(Command::new(bed_bin("helm")).args(["template", &deployed("chart"), NAMESPACE, "--set", values]));
+    let flags = ["member", "manifest", "--hub=h", "--token=t", NAMESPACE, "--public-address=a.example.com:443"];
+    let ours = objects(&run(Command::new(fluvial_bin()).args(flags)));
+    let service = r#""Service" "fluvial-member-public""#;
+    let agent = r#""Deployment" "fluvial-member""#;
+    for name in [service, agent] {
+        assert_eq!(objects(&by_helm)[name], ours[name], "{name}");
+    }
+    assert_eq!(ours[service]["spec"]["ports"][0]["port"], 443);
+    assert!(ours[agent].to_string().contains("a.example.com:443"));
+}
+
+#[test]
+fn the_hubs_relay_limit_survives_the_types_of_yaml() {
+    for (value, expected) in [("false", "false"), ("10485760", "10485760"), (r#""20Mi""#, "20Mi")] {
+        let value = format!("--set-json=relayLimit={value}");
+        let rendered = run(Command::new(bed_bin("helm")).args(["template", &deployed("hub-chart"), &value]));
+        assert!(rendered.contains(&format!("\"--relay-limit={expected}\"")), "{rendered}");
+    }
+}
+
+#[test]
 fn workload_identity_reaches_both_service_accounts_and_their_pods() {
     let values = r"hub=h,token=t,serviceAccount.annotations.example\.com/role=arn:aws:iam::1:role/r,podLabels.use=true";
     let by_helm = run(Command::new(bed_bin("helm")).args(["template", &deployed("chart"), NAMESPACE, "--set", values]));

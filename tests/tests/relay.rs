@@ -1,5 +1,6 @@
 //! Migrations between two machines that share nothing: one agent reads through the other.
 
+mod hub;
 mod proxy;
 mod traffic;
 
@@ -11,6 +12,7 @@ use std::process::Command;
 
 use fluvial_tests::federation::{DEADLINE, Federation, Up};
 use fluvial_tests::mount::Mounted;
+use fluvial_tests::promise::promised;
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
 
@@ -126,12 +128,13 @@ fn unreachable_source_agent_dials_out_and_cancel_cleans_up() {
 }
 
 #[test]
-fn relay_without_a_listener_has_no_route_and_suggests_listen() {
-    let mut federation = Federation::start(1, &[]);
+fn relay_without_a_listener_or_a_relaying_hub_has_no_route_and_suggests_listen() {
+    promised("routes/switch");
+    let mut federation = Federation::start_with(1, &[], &["--relay-limit=off"]);
     two_disks(&mut federation, &[]);
     let api = federation.api.clone();
     let refused = api.fluvial(&["migrate", "tree", "--to", "there", "--dry-run"]).unwrap_err();
-    assert!(refused.contains("relay from") && refused.contains("--listen"), "{refused}");
+    assert!(refused.contains("--relay-limit is off") && refused.contains("--listen"), "{refused}");
 
     // Once it listens, the same migration has a route.
     federation.kill_member("a");

@@ -147,7 +147,13 @@ impl Acceptor {
             let Some(peer) = identify(&stream, address, &authenticator) else { return };
             let unauthenticated_slot = peer.verified.is_none().then_some(unauthenticated_slot);
             let connection = Connection { stream, peer, authenticator, handler, ending, tasks, unauthenticated_slot };
-            if connection.is_reverse() { Box::pin(connection.hand_over()).await } else { Box::pin(connection.run()).await }
+            if connection.is_reverse() {
+                Box::pin(connection.hand_over()).await;
+            } else if connection.is_spliced() {
+                Box::pin(connection.splice()).await;
+            } else {
+                Box::pin(connection.run()).await;
+            }
         });
     }
 }

@@ -8,11 +8,12 @@ use std::sync::atomic::AtomicBool;
 
 use axum::body::Body;
 use axum::http::{Request, Response};
+use fluvial_runtime::Stream;
 use hyper::body::Incoming;
 use tokio::io::DuplexStream;
 use tokio::sync::watch;
 
-use crate::identity::{TrustDomain, Verified};
+use crate::identity::{Identity, TrustDomain, Verified};
 use crate::reload::Reloadable;
 use crate::revocation::DenyList;
 
@@ -55,8 +56,18 @@ pub struct Limits {
     pub connection_window: u32,
 }
 
+type Boxed<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+
 /// The future of a response.
-pub type Answer = Pin<Box<dyn Future<Output = Response<Body>> + Send>>;
+pub type Answer = Boxed<Response<Body>>;
+
+/// What a handler does with a [spliced](crate::listen::splice) connection that it accepts.
+pub struct Splice {
+    /// Whether the peer has asked for the splice, and so waits for a reply.
+    pub sends_reply: bool,
+    /// Takes the bare connection. Dropping its future must close the connection.
+    pub run: Box<dyn FnOnce(Stream) -> Boxed<()> + Send>,
+}
 
 /// The request handler: authorizes requests, denying by default, and passes them to the services.
 pub trait RequestHandler: Send + Sync + 'static {
@@ -70,5 +81,10 @@ pub trait RequestHandler: Send + Sync + 'static {
     /// connect it to. `None` if no such connection is expected.
     fn reversed(&self, _peer: &Peer, _purpose: &str) -> Option<DuplexStream> {
         None
+    }
+
+    /// Handles the message with which `caller` begins a spliced connection. The error is the reason for a refusal.
+    fn splice(&self, _caller: Identity, _message: Vec<u8>) -> Boxed<Result<Splice, String>> {
+        Box::pin(std::future::ready(Err("only hubs splice connections".to_owned())))
     }
 }

@@ -10,19 +10,17 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use fluvial_runtime::Stream;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader, DuplexStream};
 use tokio_rustls::TlsStream;
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 use tracing::debug;
 
 use super::accept::identify;
-use super::connection::{Connection, ShutdownSignals, until_rejected};
-use super::handler::{Answer, Authenticator, Limits, Peer, RequestHandler};
+use super::connection::{Connection, until_rejected};
+use super::dialled::Dialled;
+use super::handler::{Authenticator, RequestHandler};
 use crate::tls::ALPN_REVERSE;
 
 /// The timeout for the dialler to send the purpose.
@@ -100,44 +98,5 @@ pub async fn answer(
         stream.flush().await
     };
     tokio::time::timeout(PURPOSE_TIMEOUT, reported).await??;
-    let asked = Arc::new(AtomicBool::new(false));
-    let ending = ShutdownSignals { graceful: CancellationToken::new(), now: CancellationToken::new() };
-    let handler = Arc::new(RequestTracker { handler, asked: asked.clone() });
-    let connection = Connection {
-        stream,
-        peer,
-        authenticator,
-        handler,
-        ending,
-        tasks: TaskTracker::new(),
-        unauthenticated_slot: None,
-    };
-    let never_asked = async {
-        tokio::time::sleep(FIRST_REQUEST_TIMEOUT).await;
-        if asked.load(Ordering::Relaxed) {
-            std::future::pending::<()>().await;
-        }
-    };
-    tokio::select! {
-        () = connection.run() => {}
-        () = never_asked => {}
-    }
-    Ok(asked.load(Ordering::Relaxed))
-}
-
-/// A handler wrapper that records whether a request has arrived.
-struct RequestTracker {
-    handler: Arc<dyn RequestHandler>,
-    asked: Arc<AtomicBool>,
-}
-
-impl RequestHandler for RequestTracker {
-    fn limits(&self, peer: &Peer) -> Limits {
-        self.handler.limits(peer)
-    }
-
-    fn answer(&self, peer: &Peer, request: axum::http::Request<hyper::body::Incoming>) -> Answer {
-        self.asked.store(true, Ordering::Relaxed);
-        self.handler.answer(peer, request)
-    }
+    Ok(Dialled::new(stream, peer, authenticator, handler).serve_if_asked(FIRST_REQUEST_TIMEOUT).await)
 }

@@ -86,7 +86,7 @@ pub fn duration(text: &str) -> Result<Duration, String> {
 }
 
 /// Parses a positive size such as `1048576`, `512Mi`, `20Gi` or `5G` into bytes.
-pub(crate) fn bytes(text: &str) -> Result<u64, String> {
+pub fn bytes(text: &str) -> Result<u64, String> {
     let units = [
         ("Ki", 1 << 10),
         ("Mi", 1 << 20),

@@ -8,7 +8,7 @@ mod image;
 mod install;
 mod manifest;
 pub mod metrics;
-mod parse;
+pub mod parse;
 mod s3;
 
 use std::net::SocketAddr;
@@ -88,6 +88,10 @@ pub enum Command {
         /// The HOST:PORT that others connect to. Default: the --listen address.
         #[arg(long, value_name = "HOST:PORT", requires = "listen", value_parser = fluvial_client::args::advertised_address)]
         advertise: Option<String>,
+        /// The HOST:PORT at which the agents of other clusters reach the --listen port, such as a load balancer.
+        /// Default: the --advertise address.
+        #[arg(long, value_name = "HOST:PORT", env = "FLUVIAL_PUBLIC_ADDRESS", requires = "listen", value_parser = parse::public_address)]
+        public_address: Option<String>,
         /// The user, by name or ID, that jobs run as on this machine.
         #[arg(long, value_name = "USER", value_parser = user, default_value = "65534")]
         process_user: (u32, u32),
@@ -207,6 +211,7 @@ async fn dispatch(kubeconfig: Option<PathBuf>, command: Command, build_sbom: ima
             node_labels,
             listen,
             advertise,
+            public_address,
             process_user,
             volumes,
             metrics,
@@ -228,6 +233,7 @@ async fn dispatch(kubeconfig: Option<PathBuf>, command: Command, build_sbom: ima
                 hubs,
                 memory,
                 without_cache,
+                public_address,
                 kubernetes,
                 process_user,
                 metrics: metrics.config(),

@@ -11,7 +11,7 @@
 {{/* Warns of values that no template reads. The schema allows them, because releases that have some must still upgrade. */}}
 {{- define "fluvial.unknownValues" -}}
 {{- $known := dict
-  "" "hub token hubPin clusterName image imagePullSecrets readAllSecrets kubelet tier folder local adopt kueue s3Url engines priorityClass cpuRequest memoryRequest limits serviceAccount podLabels resources priorityClassName env nodeSelector tolerations affinity architectures node helperPods httpsProxy noProxy networkPolicy"
+  "" "hub token hubPin clusterName image imagePullSecrets readAllSecrets kubelet tier folder local adopt kueue s3Url publicAddress publicAnnotations engines priorityClass cpuRequest memoryRequest limits serviceAccount podLabels resources priorityClassName env nodeSelector tolerations affinity architectures node helperPods httpsProxy noProxy networkPolicy"
   "node" "nodeSelector tolerations affinity resources"
   "helperPods" "resources env imagePullSecrets nodeSelector tolerations affinity priorityClassName"
   "image" "repository tag"

@@ -206,7 +206,7 @@ rules:
   # To uninstall when the cluster is removed. What the agent needs to the end, it makes a dependent of its ClusterRole.
   - apiGroups: [""]
     resources: [secrets, configmaps, services, serviceaccounts, resourcequotas]
-    resourceNames: [fluvial-member, fluvial-node, fluvial-proxy, fluvial-critical-pods]
+    resourceNames: [fluvial-member, fluvial-member-public, fluvial-node, fluvial-proxy, fluvial-critical-pods]
     verbs: [delete]
   - apiGroups: [apps]
     resources: [daemonsets]

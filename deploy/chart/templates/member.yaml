@@ -103,6 +103,7 @@ spec:
           env:
             - { name: NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
             - { name: SERVICE, value: fluvial-member.$(NAMESPACE).svc }
+            - { name: FLUVIAL_PUBLIC_ADDRESS, value: {{ .Values.publicAddress | quote }} }
             - { name: FLUVIAL_POD_SETTINGS, value: {{ include "fluvial.podSettings" . | quote }} }
             {{- include "fluvial.env" . }}
           ports:

@@ -11,7 +11,7 @@
 {{/* Warns of values that no template reads. The schema allows them, because releases that have some must still upgrade. */}}
 {{- define "hub.unknownValues" -}}
 {{- $known := dict
-  "" "image imagePullSecrets replicas publicAddresses names trustDomain separateTeams extraArgs env service storage snapshots resources priorityClass nodeSelector tolerations podAnnotations affinity podSecurityContext priorityClassName networkPolicy"
+  "" "image imagePullSecrets replicas publicAddresses names trustDomain separateTeams relayLimit relayLabels extraArgs env service storage snapshots resources priorityClass nodeSelector tolerations podAnnotations affinity podSecurityContext priorityClassName networkPolicy"
   "image" "repository tag"
   "service" "type port nodePort annotations"
   "storage" "size className"

@@ -62,6 +62,14 @@ spec:
             {{- range .Values.publicAddresses }}
             - {{ print "--public-address=" . | quote }}
             {{- end }}
+            {{- /* YAML reads an unquoted `off` as false, and a number as a float. */}}
+            {{- $limit := .Values.relayLimit }}
+            {{- if not (has (toString $limit) (list "" "<nil>" "true")) }}
+            - {{ print "--relay-limit=" (ternary (int64 $limit) $limit (kindIs "float64" $limit)) | quote }}
+            {{- end }}
+            {{- range $key, $value := .Values.relayLabels }}
+            - {{ print "--relay-label=" $key "=" $value | quote }}
+            {{- end }}
             {{- range .Values.names }}
             - {{ print "--name=" . | quote }}
             {{- end }}

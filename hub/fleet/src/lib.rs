@@ -2,7 +2,8 @@
 //!
 //! [`enrol`] admits agents, nodes and hubs, and [`keys`] rotates the fleet's CA and encryption key. [`sessions`] sends
 //! ④ assignments and receives ⑦ reports. [`peers`] reaches other hubs, which share manifests through [`blocks`].
-//! [`data_dir`], [`snapshot`] and [`recovery`] keep and restore a hub's state.
+//! [`data_dir`], [`snapshot`] and [`recovery`] keep and restore a hub's state. [`splices`] connects agents that cannot
+//! reach each other.
 //!
 //! Deliberately absent: the REST API and the planner, which run beside this crate and meet it only in the store.
 
@@ -19,3 +20,4 @@ pub mod reads;
 pub mod recovery;
 pub mod sessions;
 pub mod snapshot;
+pub mod splices;

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use fluvial_certs::tls::{ALPN_H2, ALPN_SPLICE};
 use fluvial_certs::{Identity, Reloadable, TrustDomain};
 use fluvial_model::fleet::rotation::SharedKey;
 use fluvial_model::manifest::BlockHash;
@@ -71,6 +72,8 @@ pub trait Membership: Send + Sync + 'static {
 pub enum DialError {
     #[error("invalid address \"{address}\": write HOST:PORT")]
     Address { address: String },
+    #[error("hub {id} is not a member of this fleet")]
+    Unknown { id: u64 },
     #[error("connecting to {address}")]
     Connect {
         address: String,
@@ -120,8 +123,8 @@ pub struct Dialler {
 }
 
 impl Dialler {
-    async fn dial_hub(&self, id: u64, address: &str) -> Result<TlsStream<Stream>, DialError> {
-        let stream = dial(address, self.credentials.client_config()).await?;
+    async fn dial_hub(&self, id: u64, address: &str, alpn: &[u8]) -> Result<TlsStream<Stream>, DialError> {
+        let stream = dial(address, self.credentials.client_config_for(alpn)).await?;
         let leaf = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
         let identity = leaf.and_then(|leaf| Identity::from_leaf(leaf, &self.trust_domain).ok()).map(|v| v.identity);
         if identity == Some(Identity::Hub { id }) {
@@ -136,7 +139,7 @@ impl Dialler {
     /// # Errors
     /// If the hub is unreachable or has another identity.
     pub async fn probe(&self, id: u64, address: &str) -> Result<(), DialError> {
-        self.dial_hub(id, address).await.map(|_| ())
+        self.dial_hub(id, address, ALPN_H2).await.map(|_| ())
     }
 
     /// A lazy channel to hub `id` that reconnects with the newest certificate.
@@ -155,7 +158,7 @@ impl Dialler {
         let (dialler, address) = (self.clone(), address.to_owned());
         Ok(Connector::new(move || {
             let (dialler, address) = (dialler.clone(), address.clone());
-            async move { dialler.dial_hub(id, &address).await }
+            async move { dialler.dial_hub(id, &address, ALPN_H2).await }
         })
         .connect_lazily(&endpoint))
     }
@@ -262,6 +265,12 @@ impl Peers {
         Ok(HubServiceClient::new(channel).with_limit(MAX_MESSAGE))
     }
 
+    /// Opens a connection of its own to another hub, for the bytes of a relay.
+    pub(crate) async fn dial_for_splice(&self, id: u64) -> Result<TlsStream<Stream>, DialError> {
+        let hub = self.others().into_iter().find(|hub| hub.id == id).ok_or(DialError::Unknown { id })?;
+        self.dialler.dial_hub(id, &hub.address, ALPN_SPLICE).await
+    }
+
     /// Fetches a block from the first other hub that has it. The caller must verify its hash.
     pub async fn block(&self, hash: &BlockHash) -> Option<Bytes> {
         for hub in self.others() {
@@ -305,7 +314,10 @@ impl Peers {
         let hubs = self.others();
         // Send a read to all hubs at once, so that a hub that is down does not delay it. Other requests go to one hub
         // at a time, because they may be large and must not be carried out twice.
-        let is_read = matches!(ask.question, Some(Question::ReadFile(_) | Question::DescribeEndpoint(_)));
+        let is_read = matches!(
+            ask.question,
+            Some(Question::ReadFile(_) | Question::DescribeEndpoint(_) | Question::JoinSplice(_))
+        );
         let (at_once, mut hubs, mut calls) =
             (if is_read { hubs.len() } else { 1 }, hubs.into_iter(), FuturesUnordered::new());
         loop {

@@ -356,10 +356,11 @@ impl InformerCache {
     fn put_cluster(&mut self, mut at: Revisioned<Cluster>) {
         let name = at.value.metadata.name.clone();
         let planning_inputs = |c: &Cluster| {
-            let agent = c
-                .status
-                .as_ref()
-                .map(|status| (status.address.clone(), status.engines.clone(), status.features.clone()));
+            let agent = c.status.as_ref().map(|status| {
+                let routes =
+                    (status.public_address.clone(), status.hub_relay.clone(), status.unreachable_peers.clone());
+                (status.address.clone(), routes, status.engines.clone(), status.features.clone())
+            });
             (c.state(), agent, c.metadata.labels.clone(), c.spec.clone(), c.metadata.deletion_timestamp.is_some())
         };
         if self.clusters.get(&name).is_none_or(|old| planning_inputs(old) != planning_inputs(&at.value)) {

@@ -8,7 +8,8 @@ use axum::body::Body;
 use axum::http::{Request, Response, StatusCode, header};
 use axum::response::IntoResponse as _;
 use fluvial_certs::Identity;
-use fluvial_certs::listen::{self, Answer, Authenticator, Limits, Peer};
+use fluvial_certs::listen::{self, Answer, Authenticator, Limits, Peer, Splice};
+use futures::future::BoxFuture;
 use hyper::body::Incoming;
 use jiff::Timestamp;
 use tower::ServiceExt as _;
@@ -91,6 +92,13 @@ impl listen::RequestHandler for RequestHandler {
             }
             response
         })
+    }
+
+    fn splice(&self, caller: Identity, message: Vec<u8>) -> BoxFuture<'static, Result<Splice, String>> {
+        if *self.authenticator.denied_changed.borrow() == 0 {
+            return Box::pin(std::future::ready(Err(Starting::MESSAGE.to_owned())));
+        }
+        self.services.splices.clone().accept(caller, message)
     }
 }
 

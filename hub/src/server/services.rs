@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use fluvial_hub_fleet::splices::Splices;
+
 use crate::metrics::RequestMetrics;
 use crate::peers::Peers;
 
@@ -14,4 +16,5 @@ pub struct Services {
     pub requests: RequestMetrics,
     /// Provides the addresses of the hubs that clients may fail over to.
     pub peers: Arc<Peers>,
+    pub splices: Arc<Splices>,
 }

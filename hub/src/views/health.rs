@@ -7,9 +7,10 @@ use fluvial_model::kinds::Cluster;
 use fluvial_model::protocol::features;
 use fluvial_model::reason::Reason;
 use fluvial_model::resource::Resource as _;
+use fluvial_model::routing::relays;
 use fluvial_proto::v1::DescribeMachine;
 use fluvial_proto::v1::ask::Question;
-use fluvial_raft::Consistency;
+use fluvial_raft::{Consistency, ListRequest};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -20,11 +21,20 @@ use crate::status::{ApiError, Subject};
 
 /// `GET health`. If the response has no `machine`, `problem` says why. `missingFeatures` lists the features that this
 /// hub supports and the agent lacks. `agentRefusedAt` is set while a second agent of the cluster is being refused.
+/// `routes` lists the cluster's routes that are slow or missing.
 pub(super) async fn show(State(state): State<ViewsState>, Path(name): Path<String>) -> Result<Json<Value>, ApiError> {
     let found = state.objects.get::<Cluster>("", &name, Consistency::Stale).await?;
     let status = found.ok_or_else(|| ApiError::NotFound(Subject::new(&Cluster::INFO, &name)))?.object.status;
-    let (mut missing, has) = (features::supported(), status.unwrap_or_default().features);
-    missing.retain(|feature| !has.contains(feature));
+    let status = status.unwrap_or_default();
+    let mut missing = features::supported();
+    missing.retain(|feature| !status.features.contains(feature));
+    let first = ListRequest {
+        prefix: Cluster::INFO.prefix(),
+        limit: Some(1),
+        consistency: Consistency::Stale,
+        ..ListRequest::default()
+    };
+    let is_alone = !state.objects.store.list(first).await?.more;
     let machine = match ask(&state, &name, Question::DescribeMachine(DescribeMachine {})).await {
         Ok(data) => serde_json::from_slice::<Machine>(&data).map_err(|error| error.to_string()),
         Err(AgentRequestError::NoAgent) => Err("its agent is not connected".to_owned()),
@@ -38,6 +48,7 @@ pub(super) async fn show(State(state): State<ViewsState>, Path(name): Path<Strin
     Ok(Json(json!({
         "machine": machine.as_ref().ok(),
         "problem": machine.as_ref().err(),
+        "routes": if machine.is_ok() { relays::findings(&status, is_alone) } else { Vec::new() },
         "missingFeatures": missing,
         "agentRefusedAt": refused_at.map(crate::clock::seconds),
     })))

@@ -11,6 +11,7 @@ use fluvial_runtime::Stream;
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
 use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Endpoint};
 
 /// How long TCP and TLS may take together.
@@ -61,6 +62,24 @@ impl Destination {
         tcp.set_nodelay(true)?;
         Ok(tcp)
     }
+
+    /// Connects and completes the TLS handshake, within [`CONNECT_TIMEOUT`].
+    pub(super) async fn connect_tls(
+        self,
+        address: &str,
+        name: ServerName<'static>,
+        tls: Arc<ClientConfig>,
+    ) -> io::Result<TlsStream<Stream>> {
+        let connect = async { TlsConnector::from(tls).connect(name, self.connect(address).await?).await };
+        tokio::time::timeout(CONNECT_TIMEOUT, connect).await?
+    }
+}
+
+/// The name that the certificate at `address` (`HOST:PORT`) must have.
+pub(super) fn server_name(address: &str) -> Result<ServerName<'static>, Error> {
+    let wrong = || Error::Address { address: address.to_owned() };
+    let (host, _) = address.rsplit_once(':').ok_or_else(wrong)?;
+    ServerName::try_from(host.trim_start_matches('[').trim_end_matches(']').to_owned()).map_err(|_| wrong())
 }
 
 /// Connects to a hub, and returns once TLS is done.
@@ -77,22 +96,12 @@ pub(crate) async fn connect_to(
     address: &str,
     tls: Arc<ClientConfig>,
 ) -> Result<Channel, Error> {
-    let wrong = || Error::Address { address: address.to_owned() };
-    let (host, _) = address.rsplit_once(':').ok_or_else(wrong)?;
-    let bare = host.trim_start_matches('[').trim_end_matches(']').to_owned();
-    let name = ServerName::try_from(bare).map_err(|_| wrong())?;
+    let name = server_name(address)?;
     let dial = {
         let address = address.to_owned();
         move || {
             let (address, name, tls) = (address.clone(), name.clone(), tls.clone());
-            async move {
-                let connect = async {
-                    let tcp = destination.connect(&address).await?;
-                    TlsConnector::from(tls).connect(name, tcp).await
-                };
-                let connected = tokio::time::timeout(CONNECT_TIMEOUT, connect).await;
-                connected.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
-            }
+            async move { destination.connect_tls(&address, name, tls).await }
         }
     };
     // The `http` scheme stops tonic from adding TLS; the connector handles it.

@@ -6,10 +6,13 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_certs::tls::{self, ALPN_H2};
+use fluvial_certs::listen::splice;
+use fluvial_certs::tls::{self, ALPN_H2, ALPN_SPLICE};
 use fluvial_certs::{Identity, Reloadable, TrustDomain};
 use fluvial_proto::transport::Connector;
+use fluvial_proto::v1::{SpliceRequest, SpliceTicket};
 use fluvial_runtime::Stream;
+use prost::Message as _;
 use rustls_pki_types::ServerName;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -17,6 +20,7 @@ use tonic::transport::{Channel, Endpoint};
 
 use crate::network::connect::{self, CONNECT_TIMEOUT, Destination};
 use crate::network::denied::Denials;
+use crate::network::splices::Splices;
 
 /// HTTP/2 window sizes. A stream's window holds a whole part. A connection's window allows 1 Gbit/s at 250 ms of
 /// latency, so that TCP's window is the limit. Callers reserve the memory for the data that they request.
@@ -35,13 +39,14 @@ pub struct Dialler {
     trust_domain: TrustDomain,
     denied: Denials,
     destination: Destination,
+    pub(crate) splices: Splices,
 }
 
 impl Dialler {
     /// Creates a dialler with this agent's credentials.
     #[must_use]
     pub fn new(credentials: Arc<Reloadable>, trust_domain: TrustDomain, denied: Denials) -> Self {
-        Self { credentials, trust_domain, denied, destination: Destination::OwnCluster }
+        Self { credentials, trust_domain, denied, destination: Destination::OwnCluster, splices: Splices::default() }
     }
 
     /// The same dialler for the agents of other clusters.
@@ -71,16 +76,40 @@ impl Dialler {
     /// # Errors
     /// What the network or TLS report.
     pub async fn dial(&self, address: &str, expected: &Identity, alpn: &[u8]) -> io::Result<TlsStream<Stream>> {
-        let bundle = self.credentials.current().bundle.clone();
-        let (domain, denied) = (self.trust_domain.clone(), self.denied.list());
-        let config =
-            tls::peer_client_config(&bundle, domain, expected.clone(), denied, alpn).map_err(io::Error::other)?;
-        let name = ServerName::try_from(NO_HOST).map_err(io::Error::other)?;
-        let connect = async {
-            let tcp = self.destination.connect(address).await?;
-            TlsConnector::from(Arc::new(config)).connect(name, tcp).await
-        };
+        let connect = async { self.handshake(self.destination.connect(address).await?, expected, alpn).await };
         tokio::time::timeout(CONNECT_TIMEOUT, connect).await?
+    }
+
+    async fn handshake(&self, stream: Stream, expected: &Identity, alpn: &[u8]) -> io::Result<TlsStream<Stream>> {
+        let bundle = self.credentials.current().bundle.clone();
+        let domain = self.trust_domain.clone();
+        let config = tls::peer_client_config(&bundle, domain, expected.clone(), self.denied.list(), alpn)
+            .map_err(io::Error::other)?;
+        let name = ServerName::try_from(NO_HOST).map_err(io::Error::other)?;
+        TlsConnector::from(Arc::new(config)).connect(name, stream).await
+    }
+
+    /// Like [`Self::dial`], for the agent of `cluster` that serves `operation`. A hub carries the bytes, but the TLS
+    /// session is with that agent.
+    pub(crate) async fn dial_through_hub(&self, cluster: &str, operation: &str) -> io::Result<TlsStream<Stream>> {
+        let request = SpliceRequest { cluster: cluster.to_owned(), operation: operation.to_owned(), ticket: None };
+        let stream = splice::request(self.dial_hub().await?, &request.encode_to_vec()).await?;
+        let expected = Identity::Cluster { name: request.cluster };
+        tokio::time::timeout(CONNECT_TIMEOUT, self.handshake(stream, &expected, ALPN_H2)).await?
+    }
+
+    /// The serving agent's end of [`Self::dial_through_hub`].
+    pub(crate) async fn join_splice(&self, ticket: SpliceTicket) -> io::Result<Stream> {
+        let request = SpliceRequest { ticket: Some(ticket), ..SpliceRequest::default() };
+        splice::join(self.dial_hub().await?, &request.encode_to_vec()).await
+    }
+
+    async fn dial_hub(&self) -> io::Result<TlsStream<Stream>> {
+        let address = self.splices.hub().ok_or_else(|| io::Error::other("this agent has not reached a hub yet"))?;
+        let name = connect::server_name(&address).map_err(io::Error::other)?;
+        let tls = self.credentials.client_config_for(ALPN_SPLICE);
+        let connected = Box::pin(Destination::Outside.connect_tls(&address, name, tls)).await;
+        connected.map_err(|error| io::Error::other(format!("dial {address}: {error}")))
     }
 }
 

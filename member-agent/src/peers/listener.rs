@@ -17,7 +17,9 @@ use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use axum::body::Body;
-use fluvial_certs::listen::{self, Answer, Authenticator, Limits, Peer, RequestHandler, RunningServer, reverse};
+use fluvial_certs::listen::{
+    self, Answer, Authenticator, Limits, Peer, RequestHandler, RunningServer, reverse, splice,
+};
 use fluvial_certs::tls::ALPN_REVERSE;
 use fluvial_certs::{Identity, Reloadable, TrustDomain};
 use fluvial_model::backoff::Backoff;
@@ -264,6 +266,50 @@ pub async fn keep_dialling(dialler: &Dialler, handler: &AgentHandler, cluster: &
         });
     }
     dialling.join_all().await;
+}
+
+/// Dials a hub whenever the agent of `cluster` waits there for `operation`, and serves that agent's requests.
+async fn join_splices(dialler: &Dialler, handler: &AgentHandler, cluster: &str, operation: &str) {
+    let mut tickets = dialler.splices.tickets(cluster, operation);
+    let mut connections = JoinSet::new();
+    while let Some(ticket) = tickets.recv().await {
+        while connections.try_join_next().is_some() {}
+        let dialler = dialler.clone();
+        let handler = Arc::new(handler.clone());
+        let reader = Identity::Cluster { name: cluster.to_owned() };
+        connections.spawn(async move {
+            let served = async {
+                let stream = dialler.join_splice(ticket).await?;
+                splice::serve(stream, &reader, Arc::new(handler.authenticator.clone()), handler).await
+            };
+            if let Err(error) = Box::pin(served).await {
+                tracing::warn!(reader = reader.path(), %error, "cannot serve a relay through a hub");
+            }
+        });
+    }
+}
+
+/// Dials out for a reader that may not reach this agent's port: to its `address` unless that is empty, and with
+/// `through_hub` to a hub. Dropping the future closes these connections.
+pub(crate) async fn dial_for_reader(
+    dialler: &Dialler,
+    handler: &AgentHandler,
+    reader: &str,
+    address: &str,
+    through_hub: bool,
+    operation: &str,
+) {
+    let directly = async {
+        if !address.is_empty() {
+            keep_dialling(dialler, handler, reader, address, operation).await;
+        }
+    };
+    let through_hubs = async {
+        if through_hub {
+            join_splices(dialler, handler, reader, operation).await;
+        }
+    };
+    tokio::join!(directly, through_hubs);
 }
 
 #[cfg(test)]

@@ -2,8 +2,9 @@
 //!
 //! The hub assigns the source agent to serve one migration's sources to one cluster ([`serve`]). The target agent reads
 //! them as a storage backend ([`backend`]), so copy, resume and verification work as usual. If only the target agent
-//! listens, the source agent dials it and serves over that connection ([`reverse`]). Reads travel in [`batches`] of
-//! compressed [`frames`], over several [`connections`].
+//! listens, the source agent dials it and serves over that connection ([`reverse`]). If neither reaches the other, a hub
+//! splices their connections ([`connector`]). Reads travel in [`batches`] of compressed [`frames`], over several
+//! [`connections`].
 //!
 //! A Kubernetes cluster uses the same protocol for storage its agent cannot see ([`exported`]): PVCs through an
 //! exporter pod, and host directories through a node.
@@ -15,6 +16,7 @@
 pub mod backend;
 mod batches;
 mod connections;
+mod connector;
 mod export_request;
 pub mod exported;
 mod frames;

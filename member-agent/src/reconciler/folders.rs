@@ -146,6 +146,7 @@ mod tests {
             operation: "o".into(),
             peer: "b".into(),
             peer_address: String::new(),
+            through_hub: false,
             sources: sources(&below),
             for_mirror: false,
             folders: Default::default(),

@@ -49,6 +49,8 @@ pub struct AgentConfig {
     pub listen: Option<SocketAddr>,
     /// The advertised `HOST:PORT`; defaults to the listen address.
     pub advertise: Option<String>,
+    /// The `HOST:PORT` for the agents of other clusters; defaults to `advertise`.
+    pub public_address: Option<String>,
     /// The metrics endpoint, if any.
     pub metrics: Option<endpoint::Config>,
     /// The S3 endpoint, if any. It also enables the socket for local readers.

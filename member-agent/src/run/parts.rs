@@ -208,6 +208,8 @@ impl Parts {
             workers: self.opened.workers.clone(),
             process: uuid::Uuid::new_v4().to_string(),
             address: port.map(|port| port.address.clone()).unwrap_or_default(),
+            public_address: self.config.public_address.clone().unwrap_or_default(),
+            unreachable_peers: self.peers.handler.awaited.direct_failures(),
             engine: self.machine.engine.clone(),
             engines: self.machine.engines.clone(),
             volumes: self.machine.volumes.clone(),

@@ -1,6 +1,6 @@
 //! The agent's report about itself: its platform, features, engines, nodes and mounted datasets.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,6 +26,8 @@ pub(super) struct Profile {
     pub agent: AgentFile,
     pub process: String,
     pub address: String,
+    pub public_address: String,
+    pub unreachable_peers: watch::Receiver<BTreeMap<String, String>>,
     pub nodes: Nodes,
     pub workers: Arc<Workers>,
     pub engine: Arc<dyn Engine>,
@@ -73,14 +75,17 @@ impl Profile {
             mounted,
             nodes,
             address: self.address.clone(),
+            public_address: self.public_address.clone(),
+            unreachable_peers: self.unreachable_peers.borrow().clone(),
             claims: self.claims.clone(),
         }
     }
 
-    /// Refreshes the report periodically, and whenever the nodes, the engines' data or the staged volumes change.
+    /// Refreshes the report periodically, and whenever the nodes, the routes, the engines' data or the volumes change.
     pub(super) async fn keep(self, reported: watch::Sender<AgentReport>, cancel: CancellationToken) {
         let (mut changed, mut unmet) = (self.nodes.changed(), self.workers.subscribe_unmet());
         let (mut engine_data, mut staged) = (self.engines.watch_data(), self.volumes.watch_staged());
+        let mut peers = self.unreachable_peers.clone();
         loop {
             tokio::select! {
                 () = cancel.cancelled() => return,
@@ -88,6 +93,7 @@ impl Profile {
                 Ok(()) = changed.changed() => {}
                 Ok(()) = unmet.changed() => {}
                 Ok(()) = engine_data.changed() => {}
+                Ok(()) = peers.changed() => {}
                 Ok(()) = staged.changed() => {}
             }
             let now = self.describe().await;

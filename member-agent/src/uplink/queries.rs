@@ -12,6 +12,7 @@ use fluvial_proto::v1::{Ask, AskReply, ReadFile, ReadLog, WhichProcess};
 use crate::files::reads::Files;
 use crate::machine::platform::kubernetes::Kubernetes;
 use crate::machine::processes::{self, Processes};
+use crate::network::splices::Splices;
 use crate::peers::health::Inspector;
 use crate::state::identity::AgentFile;
 
@@ -43,6 +44,7 @@ pub(super) async fn answer(
     ask: Ask,
     process: Bytes,
     logs: Logs,
+    splices: Splices,
     files: Option<Arc<Files>>,
     machine: Option<(Arc<Inspector>, AgentFile)>,
 ) -> AskReply {
@@ -65,6 +67,11 @@ pub(super) async fn answer(
         }
         (Some(Question::WhichProcess(WhichProcess {})), _) => Ok(process),
         (Some(Question::ReadLog(question)), _) => read_log(question, logs).await,
+        (Some(Question::JoinSplice(request)), _) => {
+            let refusal =
+                || problem(Reason::Unreachable, "it does not serve this operation through a hub now".to_owned());
+            splices.deliver(request).then(Bytes::new).ok_or_else(refusal)
+        }
         (None | Some(Question::DescribeMachine(_)), _) | (_, None) => {
             Err(problem(Reason::Unsupported, "this agent does not support the request".to_owned()))
         }

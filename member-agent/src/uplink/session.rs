@@ -285,6 +285,7 @@ impl Session<'_> {
                 question,
                 process.into(),
                 self.uplink.logs.clone(),
+                self.uplink.dialler.splices.clone(),
                 self.uplink.files.clone(),
                 self.uplink.inspector.clone().map(|inspector| (inspector, self.uplink.agent.clone())),
             ));
@@ -316,6 +317,7 @@ impl Session<'_> {
             self.ledger(|ledger| ledger.resend_reports()).await?;
         }
         self.learn_hubs(&welcome.hubs);
+        self.uplink.dialler.splices.set_hub(self.address);
         self.welcomed = Some(welcome);
         self.uplink.channel.send_replace(Some(channel.clone()));
         tracing::info!(hub = self.address, "session established with the hub");

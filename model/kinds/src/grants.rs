@@ -121,6 +121,23 @@ impl Grants {
         self.any(namespace, |it| chooses(&it.clusters, it.cluster_selector.as_ref(), &self.clusters, name))
     }
 
+    /// Whether the namespace's files may pass through hubs with these labels, on their way between two clusters.
+    ///
+    /// A selector states where the data may be, so the hubs must match it. A list of clusters states no such rule: it
+    /// excludes the hubs only if their labels put them where no granted cluster is.
+    #[must_use]
+    pub fn allows_hubs(&self, namespace: &str, labels: &Labels, ends: [&str; 2]) -> bool {
+        let hubs = BTreeMap::from([(ALL.to_owned(), labels.clone())]);
+        if self.any(namespace, |it| chooses(&it.clusters, it.cluster_selector.as_ref(), &hubs, ALL)) {
+            return true;
+        }
+        let is_listed = |cluster: &str| self.any(namespace, |it| it.clusters.iter().any(|name| name == cluster));
+        let is_selected = |cluster: &str| self.allows_cluster(namespace, cluster) && !is_listed(cluster);
+        let has_labels = |own: &Labels| labels.iter().all(|(key, value)| own.get(key) == Some(value));
+        !ends.into_iter().any(is_selected)
+            && (labels.is_empty() || self.clusters.iter().any(|(name, own)| is_listed(name) && has_labels(own)))
+    }
+
     /// Whether the namespace is granted any cluster, which need not have joined yet.
     #[must_use]
     pub fn has_cluster(&self, namespace: &str) -> bool {

@@ -155,7 +155,10 @@ fn begin_copy(state: &mut State<'_>, dataset: &Dataset) -> Next {
 
 /// Tracks the assigned pass. Once the pass has ended, passes its result to the operation's mode.
 fn advance(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Next {
-    let mut work = running::refreshed(&state.inputs, work);
+    let mut work = running::refreshed(&state.inputs, cluster, work);
+    if let Some((plan, path)) = state.status.plan.as_mut().zip(state.inputs.path(work.relay.as_ref(), cluster)) {
+        plan.connection = path.describe();
+    }
     protection::extend(state, cluster, &mut work);
     let report = match running::result(state, cluster, &work) {
         Ok(report) => report,

@@ -39,6 +39,9 @@ pub const CLAIMS: &str = "claims";
 /// Copies are described in their Storages, and adopted from there.
 pub const DESCRIPTIONS: &str = "descriptions";
 
+/// Relays through a hub. No work needs this feature: an agent without it is given only direct routes.
+pub const HUB_RELAY: &str = "hub-relay";
+
 /// Health checks of whether a Storage answers and still has its copies.
 pub const HEALTH_CHECKS: &str = "looks";
 /// The option `maxReplace` of a sync.
@@ -82,6 +85,7 @@ const SUPPORTED: &[&str] = &[
     KEPT_IMPORTS,
     KEPT_VERSIONS,
     HEALTH_CHECKS,
+    HUB_RELAY,
     MIRROR_RULES,
     NESTED_SOURCES,
     READ_FALLBACKS,

@@ -2,7 +2,7 @@
 //!
 //! Invariants: a report describes one assignment at one generation; a later report fully replaces the earlier one.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub use fluvial_base::cache::{CachePhase, CacheReport, VolumeWriters};
 use fluvial_base::place::SourceFolder;
@@ -572,6 +572,12 @@ pub struct AgentReport {
     /// The address at which other agents reach this agent, as `HOST:PORT`; empty if it does not listen.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub address: String,
+    /// The address for the agents of other clusters, if it differs.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub public_address: String,
+    /// The clusters from which this agent last read through a hub, each with the error of the direct connection.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub unreachable_peers: BTreeMap<String, String>,
     /// For a PVC exporter pod: the directories that it exports from its namespace, as `CLAIM/DIR`.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub claims: BTreeSet<String>,

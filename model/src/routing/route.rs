@@ -5,11 +5,10 @@
 //! system, so as a last resort another agent may try the same path. A cache compares the files with the
 //! manifest, and a copy must show that it has the same folder (see `folders`).
 //!
-//! If no agent reaches both ends, the target's agent reads through the source's agent (`relay`). One of the two agents
-//! must listen, and the other connects to it.
+//! If no agent reaches both ends, the target's agent reads through the source's agent (`relay`). [`relays`] decides
+//! how the two are connected.
 //!
-//! Deliberately absent: prices (see `pricing`), relaying through a hub, and checking that an address is reachable. The
-//! agents find out whether it is, and can connect in the other direction if both listen.
+//! Deliberately absent: prices (see `pricing`), and checking that an address is reachable, which the agents find out.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,6 +20,7 @@ use crate::kinds::dataset::history::Version;
 use crate::kinds::{Cluster, ClusterState, Dataset, DatasetStatus, Home, HomeState, Storage};
 use crate::protocol::desired::{Endpoint, KeptVersion, Relay};
 use crate::registration;
+use crate::routing::relays::{self, Path};
 use crate::tenancy::lending::{self, Access};
 use crate::tenancy::residency::Scope;
 use crate::uri::Uri;
@@ -340,14 +340,16 @@ pub fn direct(
     clusters: &BTreeMap<String, Cluster>,
     scope: Scope<'_>,
 ) -> Result<Route, NoRoute> {
-    let mut search = Search::new(target, clusters, scope);
+    let mut search = Search { needs_one_agent: true, ..Search::new(target, clusters, scope) };
     match search.run(sources) {
         Some(route) if route.relay.is_none() => return Ok(route),
-        Some(_) => search.refuse("only migrations to Storages are relayed".to_owned()),
+        Some(_) => search.refuse(NOT_RELAYED.to_owned()),
         None => {}
     }
     Err(search.refused)
 }
+
+const NOT_RELAYED: &str = "only migrations to Storages are relayed";
 
 /// The search for a route to one target. It collects the reason why each candidate is refused.
 struct Search<'a> {
@@ -355,6 +357,8 @@ struct Search<'a> {
     /// The cluster that the target's Storage names.
     cluster: &'a str,
     is_local: bool,
+    /// The work cannot be relayed.
+    needs_one_agent: bool,
     clusters: &'a BTreeMap<String, Cluster>,
     scope: Scope<'a>,
     refused: NoRoute,
@@ -363,7 +367,15 @@ struct Search<'a> {
 impl<'a> Search<'a> {
     fn new(target: &'a Storage, clusters: &'a BTreeMap<String, Cluster>, scope: Scope<'a>) -> Self {
         let is_local = Uri::parse(&target.spec.uri).is_ok_and(|uri| uri.is_local());
-        Self { target, cluster: &target.spec.cluster, is_local, clusters, scope, refused: NoRoute::default() }
+        Self {
+            target,
+            cluster: &target.spec.cluster,
+            is_local,
+            needs_one_agent: false,
+            clusters,
+            scope,
+            refused: NoRoute::default(),
+        }
     }
 
     fn run(&mut self, sources: &[Source]) -> Option<Route> {
@@ -458,26 +470,35 @@ impl<'a> Search<'a> {
             .get(owner)
             .filter(|cluster| is_available(cluster) && source.identity_refusal(cluster).is_none())?;
         let plan = format!("relay from {} by {} through {owner}", source.what, self.cluster);
-        let relay = Relay { cluster: owner.to_owned(), address: address(owner, self.clusters).to_owned() };
-        if relay.address.is_empty() && address(self.cluster, self.clusters).is_empty() {
-            self.refuse(format!("{plan}: neither listens: run one of them with --listen and --advertise"));
-            return None;
-        }
+        let path = self.path(owner).map_err(|why| self.refuse(format!("{plan}: {why}"))).ok()?;
         if !self.scope.may_use(owner, source.is_only_in(owner)) {
             self.refuse_without_grant(&plan, owner);
             return None;
         }
-        let dials = if relay.address.is_empty() { ", which dials it" } else { "" };
+        let relay = path.relay();
+        let dials = if relay.address.is_empty() && !path.uses_hub() { ", which dials it" } else { "" };
         Some(Route { relay: Some(relay), ..self.chosen("relay", self.cluster, source, &format!("{plan}{dials}")) })
+    }
+
+    /// How the target's agent would connect to that of `owner`.
+    fn path(&self, owner: &str) -> Result<Path, String> {
+        let path = relays::between(owner, self.cluster, self.clusters, self.scope);
+        // Any two clusters have a path through a hub. That must not keep work without relays from a shared folder.
+        if self.needs_one_agent && !path.as_ref().is_ok_and(Path::has_address) {
+            Err(NOT_RELAYED.to_owned())
+        } else {
+            path
+        }
     }
 
     /// Adds a reason at the front for each relay that would work if both of its clusters were connected.
     fn note_offline_relays(&mut self, sources: &[Source]) {
         let (target, clusters) = (self.cluster, self.clusters);
         for owner in sources.iter().filter_map(|source| source.cluster.as_deref()).filter(|owner| *owner != target) {
-            let one_listens = [owner, target].iter().any(|name| !address(name, clusters).is_empty());
             let is_away = |name: &&str| clusters.get(*name).is_some_and(|it| it.state() == ClusterState::Unreachable);
-            if one_listens && let Some(away) = [owner, target].into_iter().find(is_away) {
+            if self.path(owner).is_ok()
+                && let Some(away) = [owner, target].into_iter().find(is_away)
+            {
                 self.refused.may_change = true;
                 self.refused
                     .reasons
@@ -546,11 +567,6 @@ pub fn via_nearest_agent(
 pub fn is_available(cluster: &Cluster) -> bool {
     let leaving = cluster.metadata.deletion_timestamp.is_some();
     !leaving && matches!(cluster.state(), ClusterState::Ready | ClusterState::Suspect)
-}
-
-/// The address on which a cluster's agent listens; empty if the agent does not listen or its address is unknown.
-pub(crate) fn address<'a>(cluster: &str, clusters: &'a BTreeMap<String, Cluster>) -> &'a str {
-    clusters.get(cluster).and_then(|c| c.status.as_ref()).map_or("", |status| &status.address)
 }
 
 fn place(source: &Source) -> String {

@@ -229,7 +229,8 @@ fn on_machine_of(member: &Process, script: &str) {
 #[test]
 fn folder_stays_with_its_machine_and_its_file_system() {
     promised("ownership/folders");
-    let federation = Federation::start(1, &[]);
+    // With a relay, b would read the folder through a, and never try its own.
+    let federation = Federation::start_with(1, &[], &["--relay-limit=off"]);
     let (api, a, _b) = (&federation.api, member_apart(&federation, "a"), member_apart(&federation, "b"));
     let (disk, mirror) = (federation.folder().join("disk"), federation.folder().join("st/d"));
     files(&disk.join("set"), "of the root file system");

@@ -7,6 +7,7 @@ mod bundle;
 mod data;
 mod identities;
 mod judge;
+mod routes;
 
 use std::path::PathBuf;
 
@@ -102,6 +103,7 @@ async fn examine(client: &Client, only: &[String], examination: &mut Examination
     let mut answers = futures::stream::iter(clusters).map(|cluster| Box::pin(ask(cluster))).buffered(CONCURRENCY);
     while let Some((name, state, health)) = answers.next().await {
         examination.findings.extend(identities::second_agent(&name, &health));
+        examination.findings.extend(routes::findings(&name, &health));
         examination.cluster(&name, &state, health);
     }
     if only.is_empty() {

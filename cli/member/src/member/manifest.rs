@@ -23,6 +23,7 @@ const TEMPLATES: [&str; 5] = [
 ];
 /// Optional templates. The first and last line of each are the condition around it.
 const PROXY: &str = include_str!("../../../../deploy/chart/templates/proxy.yaml");
+const PUBLIC: &str = include_str!("../../../../deploy/chart/templates/public-service.yaml");
 const READ_ALL: &str = include_str!("../../../../deploy/chart/templates/read-all.yaml");
 /// The markers around the parts of a template that are rendered only if engines are enabled.
 const IF_ENGINES: &str = "\n{{- if .Values.engines }}";
@@ -86,6 +87,9 @@ pub struct Options {
     /// `http://fluvial-member.fluvial-system.svc:7464`.
     #[arg(long, value_name = "URL", value_parser = super::s3::endpoint_url)]
     s3_url: Option<String>,
+    /// Kubernetes only: expose the agent with a load balancer, which the agents of other clusters reach at this address.
+    #[arg(long, value_name = "HOST:PORT", value_parser = super::parse::public_address)]
+    public_address: Option<String>,
     /// Kubernetes only: let runtimes start juicefs, alluxio or vineyard from this image. ENGINE.master names another
     /// image for the master, such as Vineyard's etcd.
     #[arg(long, value_name = "ENGINE=IMAGE", value_parser = super::parse::label)]
@@ -163,9 +167,9 @@ impl Options {
         if self.kueue {
             documents.push(self.fill_in(&KUEUE.0.replace(KUEUE.1, "").replace(END, ""))?);
         }
-        for (template, _) in
-            [(READ_ALL, self.read_all_secrets), (PROXY, self.pods.has_proxy())].iter().filter(|(_, is_used)| *is_used)
-        {
+        let is_public = self.public_address.as_ref().is_some_and(|address| !address.is_empty());
+        let optional = [(READ_ALL, self.read_all_secrets), (PROXY, self.pods.has_proxy()), (PUBLIC, is_public)];
+        for (template, _) in optional.iter().filter(|(_, is_used)| *is_used) {
             let lines = template.split_inclusive('\n').filter(|line| !line.starts_with("{{-"));
             documents.push(self.fill_in(&lines.collect::<String>())?);
         }
@@ -211,6 +215,11 @@ impl Options {
             }
             ".Values.local" => self.local.clone(),
             ".Values.s3Url" => self.s3_url.clone().unwrap_or_default(),
+            ".Values.publicAddress" => self.public_address.clone().unwrap_or_default(),
+            r#"last (splitList ":" .Values.publicAddress)"# => {
+                self.public_address.as_ref()?.rsplit(':').next()?.to_owned()
+            }
+            "default dict .Values.publicAnnotations" => "{}".to_owned(),
             ".Values.adopt" => self.adopt.to_string(),
             ".Values.kueue" => self.kueue.to_string(),
             ".Values.readAllSecrets" => if self.read_all_secrets { "true" } else { "auto" }.to_owned(),
@@ -285,6 +294,7 @@ mod tests {
             local: "/var/lib/fluvial/local".to_owned(),
             cache: None,
             s3_url: None,
+            public_address: None,
             priority_class: "system-node-critical".to_owned(),
             cpu_request: "100m".to_owned(),
             memory_request: "256Mi".to_owned(),

@@ -1,7 +1,8 @@
-//! Parses cache tiers, sizes and labels on the command line.
+//! Parses cache tiers, sizes, addresses and labels on the command line.
 
 use anyhow::Result;
 use fluvial_member_agent::machine::platform::host::{TierConfig, Watermarks};
+use fluvial_member_agent::network::connect;
 
 pub(crate) fn tier(text: &str) -> Result<TierConfig, String> {
     let wrong = |why: &str| {
@@ -42,7 +43,15 @@ pub(super) fn bytes(text: &str) -> Option<u64> {
     number.parse::<u64>().ok().filter(|n| *n > 0)?.checked_mul(1 << shift)
 }
 
-pub(crate) fn label(text: &str) -> Result<(String, String), String> {
+/// Parses `HOST:PORT`. The chart passes an empty text if the agent has no public address.
+pub(super) fn public_address(text: &str) -> Result<String, String> {
+    if text.is_empty() {
+        return Ok(String::new());
+    }
+    connect::address(text).map_err(|_| format!("\"{text}\" must be HOST:PORT, such as agent.example.com:7462"))
+}
+
+pub fn label(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
         _ => Err(format!("invalid label \"{text}\": write KEY=VALUE")),

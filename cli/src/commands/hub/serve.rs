@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::Args;
-use fluvial_client::args::duration;
+use fluvial_client::args::{bytes, duration};
 use fluvial_client::signals::shutdown_signal;
 use fluvial_hub::address::{HubNames, advertised};
 use fluvial_hub::run::{self, HubConfig, LogLimits, RunningHub};
+use fluvial_model::kinds::cluster::HubRelay;
 
 use crate::admin_kubeconfig;
 use crate::catalog_options::CatalogOptions;
@@ -31,6 +32,14 @@ pub(crate) struct Options {
     /// How long after its expiry the certificate of an agent or a node is still renewed; 0 for never.
     #[arg(long, default_value = "30d", value_parser = grace_period)]
     certificate_grace_period: Duration,
+    /// The bytes per second that this hub relays, in all, between agents that cannot reach each other: at least 1Mi,
+    /// `unlimited`, or `off`. Default: 100Mi. Give every hub the same limit.
+    #[arg(long, value_name = "BYTES", value_parser = relay_limit)]
+    relay_limit: Option<RelayLimit>,
+    /// Where the hubs are, as a label of clusters such as topology.kubernetes.io/region=eu. They relay only for
+    /// namespaces that are granted such a place. Give every hub the same labels.
+    #[arg(long = "relay-label", value_name = "KEY=VALUE", value_parser = fluvial_cli_member::member::parse::label)]
+    relay_labels: Vec<(String, String)>,
     #[command(flatten)]
     catalog: CatalogOptions,
     /// Overrides the saved address or user for the same etcd.
@@ -50,6 +59,25 @@ struct Log {
     /// Entries to keep after compaction; a hub that is further behind receives a snapshot.
     #[arg(long, default_value_t = LogLimits::default().keep)]
     keep_log: u64,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum RelayLimit {
+    Off,
+    Unlimited,
+    BytesPerSecond(u64),
+}
+
+fn relay_limit(text: &str) -> Result<RelayLimit, String> {
+    match text.to_ascii_lowercase().as_str() {
+        // YAML reads an unquoted `off` as false.
+        "off" | "false" => Ok(RelayLimit::Off),
+        "unlimited" => Ok(RelayLimit::Unlimited),
+        _ => match bytes(text.trim_end_matches("/s")) {
+            Ok(limit) if limit >= 1 << 20 => Ok(RelayLimit::BytesPerSecond(limit)),
+            _ => Err(format!("\"{text}\" must be off, unlimited, or at least 1Mi bytes per second, such as 100Mi")),
+        },
+    }
 }
 
 fn public_address(text: &str) -> Result<String, String> {
@@ -76,7 +104,14 @@ pub(super) async fn run(options: Options) -> Result<()> {
         LogLimits { snapshot_after: options.log.snapshot_after, keep: options.log.keep_log, ..LogLimits::default() };
     let etcd = options.store.etcd()?;
     let lineage_server = options.catalog.lineage_server()?;
+    let labels = options.relay_labels.into_iter().collect();
+    let relay = match options.relay_limit.unwrap_or(RelayLimit::BytesPerSecond(run::RELAY_LIMIT)) {
+        RelayLimit::Off => None,
+        RelayLimit::Unlimited => Some(HubRelay { bytes_per_second: None, labels }),
+        RelayLimit::BytesPerSecond(limit) => Some(HubRelay { bytes_per_second: Some(limit), labels }),
+    };
     let config = || HubConfig {
+        relay: relay.clone(),
         names: names.clone(),
         certificate_lifetime,
         certificate_grace_period,

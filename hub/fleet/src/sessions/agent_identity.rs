@@ -8,6 +8,7 @@ use std::time::Duration;
 use fluvial_hub_core::objects::ObjectError;
 use fluvial_model::kinds::cluster::ClusterStatus;
 use fluvial_model::kinds::{Cluster, MediumUsage};
+use fluvial_model::protocol::features;
 use fluvial_model::protocol::report::AgentReport;
 use fluvial_model::resource::Resource as _;
 use fluvial_model::store::{Txn, TxnOutcome};
@@ -70,7 +71,8 @@ async fn write(context: &SessionContext, name: &str, report: &AgentReport, may_t
                 "another agent is connected for cluster \"{name}\": stop it first, and try again after {TAKEOVER:?}"
             )));
         }
-        let after = merge_report(before.clone(), report);
+        let hub_relay = if report.supports(features::HUB_RELAY) { context.relay.clone() } else { None };
+        let after = ClusterStatus { hub_relay, ..merge_report(before.clone(), report) };
         if after == before {
             return Ok(());
         }
@@ -130,6 +132,8 @@ fn merge_report(mut status: ClusterStatus, report: &AgentReport) -> ClusterStatu
     status.instance.clone_from(&report.instance);
     status.machine.clone_from(&report.machine);
     status.address.clone_from(&report.address);
+    status.public_address.clone_from(&report.public_address);
+    status.unreachable_peers.clone_from(&report.unreachable_peers);
     status.capacity_bytes = sum(|medium| medium.capacity_bytes);
     status.used_bytes = sum(|medium| medium.cached_bytes);
     status
@@ -146,6 +150,8 @@ mod tests {
         let medium = |cached_bytes, capacity_bytes| MediumUsage { medium: "SSD".into(), cached_bytes, capacity_bytes };
         let node = |media| NodeUsage { node: "n".into(), media, ..NodeUsage::default() };
         let report = AgentReport {
+            public_address: String::new(),
+            unreachable_peers: [].into(),
             platform: "host".into(),
             version: "1".into(),
             control_plane: None,

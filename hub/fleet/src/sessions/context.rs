@@ -5,6 +5,7 @@ use std::sync::Arc;
 use fluvial_certs::DenyList;
 use fluvial_hub_core::liveness::Liveness;
 use fluvial_hub_core::objects::Objects;
+use fluvial_model::kinds::cluster::HubRelay;
 use fluvial_proto::v1;
 use tokio::sync::watch;
 use tonic::Status;
@@ -30,6 +31,8 @@ pub struct SessionContext {
     pub blocks: Blocks,
     pub peers: Arc<Peers>,
     pub issuer: Issuer,
+    /// What this hub offers to agents that cannot reach each other; `None` if it relays nothing.
+    pub relay: Option<HubRelay>,
     /// The certificate deny list, also sent to agents.
     pub denied: Arc<DenyList>,
     /// Changes whenever `denied` does.

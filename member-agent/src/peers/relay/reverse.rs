@@ -8,22 +8,14 @@
 //! Invariants: reverse connections have the same access rules as the port; a waiter never gets a connection for another
 //! cluster or operation.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use fluvial_certs::Identity;
 use fluvial_certs::listen::reverse;
-use fluvial_certs::tls::ALPN_H2;
-use fluvial_proto::transport::Connector;
-use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
-use tokio::sync::oneshot;
-
-use super::connections::Connections;
-use crate::network::connect;
-use crate::network::dial::{self, Dialler};
+use tokio::io::DuplexStream;
+use tokio::sync::{oneshot, watch};
 
 /// The number of connections for one operation, whichever side dials. With 4 MiB in flight on each, they carry 2.5
 /// Gbit/s at 150 ms of latency.
@@ -38,7 +30,7 @@ type Waiters = HashMap<Key, Vec<(Rank, oneshot::Sender<DuplexStream>)>>;
 /// The priority of a waiter for an incoming connection. An operation's first connection has priority: nothing works
 /// without it, and an older agent dials only one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Rank {
+pub(super) enum Rank {
     Further,
     First,
 }
@@ -49,6 +41,7 @@ pub struct ReverseConnections {
     waiting: Arc<Mutex<Waiters>>,
     /// Whether this agent has a port at which it can be dialled.
     pub(crate) port: bool,
+    direct_failures: watch::Sender<BTreeMap<String, String>>,
 }
 
 impl Default for ReverseConnections {
@@ -73,7 +66,7 @@ impl ReverseConnections {
     /// Creates an empty registry. Without a port, waiting fails immediately.
     #[must_use]
     pub fn new(port: bool) -> Self {
-        Self { waiting: Arc::default(), port }
+        Self { waiting: Arc::default(), port, direct_failures: watch::Sender::default() }
     }
 
     fn all(&self) -> MutexGuard<'_, Waiters> {
@@ -81,7 +74,7 @@ impl ReverseConnections {
     }
 
     /// Waits until the agent of `cluster` dials for `operation`.
-    async fn next(&self, cluster: &str, operation: &str, rank: Rank) -> io::Result<DuplexStream> {
+    pub(super) async fn next(&self, cluster: &str, operation: &str, rank: Rank) -> io::Result<DuplexStream> {
         if !self.port {
             return Err(io::Error::other("this agent has no port for incoming connections"));
         }
@@ -96,6 +89,8 @@ impl ReverseConnections {
     /// Hands an incoming connection to the newest matching waiter of the highest rank, and returns the other end of its
     /// stream. Older waiters may be left over from an attempt that failed.
     pub(crate) fn take(&self, cluster: &str, operation: &str) -> Option<DuplexStream> {
+        // Even a connection that nobody waits for shows that the cluster reaches this agent.
+        self.set_direct_failure(cluster, None);
         let mut all = self.all();
         let waiters = all.get_mut(&(cluster.to_owned(), operation.to_owned()))?;
         waiters.sort_by_key(|(rank, _)| *rank);
@@ -104,75 +99,27 @@ impl ReverseConnections {
         sender.send(ours).ok().map(|()| theirs)
     }
 
-    /// Returns lazily connecting, self-reconnecting connections to the agent of `cluster` for one operation. Each dials
-    /// `address`; if it is empty or dialling fails, it waits for a reverse connection.
-    ///
-    /// # Errors
-    /// If the address is invalid.
-    pub fn connections(
-        &self,
-        dialler: &Dialler,
-        cluster: &str,
-        address: &str,
-        operation: &str,
-    ) -> Result<Arc<Connections>, connect::Error> {
-        let address = if address.is_empty() { None } else { Some(connect::address(address)?) };
-        let endpoint = dial::endpoint(address.as_deref().unwrap_or(dial::NO_HOST))?;
-        let way = PeerConnector {
-            awaited: self.clone(),
-            dialler: dialler.clone(),
-            cluster: cluster.to_owned(),
-            address,
-            operation: operation.to_owned(),
-            is_reversed: Arc::default(),
-        };
-        let channel = |rank| {
-            let way = way.clone();
-            Connector::new(move || way.clone().connect(rank)).connect_lazily(&endpoint)
-        };
-        Ok(Arc::new(Connections::new(
-            operation,
-            channel(Rank::First),
-            (1..CONNECTIONS).map(|_| channel(Rank::Further)).collect(),
-        )))
+    /// The clusters from which this agent last read through a hub, each with the error of the direct connection.
+    pub(crate) fn direct_failures(&self) -> watch::Receiver<BTreeMap<String, String>> {
+        self.direct_failures.subscribe()
     }
-}
 
-trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
+    pub(super) fn direct_failure(&self, cluster: &str) -> Option<String> {
+        self.direct_failures.borrow().get(cluster).cloned()
+    }
 
-/// How another agent is reached.
-#[derive(Clone)]
-struct PeerConnector {
-    awaited: ReverseConnections,
-    dialler: Dialler,
-    cluster: String,
-    address: Option<String>,
-    operation: String,
-    /// Whether the last connection was a reverse one. The next attempt then waits for a reverse connection without
-    /// dialling first.
-    is_reversed: Arc<AtomicBool>,
-}
-
-impl PeerConnector {
-    async fn connect(self, rank: Rank) -> io::Result<Box<dyn Connection>> {
-        let address = match &self.address {
-            Some(address) if !self.is_reversed.load(Ordering::Relaxed) => address,
-            _ => return self.accept(rank).await,
-        };
-        let identity = Identity::Cluster { name: self.cluster.clone() };
-        match self.dialler.dial(address, &identity, ALPN_H2).await {
-            Ok(dialled) => Ok(Box::new(dialled)),
-            Err(error) => {
-                self.accept(rank).await.map_err(|silent| io::Error::other(format!("dial {address}: {error}; {silent}")))
+    /// Records how the last direct connection with a cluster ended. Of several errors in a row the first is kept, since
+    /// each change is a write at the hub.
+    pub(super) fn set_direct_failure(&self, cluster: &str, failure: Option<String>) {
+        self.direct_failures.send_if_modified(|failures| match failure {
+            Some(_) if failures.contains_key(cluster) => false,
+            Some(error) => {
+                tracing::warn!(cluster, error, "no direct connection succeeded, so the relay goes through a hub");
+                failures.insert(cluster.to_owned(), error);
+                true
             }
-        }
-    }
-
-    async fn accept(&self, rank: Rank) -> io::Result<Box<dyn Connection>> {
-        let accepted = self.awaited.next(&self.cluster, &self.operation, rank).await;
-        self.is_reversed.store(accepted.is_ok(), Ordering::Relaxed);
-        Ok(Box::new(accepted?))
+            None => failures.remove(cluster).is_some(),
+        });
     }
 }
 

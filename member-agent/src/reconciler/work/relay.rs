@@ -5,10 +5,12 @@ use std::sync::Arc;
 use fluvial_model::protocol::desired::{MigrateWork, Relay, ServeWork};
 use fluvial_model::protocol::report::{Problem, Report, ServeReport};
 use fluvial_model::reason::Reason;
+use fluvial_model::routing::relays::EXPOSE;
 use fluvial_transfer::backend::Reader;
 use fluvial_transfer::backend::readonly::ReadOnly;
 use fluvial_transfer::records::listing::OpenMount;
 use fluvial_transfer::{Location, SourceMount};
+use futures::FutureExt as _;
 
 use super::super::report::WorkError;
 use super::tasks::CopyTasks;
@@ -26,9 +28,9 @@ impl CopyTasks {
         work: &ServeWork,
         secrets: &Secrets,
     ) -> Result<Report, WorkError> {
-        if !self.handler.awaited.port && work.peer_address.is_empty() {
+        if !self.handler.awaited.port && work.peer_address.is_empty() && !work.through_hub {
             let message = format!(
-                "serve sources: neither this agent nor that of {} listens: run one of them with --listen and --advertise",
+                "serve sources: neither this agent nor that of {} listens, and no hub may connect them: {EXPOSE}",
                 work.peer
             );
             return Err(WorkError::Problem(Problem { reason: Reason::Unsupported, message, retrying: false }));
@@ -36,11 +38,12 @@ impl CopyTasks {
         let mounts = locate::mounts(&work.sources, secrets, &self.core.env.transfer)?;
         let backends = self.core.open(&work.dataset, &mounts)?.into_iter().map(|mount| mount.backend).collect();
         let _served = self.relays.serve(&work.operation, &work.peer, backends);
-        self.core.publish(id, generation, Report::Serve(ServeReport { problem: None })).await?;
-        if !work.peer_address.is_empty() {
-            let (dialler, handler) = (&self.dialler.for_other_clusters(), &self.handler);
-            listener::keep_dialling(dialler, handler, &work.peer, &work.peer_address, &work.operation).await;
-        }
+        let dialler = self.dialler.for_other_clusters();
+        let ServeWork { peer, peer_address, through_hub, operation, .. } = work;
+        tokio::try_join!(
+            listener::dial_for_reader(&dialler, &self.handler, peer, peer_address, *through_hub, operation).map(Ok),
+            self.core.publish(id, generation, Report::Serve(ServeReport { problem: None })),
+        )?;
         std::future::pending().await
     }
 
@@ -50,15 +53,14 @@ impl CopyTasks {
         work: &MigrateWork,
         secrets: &Secrets,
     ) -> Result<(Vec<SourceMount>, Vec<OpenMount>), WorkError> {
-        let Some(Relay { cluster, address }) = &work.relay else {
+        let Some(relay @ Relay { cluster, .. }) = &work.relay else {
             let mounts = locate::mounts(&work.sources, secrets, &self.core.env.transfer)?;
             let open = self.core.open(&work.dataset, &mounts)?;
             return Ok((mounts, open));
         };
         let awaited = &self.handler.awaited;
-        let connections = awaited
-            .connections(&self.dialler.for_other_clusters(), cluster, address, &work.operation)
-            .map_err(|error| {
+        let connections =
+            awaited.connections(&self.dialler.for_other_clusters(), relay, &work.operation).map_err(|error| {
                 let message = fluvial_model::causes::chain(&error);
                 WorkError::Problem(Problem { reason: Reason::Unreachable, message, retrying: true })
             })?;

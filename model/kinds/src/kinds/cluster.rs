@@ -128,6 +128,18 @@ pub struct ControlPlane {
     pub healthy: bool,
 }
 
+/// What a hub offers to agents that cannot reach each other.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct HubRelay {
+    /// The bandwidth that all relays through the hub share. No limit if unset.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bytes_per_second: Option<u64>,
+    /// Where the hubs are, as labels of a cluster.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub labels: BTreeMap<String, String>,
+}
+
 /// What the cluster's agent reports.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -166,6 +178,16 @@ pub struct ClusterStatus {
     /// Where the agents of other clusters, and the nodes of this one, reach the agent: `HOST:PORT`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub address: String,
+    /// Where the agents of other clusters reach the agent, if not at `address`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub public_address: String,
+    /// The relay of the hub that the agent is connected to. Absent if that is off, or the agent is too old for it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hub_relay: Option<HubRelay>,
+    /// The clusters from which the agent last read through a hub because a direct connection failed, each with the
+    /// error.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub unreachable_peers: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub applicant: Option<Box<Applicant>>,
     pub conditions: Vec<Condition>,

@@ -19,10 +19,11 @@ use crate::kinds::{
 };
 use crate::operations::chosen_version::Chosen;
 use crate::operations::dependency::DependencyState;
-use crate::protocol::desired::{Follows, MigrateWork, Pass, ServeWork, Task};
+use crate::protocol::desired::{Follows, MigrateWork, Pass, Relay, ServeWork, Task};
 use crate::protocol::report::{MigrateReport, Problem, Version};
 use crate::protocol::watch::WatchReport;
 use crate::reason::Reason;
+use crate::routing::relays::Path;
 use crate::routing::route;
 use crate::tenancy::budget::Cost;
 use crate::tenancy::residency::Scope;
@@ -70,6 +71,11 @@ pub struct ReportedWatch<'a> {
 impl<'a> Inputs<'a> {
     pub(super) fn scope(&self) -> Scope<'a> {
         Scope::of(&self.registry.grants, &self.operation.metadata)
+    }
+
+    /// How `executor` is connected to the relay of its pass, if the pass has one.
+    pub(super) fn path(&self, relay: Option<&Relay>, executor: &str) -> Option<Path> {
+        Some(Path::current(&relay?.cluster, executor, self.clusters, self.scope()))
     }
 }
 
@@ -397,11 +403,13 @@ fn serving(inputs: &Inputs<'_>, work: &MigrateWork, executor: &str) -> Option<(S
         return None;
     }
     let through = work.relay.as_ref()?;
+    let path = inputs.path(Some(through), executor)?;
     let serve = ServeWork {
         dataset: work.dataset.clone(),
         operation: work.operation.clone(),
         peer: executor.to_owned(),
-        peer_address: route::address(executor, inputs.clusters).to_owned(),
+        peer_address: path.peer_address,
+        through_hub: path.through_hub,
         sources: work.sources.clone(),
         for_mirror: matches!(work.task(), Task::Mirror { .. }),
         folders: work.folders.clone(),

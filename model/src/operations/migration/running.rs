@@ -6,7 +6,7 @@ use super::context::{Inputs, Next, State};
 use super::{buckets, external, follow, outage, space};
 use crate::copies::home_state;
 use crate::kinds::{OperationPhase, Progress};
-use crate::protocol::desired::{MigrateWork, Relay, Task};
+use crate::protocol::desired::{MigrateWork, Task};
 use crate::protocol::report::{MigratePhase, MigrateReport, Problem};
 use crate::reason::Reason;
 use crate::routing::route;
@@ -19,18 +19,14 @@ pub(super) const STOPPED_RELOCATION: &str =
     "the dataset was cut over, but its tables may still read the old place: run the cutover again to relocate them";
 
 /// The work with the current addresses and Secrets of its relay, sources and target.
-pub(super) fn refreshed(inputs: &Inputs<'_>, work: &MigrateWork) -> MigrateWork {
-    let relay = |known: &Relay| Relay {
-        cluster: known.cluster.clone(),
-        address: route::address(&known.cluster, inputs.clusters).to_owned(),
-    };
+pub(super) fn refreshed(inputs: &Inputs<'_>, executor: &str, work: &MigrateWork) -> MigrateWork {
     let reads_old_sources = inputs.operation.spec.undo || inputs.operation.spec.old_source;
     let is_import = external::source(inputs.operation).is_some();
     let dataset = if is_import || reads_old_sources { None } else { inputs.dataset };
     let sources = dataset.and_then(|dataset| route::refreshed_sources(&work.sources, dataset, inputs.storages));
     let storage = inputs.operation.target().and_then(|name| inputs.storages.get(name));
     MigrateWork {
-        relay: work.relay.as_ref().map(relay),
+        relay: inputs.path(work.relay.as_ref(), executor).map(|path| path.relay()),
         sources: sources.unwrap_or_else(|| work.sources.clone()),
         target: buckets::with_options(&inputs.operation.spec, route::refreshed_target(&work.target, storage)),
         ..work.clone()

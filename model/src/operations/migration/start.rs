@@ -177,6 +177,9 @@ fn price(state: &mut State<'_>, prices: &Prices<'_>, request: &Request<'_>, rout
     let traffic = measure(state, prices, request, route, estimate, &mut plan);
     let files = estimate.map_or(plan.files, |it| it.added + it.changed + it.renamed + it.compared + it.unchanged);
     prices.fill(&mut plan, route, request.target, &traffic, files);
+    if let Some(path) = inputs.path(route.relay.as_ref(), &route.executor) {
+        path.add_to(&mut plan);
+    }
     prices.add_archived(&mut plan, route, &traffic, spec.restore_archived.is_some());
     prices.add_retrieval(&mut plan, route, &traffic);
     if estimate.is_some()

@@ -229,12 +229,18 @@ pub enum Task {
 }
 
 /// An agent that relays sources which the executor cannot reach.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Relay {
     pub cluster: String,
     /// The relay's listen address, `HOST:PORT`. If empty, the relay dials the executor.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub address: String,
+    /// A hub may connect the two agents if they cannot connect directly.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub through_hub: bool,
+    /// The relay has no address of the executor, so the executor need not wait to be dialled.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub never_dials: bool,
 }
 
 /// Serve a migration's sources to its executor for as long as this is assigned.
@@ -249,6 +255,9 @@ pub struct ServeWork {
     /// agent. Empty if the peer does not listen.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub peer_address: String,
+    /// The peer may connect through a hub.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub through_hub: bool,
     pub sources: Vec<Endpoint>,
     /// The peer updates a mirror and removes the files that a listing lacks, so it must be told which entries the
     /// listing skipped.

@@ -98,13 +98,16 @@ fn unreachable_source_is_relayed_if_either_agent_listens() {
     let local = source("a", "file:///src");
     let route = choose(std::slice::from_ref(&local), &storage("b", "file:///dst"), &ready).unwrap();
     assert_eq!((route.name, route.executor.as_str(), route.reasons.len()), ("relay", "b", 3));
-    assert_eq!(route.relay, Some(Relay { cluster: "a".to_owned(), address: "10.0.0.1:7500".to_owned() }));
+    assert_eq!(
+        route.relay,
+        Some(Relay { cluster: "a".to_owned(), address: "10.0.0.1:7500".to_owned(), ..Relay::default() })
+    );
     assert_eq!(route.reasons[0], "chosen: relay from mounts by b through a");
     let mut behind = clusters(&[("a", ClusterState::Ready), ("b", ClusterState::Ready)]);
     listens("b", "10.0.0.2:7500", &mut behind);
     let route = choose(std::slice::from_ref(&local), &storage("b", "file:///dst"), &behind).unwrap();
     assert_eq!((route.name, route.executor.as_str()), ("relay", "b"), "the reader is the same, whichever side dials");
-    assert_eq!(route.relay, Some(Relay { cluster: "a".to_owned(), address: String::new() }));
+    assert_eq!(route.relay, Some(Relay { cluster: "a".to_owned(), ..Relay::default() }));
     assert_eq!(route.reasons[0], "chosen: relay from mounts by b through a, which dials it");
     let direct = choose(&[source("a", "file:///src")], &storage("b", "s3://bucket/x"), &ready).unwrap();
     assert_eq!((direct.name, direct.relay), ("push", None), "an agent that reaches both ends needs no relay");

@@ -48,6 +48,11 @@ impl<'a> Scope<'a> {
         (is_named && self.is_exempt()) || self.may_choose(cluster)
     }
 
+    /// Whether a relay between two clusters may pass through hubs with these labels.
+    pub(crate) fn may_pass_hubs(&self, labels: &BTreeMap<String, String>, ends: [&str; 2]) -> bool {
+        self.grants.allows_hubs(self.namespace, labels, ends) || self.is_unbound()
+    }
+
     /// Whether a Placement may put a cache in this cluster. Without a grant the Placement must name the cluster, so
     /// that it does not spread everywhere when the last grant is deleted.
     #[must_use]

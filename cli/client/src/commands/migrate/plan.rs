@@ -116,6 +116,9 @@ fn route(plan: &MigratePlan, changes: Option<Changes>) -> String {
     let from = place(plan.legs.first().map(|leg| &leg.from), &plan.from_cluster);
     let to = place(plan.legs.iter().rfind(|leg| leg.kind != LegKind::ReadBack).map(|leg| &leg.to), &plan.to_cluster);
     let mut text = line("Route", &format!("{} by {}{through}", plan.route, plan.executor));
+    if !plan.connection.is_empty() {
+        text += &line("Connection", &plan.connection);
+    }
     text += &line("From", &format!("{} ({from})", plan.from_uri));
     text += &line("To", &format!("{} ({to})", plan.to_uri));
     text += &line("Bytes", &format!("{} ({})", plan.bytes, output::bytes(plan.bytes)));

@@ -60,6 +60,7 @@ const OF_NAMESPACE: [Object; 8] = [
     of_namespace("", "Secret", "fluvial-proxy"),
     of_namespace("", "Secret", MEMBER),
 ];
+const PUBLIC_SERVICE: Object = of_namespace("", "Service", "fluvial-member-public");
 const NEEDED_TO_THE_END: [Object; 5] = [
     of_namespace("apps", "Deployment", MEMBER),
     of_namespace("", "ServiceAccount", MEMBER),
@@ -123,6 +124,8 @@ pub(super) async fn remove(client: &Client) -> kube::Result<()> {
     for object in NEEDED_TO_THE_END {
         object.set_owner(client, &owner).await?;
     }
+    // An earlier chart has neither this Service nor the permission to delete it.
+    PUBLIC_SERVICE.delete(client).await.or_else(|error| if is_forbidden(&error) { Ok(()) } else { Err(error) })?;
     for object in OF_CLUSTER.into_iter().chain(OF_NAMESPACE).chain([ROLE]) {
         object.delete(client).await?;
     }

@@ -24,6 +24,9 @@ pub struct MigratePlan {
     /// With `relay`: the cluster through whose agent the bytes are read.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub through: String,
+    /// With `relay`: whether the two agents are connected directly or through a hub, and how to get a faster route.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub connection: String,
     pub from_uri: String,
     pub from_cluster: String,
     pub to_uri: String,

@@ -1,0 +1,18 @@
+//! Findings about the routes between clusters. The hub judges them.
+
+use fluvial_base::health::{Finding, Severity};
+use serde_json::Value;
+
+use crate::output::cell;
+
+/// The routes in a cluster's `health` that are slow or missing.
+pub(super) fn findings(cluster: &str, health: &Value) -> Vec<Finding> {
+    let finding = |route: &Value| Finding {
+        severity: if route["isFault"] == true { Severity::Warning } else { Severity::Note },
+        subject: format!("cluster {cluster}"),
+        check: "route",
+        problem: cell(&route["problem"]),
+        advice: cell(&route["advice"]),
+    };
+    health["routes"].as_array().into_iter().flatten().map(finding).collect()
+}

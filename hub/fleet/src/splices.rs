@@ -1,0 +1,200 @@
+//! Connects the two agents of a relay that cannot reach each other ([`fluvial_certs::listen::splice`]).
+//!
+//! ```text
+//! reader ── "connect me to A" ──► this hub ── ticket, over A's session ──► A's agent
+//!                                 this hub ◄── (another hub) ◄── ticket ── A's agent
+//! ```
+//!
+//! The serving agent dials only on demand, so a relay that nobody reads holds no connection here. Behind a load
+//! balancer its connection may arrive at another hub, which passes it on to the hub that the ticket names.
+//!
+//! Invariants: the serving agent takes a ticket only for a relay that the planner has allowed through a hub; a ticket
+//! works once, and only for the cluster that it was sent to; nothing here reads or writes the store.
+
+mod copier;
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use fluvial_certs::Identity;
+use fluvial_certs::listen::{Splice, splice};
+use fluvial_model::causes::chain;
+use fluvial_model::kinds::cluster::HubRelay;
+use fluvial_model::names::printable;
+use fluvial_model::protocol::report::Problem;
+use fluvial_proto::v1;
+use fluvial_runtime::Stream;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use prost::Message as _;
+use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
+
+use self::copier::Copier;
+use crate::peers::Peers;
+use crate::sessions::{AskError, Registry};
+
+/// How long the serving agent may take to dial. The reader waits somewhat longer, so that it learns the reason.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(8);
+/// The most splices at this hub. They take a sixth of its connections at most, and 80 MiB of buffers.
+const MAX_SPLICES: usize = 1024;
+/// The most splices of one cluster, so that others always find room.
+const MAX_SPLICES_OF_CLUSTER: usize = MAX_SPLICES / 2;
+
+/// A splice of this hub, from the request until its connections close.
+struct Entry {
+    /// The cluster that the splice counts against.
+    caller: String,
+    /// The cluster whose agent must bring the ticket, and where its connection goes. It is taken at that moment.
+    awaits: Option<(String, oneshot::Sender<Stream>)>,
+    /// Ends both connections.
+    closed: CancellationToken,
+}
+
+/// Removes a splice, and closes its connections, when it is dropped.
+struct Reservation {
+    splices: Arc<Splices>,
+    number: u64,
+    closed: CancellationToken,
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.closed.cancel();
+        self.splices.entries().remove(&self.number);
+    }
+}
+
+/// The splices of one hub.
+pub struct Splices {
+    registry: Arc<Registry>,
+    peers: Arc<Peers>,
+    /// `None` if this hub relays nothing.
+    copier: Option<Copier>,
+    /// By the number of their tickets.
+    entries: Mutex<HashMap<u64, Entry>>,
+}
+
+impl std::fmt::Debug for Splices {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Splices").finish_non_exhaustive()
+    }
+}
+
+impl Splices {
+    #[must_use]
+    pub fn new(registry: Arc<Registry>, peers: Arc<Peers>, settings: Option<&HubRelay>) -> Self {
+        let copier = settings.map(|settings| Copier::new(settings.bytes_per_second));
+        Self { registry, peers, copier, entries: Mutex::default() }
+    }
+
+    fn entries(&self) -> MutexGuard<'_, HashMap<u64, Entry>> {
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Handles the first message of a spliced connection. The error is the reason for a refusal.
+    pub fn accept(self: Arc<Self>, caller: Identity, message: Vec<u8>) -> BoxFuture<'static, Result<Splice, String>> {
+        async move {
+            if self.copier.is_none() {
+                return Err("this hub relays nothing, because its --relay-limit is off".to_owned());
+            }
+            let request = v1::SpliceRequest::decode(&*message).map_err(|error| error.to_string())?;
+            match (caller, request.ticket) {
+                (Identity::Cluster { name }, None) => self.connect(name, request.cluster, request.operation).await,
+                (Identity::Cluster { name }, Some(ticket)) if ticket.hub != self.peers.own() => {
+                    self.pass_on(name, ticket).await
+                }
+                (Identity::Cluster { name }, Some(ticket)) => self.redeem(&name, ticket.number),
+                (Identity::Hub { .. }, Some(ticket)) => self.redeem(&request.cluster, ticket.number),
+                (other, _) => Err(format!("{} may not use a relay through a hub", other.path())),
+            }
+        }
+        .boxed()
+    }
+
+    fn reserve(
+        self: &Arc<Self>,
+        caller: &str,
+        awaits: Option<(String, oneshot::Sender<Stream>)>,
+    ) -> Result<Reservation, String> {
+        let mut entries = self.entries();
+        let own = entries.values().filter(|entry| entry.caller == caller).count();
+        if entries.len() >= MAX_SPLICES || own >= MAX_SPLICES_OF_CLUSTER {
+            return Err(format!(
+                "this hub relays {} connections, {own} of them for {caller}, and its limits are {MAX_SPLICES} and \
+                 {MAX_SPLICES_OF_CLUSTER}",
+                entries.len()
+            ));
+        }
+        let number = rand::random();
+        let closed = CancellationToken::new();
+        entries.insert(number, Entry { caller: caller.to_owned(), awaits, closed: closed.clone() });
+        Ok(Reservation { splices: self.clone(), number, closed })
+    }
+
+    /// Has the agent of `owner` dial this hub, for the connection of `reader`.
+    async fn connect(self: Arc<Self>, reader: String, owner: String, operation: String) -> Result<Splice, String> {
+        let (sender, dialled) = oneshot::channel();
+        let reservation = self.reserve(&reader, Some((owner.clone(), sender)))?;
+        let ticket = Some(v1::SpliceTicket { hub: self.peers.own(), number: reservation.number });
+        let waiting = async {
+            self.invite(&owner, v1::SpliceRequest { cluster: reader, operation, ticket }).await?;
+            dialled.await.map_err(|_| "its connection was lost".to_owned())
+        };
+        let server = tokio::time::timeout(DIAL_TIMEOUT, waiting)
+            .await
+            .unwrap_or_else(|_| Err(format!("it did not dial a hub within {DIAL_TIMEOUT:?}")))
+            .map_err(|why| format!("the agent of {}: {why}", printable(&owner)))?;
+        Ok(Splice { sends_reply: true, run: Box::new(|client| reservation.copy(client, server).boxed()) })
+    }
+
+    /// Sends a ticket to an agent, whichever hub has its session.
+    async fn invite(&self, cluster: &str, request: v1::SpliceRequest) -> Result<(), String> {
+        let ask = v1::Ask { id: 0, question: Some(v1::ask::Question::JoinSplice(request)) };
+        let reply = match self.registry.ask(cluster, ask.clone()).await {
+            Err(AskError::NotHere { .. }) => {
+                let reply = self.peers.ask_agent(cluster, &ask, DIAL_TIMEOUT).await;
+                reply.map_err(|status| status.message().to_owned())?.ok_or("it is not connected")?
+            }
+            reply => reply.map_err(|error| error.to_string())?,
+        };
+        serde_json::from_slice::<Problem>(&reply.problem).map_or(Ok(()), |problem| Err(problem.message))
+    }
+
+    /// Hands the serving agent's connection to the reader that waits for it.
+    fn redeem(&self, cluster: &str, number: u64) -> Result<Splice, String> {
+        let found = self.entries().get_mut(&number).and_then(|entry| {
+            let (_, sender) = entry.awaits.take_if(|(awaited, _)| awaited == cluster)?;
+            Some((sender, entry.closed.clone()))
+        });
+        let (sender, closed) = found.ok_or("no reader waits for this connection")?;
+        let run = async move |server| {
+            // The listener drops this future when the agent's certificate is revoked.
+            let _closes = closed.clone().drop_guard();
+            if sender.send(server).is_ok() {
+                closed.cancelled().await;
+            }
+        };
+        Ok(Splice { sends_reply: false, run: Box::new(|server| run(server).boxed()) })
+    }
+
+    /// Passes the serving agent's connection on to the hub at which the reader waits.
+    async fn pass_on(self: Arc<Self>, cluster: String, ticket: v1::SpliceTicket) -> Result<Splice, String> {
+        let reservation = self.reserve(&cluster, None)?;
+        let request = v1::SpliceRequest { cluster, operation: String::new(), ticket: Some(ticket) };
+        let hub = Box::pin(self.peers.dial_for_splice(ticket.hub)).await.map_err(|error| chain(&error))?;
+        let client = splice::join(hub, &request.encode_to_vec()).await.map_err(|error| error.to_string())?;
+        Ok(Splice { sends_reply: false, run: Box::new(|server| reservation.copy(client, server).boxed()) })
+    }
+}
+
+impl Reservation {
+    async fn copy(self, client: Stream, server: Stream) {
+        if let Some(copier) = &self.splices.copier
+            && let Err(error) = copier.copy(client, server, self.closed.clone()).await
+        {
+            tracing::debug!(%error, "a relayed connection ended");
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! What the agent needs for connections that a hub splices: which hub to dial, and which relays may use one.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use fluvial_proto::v1::{SpliceRequest, SpliceTicket};
+use tokio::sync::mpsc;
+
+/// The most tickets that wait for one relay: more than a reader has connections.
+const MAX_QUEUED_TICKETS: usize = 64;
+
+#[derive(Debug, Default)]
+struct State {
+    hub: Option<String>,
+    /// By the reading cluster and the operation. Several assignments may share connections; the oldest serves them.
+    relays: HashMap<(String, String), Vec<mpsc::Sender<SpliceTicket>>>,
+}
+
+/// Connects the session, over which tickets arrive, with the relays that this agent serves. Clones share state.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Splices(Arc<Mutex<State>>);
+
+impl Splices {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The address of the hub that has last accepted a session.
+    pub(super) fn hub(&self) -> Option<String> {
+        self.state().hub.clone()
+    }
+
+    pub(crate) fn set_hub(&self, address: &str) {
+        self.state().hub = Some(address.to_owned());
+    }
+
+    /// Accepts tickets for the connections of `reader`, until the receiver is dropped.
+    pub(crate) fn tickets(&self, reader: &str, operation: &str) -> mpsc::Receiver<SpliceTicket> {
+        let (sender, receiver) = mpsc::channel(MAX_QUEUED_TICKETS);
+        let mut state = self.state();
+        state.relays.retain(|_, senders| {
+            senders.retain(|sender| !sender.is_closed());
+            !senders.is_empty()
+        });
+        state.relays.entry((reader.to_owned(), operation.to_owned())).or_default().push(sender);
+        receiver
+    }
+
+    /// Hands a hub's ticket to its relay. Returns false if no such relay may go through a hub.
+    pub(crate) fn deliver(&self, SpliceRequest { cluster, operation, ticket }: SpliceRequest) -> bool {
+        let state = self.state();
+        let mut senders = state.relays.get(&(cluster, operation)).into_iter().flatten();
+        ticket.is_some_and(|ticket| senders.any(|sender| sender.try_send(ticket).is_ok()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_ticket_is_taken_only_for_the_assigned_reader_and_operation() {
+        let splices = Splices::default();
+        let ticket = SpliceTicket { hub: 1, number: 7 };
+        let deliver = |cluster: &str, operation: &str| {
+            splices.deliver(SpliceRequest {
+                cluster: cluster.into(),
+                operation: operation.into(),
+                ticket: Some(ticket),
+            })
+        };
+        let mut tickets = splices.tickets("b", "op");
+        assert_eq!([deliver("c", "op"), deliver("b", "other"), deliver("b", "op")], [false, false, true]);
+        assert_eq!(tickets.try_recv(), Ok(ticket));
+        drop(tickets);
+        assert!(!deliver("b", "op"), "the relay has ended");
+    }
+}

@@ -1,0 +1,127 @@
+//! Connects the reader of a relay to the serving agent, by the fastest way that works: it dials that agent, or waits
+//! for that agent to dial ([`super::reverse`]), or asks a hub to splice their connections.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use fluvial_certs::Identity;
+use fluvial_certs::tls::ALPN_H2;
+use fluvial_model::protocol::desired::Relay;
+use fluvial_proto::transport::Connector;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use super::connections::Connections;
+use super::reverse::{CONNECTIONS, Rank, ReverseConnections};
+use crate::network::connect;
+use crate::network::dial::{self, Dialler};
+
+/// How long a direct connection is awaited if the last one failed. It is still tried, since the network may be mended.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl ReverseConnections {
+    /// Returns the connections of one operation to the agent that `relay` names. They connect at their first call, and
+    /// again after they are lost.
+    ///
+    /// # Errors
+    /// If the address is invalid.
+    pub fn connections(
+        &self,
+        dialler: &Dialler,
+        relay: &Relay,
+        operation: &str,
+    ) -> Result<Arc<Connections>, connect::Error> {
+        let address = if relay.address.is_empty() { None } else { Some(connect::address(&relay.address)?) };
+        let endpoint = dial::endpoint(address.as_deref().unwrap_or(dial::NO_HOST))?;
+        let connector = Arc::new(PeerConnector {
+            awaited: self.clone(),
+            dialler: dialler.clone(),
+            relay: relay.clone(),
+            address,
+            operation: operation.to_owned(),
+            is_reversed: AtomicBool::new(false),
+        });
+        let channel = |rank| {
+            let connector = connector.clone();
+            Connector::new(move || connector.clone().connect(rank)).connect_lazily(&endpoint)
+        };
+        let further = (1..CONNECTIONS).map(|_| channel(Rank::Further)).collect();
+        Ok(Arc::new(Connections::new(operation, channel(Rank::First), further)))
+    }
+}
+
+trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
+
+/// How another agent is reached.
+struct PeerConnector {
+    awaited: ReverseConnections,
+    dialler: Dialler,
+    relay: Relay,
+    /// The relay's address, as `HOST:PORT`.
+    address: Option<String>,
+    operation: String,
+    /// Whether the last connection was a reverse one. The next attempt then waits for a reverse connection without
+    /// dialling first.
+    is_reversed: AtomicBool,
+}
+
+impl PeerConnector {
+    async fn connect(self: Arc<Self>, rank: Rank) -> io::Result<Box<dyn Connection>> {
+        let cluster = &self.relay.cluster;
+        if self.address.is_none() && self.relay.never_dials {
+            self.awaited.set_direct_failure(cluster, None);
+            return self.through_hub().await;
+        }
+        let direct = match self.awaited.direct_failure(cluster) {
+            Some(earlier) if self.relay.through_hub => {
+                let retried = tokio::time::timeout(RETRY_TIMEOUT, self.directly(rank)).await;
+                retried.unwrap_or_else(|_| Err(io::Error::other(earlier)))
+            }
+            _ => self.directly(rank).await,
+        };
+        match direct {
+            Ok(connection) => {
+                self.awaited.set_direct_failure(cluster, None);
+                Ok(connection)
+            }
+            Err(failure) if self.relay.through_hub => {
+                let spliced = self.through_hub().await;
+                let connection = spliced.map_err(|error| io::Error::other(format!("{failure}; {error}")))?;
+                // The other agent has answered, so it was the network that failed.
+                self.awaited.set_direct_failure(cluster, Some(failure.to_string()));
+                Ok(connection)
+            }
+            Err(failure) => Err(failure),
+        }
+    }
+
+    async fn directly(&self, rank: Rank) -> io::Result<Box<dyn Connection>> {
+        let address = match &self.address {
+            Some(address) if !self.is_reversed.load(Ordering::Relaxed) => address,
+            _ => return self.accept(rank).await,
+        };
+        let identity = Identity::Cluster { name: self.relay.cluster.clone() };
+        match Box::pin(self.dialler.dial(address, &identity, ALPN_H2)).await {
+            Ok(dialled) => Ok(Box::new(dialled)),
+            Err(error) if self.relay.never_dials => Err(io::Error::other(format!("dial {address}: {error}"))),
+            Err(error) => {
+                self.accept(rank).await.map_err(|silent| io::Error::other(format!("dial {address}: {error}; {silent}")))
+            }
+        }
+    }
+
+    async fn accept(&self, rank: Rank) -> io::Result<Box<dyn Connection>> {
+        let accepted = self.awaited.next(&self.relay.cluster, &self.operation, rank).await;
+        self.is_reversed.store(accepted.is_ok(), Ordering::Relaxed);
+        Ok(Box::new(accepted?))
+    }
+
+    async fn through_hub(&self) -> io::Result<Box<dyn Connection>> {
+        match Box::pin(self.dialler.dial_through_hub(&self.relay.cluster, &self.operation)).await {
+            Ok(spliced) => Ok(Box::new(spliced)),
+            Err(error) => Err(io::Error::other(format!("connect through a hub: {error}"))),
+        }
+    }
+}

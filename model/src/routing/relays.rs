@@ -1,0 +1,196 @@
+//! ③ How the two agents of a relay are connected: directly, or through a hub.
+//!
+//! An address is only a hint, since nobody knows whether the other cluster reaches it. So a [`Path`] lists every
+//! connection that is allowed, and the reading agent tries them from the fastest to the slowest. When it had to fall
+//! back to a hub it reports that, and the path's description changes, but not the assignments.
+
+use std::collections::BTreeMap;
+
+use crate::display::human_bytes;
+use crate::kinds::datamigrate::MigratePlan;
+use crate::kinds::{Cluster, ClusterStatus};
+use crate::protocol::desired::Relay;
+use crate::protocol::features;
+use crate::tenancy::residency::Scope;
+
+/// How to give two clusters a direct route.
+pub const EXPOSE: &str =
+    "expose either agent, with the chart's value publicAddress or with `member run --listen --advertise`";
+
+/// The connections over which one cluster's agent may read through another's.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Path {
+    /// The cluster whose agent serves.
+    owner: String,
+    /// Where the reader dials the owner, if anywhere.
+    address: String,
+    /// Where the owner dials the reader, if anywhere.
+    pub peer_address: String,
+    /// Whether a hub may connect the agents if they cannot connect directly.
+    pub through_hub: bool,
+    /// The hubs' bandwidth limit, in bytes per second.
+    hub_limit: Option<u64>,
+    /// Why the reader's last attempt to connect directly failed.
+    direct_failure: Option<String>,
+}
+
+impl Path {
+    /// The path as it is now, even if it has no connection left. Work that has begun keeps its relay, and waits.
+    pub(crate) fn current(owner: &str, reader: &str, clusters: &BTreeMap<String, Cluster>, scope: Scope<'_>) -> Self {
+        let status = |name: &str| clusters.get(name).and_then(|cluster| cluster.status.as_ref());
+        let through_hub = hub_refusal(owner, reader, clusters, scope).is_none();
+        let address = |name: &str, caller: &str| {
+            let address = status(name).map_or("", advertised);
+            // In another Kubernetes cluster, the name of a Service leads to that cluster's own agent. A plain machine
+            // may resolve it, which is worth a try if nothing else is left.
+            let is_in_vain = is_service_name(address)
+                && (through_hub || status(caller).is_some_and(|it| is_service_name(&it.address)));
+            if is_in_vain { String::new() } else { address.to_owned() }
+        };
+        let limits = [owner, reader].into_iter().filter_map(|name| status(name)?.hub_relay.as_ref()?.bytes_per_second);
+        Self {
+            owner: owner.to_owned(),
+            address: address(owner, reader),
+            peer_address: address(reader, owner),
+            through_hub,
+            hub_limit: limits.min(),
+            direct_failure: status(reader).and_then(|status| status.unreachable_peers.get(owner).cloned()),
+        }
+    }
+
+    /// The reader's half of the path.
+    #[must_use]
+    pub fn relay(&self) -> Relay {
+        Relay {
+            cluster: self.owner.clone(),
+            address: self.address.clone(),
+            through_hub: self.through_hub,
+            never_dials: self.through_hub && self.peer_address.is_empty(),
+        }
+    }
+
+    /// Whether either agent has an address for the other.
+    pub(crate) fn has_address(&self) -> bool {
+        !self.address.is_empty() || !self.peer_address.is_empty()
+    }
+
+    /// Whether the bytes are expected to pass through a hub.
+    #[must_use]
+    pub fn uses_hub(&self) -> bool {
+        self.through_hub && (!self.has_address() || self.direct_failure.is_some())
+    }
+
+    /// Names the path in a priced plan, and makes the plan last at least as long as the hubs' limit demands.
+    pub(crate) fn add_to(&self, plan: &mut MigratePlan) {
+        plan.connection = self.describe();
+        if !self.uses_hub() {
+            return;
+        }
+        let seconds = self.hub_limit.map(|limit| plan.bytes as f64 / limit as f64);
+        plan.seconds = plan.seconds.into_iter().chain(seconds).reduce(f64::max);
+        if plan.cost.is_some() {
+            plan.reasons.push("the cost leaves out what the hub's provider charges for the relayed bytes".to_owned());
+        }
+    }
+
+    /// How the agents are connected, and how to get a faster route. It begins with `directly` or `through a hub`.
+    #[must_use]
+    pub fn describe(&self) -> String {
+        if !self.uses_hub() {
+            let addresses = [&self.address, &self.peer_address].into_iter().filter(|it| !it.is_empty());
+            return format!("directly, at {}", addresses.cloned().collect::<Vec<_>>().join(" or "));
+        }
+        let hub = through_a_hub(self.hub_limit);
+        match &self.direct_failure {
+            Some(why) if self.has_address() => format!("{hub}, since no direct connection succeeded ({why}); {EXPOSE}"),
+            _ => format!("{hub}; for a faster route, {EXPOSE}"),
+        }
+    }
+}
+
+fn through_a_hub(limit: Option<u64>) -> String {
+    let limit = limit.map(|bytes| format!(", at up to {}/s", human_bytes(bytes)));
+    format!("through a hub{}", limit.unwrap_or_default())
+}
+
+/// The path over which the agent of `reader` can read through the agent of `owner`. The caller checks that both
+/// clusters are available and granted.
+///
+/// # Errors
+/// Why the agents cannot be connected, and what would connect them.
+pub fn between(
+    owner: &str,
+    reader: &str,
+    clusters: &BTreeMap<String, Cluster>,
+    scope: Scope<'_>,
+) -> Result<Path, String> {
+    let path = Path::current(owner, reader, clusters, scope);
+    match hub_refusal(owner, reader, clusters, scope) {
+        Some(why) if !path.has_address() => Err(format!("neither listens for other clusters, and {why}: {EXPOSE}")),
+        _ => Ok(path),
+    }
+}
+
+/// Why no hub may connect the two agents.
+fn hub_refusal(owner: &str, reader: &str, clusters: &BTreeMap<String, Cluster>, scope: Scope<'_>) -> Option<String> {
+    [owner, reader].into_iter().find_map(|name| {
+        let Some(cluster) = clusters.get(name).filter(|it| features::supports(it, features::HUB_RELAY)) else {
+            return Some(format!("the agent of {name} is too old for a relay through a hub"));
+        };
+        let Some(hub) = cluster.status.as_ref().and_then(|status| status.hub_relay.as_ref()) else {
+            return Some("the hubs relay nothing (--relay-limit is off)".to_owned());
+        };
+        (!scope.may_pass_hubs(&hub.labels, [owner, reader])).then(|| {
+            format!(
+                "the hubs are not known to be in a place that namespace {} is granted (--relay-label says where they are)",
+                scope.namespace
+            )
+        })
+    })
+}
+
+/// The address that an agent gives to other clusters; empty if it does not listen.
+fn advertised(status: &ClusterStatus) -> &str {
+    if status.public_address.is_empty() { &status.address } else { &status.public_address }
+}
+
+/// Whether the host of a URL or of `HOST:PORT` is the name of a Kubernetes Service. Each cluster resolves such a name to
+/// a Service of its own.
+pub(crate) fn is_service_name(address: &str) -> bool {
+    let authority = address.split_once("://").map_or(address, |(_, rest)| rest);
+    let host = authority.split(['/', ':']).next().unwrap_or_default().trim_end_matches('.').to_ascii_lowercase();
+    host.strip_suffix(".cluster.local").unwrap_or(&host).ends_with(".svc")
+}
+
+/// What `fluvial doctor` says about the routes of one cluster.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct RouteFinding {
+    /// Whether a route is missing or has failed. Otherwise it is merely slower than it could be.
+    pub is_fault: bool,
+    pub problem: String,
+    pub advice: &'static str,
+}
+
+/// The routes of a cluster that are not direct. `is_alone` says that the fleet has no other cluster.
+#[must_use]
+pub fn findings(status: &ClusterStatus, is_alone: bool) -> Vec<RouteFinding> {
+    let finding = |is_fault, problem| RouteFinding { is_fault, problem, advice: EXPOSE };
+    let hub = status.hub_relay.as_ref().map(|hub| through_a_hub(hub.bytes_per_second));
+    let failures = status.unreachable_peers.iter().map(|(peer, why)| {
+        finding(true, format!("it last read from {peer} through a hub, since no direct connection succeeded ({why})"))
+    });
+    let mut found: Vec<RouteFinding> = failures.collect();
+    let address = advertised(status);
+    if !is_alone && (address.is_empty() || is_service_name(address)) {
+        let start = "its agent has no address for other clusters, so relays with clusters that have none either";
+        found.push(match hub {
+            Some(hub) => finding(false, format!("{start} go {hub}")),
+            None => finding(true, format!("{start} have no route: the hubs relay nothing, or the agent is too old")),
+        });
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests;
