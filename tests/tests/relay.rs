@@ -1,6 +1,7 @@
 //! Migrations between two machines that share nothing: one agent reads through the other.
 
 mod hub;
+mod private_stores;
 mod proxy;
 mod traffic;
 

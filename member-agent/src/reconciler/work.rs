@@ -22,6 +22,7 @@ mod kept;
 mod migrate;
 mod mount;
 mod old_place;
+mod private_stores;
 mod process;
 mod reads;
 mod relay;
@@ -248,6 +249,11 @@ impl Dispatcher {
             Work::Engine(engine) => Box::pin(self.engines.run_engine(id, generation, engine, &secrets)).await,
             Work::Migrate(migrate) if migrate.cancel => {
                 self.copies.discard(migrate, &secrets).await.map(Report::Migrate)
+            }
+            Work::Migrate(migrate)
+                if let Err(error) = Box::pin(self.copies.probe_ends(id, migrate, &secrets)).await =>
+            {
+                Err(error)
             }
             Work::Migrate(migrate) if migrate.imports_kept() => {
                 Box::pin(self.copies.import_kept(migrate, &secrets)).await

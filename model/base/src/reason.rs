@@ -87,6 +87,10 @@ reasons! {
     // Faults of a copy or its Storage.
     /// A pass gives up the copy that it reads, because another copy can be read instead.
     CopyUnreadable,
+    /// An agent cannot connect to a source in another cluster, so the pass takes another route.
+    SourceNotReached,
+    /// An agent cannot connect to a target in another cluster, so the pass takes another route.
+    TargetNotReached,
     Damaged,
     /// The Storage is being drained.
     Draining,

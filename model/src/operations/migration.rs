@@ -39,6 +39,7 @@ mod old_sources;
 pub mod order;
 mod outage;
 mod preconditions;
+mod private_stores;
 mod protection;
 mod readers;
 mod relocation;
@@ -84,6 +85,9 @@ fn begin(state: &mut State<'_>) -> Next {
     // Between passes, a follower keeps showing the result of its last pass.
     if operation.spec.follow.is_some() && state.inputs.dataset.is_some() && !follow::is_due(state) {
         return Next::Idle;
+    }
+    if operation.follows() {
+        private_stores::forget_if_old(state);
     }
     if let Some(earlier) = earlier {
         return state.wait(format!("waits for {earlier}, which migrates the same dataset"));
@@ -176,6 +180,7 @@ fn advance(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Next {
         _ if work.writes_tables() => {
             relocation::ended(state, &report).err().unwrap_or_else(|| cutover::await_scan(state))
         }
+        _ if private_stores::record(state, cluster, &work, &report) => fail_over(state, &work, &report),
         _ if spec.undo || spec.old_source => old_sources::ended(state, &report),
         Task::Check if work.imports_kept() => import::ended(state, &work, &report),
         Task::Check => check::ended(state, &work, &report),
@@ -199,7 +204,7 @@ fn advance(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Next {
     }
 }
 
-/// After the source of a pass has failed, keeps the files written so far, so that the next pass can continue from them.
+/// After the route of a pass has failed, keeps the files written so far, so that the next pass can continue from them.
 fn fail_over(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Next {
     if matches!(work.task(), Task::Mirror { .. }) {
         running::interrupt_mirror(state, work, report.kept);

@@ -173,6 +173,7 @@ fn of_pass(pass: &Pass) -> Vec<&'static str> {
         spare_bytes: _,
         follows: _,
         has_fallback: _,
+        probes: _,
         describes_buckets: _,
     } = pass;
     let needs = [

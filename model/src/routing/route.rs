@@ -1,7 +1,8 @@
 //! ③ Routing: where a dataset version is read from, and which agent moves it.
 //!
 //! A local path (`file://`), or a store whose credentials are kept in a cluster, is reachable only by that cluster's
-//! agent. Other object stores are reachable by all agents. A local mount outside any Storage may be a shared file
+//! agent. So is a store at the name of a Kubernetes Service. Other stores count as reachable by all agents until a
+//! pass finds out that they are not. A local mount outside any Storage may be a shared file
 //! system, so as a last resort another agent may try the same path. A cache compares the files with the
 //! manifest, and a copy must show that it has the same folder (see `folders`).
 //!
@@ -16,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::copies::kept;
 use crate::endpoint::home_endpoint;
 pub use crate::endpoint::{mount_endpoints, storage_endpoint};
+use crate::kinds::datamigrate::Ends;
 use crate::kinds::dataset::history::Version;
 use crate::kinds::{Cluster, ClusterState, Dataset, DatasetStatus, Home, HomeState, Storage};
 use crate::protocol::desired::{Endpoint, KeptVersion, Relay};
@@ -49,7 +51,8 @@ impl Source {
     pub fn reached_by(&self, cluster: &str) -> bool {
         let open = |e: &Endpoint| {
             let kept_elsewhere = |owner: &str| !owner.is_empty() && owner != cluster;
-            !e.uri.is_local() && !e.secrets.values().any(|secret| kept_elsewhere(&secret.cluster))
+            let is_service = self.cluster.is_some() && relays::is_service_name(e.server());
+            !e.uri.is_local() && !is_service && !e.secrets.values().any(|secret| kept_elsewhere(&secret.cluster))
         };
         self.cluster.as_deref() == Some(cluster) || self.endpoints.iter().all(open)
     }
@@ -326,8 +329,25 @@ pub fn choose(
     clusters: &BTreeMap<String, Cluster>,
     scope: Scope<'_>,
 ) -> Result<Route, NoRoute> {
-    let mut search = Search::new(target, clusters, scope);
+    choose_around(Ends::default(), sources, target, clusters, scope)
+}
+
+/// Like [`choose`], but the `private` ends are reached only by the agents of their own clusters.
+pub(crate) fn choose_around(
+    private: Ends,
+    sources: &[Source],
+    target: &Storage,
+    clusters: &BTreeMap<String, Cluster>,
+    scope: Scope<'_>,
+) -> Result<Route, NoRoute> {
+    let private = Ends { target: private.target || is_service(target), ..private };
+    let mut search = Search { private, ..Search::new(target, clusters, scope) };
     search.run(sources).ok_or(search.refused)
+}
+
+/// Whether a Storage is at the name of a Kubernetes Service, which in another cluster would name another server.
+pub(crate) fn is_service(storage: &Storage) -> bool {
+    storage.spec.options.get("endpoint").is_some_and(|server| relays::is_service_name(server))
 }
 
 /// A route on which one agent reaches both ends.
@@ -359,6 +379,7 @@ struct Search<'a> {
     is_local: bool,
     /// The work cannot be relayed.
     needs_one_agent: bool,
+    private: Ends,
     clusters: &'a BTreeMap<String, Cluster>,
     scope: Scope<'a>,
     refused: NoRoute,
@@ -372,6 +393,7 @@ impl<'a> Search<'a> {
             cluster: &target.spec.cluster,
             is_local,
             needs_one_agent: false,
+            private: Ends::default(),
             clusters,
             scope,
             refused: NoRoute::default(),
@@ -426,9 +448,12 @@ impl<'a> Search<'a> {
         let plan = format!("{name} from {} by {executor}", source.what);
         let identity_refusal = lending::refusal(self.clusters, executor, &source.endpoints, Access::Read)
             .or_else(|| self.write_refusal(executor));
+        let is_cut_off = self.private.source && source.cluster.as_deref().is_some_and(|owner| owner != executor);
         let why = match self.clusters.get(executor) {
-            _ if !source.reached_by(executor) => format!("it does not reach {}", place(source)),
-            _ if self.is_local && executor != self.cluster => format!("it does not reach {}", self.target.spec.uri),
+            _ if is_cut_off || !source.reached_by(executor) => format!("it does not reach {}", place(source)),
+            _ if (self.is_local || self.private.target) && executor != self.cluster => {
+                format!("it does not reach {}", self.target.spec.uri)
+            }
             _ if !self.scope.may_use(executor, self.is_local || source.is_only_in(executor)) => {
                 self.refuse_without_grant(&plan, executor);
                 return None;

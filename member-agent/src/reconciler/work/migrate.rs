@@ -71,6 +71,7 @@ fn apply_options(pass: &Pass, job: &mut CopyJob) {
         follows: _,
         reads_source: _,
         has_fallback: _,
+        probes: _,
         replace_limit: _,
         replace_base: _,
         spare_bytes: _,

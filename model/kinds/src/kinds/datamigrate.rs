@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 
 pub use self::plan::{ArchivedObjects, IdleMonth, Leg, LegKind, MigratePlan, Requests, TargetStatus};
 pub use self::sync::{
-    CheckResult, CheckedCopy, DryRunRefusal, Follow, FollowStatus, PassStatus, Polls, RecentRemovals, RelocatedTable,
-    Removed,
+    CheckResult, CheckedCopy, DryRunRefusal, Ends, Follow, FollowStatus, PassStatus, Polls, PrivateStores,
+    RecentRemovals, RelocatedTable, Removed,
 };
 use super::common_spec::{self, CommonSpec};
 use super::dataset::reference::validate_reference;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::slice;
 
 use super::context::State;
-use super::external;
 use super::order::Peer;
+use super::{external, private_stores};
 use crate::kinds::{DataMigrate, Dataset, Home, MigrateMode, MigrateVerify, Operation as _, OperationPhase, Storage};
 use crate::routing::pricing::{Prices, Rate};
 use crate::routing::route::{self, NoRoute, Route, Source};
@@ -46,8 +46,10 @@ pub(super) fn route(
 }
 
 fn usual(state: &State<'_>, prices: &Prices<'_>, sources: &[Source], target: &Storage) -> Result<Route, NoRoute> {
-    let find = if target.metadata.name.is_empty() { external::route } else { route::choose };
-    find(sources, target, prices.sites.clusters, state.inputs.scope())
+    if target.metadata.name.is_empty() {
+        return external::route(sources, target, prices.sites.clusters, state.inputs.scope());
+    }
+    private_stores::choose(state, sources, target)
 }
 
 /// Returns `usual` with its rate, unless an agent near the source or the target can copy from the same source for less.
@@ -56,11 +58,16 @@ fn by_best_agent(state: &State<'_>, prices: &Prices<'_>, usual: Route, target: &
     let mut ends = prices.sites.of_source(&source);
     ends.push(prices.sites.of_target(target, &usual.executor));
     let mut best = usual;
+    let has_private_store = !private_stores::found(state).is_empty() || route::is_service(target);
     for (name, cluster) in prices.sites.clusters {
         let agent = prices.sites.of_agent(name);
         let is_near = ends.iter().any(|end| end.is_known() && (end.cluster == *name || end.is_in(&agent.cloud)));
         let mut keepers = target.spec.encrypt_options.iter().map(|option| &option.value_from.secret_key_ref.cluster);
-        if !is_near || !source.reached_by(name) || keepers.any(|keeper| !keeper.is_empty() && keeper != name) {
+        if !is_near
+            || has_private_store
+            || !source.reached_by(name)
+            || keepers.any(|keeper| !keeper.is_empty() && keeper != name)
+        {
             continue;
         }
         let (own, alone) = (

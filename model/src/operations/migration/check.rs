@@ -3,11 +3,11 @@
 use super::context::{Inputs, Next, State, failure};
 use super::outage::name;
 use super::start::{self, Request};
-use super::{cheapest, preconditions};
+use super::{cheapest, preconditions, private_stores};
 use crate::copies::claims::{self, Hold};
 use crate::copies::{home_state, kept};
 use crate::file_report::FileReason;
-use crate::kinds::datamigrate::{CheckResult, CheckedCopy};
+use crate::kinds::datamigrate::{CheckResult, CheckedCopy, Ends};
 use crate::kinds::{Dataset, Home, HomeState, MigrateMode, MigrateVerify, OperationPhase, Storage};
 use crate::protocol::desired::{Keep, MigrateWork, Task};
 use crate::protocol::report::MigrateReport;
@@ -111,6 +111,7 @@ pub(super) fn check(
     verify: MigrateVerify,
     repair: bool,
 ) -> Result<CheckedCopy, Next> {
+    let private = private_stores::found(state);
     let (inputs, copies) = (state.inputs, &mut state.status.copies);
     let at = copies.iter().position(|copy| copy.uri == home.uri && copy.storage == home.storage).unwrap_or_else(|| {
         copies.push(CheckedCopy { storage: home.storage.clone(), uri: home.uri.clone(), ..CheckedCopy::default() });
@@ -123,7 +124,9 @@ pub(super) fn check(
     };
     let route = match copy.result {
         CheckResult::NotChecked if is_last && copy.report.is_none() && copy.message.is_none() => reader(&inputs, home),
-        CheckResult::Damaged if is_last && repair => repair_route(&inputs, dataset, home, target, &copy.repaired_from),
+        CheckResult::Damaged if is_last && repair => {
+            repair_route(&inputs, dataset, home, target, &copy.repaired_from, private)
+        }
         _ => return Ok(copy.clone()),
     };
     let route = match route {
@@ -188,6 +191,7 @@ fn repair_route(
     home: &Home,
     target: &Storage,
     tried: &[String],
+    private: Ends,
 ) -> Result<Route, String> {
     if let Some(hold) = Hold::of(home) {
         return Err(hold.into_message());
@@ -217,8 +221,9 @@ fn repair_route(
     sources.retain(|source| {
         !source.has_outage && !tried.contains(&name(&source.endpoints, source.cluster.as_deref().unwrap_or_default()))
     });
-    let route =
-        sources.chunks(1).find_map(|source| route::choose(source, target, inputs.clusters, inputs.scope()).ok());
+    let route = sources
+        .chunks(1)
+        .find_map(|source| route::choose_around(private, source, target, inputs.clusters, inputs.scope()).ok());
     route.ok_or_else(|| "no other copy or source that can be reached has these files in this version".to_owned())
 }
 

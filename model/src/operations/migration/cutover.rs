@@ -269,7 +269,7 @@ pub(super) fn switched(
             .version
             .and_then(|it| state.known.version_numbered(it))
             .map_or(state.known.files, |it| it.files),
-        executor: state.status.plan.as_ref().map(|plan| plan.executor.clone()).unwrap_or_default(),
+        executor: state.status.plan.as_ref().map(|plan| plan.reader().to_owned()).unwrap_or_default(),
         patterns: dataset.spec.mounts.iter().map(patterns).collect(),
     };
     let reader = status.source_cluster.replace(storage.spec.cluster.clone());

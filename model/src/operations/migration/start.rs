@@ -2,7 +2,7 @@
 //! limits.
 
 use super::context::{Next, State, failure};
-use super::{buckets, cheapest, external, follow, outage, readers, rules};
+use super::{buckets, cheapest, external, follow, outage, private_stores, readers, rules};
 use crate::datasets::dataset_controller::rescan;
 use crate::display::human_bytes;
 use crate::kinds::copyrule::FOR_RULE;
@@ -71,6 +71,8 @@ pub(super) fn copy(state: &mut State<'_>, request: &Request<'_>, sources: &[Sour
     if let Some(pass) = &mut work.pass {
         pass.max_bytes = if state.status.passes.estimated { max_bytes } else { None };
         pass.has_fallback = has_fallback;
+        // Another copy is the better way around a source that does not answer.
+        pass.probes.source &= !has_fallback;
         // Some storage classes have a retrieval fee, and only the listing of an estimate shows the objects' classes.
         let may_have_fees = spec.max_cost.is_some() && work.sources.iter().any(|source| source.uri.is_object_store());
         let restores = spec.restore_archived.is_some();
@@ -345,6 +347,7 @@ pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> M
         reads_source: operation.spec.read_source && state.status.passes.deadline.is_none(),
         server_side: operation.spec.server_side && matches!(request.task, Task::Mirror { .. }),
         has_fallback: false,
+        probes: private_stores::to_probe(state, route, request.target),
         replace_limit: route.source.root.clone().or_else(|| state.known.root.clone()).zip(operation.spec.max_replace),
         replace_base: if reads_own_sources { accepted_root(state) } else { None },
         spare_bytes: spare_bytes(state, request),

@@ -9,6 +9,7 @@ use super::follows::Follows;
 use crate::archive::RestoreTier;
 use crate::endpoint::Endpoint;
 use crate::kinds::MigrateVerify;
+use crate::kinds::datamigrate::Ends;
 use crate::protocol::preconditions::{FolderCheck, Preconditions};
 use crate::transfer::MirrorRules;
 use crate::uri::Uri;
@@ -144,6 +145,9 @@ pub struct Pass {
     /// The version can be read elsewhere too, so the pass ends if its sources do not answer.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_fallback: bool,
+    /// The ends that this agent may not reach. It probes them first, and ends the pass if it cannot connect.
+    #[serde(default, skip_serializing_if = "Ends::is_empty")]
+    pub probes: Ends,
     /// The root that the sources are known to have, and the most files of the mirror that a sync to this root may
     /// replace or remove.
     #[serde(default, skip_serializing_if = "Option::is_none")]

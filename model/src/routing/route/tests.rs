@@ -150,3 +150,24 @@ fn offline_agent_is_awaited_unless_another_can_do_the_transfer() {
     let both = clusters(&[("a", ClusterState::Unreachable), ("b", ClusterState::Unreachable)]);
     assert!(choose(&[source("a", "s3://source/x")], &target, &both).unwrap_err().may_change);
 }
+
+#[test]
+fn a_private_store_is_left_to_the_agent_of_its_cluster() {
+    let mut ready = clusters(&[("a", ClusterState::Ready), ("b", ClusterState::Ready)]);
+    ready.get_mut("a").unwrap().status.as_mut().unwrap().address = "a.example:1".to_owned();
+    for (source_is_private, target_is_private, expected) in
+        [(false, false, "pull"), (false, true, "pull"), (true, false, "push"), (true, true, "relay")]
+    {
+        let mut from = [source("a", "s3://raw/x")];
+        let mut to = storage("b", "s3://archive");
+        let private = Ends { source: source_is_private, target: target_is_private };
+        let probed = choose_around(private, &from, &to, &ready, Scope::of(&Default::default(), &Default::default()));
+        assert_eq!(probed.unwrap().name, expected, "{private:?}");
+
+        // The name of a Service needs no probe, which the other cluster's own server might even pass.
+        let service = || ("endpoint".to_owned(), "http://minio.store.svc:9000".to_owned());
+        from[0].endpoints[0].options.extend(private.source.then(service));
+        to.spec.options.extend(private.target.then(service));
+        assert_eq!(choose(&from, &to, &ready).unwrap().name, expected, "{private:?}");
+    }
+}

@@ -62,6 +62,12 @@ pub struct MigratePlan {
 }
 
 impl MigratePlan {
+    /// The cluster whose agent opens the sources.
+    #[must_use]
+    pub fn reader(&self) -> &str {
+        if self.through.is_empty() { &self.executor } else { &self.through }
+    }
+
     /// The two ends of each leg. A plan from an earlier release has no legs, so its two clusters are returned instead.
     #[must_use]
     pub fn hops(&self) -> Vec<(Site, Site)> {

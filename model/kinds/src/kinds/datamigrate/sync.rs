@@ -175,6 +175,31 @@ pub struct DryRunRefusal {
     pub message: String,
 }
 
+/// A choice among the two ends of a copy.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Ends {
+    pub source: bool,
+    pub target: bool,
+}
+
+impl Ends {
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        !self.source && !self.target
+    }
+}
+
+/// The stores that the agent of another cluster could not reach.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct PrivateStores {
+    pub ends: Ends,
+    pub errors: Vec<String>,
+    #[schemars(with = "crate::schema::Time")]
+    pub time: Timestamp,
+}
+
 /// What the controller remembers between the passes of an operation.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -194,6 +219,8 @@ pub struct PassStatus {
     /// The places that earlier passes failed to read. The next pass reads another place, if there is one.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unreadable: Vec<String>,
+    /// The stores that the next pass leaves to the agents of their own clusters.
+    pub private_stores: Option<PrivateStores>,
     #[schemars(with = "Option<crate::schema::Time>")]
     pub next_time: Option<Timestamp>,
     /// A pass has used `takeOver`, so the option does not apply to later passes.
