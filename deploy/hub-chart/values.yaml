@@ -58,6 +58,7 @@ tolerations: []
 podAnnotations: {}
 # Default: pods prefer different nodes and zones.
 affinity: {}
+# On OpenShift, a new installation leaves out the IDs 65532: see docs/guides/deploying-hubs.md.
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 65532

@@ -192,3 +192,23 @@ fn charts_take_an_image_tag_refuse_what_cannot_work_and_name_unknown_values() {
         assert!(refused.contains("tag"), "{refused}");
     }
 }
+
+#[test]
+fn openshift_chooses_the_user_unless_the_values_do() {
+    let openshift = "--api-versions=security.openshift.io/v1";
+    let snapshots = "--set=snapshots.claim=c,snapshots.passwordSecret=p";
+    let render = |chart: &str, options: &[&str]| {
+        run(Command::new(bed_bin("helm")).args(["template", &deployed(chart)]).args(options))
+    };
+    for (chart, values) in [("hub-chart", snapshots), ("multicluster", "--set=dispatcher.enabled=true")] {
+        assert!(render(chart, &[values]).contains("65532"), "{chart}");
+        let adapted = render(chart, &[values, openshift]);
+        assert!(adapted.contains("runAsNonRoot") && !adapted.contains("65532"), "{adapted}");
+    }
+    for (values, user) in [
+        ("--set=podSecurityContext.runAsUser=1000", 1000),
+        (r"--set=podAnnotations.openshift\.io/required-scc=nonroot-v2", 65532),
+    ] {
+        assert!(render("hub-chart", &[values, openshift]).contains(&format!(r#""runAsUser":{user}"#)), "{values}");
+    }
+}

@@ -48,6 +48,7 @@ mod kubernetes_install;
 mod kubernetes_kueue;
 mod kubernetes_member;
 mod kubernetes_month;
+mod kubernetes_pod_security;
 mod lineage;
 mod links;
 mod loads;

@@ -12,10 +12,29 @@ labels:
   {{- include "hub.selector" $chart | nindent 2 }}
 {{- end }}
 
+{{/*
+OpenShift refuses the default IDs, and assigns some from the namespace's range. The IDs stay if the pods ask for another
+security context constraint, or if installed hubs have them, because their files belong to that user.
+*/}}
+{{- define "hub.podSecurityContext" -}}
+{{- $context := .Values.podSecurityContext | default dict -}}
+{{- if .Capabilities.APIVersions.Has "security.openshift.io/v1" -}}
+{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name -}}
+{{- $user := dig "spec" "template" "spec" "securityContext" "runAsUser" "" $installed | toString -}}
+{{- $constraint := get (.Values.podAnnotations | default dict) "openshift.io/required-scc" | default "restricted" -}}
+{{- if and (ne $user "65532") (hasPrefix "restricted" $constraint) -}}
+{{- range list "runAsUser" "runAsGroup" "fsGroup" -}}
+{{- if eq (toString (get $context .)) "65532" }}{{ $context = omit $context . }}{{ end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- toJson $context -}}
+{{- end }}
+
 {{/* What the pods of the hubs and of the snapshots have in common. */}}
 {{- define "hub.pod" -}}
 imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
-securityContext: {{ toJson .Values.podSecurityContext }}
+securityContext: {{ include "hub.podSecurityContext" . }}
 nodeSelector: {{ merge (deepCopy (.Values.nodeSelector | default dict)) (dict "kubernetes.io/os" "linux") | toJson }}
 tolerations: {{ toJson .Values.tolerations }}
 {{- with .Values.priorityClassName | default .Values.priorityClass }}

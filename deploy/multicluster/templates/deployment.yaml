@@ -20,8 +20,11 @@ spec:
       priorityClassName: {{ .Values.priorityClassName | default "" | quote }}
       securityContext:
         runAsNonRoot: true
+        {{- /* OpenShift refuses these IDs, and assigns some from the namespace's range. */}}
+        {{- if not (.Capabilities.APIVersions.Has "security.openshift.io/v1") }}
         runAsUser: 65532
         runAsGroup: 65532
+        {{- end }}
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: multicluster

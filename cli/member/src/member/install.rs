@@ -9,7 +9,7 @@ use fluvial_operator::crd::PART_OF;
 use fluvial_operator::fluid::plan::CONTROLLER;
 use fluvial_operator::grants::CLUSTER_ROLE;
 use k8s_openapi::api::apps::v1::Deployment;
-use k8s_openapi::api::core::v1::{Pod, Secret};
+use k8s_openapi::api::core::v1::{Namespace, Pod, Secret};
 use kube::api::{Api, ApiResource, DynamicObject, ListParams, LogParams, Patch, PatchParams, TypeMeta};
 use kube::core::GroupVersionKind;
 use kube::discovery::{Scope, pinned_kind};
@@ -19,7 +19,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::cluster::{self, Change, MANAGER};
-use super::manifest::Options;
+use super::manifest::{Options, POD_SECURITY_LABEL};
 
 /// The name of the agent's Secret, which is also the value of the name label of its pods.
 const MEMBER: &str = "fluvial-member";
@@ -42,7 +42,9 @@ pub(super) async fn join(kubeconfig: Option<PathBuf>, options: Options, timeout:
              (`fluvial member adopt --check` says how)"
         );
     }
-    apply(&client, &options.render()?).await?;
+    let manifest = options.render()?;
+    warn_of_pod_security(&client, &options.namespace).await?;
+    apply(&client, &manifest).await?;
     eprintln!("everything is applied; waiting until the agent has joined");
     let (deadline, mut reported) = (Instant::now() + timeout, String::new());
     let name = loop {
@@ -60,6 +62,21 @@ pub(super) async fn join(kubeconfig: Option<PathBuf>, options: Options, timeout:
         tokio::time::sleep(POLL_INTERVAL).await;
     };
     fluvial_client::output::print(&format!("cluster \"{name}\" has joined"))
+}
+
+/// Warns if the installation lifts Pod Security from a namespace that other applications may use.
+async fn warn_of_pod_security(client: &Client, name: &str) -> Result<()> {
+    let found =
+        Api::<Namespace>::all(client.clone()).get_opt(name).await.context("looking for the agent's namespace")?;
+    if found
+        .is_some_and(|namespace| namespace.labels().get(POD_SECURITY_LABEL).is_none_or(|level| level != "privileged"))
+    {
+        eprintln!(
+            "warning: the existing namespace {name} gets the label {POD_SECURITY_LABEL}=privileged, which the node \
+             agents need: Pod Security will restrict none of its pods, so keep other applications in other namespaces"
+        );
+    }
+    Ok(())
 }
 
 /// The namespace of Fluid's controller, if there is one.

@@ -13,6 +13,8 @@ use serde_json::json;
 
 use fluvial_client::args::join_token;
 
+/// The label with the Pod Security level that a namespace enforces.
+pub(super) const POD_SECURITY_LABEL: &str = "pod-security.kubernetes.io/enforce";
 /// The chart's templates. CRDs are generated from the kinds instead.
 const TEMPLATES: [&str; 5] = [
     include_str!("../../../../deploy/chart/templates/cluster.yaml"),
@@ -145,7 +147,7 @@ impl Options {
         self.engines().to_string().parse::<fluvial_operator::engines::Config>().map_err(anyhow::Error::msg)?;
         let namespace = json!({
             "apiVersion": "v1", "kind": "Namespace",
-            "metadata": { "name": self.namespace, "labels": { "pod-security.kubernetes.io/enforce": "privileged" } },
+            "metadata": { "name": self.namespace, "labels": { POD_SECURITY_LABEL: "privileged" } },
         });
         let mut documents = vec![serde_yaml_ng::to_string(&namespace)?];
         documents.extend(fluvial_operator::crd::files()?.into_iter().map(|file| file.yaml));
