@@ -66,7 +66,7 @@ pub struct Federation {
     /// Node agents, by name.
     nodes: BTreeMap<String, Process>,
     /// Extra arguments for `hub run`.
-    hub_arguments: Vec<String>,
+    pub hub_arguments: Vec<String>,
     /// Extra environment variables, by hub.
     pub hub_environment: BTreeMap<usize, Vec<(String, String)>>,
     /// Added to the environment of every member and node.

@@ -16,6 +16,7 @@ mod relays;
 mod results;
 mod settings;
 mod workload;
+mod writes;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant};
@@ -64,6 +65,8 @@ enum Case {
     RelayLarge,
     RelayTwo,
     RelayReverse,
+    RouteDirect,
+    RouteHub,
     Nodes,
     List,
     ListFlat,
@@ -90,6 +93,8 @@ impl Case {
             Self::RelayLarge => relays::copy(run, Listener::Source, FAR_AND_FAST, large(4, 256)),
             Self::RelayTwo => relays::copy(run, Listener::Source, FAR_AND_FAST, large(2, 1024)),
             Self::RelayReverse => relays::copy(run, Listener::Target, FAR_AND_FAST, large(4, 256)),
+            Self::RouteDirect => relays::copy_beside_writes(run, Listener::Source, FAR_AND_FAST, large(8, 256)),
+            Self::RouteHub => relays::copy_beside_writes(run, Listener::Neither, FAR_AND_FAST, large(8, 256)),
             Self::Nodes => nodes::copy(run, Workload { size: 1 << 20, ..small(320) }),
             Self::List => listings::in_directories(run, small(100_000).files),
             Self::ListFlat => listings::flat(run, small(100_000).files),

@@ -4,8 +4,10 @@ use std::process::Command;
 
 use anyhow::{Result, anyhow};
 use fluvial_tests::bed::fluvial_bin;
-use fluvial_tests::federation::{Federation, Process};
+use fluvial_tests::federation::{DEADLINE, Federation, Process};
+use fluvial_tests::line::{Line, Shape};
 use fluvial_tests::mount::mount_processes;
+use fluvial_tests::wait::wait_for;
 use jiff::Timestamp;
 
 use super::settings::Settings;
@@ -20,13 +22,34 @@ pub(super) const TARGET: &str = "target";
 pub(super) struct Deployment<'a> {
     agents: Vec<Process>,
     pub(super) federation: Federation,
+    /// The URL at which agents join.
+    hub: String,
     settings: &'a Settings,
 }
 
 impl<'a> Deployment<'a> {
     /// A hub that listens on `host`.
     pub(super) fn without_agents(settings: &'a Settings, host: &str) -> Self {
-        Self { agents: Vec::new(), federation: Federation::start_at(host), settings }
+        let federation = Federation::start_at(host);
+        Self { agents: Vec::new(), hub: federation.urls[0].clone(), federation, settings }
+    }
+
+    /// The hub's own `HOST:PORT`.
+    pub(super) fn hub_address(&self) -> &str {
+        self.federation.urls[0].trim_start_matches("https://")
+    }
+
+    /// Restarts the hub behind a line, which the agents that join later must cross. Only that line limits its relays.
+    pub(super) fn put_hub_behind(&mut self, shape: Shape) -> Line {
+        let line = Line::start(self.hub_address(), shape);
+        self.hub = format!("https://{}", line.address());
+        let federation = &mut self.federation;
+        federation.stop_hub(1);
+        federation.hub_arguments =
+            vec![format!("--public-address={}", line.address()), "--relay-limit=unlimited".to_owned()];
+        federation.run_hub(1);
+        wait_for(DEADLINE, "the hub to respond", || federation.serves(1));
+        line
     }
 
     /// A hub and the agent of [`CLUSTER`].
@@ -48,7 +71,7 @@ impl<'a> Deployment<'a> {
         let folder = federation.member_dir(node.unwrap_or(cluster));
         let (data, token) = (format!("--data-dir={}", folder.display()), federation.token(&["--cluster", cluster]));
         let name = node.map(|node| format!("--node-name={node}"));
-        self.fluvial(&[role, "join", "--hub", &federation.urls[0], "--token", &token, &data], name.as_slice())?;
+        self.fluvial(&[role, "join", "--hub", &self.hub, "--token", &token, &data], name.as_slice())?;
         self.agents
             .push(Process::start(program.args([role, "run", &data]).args(arguments), &folder.with_extension("log")));
         federation.api.wait_until("cluster", cluster, "/status", |status| {
