@@ -39,7 +39,11 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
         to: &["fluvial-runtime"],
         why: "certificate handling is a low-level crate shared by hub and agent",
     },
-    AllowedDependencies { from: "fluvial-kube", to: &[], why: "client settings are shared by the CLI and the agent" },
+    AllowedDependencies {
+        from: "fluvial-kube",
+        to: &["fluvial-base"],
+        why: "client settings are shared by the CLI and the agent",
+    },
     AllowedDependencies {
         from: "fluvial-diagnostics",
         to: &["fluvial-base"],

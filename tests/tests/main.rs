@@ -72,6 +72,7 @@ mod operation_faults;
 mod pinned_versions;
 mod process_limits;
 mod processes;
+mod proxy_variables;
 mod python;
 mod quotas;
 mod reads;

@@ -16,7 +16,6 @@ use fluvial_client::args::duration;
 use fluvial_client::{client, signals};
 use futures::FutureExt as _;
 use kube::Config;
-use kube::config::KubeConfigOptions;
 
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("tasks").args(["dispatch", "publish_profiles", "import_profiles"]).multiple(true).required(true)))]
@@ -44,7 +43,7 @@ pub async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()
         Some(path) => {
             let shown = || format!("reading {}", path.display());
             let file = fluvial_kube::read_kubeconfig(&path).with_context(shown)?;
-            Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await.with_context(shown)?
+            fluvial_kube::config(&file).with_context(shown)?
         }
         None => Config::incluster().context("outside a pod, name the management cluster with --cluster-kubeconfig")?,
     };

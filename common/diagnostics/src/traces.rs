@@ -9,7 +9,7 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use fluvial_base::causes::chain;
-use fluvial_base::proxy;
+use fluvial_base::proxy::{self, Proxies};
 use jiff::Timestamp;
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName};
 use serde_json::{Value, json};
@@ -147,6 +147,10 @@ pub fn start(service: &str) -> Result<(), String> {
     let headers: Option<HeaderMap> = setting("HEADERS").iter().flat_map(|all| all.split(',')).map(header).collect();
     let headers = headers.ok_or("OTEL_EXPORTER_OTLP_HEADERS must be NAME=VALUE, separated by commas")?;
     let client = reqwest::Client::builder().default_headers(headers).timeout(REQUEST_TIMEOUT);
+    let proxies = Proxies::read(std::env::var);
+    let client = client.proxy(reqwest::Proxy::custom(move |url| {
+        proxies.for_request(url.scheme(), url.host_str()?, url.port_or_known_default()?)
+    }));
     let client = if proxy::is_bypassed(url.scheme(), url.host_str()) { client.no_proxy() } else { client };
     let client = client.redirect(reqwest::redirect::Policy::none()).build().map_err(|error| chain(&error))?;
     let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();

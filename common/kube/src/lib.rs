@@ -3,14 +3,12 @@
 //!
 //! Callers do their own retries. A timed-out write has an unknown outcome, so all our writes are idempotent.
 
-use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use http::Uri;
-use hyper_util::client::proxy::matcher::Matcher;
+use fluvial_base::proxy::{Proxies, with_scheme};
 use kube::client::ClientBuilder;
-use kube::config::{Kubeconfig, KubeconfigError};
+use kube::config::{ExecAuthCluster, Kubeconfig, KubeconfigError};
 use kube::{Client, Config};
 use tower::timeout::TimeoutLayer;
 
@@ -45,35 +43,76 @@ pub fn without_excerpt(error: KubeconfigError) -> KubeconfigError {
     KubeconfigError::Parse(Box::new(serde::de::Error::custom(message)))
 }
 
-/// Removes an environment proxy from `config` where `kubectl` would bypass it: for loopback and `NO_PROXY` hosts. The
-/// client library matches `NO_PROXY` against the proxy's own name instead.
-pub fn choose_proxy(config: &mut Config) {
-    let environment =
-        |names: [&str; 2]| names.into_iter().find_map(|name| std::env::var(name).ok().filter(|v| !v.is_empty()));
-    // An in-cluster config has no proxy, regardless of the environment.
-    let Some(proxy) = config.proxy_url.take() else { return };
-    let named = environment(["HTTPS_PROXY", "https_proxy"]).and_then(|named| named.parse::<Uri>().ok());
-    let exceptions = environment(["NO_PROXY", "no_proxy"]).unwrap_or_default();
-    // A proxy set in the kubeconfig applies to every address.
-    if named.as_ref() == Some(&proxy) && !uses_proxy(&config.cluster_url, &exceptions) {
-        return;
-    }
-    // A proxy address without a scheme, such as `proxy:3128`, means HTTP.
-    let complete = if proxy.scheme().is_none() { format!("http://{proxy}").parse().ok() } else { None };
-    config.proxy_url = Some(complete.unwrap_or(proxy));
+/// The settings of a kubeconfig's current context, with the proxy for its server.
+///
+/// # Errors
+/// As [`current_context`] and [`choose_proxy`].
+pub fn config(file: &Kubeconfig) -> Result<Config, KubeconfigError> {
+    let mut config = current_context(file)?;
+    choose_proxy(&mut config)?;
+    Ok(config)
 }
 
-/// Whether an environment proxy applies to `address`, given the `NO_PROXY` list.
-fn uses_proxy(address: &Uri, exceptions: &str) -> bool {
-    let host = address.host().unwrap_or_default().trim_matches(['[', ']']);
-    let is_near = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
-    let matcher = Matcher::builder().all("http://proxy").no(exceptions).build();
-    !is_near && matcher.intercept(address).is_some()
+/// The settings of a kubeconfig's current context, regardless of the environment.
+///
+/// This replaces the client library's loader, which always reads `NO_PROXY`. It fails on an empty entry there, and drops
+/// a proxy whose own address is listed.
+///
+/// # Errors
+/// If the context, its cluster or its server is missing, or a URL or certificate is invalid.
+pub fn current_context(file: &Kubeconfig) -> Result<Config, KubeconfigError> {
+    let name = file.current_context.as_ref().ok_or(KubeconfigError::CurrentContextNotSet)?;
+    let context = file.contexts.iter().find(|it| it.name == *name).and_then(|it| it.context.as_ref());
+    let context = context.ok_or_else(|| KubeconfigError::LoadContext(name.clone()))?;
+    let cluster = file.clusters.iter().find(|it| it.name == context.cluster).and_then(|it| it.cluster.as_ref());
+    let cluster = cluster.ok_or_else(|| KubeconfigError::LoadClusterOfContext(context.cluster.clone()))?;
+    let user = file.auth_infos.iter().find(|it| Some(&it.name) == context.user.as_ref());
+    let server = cluster.server.as_ref().ok_or(KubeconfigError::MissingClusterUrl)?;
+    let proxy = cluster.proxy_url.as_deref().filter(|url| !url.is_empty());
+    // This conversion loads the CA's certificates, whether they are inline or in a file.
+    let loaded = ExecAuthCluster::try_from(cluster)?;
+
+    let mut config = Config::new(server.parse().map_err(KubeconfigError::ParseClusterUrl)?);
+    if let Some(namespace) = &context.namespace {
+        config.default_namespace.clone_from(namespace);
+    }
+    config.root_cert = loaded.certificate_authority_data.as_deref().map(certificates).transpose()?;
+    config.accept_invalid_certs = cluster.insecure_skip_tls_verify.unwrap_or_default();
+    config.disable_compression = cluster.disable_compression.unwrap_or_default();
+    config.tls_server_name.clone_from(&cluster.tls_server_name);
+    config.proxy_url = proxy.map(proxy_uri).transpose()?;
+    config.auth_info = user.and_then(|user| user.auth_info.clone()).unwrap_or_default();
+    if let Some(plugin) = config.auth_info.exec.as_mut().filter(|plugin| plugin.provide_cluster_info) {
+        plugin.cluster = Some(loaded);
+    }
+    Ok(config)
+}
+
+fn certificates(bundle: &[u8]) -> Result<Vec<Vec<u8>>, KubeconfigError> {
+    let blocks = pem::parse_many(bundle).map_err(KubeconfigError::ParseCertificates)?;
+    Ok(blocks.into_iter().filter(|block| block.tag() == "CERTIFICATE").map(pem::Pem::into_contents).collect())
+}
+
+fn proxy_uri(url: &str) -> Result<http::Uri, KubeconfigError> {
+    with_scheme(url).parse().map_err(KubeconfigError::ParseProxyUrl)
+}
+
+/// Gives `config` the environment's proxy for its server. A kubeconfig's own proxy stays, whatever the server is.
+///
+/// # Errors
+/// If the proxy's URL is invalid.
+pub fn choose_proxy(config: &mut Config) -> Result<(), KubeconfigError> {
+    if config.proxy_url.is_none() {
+        let server = &config.cluster_url;
+        let proxies = Proxies::read(std::env::var);
+        let proxy = proxies.for_tunnel(server.host().unwrap_or_default(), server.port_u16().unwrap_or(443));
+        config.proxy_url = proxy.map(proxy_uri).transpose()?;
+    }
+    Ok(())
 }
 
 /// The deadline covers only the start of the response, so watches can last longer.
 fn answered_within(deadline: Duration, mut config: Config) -> Result<Client, kube::Error> {
-    choose_proxy(&mut config);
     config.read_timeout = Some(IDLE_TIMEOUT);
     Ok(ClientBuilder::try_from(config)?.with_layer(&TimeoutLayer::new(deadline)).build())
 }
@@ -86,19 +125,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn environment_proxy_skips_loopback_and_no_proxy_hosts() {
-        for (address, exceptions, expected) in [
-            ("https://hub.example:7461", "", true),
-            ("https://127.0.0.1:7461", "", false),
-            ("https://[::1]:7461", "", false),
-            ("https://localhost:7461", "", false),
-            ("https://hub.example:7461", "localhost,.example", false),
-            ("https://hub.example:7461", "other.example", true),
-            ("https://10.1.2.3:7461", "10.0.0.0/8", false),
-            ("https://hub.example:7461", "*", false),
-        ] {
-            assert_eq!(uses_proxy(&address.parse().unwrap(), exceptions), expected, "{address} {exceptions}");
-        }
+    fn current_context_has_the_settings_that_the_library_loads() {
+        let folder = tempfile::tempdir().unwrap();
+        let authority = folder.path().join("ca.pem");
+        std::fs::write(&authority, pem::encode(&pem::Pem::new("CERTIFICATE", *b"bytes"))).unwrap();
+        let text = format!(
+            "current-context: second\n\
+             contexts: [{{name: first}}, {{name: second, context: {{cluster: hub, user: ann, namespace: vision}}}}]\n\
+             users: [{{name: bob}}, {{name: ann, user: {{exec: {{command: login, provideClusterInfo: true}}}}}}]\n\
+             clusters: [{{name: other}}, {{name: hub, cluster: {{server: 'https://hub.example', tls-server-name: inner, \
+             insecure-skip-tls-verify: true, disable-compression: true, certificate-authority: '{}'}}}}]",
+            authority.display()
+        );
+        let file = Kubeconfig::from_yaml(&text).unwrap();
+        let ours = current_context(&file).unwrap();
+        let mut theirs = Config::try_from(file).unwrap();
+        // The library takes this from the environment.
+        theirs.proxy_url = None;
+        assert_eq!(format!("{ours:?}"), format!("{theirs:?}"));
     }
 
     #[test]

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fluvial_base::causes::chain;
-use fluvial_base::proxy;
+use fluvial_base::proxy::{self, Proxies};
 use fluvial_certs::Identity;
 use fluvial_kinds::kinds::clusterissuer::AUDIENCE;
 use fluvial_kinds::kinds::{ClusterIssuer, IdentityProvider, IdentityProviderSpec};
@@ -258,7 +258,11 @@ async fn fetch(provider: &IdentityProvider) -> Result<JwkSet, String> {
     let issuer = reqwest::Url::parse(&provider.spec.issuer);
     let mut earlier = String::new();
     if has_proxy && issuer.is_ok_and(|url| !proxy::is_bypassed(url.scheme(), url.host_str())) {
-        match fetch_with(reqwest::Client::builder(), provider).await {
+        let proxies = Proxies::read(std::env::var);
+        let chosen = reqwest::Proxy::custom(move |url| {
+            proxies.for_request(url.scheme(), url.host_str()?, url.port_or_known_default()?)
+        });
+        match fetch_with(reqwest::Client::builder().proxy(chosen), provider).await {
             Ok(set) => return Ok(set),
             Err(why) => earlier = format!("with HTTPS_PROXY: {why}; without: "),
         }

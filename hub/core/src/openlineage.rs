@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use fluvial_base::causes::chain;
-use fluvial_base::proxy;
+use fluvial_base::proxy::{self, Proxies};
 use reqwest::{StatusCode, Url, header};
 use secrecy::{ExposeSecret as _, SecretString};
 
@@ -37,6 +37,10 @@ impl LineageServer {
             url.set_path("/api/v1/lineage");
         }
         let client = reqwest::Client::builder().redirect(reqwest::redirect::Policy::none()).timeout(TIMEOUT);
+        let proxies = Proxies::read(std::env::var);
+        let client = client.proxy(reqwest::Proxy::custom(move |url| {
+            proxies.for_request(url.scheme(), url.host_str()?, url.port_or_known_default()?)
+        }));
         let client = if proxy::is_bypassed(url.scheme(), url.host_str()) { client.no_proxy() } else { client };
         Ok(Self { url, api_key, client: client.build().map_err(|error| chain(&error))? })
     }

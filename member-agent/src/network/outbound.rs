@@ -9,6 +9,7 @@ use std::io;
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use fluvial_model::proxy::Proxies;
 use fluvial_runtime::Stream;
 use http::Uri;
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
@@ -22,12 +23,7 @@ const DIRECT_TIMEOUT: Duration = Duration::from_millis(1500);
 const PROXY_TIMEOUT: Duration = Duration::from_secs(4);
 const MAX_ANSWER_BYTES: usize = 16 << 10;
 
-static FROM_ENVIRONMENT: LazyLock<Proxy> = LazyLock::new(|| {
-    let variable =
-        |names: [&str; 2]| names.into_iter().find_map(|name| std::env::var(name).ok().filter(|it| !it.is_empty()));
-    let (url, exceptions) = (variable(["HTTPS_PROXY", "https_proxy"]), variable(["NO_PROXY", "no_proxy"]));
-    Proxy::new(&url.unwrap_or_default(), &exceptions.unwrap_or_default())
-});
+static FROM_ENVIRONMENT: LazyLock<Proxy> = LazyLock::new(|| Proxy(Proxies::read(std::env::var)));
 
 /// Connects to `address` (`HOST:PORT`) outside the cluster.
 ///
@@ -42,16 +38,14 @@ pub(crate) async fn probe_proxy(address: &str) -> Option<io::Result<()>> {
     Some(tunnel(&FROM_ENVIRONMENT.route(address)?, address).await.map(drop))
 }
 
-struct Proxy(Matcher);
+struct Proxy(Proxies);
 
 impl Proxy {
-    fn new(url: &str, exceptions: &str) -> Self {
-        Self(Matcher::builder().https(url.trim()).no(exceptions).build())
-    }
-
     fn route(&self, address: &str) -> Option<Intercept> {
         let uri: Uri = format!("https://{address}").parse().ok()?;
-        if fluvial_model::proxy::is_bypassed("https", uri.host()) { None } else { self.0.intercept(&uri) }
+        let url = self.0.for_tunnel(uri.host()?, uri.port_u16().unwrap_or(443))?;
+        // The library only separates the proxy's address from its credentials.
+        Matcher::builder().https(url).build().intercept(&uri)
     }
 
     async fn connect(&self, address: &str) -> io::Result<Stream> {
@@ -129,6 +123,14 @@ mod tests {
 
     use super::*;
 
+    fn configured(url: &str, exceptions: &str) -> Proxy {
+        Proxy(Proxies::read(|name| match name {
+            "HTTPS_PROXY" => Ok(url.to_owned()),
+            "NO_PROXY" => Ok(exceptions.to_owned()),
+            _ => Err(()),
+        }))
+    }
+
     #[test]
     fn proxy_is_used_except_for_this_machine_and_no_proxy() {
         for (url, exceptions, address, expected) in [
@@ -140,7 +142,7 @@ mod tests {
             ("http://proxy:3128", "", "[::1]:7461", None),
             ("", "", "hub.example:7461", None),
         ] {
-            let route = Proxy::new(url, exceptions).route(address);
+            let route = configured(url, exceptions).route(address);
             assert_eq!(route.as_ref().and_then(|proxy| proxy.uri().host()), expected, "{url} {exceptions} {address}");
         }
     }
@@ -149,7 +151,7 @@ mod tests {
     async fn tunnel_sends_the_password_and_keeps_it_out_of_errors() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://ann:se%40cret@{}", listener.local_addr().unwrap());
-        let proxy = Proxy::new(&url, "").route("hub.example:7461").unwrap();
+        let proxy = configured(&url, "").route("hub.example:7461").unwrap();
         let answer = async |text: &str| {
             let (mut socket, _) = listener.accept().await.unwrap();
             let mut request = Vec::new();

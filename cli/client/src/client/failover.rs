@@ -94,7 +94,7 @@ impl Failover {
         if !is_patient {
             config.connect_timeout = Some(CONNECT_TIMEOUT);
         }
-        fluvial_kube::choose_proxy(&mut config);
+        fluvial_kube::choose_proxy(&mut config)?;
         let client = ClientBuilder::try_from(config)?.build();
         self.state().clients.insert(key, client.clone());
         Ok(client)

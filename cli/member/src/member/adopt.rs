@@ -67,7 +67,7 @@ fn title(step: &Step<'_>) -> String {
 impl Options {
     pub(super) async fn run(self, kubeconfig: Option<PathBuf>) -> Result<()> {
         let change = Change { question: "Take over from Fluid in", refusal: "nothing was changed in" };
-        let client = cluster::client(kubeconfig, (!self.check).then_some(change)).await?;
+        let client = cluster::client(kubeconfig, (!self.check).then_some(change))?;
         let (mut inventory, mut resources) = (Inventory::new(), HashMap::new());
         for ListedKind { kind, resource, is_whole } in kinds()? {
             let api = Api::all_with(client.clone(), &resource);

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
 use kube::api::{Api, DynamicObject, ListParams};
-use kube::config::KubeConfigOptions;
+use kube::config::Kubeconfig;
 use kube::{Client, Config};
 
 /// The field manager for server-side apply.
@@ -19,16 +19,16 @@ pub(super) struct Change {
     pub refusal: &'static str,
 }
 
-pub(super) async fn client(kubeconfig: Option<PathBuf>, change: Option<Change>) -> Result<Client> {
+pub(super) fn client(kubeconfig: Option<PathBuf>, change: Option<Change>) -> Result<Client> {
     // `FLUVIAL_KUBECONFIG` points at a hub, not at a member.
     let is_hubs = |path: &PathBuf| std::env::var_os("FLUVIAL_KUBECONFIG").is_some_and(|hub| hub == path.as_os_str());
     let config = match kubeconfig.filter(|path| !is_hubs(path)) {
         Some(path) => {
             let file = fluvial_kube::read_kubeconfig(&path).with_context(|| format!("reading {}", path.display()))?;
-            Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await
+            fluvial_kube::config(&file)
         }
         None => {
-            let config = Config::from_kubeconfig(&KubeConfigOptions::default()).await;
+            let config = Kubeconfig::read().and_then(|file| fluvial_kube::config(&file));
             let config = config.map_err(fluvial_kube::without_excerpt).context("finding the cluster")?;
             change.map_or(Ok(()), |change| confirm(&config, change))?;
             Ok(config)

@@ -34,7 +34,7 @@ pub struct Options {
 
 impl Options {
     pub(super) async fn print(self, kubeconfig: Option<PathBuf>) -> Result<()> {
-        let client = cluster::client(kubeconfig, None).await?;
+        let client = cluster::client(kubeconfig, None)?;
         let named = self.namespaces.iter().map(|name| (name.clone(), self.secrets.iter().cloned().collect()));
         let mut secrets: BTreeMap<String, BTreeSet<String>> = named.collect();
         for info in [&Dataset::INFO, &DataMigrate::INFO, &DataProcess::INFO] {

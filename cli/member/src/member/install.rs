@@ -28,7 +28,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) async fn join(kubeconfig: Option<PathBuf>, options: Options, timeout: Duration) -> Result<()> {
     let change = Change { question: "Install Fluvial into", refusal: "nothing was installed into" };
-    let client = cluster::client(kubeconfig, Some(change)).await?;
+    let client = cluster::client(kubeconfig, Some(change))?;
     let secrets = Api::<Secret>::namespaced(client.clone(), &options.namespace);
     if let Some(known) = joined(&secrets).await? {
         bail!("this cluster is already a member, as \"{known}\": run `fluvial cluster remove {known}` first");

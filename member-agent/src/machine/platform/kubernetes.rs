@@ -42,7 +42,6 @@ use futures::stream::{BoxStream, StreamExt as _};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Api, DynamicObject, ListParams};
-use kube::config::KubeConfigOptions;
 use kube::{Client, Config};
 use serde_json::Value;
 use tokio::sync::watch;
@@ -98,13 +97,13 @@ pub struct Platform {
 }
 
 impl Platform {
-    async fn client(&self) -> Result<Client, Error> {
+    fn client(&self) -> Result<Client, Error> {
         let config = match &self.api_server {
             ApiServer::InCluster => Config::incluster().map_err(Error::InCluster)?,
             ApiServer::Kubeconfig(path) => {
                 let failed = |source| Error::Kubeconfig { file: path.display().to_string(), source };
                 let file = fluvial_kube::read_kubeconfig(path).map_err(failed)?;
-                Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await.map_err(failed)?
+                fluvial_kube::config(&file).map_err(failed)?
             }
         };
         fluvial_kube::client(config).map_err(|source| Error::Client(Box::new(source)))
@@ -116,7 +115,7 @@ impl Platform {
     /// If there is no stored identity and joining fails.
     pub async fn identify(&self, data_dir: &Path) -> Result<(), Error> {
         if self.installed {
-            Installation::new(self.client().await?).identify(data_dir).await?;
+            Installation::new(self.client()?).identify(data_dir).await?;
         }
         Ok(())
     }
@@ -203,7 +202,7 @@ impl Kubernetes {
         link: HubLink,
         workers: Arc<Workers>,
     ) -> Result<Self, Error> {
-        let client = platform.client().await?;
+        let client = platform.client()?;
         let installation = platform.installed.then(|| Installation::new(client.clone()));
         let mut webhook = platform.webhook.clone();
         if let Some(webhook) = &mut webhook

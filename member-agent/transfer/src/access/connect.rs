@@ -6,6 +6,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use fluvial_base::proxy::Proxies;
 use reqwest::redirect::Policy;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
@@ -121,7 +122,11 @@ impl Trust {
         };
         let mut tls = tls.with_no_client_auth();
         tls.alpn_protocols = vec![b"http/1.1".to_vec()];
+        let proxies = Proxies::read(std::env::var);
         let builder = reqwest::Client::builder()
+            .proxy(reqwest::Proxy::custom(move |url| {
+                proxies.for_request(url.scheme(), url.host_str()?, url.port_or_known_default()?)
+            }))
             .tls_backend_preconfigured(tls)
             .connect_timeout(CONNECT_LIMIT)
             .dns_resolver(Resolver { allows_services: false })

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-import ipaddress
 import json
 import math
 import os
@@ -11,7 +10,6 @@ import ssl
 import subprocess
 import tempfile
 import time
-import urllib.request
 from dataclasses import dataclass, field
 from datetime import datetime
 from functools import cached_property
@@ -21,6 +19,7 @@ from urllib.parse import urlsplit
 import yaml
 
 from ._hubs import EXTENSION, KnownHubs
+from ._proxy import proxy_for
 from ._util import Json, StrPath, compact
 from .errors import ConfigError
 
@@ -98,7 +97,7 @@ class Config:
         self._plugin_token = ("", -math.inf)
 
     def proxy(self, server: str) -> str | None:
-        return self._cluster.get("proxy-url") or proxy_for(urlsplit(server).hostname or "")
+        return self._cluster.get("proxy-url") or proxy_for(server)
 
     def _pem(self, section: Json, key: str) -> bytes | None:
         if data := section.get(f"{key}-data"):
@@ -186,15 +185,6 @@ def trusting(authority: str | None) -> ssl.SSLContext:
     else:
         context.load_default_certs()
     return context
-
-
-def proxy_for(host: str) -> str | None:
-    """The proxy for a host: `HTTPS_PROXY`, except for this machine and the hosts in `NO_PROXY`."""
-    try:
-        local = ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        local = host == "localhost"
-    return None if local or urllib.request.proxy_bypass(host) else urllib.request.getproxies().get("https")
 
 
 def _read_kubeconfig(options: Options) -> tuple[Json, Json, Json]:
