@@ -2,6 +2,7 @@
 
 pub mod availability;
 pub mod bandwidth;
+pub(crate) mod cache_routes;
 pub mod fallbacks;
 pub(crate) mod pricing;
 pub mod ranking;

@@ -1,5 +1,6 @@
 //! Migrations between two machines that share nothing: one agent reads through the other.
 
+mod caches;
 mod hub;
 mod private_stores;
 mod proxy;

@@ -4,6 +4,7 @@
 //! The clusters are expensive, so one pair serves all steps. No step depends on another, and a failed step does not stop
 //! the rest. `FLUVIAL_STEPS=claim,tag` runs only the named steps.
 
+mod caches;
 mod fleet;
 mod grants;
 mod placements;
@@ -21,6 +22,8 @@ const STEPS: &[Step] = &[
     ("claim", placements::a_pod_in_b_reads_a_claim_of_a),
     ("bucket", placements::a_pod_in_b_reads_a_private_bucket_of_a),
     ("tag", placements::a_tag_in_b_keeps_its_files_when_the_claim_changes),
+    ("read-only", caches::a_writable_dataset_of_a_is_read_only_in_b_and_says_why),
+    ("from-cache", caches::a_tag_returns_to_a_from_the_nodes_of_b),
     ("sync", routes::a_claim_of_a_is_synced_to_a_private_bucket_of_b),
     ("grant", grants::a_migration_waits_for_its_storage_and_one_grant),
     // This step changes the charts' values, so it comes last.

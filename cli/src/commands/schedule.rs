@@ -7,6 +7,7 @@ use clap::{Args, Subcommand};
 use fluvial_client::args::Namespace;
 use fluvial_client::kinds::in_path;
 use fluvial_client::{client, objects, output};
+use fluvial_model::grants::Grants;
 use fluvial_model::kinds::{CacheLocation, ClusterChoice, Dataset};
 use fluvial_model::routing::ranking::{self, Candidate, Inputs};
 use fluvial_model::selector::LabelSelector;
@@ -52,6 +53,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     caches.retain(|cache| cache.spec.dataset == name);
     let all = ranking::rank(&Inputs {
         dataset: &dataset,
+        version: None,
+        grants: &Grants::default(),
         choice: &choice,
         clusters: &objects::by_name(&client).await?,
         storages: &objects::by_name(&client).await?,

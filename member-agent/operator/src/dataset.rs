@@ -11,7 +11,8 @@ use fluvial_model::engines;
 use fluvial_model::kinds::dataset::EngineStatus;
 use fluvial_model::kinds::{BoundRuntime, Dataset, DatasetPhase, DatasetStatus, VineyardRuntime};
 use fluvial_model::meta::{Condition, ConditionStatus, set_condition};
-use fluvial_model::protocol::report::Problem;
+use fluvial_model::protocol::desired::place_id;
+use fluvial_model::protocol::report::{Problem, Reach};
 use fluvial_model::resource::Resource as _;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
@@ -393,10 +394,35 @@ fn with_bound_claim(inputs: &Inputs<'_>) -> Readiness {
         let message = format!("{}; pods see the last version that was listed", describe(problem));
         return Readiness::new(phase, SOURCE_UNREADABLE, message);
     }
+    if let Some(cache) = state.and_then(|state| state.cache.as_ref()).filter(|cache| !cache.outdated.is_empty()) {
+        let (phase, reason) = if cache.only_pinned {
+            (DatasetPhase::NotBound, "NoRoute")
+        } else {
+            (DatasetPhase::Bound, "VersionOutdated")
+        };
+        return Readiness::new(phase, reason, cache.outdated.clone());
+    }
+    if let Some(readiness) = state.and_then(awaited_route) {
+        return readiness;
+    }
     match state.and_then(|state| state.cache_report.as_ref()?.problem.as_ref()) {
         Some(problem) => Readiness::new(DatasetPhase::Bound, "CacheDegraded", describe(problem)),
         None => served(inputs),
     }
+}
+
+/// The readiness of a Dataset that lacks files, and whose source or relay is not known to answer.
+fn awaited_route(state: &DatasetState) -> Option<Readiness> {
+    let cache = state.cache.as_ref()?;
+    let report = state.cache_report.as_ref().filter(|report| report.cached_files < report.total_files)?;
+    let key = cache.relayed.as_ref().map_or_else(|| place_id(&cache.sources), |relayed| relayed.operation.clone());
+    let message = match report.reach.get(&key)? {
+        Reach::Reached => return None,
+        Reach::Probing => "waiting until its source answers".to_owned(),
+        Reach::Failed(why) => format!("files that are not cached cannot be read: {why}"),
+    };
+    let phase = if report.cached_files == 0 { DatasetPhase::NotBound } else { DatasetPhase::Bound };
+    Some(Readiness::new(phase, "SourceUnreachable", message))
 }
 
 /// The readiness of a Dataset whose cache and claim work.
@@ -429,6 +455,9 @@ fn served_message(dataset: &Dataset, state: Option<&DatasetState>) -> String {
         served += &format!(" (it is cached only while they do, because {NO_NODE_MATCHES})");
     }
     let cache = state.and_then(|state| state.cache.as_ref());
+    if let Some(cache) = cache.filter(|cache| !cache.read_only_reason.is_empty()) {
+        return format!("{served}, but not write: {}", cache.read_only_reason);
+    }
     let external = cache.and_then(|cache| cache.external.as_ref());
     let holds_objects = external.is_some_and(|external| engines::holds_objects(&external.engine));
     let is_read_only = !holds_objects && cache.is_some_and(|cache| cache.write_targets.is_empty());

@@ -227,12 +227,17 @@ async fn create_local_dataset(
     let mount = |source: &fluvial_model::protocol::desired::Endpoint| json!({ "mountPoint": source.uri.to_string(), "name": name, "path": format!("/{}", source.path) });
     let mounts: Vec<Value> = cache.sources.iter().map(mount).collect();
     let access = if cache.write_targets.is_empty() { "ReadOnlyMany" } else { "ReadWriteMany" };
+    // A relayed dataset shows no sources: here their addresses would name other claims and stores.
+    let mut spec = json!({ "accessModes": [access] });
+    if !mounts.is_empty() {
+        spec["mounts"] = mounts.into();
+    }
     let desired = json!({
         "apiVersion": context.kind.api_version, "kind": context.kind.kind,
         "metadata": {
             "namespace": namespace, "name": name, "labels": { MANAGED_BY: MANAGER, FROM_HUB: "true" },
         },
-        "spec": { "mounts": mounts, "accessModes": [access] },
+        "spec": spec,
     });
     let datasets = Api::<DynamicObject>::namespaced_with(client.clone(), namespace, &context.kind);
     let made = datasets.patch(name, &apply_params(), &Patch::Apply(desired)).await;

@@ -3,7 +3,7 @@
 //!
 //! | service | allowed callers |
 //! |---|---|
-//! | relay | any cluster agent, limited by its assignment ([`crate::peers::relay`]). On a node: only this cluster's agent. On a PVC exporter: this cluster's agent and nodes |
+//! | relay | any cluster agent and this cluster's nodes, limited by their assignments ([`crate::peers::relay`]). On a node: only this cluster's agent. On a PVC exporter: this cluster's agent and nodes |
 //! | share | this cluster's agent and nodes; its reader pods, for their own dataset ([`crate::peers::peer_cache`]) |
 //! | copy | on a node: this cluster's agent |
 //! | agent | on the cluster agent: this cluster's nodes and joined pods |
@@ -134,6 +134,7 @@ impl Rules {
             (JOIN, _) => self.accepts_joins,
             (RELAY, Some(Identity::Cluster { .. } | Identity::Node { .. })) if self.is_pvc_exporter => is_ours,
             (RELAY, Some(Identity::Cluster { .. })) => self.is_cluster_agent || is_ours,
+            (RELAY, Some(Identity::Node { .. })) => self.is_cluster_agent && is_ours,
             (SHARE, Some(Identity::Cluster { .. } | Identity::Node { .. } | Identity::Reader { .. })) => is_ours,
             (COPY, Some(Identity::Cluster { .. })) => is_ours && !self.is_cluster_agent && !self.is_pvc_exporter,
             (AGENT, Some(Identity::Node { .. } | Identity::Reader { .. } | Identity::Claims { .. })) => {
@@ -329,7 +330,7 @@ mod tests {
         let (yes, no) = (true, false);
         let (is_cluster_agent, is_node, is_pvc_exporter) = ((true, false), (false, false), (false, true));
         for (service, (is_cluster_agent, is_pvc_exporter), expected) in [
-            (RELAY, is_cluster_agent, [no, yes, yes, no, no, no, no, no, no, no]),
+            (RELAY, is_cluster_agent, [no, yes, yes, yes, no, no, no, no, no, no]),
             (RELAY, is_node, [no, yes, no, no, no, no, no, no, no, no]),
             (RELAY, is_pvc_exporter, [no, yes, no, yes, no, no, no, no, no, no]),
             (SHARE, is_cluster_agent, [no, yes, no, yes, no, yes, no, no, no, no]),

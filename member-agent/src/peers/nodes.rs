@@ -23,7 +23,8 @@ use fluvial_model::kinds::NodeUsage;
 use fluvial_model::protocol::desired::{ScanWork, Work};
 use fluvial_model::protocol::features;
 use fluvial_model::protocol::report::{
-    AgentReport, CachePhase, CacheReport, LoadReport, Problem, Report, StoredReport, VolumeWriters, merge, merge_loads,
+    AgentReport, CachePhase, CacheReport, LoadReport, Problem, Reach, Report, StoredReport, VolumeWriters, merge,
+    merge_loads,
 };
 use fluvial_model::reason::Reason;
 use fluvial_operator::machines::UNTAINTED;
@@ -111,6 +112,8 @@ struct Table {
     own: HashMap<String, (u64, Report)>,
     /// A token that changes whenever local pods write, by the dataset's cache assignment.
     written: BTreeMap<String, String>,
+    /// The results of this agent's probes, by cache assignment.
+    reach: HashMap<String, BTreeMap<String, Reach>>,
     /// The holds that this machine's writable volumes have confirmed. `None` if this machine serves no volumes.
     holds: Option<watch::Receiver<VolumeHolds>>,
 }
@@ -377,6 +380,23 @@ impl Nodes {
         }
     }
 
+    /// Sets the probes that a cache's reports have from now on.
+    pub(crate) fn set_probes(&self, id: &str, probes: BTreeMap<String, Reach>) {
+        let mut table = self.table();
+        table.reach.remove(id);
+        table.reach.extend((!probes.is_empty()).then(|| (id.to_owned(), probes)));
+    }
+
+    /// Reports the result of one of a cache's probes.
+    pub(crate) async fn record_probe(&self, id: &str, key: &str, reach: Reach) {
+        if let Some(known) = self.table().reach.get_mut(id).and_then(|probes| probes.get_mut(key)) {
+            *known = reach;
+        }
+        if let Err(error) = self.remerge_reports(vec![id.to_owned()]).await {
+            tracing::error!(error = &error as &dyn std::error::Error, "failed to record the result of a probe");
+        }
+    }
+
     /// This machine's latest unmerged load report, at any generation.
     #[must_use]
     pub fn own_load(&self, id: &str) -> Option<LoadReport> {
@@ -390,6 +410,7 @@ impl Nodes {
     pub fn forget(&self, id: &str) {
         let mut table = self.table();
         table.own.remove(id);
+        table.reach.remove(id);
         table.nodes.values_mut().for_each(|known| drop(known.reports.remove(id)));
     }
 
@@ -469,6 +490,7 @@ impl Table {
             _ => None,
         });
         own.written = self.written.get(id).cloned().unwrap_or_default();
+        own.reach = self.reach.get(id).cloned().unwrap_or_default();
         let mut others = others.peekable();
         if !caches && others.peek().is_some() {
             // This machine does not cache, so it must not delay readiness.

@@ -6,6 +6,9 @@
 //! splices their connections ([`connector`]). Reads travel in [`batches`] of compressed [`frames`], over several
 //! [`connections`].
 //!
+//! A cache reads another cluster's sources or cache in the same way, over [`shared`] connections. Its nodes read through
+//! their own cluster's agent.
+//!
 //! A Kubernetes cluster uses the same protocol for storage its agent cannot see ([`exported`]): PVCs through an
 //! exporter pod, and host directories through a node.
 //!
@@ -22,6 +25,7 @@ pub mod exported;
 mod frames;
 pub mod reverse;
 pub mod serve;
+pub(crate) mod shared;
 mod source;
 mod wire;
 

@@ -142,6 +142,7 @@ mod tests {
             assert_eq!(refused(&scan(&wrong), None, true), None, "{wrong}");
         }
         let serve = Work::Serve(ServeWork {
+            cache: None,
             dataset: dataset(),
             operation: "o".into(),
             peer: "b".into(),

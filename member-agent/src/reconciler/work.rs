@@ -8,6 +8,8 @@
 mod archived;
 mod backup;
 mod cache;
+mod cache_relay;
+mod cache_routes;
 mod cache_versions;
 mod comparison;
 mod context;
@@ -279,6 +281,9 @@ impl Dispatcher {
                 self.mounts.mount_engine(id, generation, mount).await
             }
             Work::Mount(mount) => self.mounts.mount(id, generation, mount, &secrets).await,
+            Work::Serve(serve) if let Some(served) = &serve.cache => {
+                Box::pin(self.copies.serve_cache(id, generation, serve, served, &secrets)).await
+            }
             Work::Serve(serve) => self.copies.serve(id, generation, serve, &secrets).await,
             Work::Load(load) if load.served_by_fluid => self.caches.fluid_load(id, generation, load).await,
             Work::Load(load) => self.caches.load(id, generation, load).await,
@@ -408,6 +413,7 @@ impl Dispatcher {
 fn is_polled(work: &Work, problem: &Problem) -> bool {
     match work {
         Work::Scan(_) | Work::Watch(_) => true,
+        Work::Serve(serve) => serve.cache.is_some(),
         Work::Claim(_) => !problem.is_refusal(),
         Work::Cache(cache) if cache.external.is_none() && !cache.served_by_fluid => cache_versions::may_pass(problem),
         _ => false,

@@ -237,7 +237,7 @@ impl Parts {
         let components = Components {
             journal: self.opened.journal.clone(),
             journal_backups: self.journal_backups.clone(),
-            engine: self.machine.engine.clone(),
+            engine: self.opened.cache.clone(),
             workers: self.opened.workers.clone(),
             mounts: self.machine.mounts.clone(),
             volumes: self.machine.volumes.clone(),

@@ -1,7 +1,7 @@
 //! ⑤ The types that cache engines receive and report: a dataset's identity, the file ranges that nodes share, and
 //! usage.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -98,6 +98,15 @@ impl CachePhase {
     }
 }
 
+/// Whether an agent can read a place.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Reach {
+    Probing,
+    Reached,
+    /// The last probe failed with this message.
+    Failed(String),
+}
+
 /// What the cache holds of a dataset.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct CacheReport {
@@ -118,6 +127,10 @@ pub struct CacheReport {
     /// `nodes`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub versions: Vec<CacheReport>,
+    /// Whether the cluster's agent reaches the places that it was asked to probe, by their ids, and its relays, by
+    /// their operations.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub reach: BTreeMap<String, Reach>,
     /// A token that changes on every write through a volume.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub written: String,

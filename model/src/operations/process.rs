@@ -338,11 +338,9 @@ fn exited(
                 .problem
                 .as_ref()
                 .map_or((Reason::Failed, &report.message), |it| (it.reason.clone(), &it.message));
-            (
-                OperationPhase::Failed,
-                reason,
-                failure.map_or_else(|| message.clone(), |(_, why)| format!("{message}; {why}")),
-            )
+            let why =
+                failure.map(|(_, why)| why).or_else(|| volumes::read_only_hint(inputs, &status.operation.executor));
+            (OperationPhase::Failed, reason, why.map_or_else(|| message.clone(), |why| format!("{message}; {why}")))
         }
     };
     Plan { datasets, ..finish(inputs, status, phase, reason, &(message + &warnings)) }

@@ -13,9 +13,10 @@ mod fallback;
 mod follows;
 mod pinned;
 mod process;
+mod relayed;
 mod watch;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub use fluvial_base::cache::{DatasetKey, caches_of};
 pub use fluvial_base::folder_access::FolderAccess;
@@ -27,12 +28,13 @@ pub use self::acceptance::{Acceptance, accept};
 pub use self::comparison::Comparison;
 pub use self::copies::{
     Allowance, ClaimWork, DescribeWork, Keep, KeepWork, MigrateWork, Pass, Relay, Relocation, RemoveWork, ServeWork,
-    Task,
+    ServedCache, Task,
 };
 pub use self::fallback::Fallback;
 pub use self::follows::Follows;
 pub use self::pinned::PinnedVersion;
 pub use self::process::{ProcessMount, ProcessWork};
+pub use self::relayed::{RelayedSource, RelayedSources, SHARED_CONNECTIONS, place_id};
 pub use self::watch::{WatchTask, WatchWork};
 pub use crate::endpoint::{Endpoint, KeptVersion, WorkerNodes};
 use crate::engines::EngineWork;
@@ -97,11 +99,20 @@ pub struct CacheWork {
     pub dataset: DatasetKey,
     /// The root of the version to cache.
     pub root: String,
-    /// The number of that version, if it is the dataset's current version.
+    /// The number of that version, unless the cache holds only pinned versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub current_version: Option<u64>,
     /// The endpoints from which the version's files are read.
     pub sources: Vec<Endpoint>,
+    /// The relay through which the version is read instead of `sources`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub relayed: Option<Box<RelayedSources>>,
+    /// The [ids](place_id) of the sources, of any version, for which the cluster's agent reports whether it reaches them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub probes: BTreeSet<String>,
+    /// Why the claims that follow the dataset do not get its current version, for the status of the cluster's Dataset.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub outdated: String,
     /// The version has digests, but the files in `sources` may change, because they are the user's sources or a mirror.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub sources_may_change: bool,
@@ -147,6 +158,9 @@ pub struct CacheWork {
     /// The endpoints that the dataset's volumes write to; empty if it is read-only.
     #[serde(default, skip_serializing_if = "Vec::is_empty", rename = "homes")]
     pub write_targets: Vec<Endpoint>,
+    /// Why this cluster cannot write to a dataset that others can, for the status of the cluster's Dataset.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub read_only_reason: String,
     /// Paths that stay read-only in writable volumes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub read_only_paths: Vec<String>,
@@ -175,6 +189,11 @@ impl CacheWork {
     /// The roots of all versions to hold.
     pub fn roots(&self) -> impl Iterator<Item = &String> {
         std::iter::once(&self.root).chain(self.versions.iter().map(|version| &version.root))
+    }
+
+    /// The relays of all versions. Versions may share a relay.
+    pub fn relays(&self) -> impl Iterator<Item = &RelayedSources> {
+        self.relayed.iter().chain(self.versions.iter().flat_map(|version| &version.relayed)).map(|relayed| &**relayed)
     }
 
     /// The version that pods may mount as `NAME@reference`.
@@ -382,7 +401,7 @@ impl Work {
     pub fn operation(&self) -> Option<&str> {
         match self.underlying() {
             Self::Migrate(w) | Self::Restore(RestoreWork { copy: w, .. }) => Some(&w.operation),
-            Self::Serve(w) => Some(&w.operation),
+            Self::Serve(w) => w.cache.is_none().then_some(&w.operation),
             Self::Backup(w) => Some(&w.operation),
             Self::Load(w) => Some(&w.operation),
             Self::Process(w) => Some(&w.operation),
@@ -422,6 +441,9 @@ impl Work {
             Self::Claim(w) => format!("claim/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.request),
             Self::Watch(w) => format!("watch/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.request),
             Self::Mount(w) => format!("mount/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.mount),
+            Self::Serve(w) if w.cache.is_some() => {
+                format!("relay/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.operation)
+            }
             Self::Serve(w) => format!("serve/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.operation),
             Self::Backup(w) => format!("backup/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.operation),
             Self::Restore(w) => {

@@ -53,6 +53,10 @@ pub const SOURCE_COMPARISON: &str = "source-comparison";
 /// Reads switch to other copies when one fails. No work needs this feature: an agent without it is given no fallbacks.
 pub const READ_FALLBACKS: &str = "read-fallbacks";
 
+/// Both ends of a cache's relay, and a cache's fields `probes`, `outdated` and `read_only_reason`, which are left empty
+/// for an agent without this feature.
+pub const RELAYED_CACHES: &str = "relayed-caches";
+
 /// `credentials=agent`, where the hub has lent it.
 pub const AGENT_IDENTITY: &str = "agent-identity";
 
@@ -89,6 +93,7 @@ const SUPPORTED: &[&str] = &[
     MIRROR_RULES,
     NESTED_SOURCES,
     READ_FALLBACKS,
+    RELAYED_CACHES,
     REPLACE_LIMIT,
     SHARED_COPIES,
     SOURCE_COMPARISON,
@@ -131,6 +136,12 @@ pub fn needed(work: &Work) -> Vec<String> {
     if let Work::Migrate(copy) | Work::Restore(RestoreWork { copy, .. }) = work.underlying() {
         features.extend(copy.allowance.as_ref().map(|_| STORAGE_QUOTA.to_owned()));
     }
+    let relays_cache = match work {
+        Work::Cache(cache) => cache.relays().next().is_some(),
+        Work::Serve(serve) => serve.cache.is_some(),
+        _ => false,
+    };
+    features.extend(relays_cache.then(|| RELAYED_CACHES.to_owned()));
     let works_in_passes = match work.underlying() {
         Work::Migrate(migrate) => migrate.pass.is_some(),
         // An older agent would remove other people's files with the mirror's.

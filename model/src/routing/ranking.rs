@@ -1,6 +1,6 @@
 //! ③ Ranks clusters for a job that reads a dataset, best first, with reasons.
 //!
-//! Criteria in order: the cluster accepts new work and reaches the dataset; its cache has space; lowest cost to fetch
+//! Criteria in order: the cluster accepts new work and reaches the dataset; it needs no relay; its cache has space; lowest cost to fetch
 //! the missing data; shortest time; fewest missing bytes.
 //!
 //! Deliberately absent: CPU and memory, whose availability only the cluster knows ([`ClusterChoice`] restricts the
@@ -12,16 +12,26 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use crate::caching::placement;
+use crate::engines::NATIVE;
+use crate::grants::Grants;
 use crate::kinds::datamigrate::LegKind;
+use crate::kinds::dataset::history::Version;
 use crate::kinds::{CacheLocation, Cluster, ClusterChoice, Dataset, Link, Site, Storage};
+use crate::protocol::report::CachePhase;
+use crate::routing::cache_routes::{CacheRoute, Search};
 use crate::routing::route::Source;
 use crate::routing::sites::Sites;
-use crate::routing::{bandwidth, route};
+use crate::routing::{bandwidth, reads, route};
+use crate::tenancy::residency::Scope;
 
 /// The inputs for ranking.
 #[derive(Debug, Clone, Copy)]
 pub struct Inputs<'a> {
     pub dataset: &'a Dataset,
+    /// The version that the job names; the current one if `None`.
+    pub version: Option<&'a Version>,
+    /// The grants, which limit the relays.
+    pub grants: &'a Grants,
     /// The eligible clusters.
     pub choice: &'a ClusterChoice,
     pub clusters: &'a BTreeMap<String, Cluster>,
@@ -38,7 +48,10 @@ pub struct Candidate {
     pub cluster: String,
     /// Whether the job can run there.
     pub fits: bool,
-    /// The bytes of the current version that are in the cluster's cache.
+    /// Whether the missing data would come through the agent of another cluster.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub relayed: bool,
+    /// The bytes of the version that are in the cluster's cache.
     pub cached_bytes: u64,
     pub missing_bytes: u64,
     /// The free bytes in the cluster's cache. Other datasets are evicted if more is needed.
@@ -64,9 +77,18 @@ pub fn rank(inputs: &Inputs<'_>) -> Vec<Candidate> {
         }
         chosen.reasons.get(name).map(|why| why.trim_start_matches("not chosen: ").to_owned())
     };
-    let sources = route::sources(inputs.dataset, inputs.storages);
     let status = inputs.dataset.status.as_ref();
-    let (root, total_bytes) = status.map_or((None, 0), |status| (status.root.as_ref(), status.total_bytes));
+    let (root, total_bytes) = match inputs.version {
+        Some(version) => (Some(&version.root), version.bytes),
+        None => status.map_or((None, 0), |status| (status.root.as_ref(), status.total_bytes)),
+    };
+    let complete = complete_caches(inputs.caches, root, total_bytes);
+    let named = inputs.version.and_then(|version| version.root.parse().ok());
+    // A version that is gone is ranked like the current one, so that its job fails with that reason and does not wait.
+    let sources = named
+        .map(|root| reads::sources(inputs.dataset, inputs.storages, root))
+        .filter(|sources| !sources.is_empty() || !complete.is_empty())
+        .unwrap_or_else(|| route::sources(inputs.dataset, inputs.storages));
     let current = inputs.caches.iter().filter_map(|cache| Some((cache.spec.cluster.as_str(), cache.status.as_ref()?)));
     let cached: BTreeMap<&str, u64> =
         current.filter_map(|(cluster, cache)| Some((cluster, cache.cached_bytes_of(root?)?))).collect();
@@ -80,16 +102,31 @@ pub fn rank(inputs: &Inputs<'_>) -> Vec<Candidate> {
             room_bytes: cache.map_or(0, |cache| cache.capacity_bytes.saturating_sub(cache.used_bytes)),
             ..Candidate::default()
         };
-        evaluate(inputs, &sources, refused(name), known)
+        evaluate(inputs, &sources, &complete, refused(name), known)
     };
     let mut all: Vec<Candidate> = inputs.clusters.iter().map(candidate).collect();
     all.sort_by(best_first);
     all
 }
 
+/// The clusters whose native caches have a whole version, in the order of their names.
+fn complete_caches<'a>(caches: &'a [CacheLocation], root: Option<&String>, bytes: u64) -> Vec<&'a str> {
+    let is_complete = |cache: &&CacheLocation| {
+        cache.status.as_ref().filter(|status| status.engine == NATIVE).is_some_and(|status| {
+            let pinned = status.versions.iter().map(|held| (&held.root, &held.phase, held.cached_bytes));
+            pinned.chain([(&status.root, &status.phase, status.cached_bytes)]).any(|(held, phase, cached)| {
+                held.as_ref() == root && phase == CachePhase::Ready.as_str() && cached == bytes
+            })
+        })
+    };
+    let mut clusters: Vec<&str> = caches.iter().filter(is_complete).map(|cache| cache.spec.cluster.as_str()).collect();
+    clusters.sort_unstable();
+    clusters
+}
+
 /// The order of the ranking.
 pub(crate) fn best_first(a: &Candidate, b: &Candidate) -> Ordering {
-    let key = |of: &Candidate| (!of.fits, of.room_bytes < of.missing_bytes);
+    let key = |of: &Candidate| (!of.fits, of.relayed, of.room_bytes < of.missing_bytes);
     let figure = |of: Option<f64>| of.unwrap_or(0.0);
     let by_cost = figure(a.cost).total_cmp(&figure(b.cost));
     let by_time = figure(a.seconds).total_cmp(&figure(b.seconds));
@@ -98,7 +135,13 @@ pub(crate) fn best_first(a: &Candidate, b: &Candidate) -> Ordering {
 }
 
 /// Evaluates whether and how a cluster can fetch the missing data.
-fn evaluate(inputs: &Inputs<'_>, sources: &[Source], refused: Option<String>, mut candidate: Candidate) -> Candidate {
+fn evaluate(
+    inputs: &Inputs<'_>,
+    sources: &[Source],
+    caches: &[&str],
+    refused: Option<String>,
+    mut candidate: Candidate,
+) -> Candidate {
     candidate.fits = refused.is_none();
     candidate.reasons.extend(refused);
     if candidate.missing_bytes == 0 {
@@ -113,26 +156,40 @@ fn evaluate(inputs: &Inputs<'_>, sources: &[Source], refused: Option<String>, mu
         return candidate;
     }
     let sources = route::lent_to(sources, cluster);
-    let Some(source) = route::nearest(&sources, &name) else {
-        candidate.fits = false;
-        candidate.reasons.push("can reach neither the dataset's sources nor a copy in a Storage".to_owned());
-        return candidate;
-    };
-    let from = source.cluster.as_deref().unwrap_or_default();
-    candidate.reasons.push(match from {
-        from if from == name => {
-            format!("reads the rest from its own {}", source.what.trim_start_matches("the dataset's "))
+    let Inputs { dataset, clusters, grants, .. } = *inputs;
+    let scope = Scope::of(grants, &dataset.metadata);
+    let search = Search { dataset, clusters, scope, reader: &name, sources: &sources, caches };
+    let sites = Sites::new(dataset, inputs.storages, clusters);
+    let origins = match search.choose(route::nearest(&sources, &name)) {
+        Ok(CacheRoute::Direct(source)) => {
+            candidate.reasons.push(match source.cluster.as_deref().unwrap_or_default() {
+                from if from == name => {
+                    format!("reads the rest from its own {}", source.what.trim_start_matches("the dataset's "))
+                }
+                "" => format!("reads the rest from {}", source.what),
+                from => format!("reads the rest from {} of {from}", source.what),
+            });
+            sites.of_source(source)
         }
-        "" => format!("reads the rest from {}", source.what),
-        from => format!("reads the rest from {} of {from}", source.what),
-    });
-    let sites = Sites::new(inputs.dataset, inputs.storages, inputs.clusters);
+        Ok(CacheRoute::Relayed(relay)) => {
+            candidate.relayed = true;
+            candidate.fits &= relay.away.is_none();
+            let reason = relay.absence().unwrap_or_else(|| format!("reads the rest by a {}", relay.describe()));
+            candidate.reasons.push(reason);
+            vec![sites.of_agent(relay.owner)]
+        }
+        Err(why) => {
+            candidate.fits = false;
+            candidate.reasons.push(why);
+            return candidate;
+        }
+    };
     let (agent, bytes) = (sites.of_agent(&name), candidate.missing_bytes);
     // An assumed site is treated as known here, because a guess is good enough for comparing clusters.
     let read = |site| {
         bandwidth::leg(inputs.links, inputs.clusters, LegKind::Read, &Site { assumed: false, ..site }, &agent, bytes)
     };
-    let dearest = sites.of_source(source).into_iter().map(read).reduce(|a, b| if b.cost > a.cost { b } else { a });
+    let dearest = origins.into_iter().map(read).reduce(|a, b| if b.cost > a.cost { b } else { a });
     let forecast = bandwidth::forecast(inputs.links, inputs.clusters, dearest.as_slice());
     (candidate.seconds, candidate.cost) = (forecast.seconds, dearest.and_then(|leg| leg.link.and(leg.cost)));
     candidate.reasons.extend(forecast.reasons);
@@ -197,6 +254,8 @@ mod tests {
         let caches = [cache("warm", "new", 9 * GB), cache("stale", "old", 10 * GB), cache("away", "new", 10 * GB)];
         let all = rank(&Inputs {
             dataset: &dataset,
+            version: None,
+            grants: &Grants::default(),
             choice: &ClusterChoice::default(),
             clusters: &clusters,
             storages: &BTreeMap::new(),

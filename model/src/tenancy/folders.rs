@@ -63,6 +63,13 @@ pub fn share_machine(one: &str, other: &str, clusters: &BTreeMap<String, Cluster
     one == other || machine(one).is_some_and(|it| machine(other) == Some(it))
 }
 
+/// Whether a cluster may well see the dataset's folders: it is on their machine, the dataset names it, or they are on a
+/// network file system. The same holds if nothing is known about the folders.
+pub(crate) fn may_see(dataset: &Dataset, cluster: &str, clusters: &BTreeMap<String, Cluster>) -> bool {
+    annotations::source_clusters(&dataset.metadata).any(|name| name == cluster)
+        || known(dataset).iter().all(|folder| folder.is_network || share_machine(&folder.cluster, cluster, clusters))
+}
+
 /// The clusters that may scan the dataset's folders, the most likely first. `None` if the folders are not tied to a
 /// cluster yet. If the folders lie in Storages, only `storage_clusters` may replace the cluster that has scanned them.
 pub(crate) fn clusters(

@@ -169,6 +169,12 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             status.phase,
             output::bytes(status.cached_bytes)
         ))?;
+        if !status.relay.is_empty() {
+            output::print(&format!("  {}", status.route))?;
+        }
+        if !status.message.is_empty() {
+            output::print(&format!("  {}", status.message))?;
+        }
     }
     Ok(())
 }

@@ -16,7 +16,7 @@ use fluvial_model::protocol::report::{CacheReport, Report, StoredReport};
 use fluvial_model::store::Revision;
 
 /// Id prefixes of the work owned by the dataset controller.
-const OWN_WORK: [&str; 8] = ["scan", "cache", "engine", "remove", "keep", "claim", "mount", "watch"];
+const OWN_WORK: [&str; 9] = ["scan", "cache", "engine", "remove", "keep", "claim", "mount", "watch", "relay"];
 
 /// The dataset, as `NAMESPACE/NAME`, that owns the work with this id. `None` unless the work is the dataset
 /// controller's, whose ids have the form `KIND/NAMESPACE/NAME/…`.
@@ -87,7 +87,9 @@ impl DatasetWorkIndex {
         let assigned = Assigned {
             revision,
             fingerprint: self.fingerprints.hash_one(work),
-            root: cache.filter(|cache| !cache.only_pinned).map(|cache| cache.root.as_str().into()),
+            root: cache
+                .filter(|cache| !cache.only_pinned && cache.outdated.is_empty())
+                .map(|cache| cache.root.as_str().into()),
             pinned: cache.iter().flat_map(|cache| &cache.versions).map(|version| version.root.clone()).collect(),
             features: features::needed(work).into(),
         };

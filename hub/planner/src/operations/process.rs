@@ -48,7 +48,19 @@ impl Handler for DataProcess {
         let ranked = dataset.map(|dataset| {
             let choice = ClusterChoice::default();
             let (clusters, storages, links) = (&informer.clusters, &informer.storages, &informer.links);
-            ranking::rank(&ranking::Inputs { dataset, choice: &choice, clusters, storages, links, caches: &caches })
+            let named = self.spec.dataset.version.as_ref().zip(dataset.status.as_ref());
+            let version = named.and_then(|(reference, status)| status.resolve_at(reference, context.clock.now()).ok());
+            let grants = &informer.registry.grants;
+            ranking::rank(&ranking::Inputs {
+                dataset,
+                version,
+                grants,
+                choice: &choice,
+                clusters,
+                storages,
+                links,
+                caches: &caches,
+            })
         });
         let prefix = mount_name(self, 0);
         let from = informer.mounts.range((self.metadata.namespace.clone(), prefix.clone())..);

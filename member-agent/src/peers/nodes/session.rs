@@ -541,6 +541,7 @@ fn reader_assignment(assignment: &Assignment, uid: &str) -> Option<Assignment> {
             let without_sources = |version: &PinnedVersion| PinnedVersion {
                 sources: Vec::new(),
                 fallbacks: Vec::new(),
+                relayed: None,
                 through_nodes: true,
                 paths: Vec::new(),
                 on_demand: true,
@@ -559,10 +560,14 @@ fn reader_assignment(assignment: &Assignment, uid: &str) -> Option<Assignment> {
                 write_targets: Vec::new(),
                 read_only_paths: Vec::new(),
                 hold: None,
-                unreadable: String::new(),
+                relayed: None,
                 ..cache.clone()
             };
-            Some(Assignment { work: Work::Cache(own), secrets: Secrets::default(), ..assignment.clone() })
+            Some(node_assignment(&Assignment {
+                work: Work::Cache(own),
+                secrets: Secrets::default(),
+                ..assignment.clone()
+            }))
         }
         _ => None,
     }
@@ -573,6 +578,9 @@ fn node_assignment(assignment: &Assignment) -> Assignment {
     let mut own = assignment.clone();
     if let Work::Cache(cache) = &mut own.work {
         cache.unreadable.clear();
+        cache.probes.clear();
+        cache.outdated.clear();
+        cache.read_only_reason.clear();
     }
     own
 }

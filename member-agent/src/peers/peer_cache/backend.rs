@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
-use fluvial_engine::{PART_BYTES, RANGE_BYTES, SharedRange};
+use fluvial_engine::{NodeCache, PART_BYTES, RANGE_BYTES, SharedRange};
 use fluvial_model::caching::peer_cache::range_end;
 use fluvial_model::causes::chain;
 use fluvial_model::manifest::{Entry, File, ReadError, RelativePath, Root, lookup, walk};
@@ -33,6 +33,10 @@ pub struct NodesBackend {
     blocks: BlockStore,
     uid: String,
     root: Root,
+    /// This machine's cache, if it is read instead of the other nodes.
+    own: Option<Arc<NodeCache>>,
+    /// The tag of all files. Within a cluster none is needed, since a file is immutable within a dataset version.
+    tag: Tag,
 }
 
 impl NodesBackend {
@@ -40,7 +44,14 @@ impl NodesBackend {
     #[must_use]
     pub fn new(sharing: Arc<Sharing>, blocks: BlockStore, dataset: &DatasetKey, root: Root) -> Self {
         let name = format!("dataset {}/{} at the nodes of the cluster", dataset.namespace, dataset.name);
-        Self { name, sharing, blocks, uid: dataset.uid.clone(), root }
+        Self { name, sharing, blocks, uid: dataset.uid.clone(), root, own: None, tag: Tag(String::new()) }
+    }
+
+    /// Serves the version to another cluster, from this machine's cache `own` if it has one. The files get a tag that
+    /// no source accepts, so that a download which began here never goes on with a source's changed file.
+    #[must_use]
+    pub fn for_another_cluster(self, own: Option<Arc<NodeCache>>) -> Self {
+        Self { own, tag: Tag(self.root.to_string()), ..self }
     }
 
     fn damaged(&self, error: &ReadError) -> TransferError {
@@ -55,6 +66,11 @@ impl NodesBackend {
 
     /// Reads a part-aligned range, retrying across nodes.
     async fn ask(&self, range: &SharedRange) -> Result<Bytes, TransferError> {
+        if let Some(own) = &self.own {
+            let failed =
+                |error| TransferError::Unreachable { op: "read", backend: self.name.clone(), why: chain(&error) };
+            return own.serve(range.clone()).await.map_err(failed);
+        }
         let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
             let (code, why) = match self.sharing.read_from_owner(range).await {
@@ -70,13 +86,12 @@ impl NodesBackend {
     }
 }
 
-fn found(path: RelativePath, entry: Entry) -> Found {
+fn found(path: RelativePath, entry: Entry, tag: &Tag) -> Found {
     let entry = match entry {
         Entry::File(file) => Entry::File(File { digest: None, ..file }),
         entry => entry,
     };
-    // No version token is needed: a file is immutable within a dataset version.
-    Found { path, entry, tag: Tag(String::new()) }
+    Found { path, entry, tag: tag.clone() }
 }
 
 #[async_trait]
@@ -92,7 +107,7 @@ impl Source for NodesBackend {
     async fn list(&self, _: Detail, sender: mpsc::Sender<Found>) -> Result<(), TransferError> {
         for entry in walk(self.root, self.blocks.getter()) {
             let (path, entry) = entry.map_err(|error| self.damaged(&error))?;
-            if sender.send(found(path, entry)).await.is_err() {
+            if sender.send(found(path, entry, &self.tag)).await.is_err() {
                 break;
             }
         }
@@ -100,7 +115,7 @@ impl Source for NodesBackend {
     }
 
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {
-        Ok(found(path.clone(), self.entry(path)?))
+        Ok(found(path.clone(), self.entry(path)?, &self.tag))
     }
 
     async fn read(

@@ -1,22 +1,26 @@
 //! ⑤ Reads ranges from the cluster's other nodes, and avoids those that fail.
 
 use std::collections::HashMap;
+use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use fluvial_certs::Identity;
+use fluvial_certs::tls::ALPN_H2;
 use fluvial_engine::{FromPeer, Peers, SharedRange};
 use fluvial_model::caching::peer_cache::{self, Node};
 use fluvial_operator::machines::UNTAINTED;
 use fluvial_proto::clients::ShareServiceClient;
+use fluvial_proto::transport::Connector;
 use fluvial_proto::v1;
 use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::network::dial::Dialler;
+use crate::network::connect;
+use crate::network::dial::{self, Dialler};
 use crate::state::workers::Workers;
 
 /// How long the owner may take until the first byte: it may have to fetch 8 MiB from a slow source.
@@ -106,6 +110,21 @@ impl Sharing {
         let pod = self.workers.exporter_of(folder)?;
         let channel = self.channel(&pod)?;
         Some((pod.name, channel))
+    }
+
+    /// A channel to the cluster's agent, at whatever address that agent has when the channel connects.
+    pub(crate) fn cluster_agent(self: &Arc<Self>) -> Result<Channel, connect::Error> {
+        let sharing = self.clone();
+        let connector = Connector::new(move || {
+            let sharing = sharing.clone();
+            let agent = sharing.workers.changed().borrow().iter().find(|node| node.is_cluster_agent).cloned();
+            async move {
+                let agent = agent.ok_or_else(|| io::Error::other("the cluster's agent is not connected"))?;
+                let address = connect::address(&agent.address).map_err(io::Error::other)?;
+                sharing.dialler.dial(&address, &Identity::Cluster { name: sharing.cluster.clone() }, ALPN_H2).await
+            }
+        });
+        Ok(connector.connect_lazily(&dial::endpoint(dial::NO_HOST)?))
     }
 
     /// Whether the node or exporter pod of this name supports source filters.

@@ -35,10 +35,11 @@ const NEXT_PAGE: Duration = Duration::from_secs(120);
 /// How many ranges of one read are requested at a time.
 const RANGES_AT_ONCE: usize = 64;
 
-/// One source of a migration, read through another agent.
+/// One source of a migration or a cache, read through another agent.
 pub struct RelayBackend {
     name: String,
     connections: Arc<Connections>,
+    operation: String,
     batches: OnceLock<Batches>,
     source: u32,
     /// The source's capabilities, as far as they are known here.
@@ -55,6 +56,7 @@ impl RelayBackend {
     pub fn new(connections: Arc<Connections>, name: String, source: u32) -> Self {
         Self {
             name,
+            operation: connections.operation.clone(),
             connections,
             batches: OnceLock::new(),
             source,
@@ -62,6 +64,12 @@ impl RelayBackend {
             skipped: SkipLog::default(),
             listed_modes: Arc::default(),
         }
+    }
+
+    /// Names the operation, if the connections are shared with others.
+    #[must_use]
+    pub fn with_operation(self, operation: &str) -> Self {
+        Self { operation: operation.to_owned(), ..self }
     }
 
     /// Sets the scheme of the source's URI. It determines whether the source's tags identify contents, and whether its
@@ -99,7 +107,7 @@ impl RelayBackend {
 
     fn stat_request(&self, path: &RelativePath, directory: bool) -> v1::RelayStatRequest {
         v1::RelayStatRequest {
-            operation: self.connections.operation.clone(),
+            operation: self.operation.clone(),
             source: self.source,
             path: path.to_string(),
             directory,
@@ -108,7 +116,7 @@ impl RelayBackend {
 
     fn read_request(&self, path: &RelativePath, tag: Option<&Tag>, length: u64) -> v1::RelayReadRequest {
         v1::RelayReadRequest {
-            operation: self.connections.operation.clone(),
+            operation: self.operation.clone(),
             source: self.source,
             path: path.to_string(),
             tag: tag.map(|tag| tag.0.clone()).unwrap_or_default(),
@@ -160,7 +168,9 @@ impl RelayBackend {
         self.connections.open_all();
         let are_served =
             self.connections.serves_batches().await.map_err(|status| self.failed("read", path, &status))?;
-        Ok(are_served.then(|| self.batches.get_or_init(|| Batches::start(self.connections.clone(), self.source))))
+        Ok(are_served.then(|| {
+            self.batches.get_or_init(|| Batches::start(self.connections.clone(), &self.operation, self.source))
+        }))
     }
 
     /// Reads a range of any length in batches. `None` if the other agent does not support batches.
@@ -271,7 +281,7 @@ impl Relay for RelayBackend {
         const OP: &str = "hash";
         let ChunkRequest { path, tag, range, average_size, part_size } = asked;
         let request = v1::RelayCutRequest {
-            operation: self.connections.operation.clone(),
+            operation: self.operation.clone(),
             source: self.source,
             range: Some(range_to_wire(path, tag.as_ref(), range.start, range.end - range.start)),
             average_size: *average_size,
@@ -311,7 +321,7 @@ impl Source for RelayBackend {
         let prefer_tags = detail == Detail::Tags;
         self.listed_modes.lock().unwrap_or_else(PoisonError::into_inner).clear();
         let request = v1::RelayListRequest {
-            operation: self.connections.operation.clone(),
+            operation: self.operation.clone(),
             source: self.source,
             tags_only: prefer_tags && !self.is_object_store(),
             prefer_tags,
@@ -378,7 +388,7 @@ impl Source for RelayBackend {
     async fn remote_digest(&self, path: &RelativePath, tag: &Tag, size: u64) -> Result<Option<Digest>, TransferError> {
         const OP: &str = "hash";
         let request = v1::RelayDigestRequest {
-            operation: self.connections.operation.clone(),
+            operation: self.operation.clone(),
             source: self.source,
             path: path.to_string(),
             tag: tag.0.clone(),

@@ -38,12 +38,10 @@ pub(super) struct Batches {
 }
 
 impl Batches {
-    pub(super) fn start(connections: Arc<Connections>, source: u32) -> Self {
+    pub(super) fn start(connections: Arc<Connections>, operation: &str, source: u32) -> Self {
+        let empty = v1::RelayBatchRequest { operation: operation.to_owned(), source, ranges: Vec::new() };
         let (queue, reads) = mpsc::channel(4 * BATCH_RANGES);
-        Self {
-            queue,
-            _dispatcher: AbortOnDropHandle::new(fluvial_runtime::spawn(dispatch(connections, source, reads))),
-        }
+        Self { queue, _dispatcher: AbortOnDropHandle::new(fluvial_runtime::spawn(dispatch(connections, empty, reads))) }
     }
 
     /// Reads a range of at most [`CHUNK`] bytes.
@@ -55,7 +53,8 @@ impl Batches {
     }
 }
 
-async fn dispatch(connections: Arc<Connections>, source: u32, mut reads: mpsc::Receiver<Read>) {
+/// Gathers reads into batches. `empty` is the request for a batch without ranges.
+async fn dispatch(connections: Arc<Connections>, empty: v1::RelayBatchRequest, mut reads: mpsc::Receiver<Read>) {
     let (mut calls, mut left_over) = (JoinSet::new(), None);
     while let Some(first) = if left_over.is_some() { left_over.take() } else { reads.recv().await } {
         let Some(slot) = connections.slot().await else { return };
@@ -73,15 +72,15 @@ async fn dispatch(connections: Arc<Connections>, source: u32, mut reads: mpsc::R
         if !batch.is_empty() {
             let charged = with_framing(batch.iter().map(|(range, _)| range.length + RESULT_BYTES).sum());
             connections.charge(charged).await;
-            calls.spawn(send(connections.clone(), slot, source, batch, charged));
+            calls.spawn(send(connections.clone(), slot, empty.clone(), batch, charged));
         }
     }
 }
 
 /// Makes the call for a batch, and answers its callers.
-async fn send(connections: Arc<Connections>, slot: Slot, source: u32, batch: Vec<Read>, charged: u64) {
+async fn send(connections: Arc<Connections>, slot: Slot, empty: v1::RelayBatchRequest, batch: Vec<Read>, charged: u64) {
     let (ranges, callers): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
-    let request = v1::RelayBatchRequest { operation: connections.operation.clone(), source, ranges };
+    let request = v1::RelayBatchRequest { ranges, ..empty };
     let (answers, arrived) = receive(&connections, RelayServiceClient::clone(&slot.client), request)
         .await
         .unwrap_or_else(|status| (vec![Err(status); callers.len()], charged));

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use fluvial_certs::Identity;
 use fluvial_certs::listen::Peer;
 use fluvial_model::manifest::{Entry, RelativePath};
+use fluvial_model::protocol::desired::SHARED_CONNECTIONS;
 use fluvial_proto::services::ResponseStream;
 use fluvial_proto::v1;
 use fluvial_proto::v1::relay_service_server::RelayService;
@@ -98,6 +99,9 @@ pub struct Relays {
     given: StaticExports,
     serving: Arc<Mutex<HashMap<String, Arc<Serving>>>>,
     buffers: Buffers,
+    /// The buffers for what is passed on to nodes. They are separate, since two agents that read from each other would
+    /// otherwise wait for each other's buffers.
+    forwarding: Buffers,
 }
 
 impl Default for Relays {
@@ -124,10 +128,10 @@ impl Drop for Served {
 }
 
 impl Relays {
-    /// Creates the service, which buffers at most `chunks` MiB across all peers.
+    /// Creates the service, which buffers at most `chunks` MiB across all peers, and as much for its own nodes.
     #[must_use]
     pub fn new(chunks: usize, given: StaticExports) -> Self {
-        Self { given, serving: Arc::default(), buffers: Buffers::new(chunks) }
+        Self { given, serving: Arc::default(), buffers: Buffers::new(chunks), forwarding: Buffers::new(chunks) }
     }
 
     fn all(&self) -> MutexGuard<'_, HashMap<String, Arc<Serving>>> {
@@ -137,11 +141,20 @@ impl Relays {
     /// Serves the sources of a migration to the agent of the cluster `peer`, until the returned guard is dropped.
     #[must_use]
     pub fn serve(&self, operation: &str, peer: &str, sources: Vec<Arc<dyn Reader>>) -> Served {
+        self.register(operation, peer, sources, &self.buffers)
+    }
+
+    /// Passes sources that another cluster serves on to the nodes of this agent's `cluster`.
+    pub(crate) fn forward(&self, operation: &str, cluster: &str, sources: Vec<Arc<dyn Reader>>) -> Served {
+        self.register(operation, cluster, sources, &self.forwarding)
+    }
+
+    fn register(&self, operation: &str, peer: &str, sources: Vec<Arc<dyn Reader>>, buffers: &Buffers) -> Served {
         let serving = Arc::new(Serving {
             peer: peer.to_owned(),
             sources,
             over: CancellationToken::new(),
-            buffers: self.buffers.half(),
+            buffers: buffers.half(),
         });
         let before = self.all().insert(operation.to_owned(), serving.clone());
         if let Some(before) = before {
@@ -161,7 +174,9 @@ impl Relays {
         // Unauthorized callers get the same error, so they cannot tell whether the operation exists.
         let none = || Status::unavailable(format!("operation {operation} is not served to this caller (yet)"));
         let serving = serving.ok_or_else(none)?;
-        if !matches!(caller, Some(Identity::Cluster { name }) if *name == serving.peer) {
+        // The listener admits no nodes but this cluster's.
+        if !matches!(caller, Some(Identity::Cluster { name } | Identity::Node { cluster: name, .. }) if *name == serving.peer)
+        {
             return Err(none());
         }
         let backend = usize::try_from(source).ok().and_then(|at| serving.sources.get(at)).cloned();
@@ -310,6 +325,10 @@ impl RelayService for Relays {
         request: Request<v1::RelayBatchRequest>,
     ) -> Result<Response<Self::ReadBatchStream>, Status> {
         let asked = request.get_ref();
+        if asked.ranges.is_empty() && asked.operation.starts_with(SHARED_CONNECTIONS) {
+            // The caller is testing a connection, which belongs to no single operation.
+            return Ok(Response::new(Box::pin(futures::stream::empty())));
+        }
         let source = self.source(&request, &asked.operation, asked.source)?;
         source.read_batch(request.into_inner().ranges).await.map(Response::new)
     }

@@ -23,7 +23,7 @@ use super::wire::{
 use crate::state::memory::CHUNK;
 
 /// How many ranges of a batch are read at a time. Reading a file takes a thread, whereas reading an object only waits
-/// for its store.
+/// for its store or relay.
 const FILES_AT_ONCE: usize = 4;
 const OBJECTS_AT_ONCE: usize = 16;
 /// Skipped entries per page. Their paths and messages can take several KiB each.
@@ -103,7 +103,8 @@ impl Source {
             )));
         }
         let memory = self.buffers.reserve(bytes.max(count as u64)).await?;
-        let at_once = if self.backend.source_detail() == Detail::Full { FILES_AT_ONCE } else { OBJECTS_AT_ONCE };
+        let reads_files = self.backend.source_detail() == Detail::Full && self.backend.as_relay().is_none();
+        let at_once = if reads_files { FILES_AT_ONCE } else { OBJECTS_AT_ONCE };
         let failed =
             |status| (v1::RelayResult { failure: Some(failure_to_wire(&status)), ..Default::default() }, Bytes::new());
         let reads = stream::iter(ranges).map(|range| self.read_range(range)).buffered(at_once);

@@ -66,7 +66,7 @@ impl CacheTasks {
         work: &CacheWork,
         secrets: &Secrets,
     ) -> Result<Report, WorkError> {
-        let (request, mut others) = Box::pin(self.prepare_cache(work, secrets)).await?;
+        let (request, mut others) = Box::pin(self.prepare_cache(generation, work, secrets)).await?;
         if let Some(kubernetes) = &self.core.env.kubernetes
             && work.served_by_fluid
         {
@@ -164,6 +164,7 @@ impl CacheTasks {
     pub(super) async fn evict(&self, work: &CacheWork) -> Result<(), WorkError> {
         self.engine.evict(&work.dataset.uid).await?;
         self.version_problems().remove(&work.dataset.uid);
+        self.routes.stop(&work.dataset.uid);
         self.workers.forget(&work.dataset.uid);
         Ok(())
     }

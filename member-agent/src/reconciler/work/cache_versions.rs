@@ -1,13 +1,13 @@
 //! The dataset versions of a cache assignment. A version that cannot be read or filled does not hold up the others.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use fluvial_engine::{CacheRequest, EngineError, Fallback, Loaded};
 use fluvial_model::backoff::Backoff;
 use fluvial_model::manifest::RelativePath;
-use fluvial_model::protocol::desired::{CacheWork, Endpoint, PinnedVersion, Work};
+use fluvial_model::protocol::desired::{CacheWork, Endpoint, PinnedVersion, Work, place_id};
 use fluvial_model::protocol::report::{CachePhase, CacheReport, Problem};
 use fluvial_model::reason::Reason;
 use fluvial_model::tenancy::lending::Access;
@@ -16,6 +16,7 @@ use fluvial_transfer::records::listing::OpenMount;
 
 use super::super::folders;
 use super::super::report::{self, WorkError};
+use super::cache_routes::Place;
 use super::tasks::CacheTasks;
 use crate::peers::peer_cache::NodesBackend;
 use crate::state::ledger::Secrets;
@@ -43,6 +44,7 @@ impl CacheTasks {
     /// requests for the other versions that are to be filled.
     pub(super) async fn prepare_cache(
         &self,
+        generation: u64,
         work: &CacheWork,
         secrets: &Secrets,
     ) -> Result<(CacheRequest, Vec<CacheRequest>), WorkError> {
@@ -51,7 +53,8 @@ impl CacheTasks {
             sources: work.sources.clone(),
             sources_may_change: work.sources_may_change,
             fallbacks: work.fallbacks.clone(),
-            through_nodes: work.sources.is_empty(),
+            relayed: work.relayed.clone(),
+            through_nodes: work.sources.is_empty() && work.relayed.is_none(),
             paths: work.paths.clone(),
             on_demand: work.on_demand,
             ..PinnedVersion::default()
@@ -60,6 +63,8 @@ impl CacheTasks {
             Some(split) if work.only_pinned => split,
             _ => (&current, work.versions.as_slice()),
         };
+        let places = std::iter::once(first).chain(rest).filter_map(|version| self.to_probe(work, version, secrets));
+        self.routes.start(generation, work, BTreeMap::from_iter(places))?;
         // If the hub no longer lends the agent's cloud identity to a source, the engine must close the sources that it
         // has open. So prepare the version without sources first, and return the error at the end.
         let refusal = first.sources.iter().find_map(|source| source.identity_refusal(Access::Read));
@@ -70,8 +75,8 @@ impl CacheTasks {
         for version in rest {
             // A pinned version that equals the main one shares its backends. The engine tells places apart by their
             // backends, and would otherwise treat a place as a fallback for itself.
-            let is_same =
-                !version.sources.is_empty() && (&version.root, &version.sources) == (&first.root, &first.sources);
+            let is_same = (!version.sources.is_empty() || version.relayed.is_some())
+                && (&version.root, &version.sources, &version.relayed) == (&first.root, &first.sources, &first.relayed);
             let opened = if is_same { Ok(main.sources.clone()) } else { self.backends(work, version, secrets) };
             let sources = match opened {
                 Err(WorkError::Problem(problem)) => {
@@ -106,12 +111,24 @@ impl CacheTasks {
         }
     }
 
+    /// A version's own sources with their id, if the hub wants to know whether the cluster reaches them.
+    fn to_probe(&self, work: &CacheWork, version: &PinnedVersion, secrets: &Secrets) -> Option<(String, Place)> {
+        let id = work.probes.get(&place_id(&version.sources))?;
+        let mounts = locate::mounts(&version.sources, secrets, &self.core.env.transfer).ok()?;
+        let mut alternatives = vec![self.core.open(&work.dataset, &mounts).ok()?];
+        alternatives.extend(self.fallbacks(work, version, secrets).into_iter().map(|fallback| fallback.sources));
+        Some((id.clone(), Place { alternatives, is_replaced: version.relayed.is_some() }))
+    }
+
     fn backends(
         &self,
         work: &CacheWork,
         version: &PinnedVersion,
         secrets: &Secrets,
     ) -> Result<Vec<OpenMount>, WorkError> {
+        if let Some(relayed) = &version.relayed {
+            return self.routes.open(relayed);
+        }
         let lacks_folders =
             self.core.env.caches && self.workers.fails_any(&folder_rules(&work.dataset, &version.sources));
         if !version.through_nodes && !lacks_folders {

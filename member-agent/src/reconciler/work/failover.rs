@@ -22,7 +22,8 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(4);
 const SCAN_PROBE_PAUSE: Duration = Duration::from_secs(10);
 const SILENT_PROBES: usize = 3;
 
-async fn probe(sources: &[OpenMount]) -> Result<(), TransferError> {
+/// Fails within seconds unless all sources can be read.
+pub(super) async fn probe(sources: &[OpenMount]) -> Result<(), TransferError> {
     for OpenMount { backend, .. } in sources {
         in_time(backend.name(), backend.probe(Access::Read)).await?;
     }

@@ -5,12 +5,14 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
-use fluvial_engine::Engine;
+use fluvial_engine::{Engine, NodeCache};
 use fluvial_model::copies::description::FoundCopy;
 use fluvial_model::protocol::report::Problem;
 use fluvial_transfer::Journal;
 use tokio::sync::{Semaphore, mpsc};
+use tokio_util::task::AbortOnDropHandle;
 
+use super::cache_routes::CacheRoutes;
 use super::context::Core;
 use crate::machine::mounts::Mounts;
 use crate::machine::processes::Processes;
@@ -18,6 +20,7 @@ use crate::machine::volumes::Volumes;
 use crate::network::dial::Dialler;
 use crate::peers::listener::AgentHandler;
 use crate::peers::relay::Relays;
+use crate::peers::relay::shared::Shared;
 use crate::state::journal_backups::JournalBackups;
 use crate::state::memory::{COPIES, MemoryLimit};
 use crate::state::rates::Rates;
@@ -54,6 +57,7 @@ pub(crate) struct CacheTasks {
     /// Used only to find out whether a dataset still has readers, and which versions they have mounted.
     pub(super) mounts: Mounts,
     pub(super) volumes: Volumes,
+    pub(super) routes: CacheRoutes,
     pub(super) load_permits: Semaphore,
     /// The reference count tracks how many caches are being monitored.
     pub(super) followed: Arc<()>,
@@ -75,7 +79,8 @@ pub(crate) struct MountTasks {
 }
 
 /// Creates, updates, checks and removes copies of datasets (`migrate.rs`, `archived.rs`, `comparison.rs`,
-/// `replacements.rs`, `tables.rs`), with their claims (`gates.rs`), kept versions (`kept.rs`) and relays (`relay.rs`).
+/// `replacements.rs`, `tables.rs`), with their claims (`gates.rs`), kept versions (`kept.rs`) and relays (`relay.rs`,
+/// `cache_relay.rs`).
 pub(crate) struct CopyTasks {
     pub(super) core: Arc<Core>,
     pub(super) journal: Journal,
@@ -91,6 +96,10 @@ pub(crate) struct CopyTasks {
     pub(super) relays: Relays,
     /// Handles other agents' requests and expected reverse connections.
     pub(super) handler: AgentHandler,
+    /// The tasks that connect to the agents whose caches read through this one.
+    pub(super) connecting: Shared<AbortOnDropHandle<()>>,
+    /// The native cache, from which versions are served to other clusters.
+    pub(super) cache: Arc<NodeCache>,
     pub(super) copy_permits: Semaphore,
     pub(super) description_permits: Semaphore,
 }
@@ -135,7 +144,7 @@ impl Requests {
 pub(crate) struct Components {
     pub journal: Journal,
     pub journal_backups: Option<Arc<JournalBackups>>,
-    pub engine: Arc<dyn Engine>,
+    pub engine: Arc<NodeCache>,
     pub workers: Arc<Workers>,
     pub mounts: Mounts,
     pub volumes: Volumes,
@@ -176,6 +185,7 @@ impl Dispatcher {
             relays,
             handler,
         } = components;
+        let routes = CacheRoutes::new(core.clone(), &dialler, handler.awaited.clone(), relays.clone());
         let copies = Arc::new(CopyTasks {
             core: core.clone(),
             journal: journal.clone(),
@@ -185,6 +195,8 @@ impl Dispatcher {
             dialler,
             relays,
             handler,
+            connecting: Shared::default(),
+            cache: engine.clone(),
             copy_permits: Semaphore::new(COPIES),
             description_permits: Semaphore::new(DESCRIPTIONS),
         });
@@ -194,6 +206,7 @@ impl Dispatcher {
             workers: workers.clone(),
             mounts: mounts.clone(),
             volumes,
+            routes,
             load_permits: Semaphore::new(LOADS),
             followed: Arc::default(),
             version_problems: Mutex::default(),

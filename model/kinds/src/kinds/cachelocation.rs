@@ -47,6 +47,12 @@ pub struct CacheLocationStatus {
     /// The manifest root of the cached version.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub root: Option<String>,
+    /// Where files that are not cached are read from, and how to get a faster route.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub route: String,
+    /// The cluster whose agent relays those files, if any.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub relay: String,
     /// The versions that are pinned in this cluster. They share equal files with each other and with `root`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub versions: Vec<VersionCacheStatus>,
@@ -76,6 +82,12 @@ pub struct VersionCacheStatus {
     pub total_files: u64,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
+    /// Where files that are not cached are read from, and how to get a faster route.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub route: String,
+    /// The cluster whose agent relays those files, if any.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub relay: String,
     /// `NoSuchVersion` or `VersionGone`, if that is why the Placement was refused.
     #[serde(skip_serializing_if = "Reason::is_unset")]
     pub reason: Reason,

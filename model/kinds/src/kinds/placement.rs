@@ -247,6 +247,8 @@ impl CacheLocationStatus {
         Some(Self {
             phase: own.phase,
             message: own.message,
+            route: own.route,
+            relay: own.relay,
             cached_bytes: own.cached_bytes,
             cached_files: own.cached_files,
             ..self

@@ -8,7 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 
 use super::context::{Inputs, Limits, Plan, WorkById, key};
+use super::followed::{self, Followed};
 use super::pins::{self, Pins};
+use super::routes::{Route, Routes};
 use super::writes::{self, Refusal, WriteTargets};
 use super::{mountable, runtimes};
 use crate::datasets::unlisted;
@@ -16,14 +18,13 @@ use crate::engines::{Access, NATIVE};
 use crate::file_report::Summary;
 use crate::kinds::cachelocation::{CacheLocationSpec, VersionCacheStatus};
 use crate::kinds::dataset::annotations;
-use crate::kinds::{CacheLocation, CacheLocationStatus, ClusterState, Dataset, Placement};
+use crate::kinds::{CacheLocation, CacheLocationStatus, ClusterState, Placement};
 use crate::owner::Owner;
 use crate::protocol::desired::{CacheWork, ExternalCache, PinnedVersion, Work};
 use crate::protocol::features;
 use crate::protocol::report::{CachePhase, CacheReport, Report};
 use crate::registration;
-use crate::routing::fallbacks;
-use crate::routing::route::{self, Source};
+use crate::routing::route;
 
 /// The phase of a cache until its agent has reported.
 const PENDING: &str = "Pending";
@@ -58,25 +59,51 @@ impl<'a> DesiredCache<'a> {
 }
 
 /// Plans a cache in every cluster that a Placement selected, that mounts the dataset, or whose own runtime serves it.
-pub(super) fn plan<'a>(inputs: &Inputs<'a>, pins: &Pins<'a>, next: &mut Plan) {
-    let dataset = Dataset { status: Some(next.status.clone()), ..inputs.dataset.clone() };
-    let sources = route::sources(&dataset, inputs.storages);
+pub(super) fn plan<'a>(inputs: &Inputs<'a>, routes: &Routes<'_>, pins: &Pins<'a>, next: &mut Plan) {
+    let dataset = &routes.dataset;
+    let sources = route::sources(dataset, inputs.storages);
     for (cluster, desired) in desired_caches(inputs, pins, next) {
-        let sources = route::lent_to(&sources, inputs.clusters.get(&cluster));
         let is_wanted = desired.follows || desired.versions.contains_key(&next.status.version);
-        let current = if is_wanted { current_version(inputs, next, &sources, &cluster) } else { None };
-        let is_unreachable = desired.follows && current.is_none();
-        let work =
-            current.or_else(|| newest_pin(&desired)).map(|main| cache_work(inputs, next, &cluster, &desired, main));
+        let objects = if is_wanted { objects_version(next, &cluster) } else { None };
+        let found =
+            if is_wanted && objects.is_none() { followed::find(inputs, routes, &sources, &cluster) } else { None };
+        let (followed, failure) = match found {
+            Some(Ok(followed)) if desired.follows || followed.outdated.is_none() => {
+                let failure = followed.outdated.clone();
+                (Some(followed), failure)
+            }
+            Some(Err(why)) if desired.follows => (None, Some(why)),
+            _ => (None, None),
+        };
+        // The route of the assignment's main version comes first.
+        let pinned = desired.versions.keys().rev().filter_map(|number| pins.route(&cluster, *number));
+        let used: Vec<&Route> = followed.iter().map(|followed| &followed.route).chain(pinned).collect();
+        next.assignments.extend(used.iter().filter_map(|route| route.serving.clone()));
+        let main = objects.or_else(|| followed.as_ref().map(followed_version)).or_else(|| newest_pin(&desired));
+        let work = main.map(|main| {
+            let probes = used.iter().filter_map(|route| route.probe.clone()).collect();
+            let outdated = notice(inputs, &cluster, failure.clone());
+            cache_work(inputs, next, &cluster, &desired, CacheWork { probes, outdated, ..main })
+        });
         let mut status = work.as_ref().map_or_else(pending, |work| location_status(inputs, &cluster, &desired, work));
+        if work.as_ref().is_some_and(|work| work.external.is_none() && !work.served_by_fluid) {
+            (status.route, status.relay) = explain_route(used.first().copied(), &mut status.phase, &mut status.message);
+        }
+        for held in &mut status.versions {
+            let route = held.version.and_then(|number| pins.route(&cluster, number));
+            (held.route, held.relay) = explain_route(route, &mut held.phase, &mut held.message);
+        }
         if next.status.root.is_none() {
             status.message = unlisted::waiting_message(&next.status);
-        } else if is_unreachable {
+        } else if let Some(why) = failure {
             CachePhase::Failed.as_str().clone_into(&mut status.phase);
-            "the cluster can reach neither the dataset's sources nor a copy in a Storage"
-                .clone_into(&mut status.message);
+            status.message = why;
         } else if let (None, Some(refused)) = (&work, desired.refused.first()) {
             (status.phase, status.message) = (refused.phase.clone(), refused.message.clone());
+        }
+        if let Some(work) = work.as_ref().filter(|work| status.message.is_empty() && !work.read_only_reason.is_empty())
+        {
+            status.message = format!("pods can read the dataset, but not write: {}", work.read_only_reason);
         }
         status.versions.extend(desired.refused);
         let meta = &dataset.metadata;
@@ -85,6 +112,26 @@ pub(super) fn plan<'a>(inputs: &Inputs<'a>, pins: &Pins<'a>, next: &mut Plan) {
         next.cache_locations.push(CacheLocation { status: Some(status), ..location });
         next.assignments.extend(work.map(|work| (cluster, WorkById(Work::Cache(work)))));
     }
+}
+
+/// Returns the description of a route, and the cluster of its relay. While the route does not work, a cache that lacks
+/// files is pending or has failed.
+fn explain_route(route: Option<&Route>, phase: &mut String, message: &mut String) -> (String, String) {
+    let Some(route) = route else { return Default::default() };
+    if let Some(obstacle) = &route.obstacle
+        && !matches!(CachePhase::parse(phase), Some(CachePhase::Ready | CachePhase::Partial))
+    {
+        let shown = if route.is_broken { CachePhase::Failed.as_str() } else { PENDING };
+        shown.clone_into(phase);
+        message.clone_from(obstacle);
+    }
+    (route.description.clone(), route.relayed.as_ref().map(|it| it.relay.cluster.clone()).unwrap_or_default())
+}
+
+/// A text for the status of a cluster's own Dataset. Empty if the cluster's agent is too old to show it.
+fn notice(inputs: &Inputs<'_>, cluster: &str, text: Option<String>) -> String {
+    let shows_it = inputs.clusters.get(cluster).is_some_and(|it| features::supports(it, features::RELAYED_CACHES));
+    if shows_it { text.unwrap_or_default() } else { String::new() }
 }
 
 fn desired_caches<'a>(inputs: &Inputs<'a>, pins: &Pins<'a>, next: &Plan) -> BTreeMap<String, DesiredCache<'a>> {
@@ -152,30 +199,34 @@ fn desired_caches<'a>(inputs: &Inputs<'a>, pins: &Pins<'a>, next: &Plan) -> BTre
     desired
 }
 
-/// A partial cache assignment with the root and sources of the current version. `None` if the cluster cannot read that
-/// version.
-fn current_version(inputs: &Inputs<'_>, next: &Plan, sources: &[Source], cluster: &str) -> Option<CacheWork> {
+/// A partial cache assignment for an engine that stores objects, and so reads no source.
+fn objects_version(next: &Plan, cluster: &str) -> Option<CacheWork> {
+    let (_, Access::Socket) = runtimes::assigned(next, cluster)? else { return None };
     let root = next.status.root.clone()?;
-    if let Some((_, Access::Socket)) = runtimes::assigned(next, cluster) {
-        return Some(CacheWork { root, sources_may_change: next.status.digested, ..CacheWork::default() });
-    }
-    let source = route::nearest(sources, cluster)?;
-    Some(CacheWork {
-        root: source.root.clone().unwrap_or(root),
-        current_version: Some(next.status.version),
-        sources: source.endpoints.clone(),
-        sources_may_change: source.is_mirror || (next.status.digested && source.root.is_none()),
-        fallbacks: inputs.clusters.get(cluster).map(|it| fallbacks::choose(source, sources, it)).unwrap_or_default(),
+    Some(CacheWork { root, sources_may_change: next.status.digested, ..CacheWork::default() })
+}
+
+/// A partial cache assignment with the root and sources of the version that follows the dataset.
+fn followed_version(followed: &Followed) -> CacheWork {
+    let route = &followed.route;
+    let is_mirror = route.source.as_ref().is_some_and(|source| source.is_mirror);
+    CacheWork {
+        root: followed.root.clone(),
+        current_version: Some(followed.number),
+        sources: route.endpoints(),
+        relayed: route.relayed.clone(),
+        sources_may_change: route.may_change && (followed.is_digested || is_mirror || route.relayed.is_some()),
+        fallbacks: followed.fallbacks.clone(),
         ..CacheWork::default()
-    })
+    }
 }
 
 /// A partial cache assignment with the root and sources of the newest pinned version, for a cache that does not hold
 /// the current version.
 fn newest_pin(desired: &DesiredCache<'_>) -> Option<CacheWork> {
-    let PinnedVersion { root, sources, sources_may_change, fallbacks, .. } =
+    let PinnedVersion { root, sources, relayed, sources_may_change, fallbacks, .. } =
         desired.versions.last_key_value()?.1.pin.clone();
-    Some(CacheWork { root, sources, sources_may_change, fallbacks, only_pinned: true, ..CacheWork::default() })
+    Some(CacheWork { root, sources, relayed, sources_may_change, fallbacks, only_pinned: true, ..CacheWork::default() })
 }
 
 /// The paths that these Placements prefetch. An empty list means all paths, and `None` means that nothing is
@@ -206,7 +257,8 @@ fn cache_work(
             placements.extend(own);
             // A pin that adds no references or sources to the cache of the current version, as for most jobs, is left
             // out so that the assignment does not change.
-            if !main.only_pinned && pin.sources == main.sources && references.is_empty() && !is_mounted_by_alias {
+            let has_same_route = pin.sources == main.sources && pin.relayed == main.relayed;
+            if !main.only_pinned && has_same_route && references.is_empty() && !is_mounted_by_alias {
                 continue;
             }
         }
@@ -228,8 +280,17 @@ fn cache_work(
     // A placed dataset is cached in full on every node, and an external engine has its own limits.
     let Limits { replicas, worker_nodes, quota_bytes } =
         if is_placed || external.is_some() { Limits::default() } else { desired.limits.clone() };
+    let targets = writes::volume_write_targets(inputs.dataset, &next.status, engine.map(|(work, _)| work));
+    let unreached = if main.relayed.is_some() { &main.sources[..] } else { &[] };
+    let refusal = writes::refusal_in(cluster, &targets.endpoints, unreached);
     let WriteTargets { endpoints: write_targets, read_only_paths } =
-        writes::volume_write_targets(inputs.dataset, &next.status, engine.map(|(work, _)| work));
+        if refusal.is_some() { WriteTargets::default() } else { targets };
+    let has_pods = inputs.clusters.get(cluster).is_some_and(|known| !mountable::can_mount(known));
+    let is_writable = writes::access(&inputs.dataset.spec.access_modes) != writes::WriteAccess::None;
+    let refusal = refusal.or_else(|| {
+        (is_writable && write_targets.is_empty() && main.relayed.is_some())
+            .then(|| format!("the dataset is relayed from another cluster; {}", writes::ADVICE))
+    });
     let hold = if engine.is_none() && !write_targets.is_empty() { next.status.write_hold.as_ref() } else { None };
     let own = registration::cluster_of(inputs.dataset) == Some(cluster);
     let shows_owners = inputs.clusters.get(cluster).is_some_and(|it| features::supports(it, features::VOLUME_OWNERS));
@@ -250,6 +311,7 @@ fn cache_work(
         load_first: if external.is_none() { annotations::load_first(&inputs.dataset.metadata) } else { None },
         external,
         write_targets,
+        read_only_reason: if has_pods { notice(inputs, cluster, refusal) } else { String::new() },
         read_only_paths,
         hold: hold.map(|hold| hold.id.clone()),
         ..main
@@ -334,6 +396,8 @@ pub fn cache_status(reported: &CacheReport, now: Timestamp) -> CacheLocationStat
         engine: if reported.engine.is_empty() { NATIVE.to_owned() } else { reported.engine.clone() },
         phase: reported.phase.as_str().to_owned(),
         paths: Vec::new(),
+        route: String::new(),
+        relay: String::new(),
         versions: reported.versions.iter().map(|held| version_status(&cache_status(held, now))).collect(),
         cached_bytes: reported.cached_bytes,
         total_bytes: reported.total_bytes,

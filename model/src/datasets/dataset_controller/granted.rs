@@ -29,6 +29,7 @@ pub(super) fn enforce(inputs: &Inputs<'_>, next: &mut Plan) {
     // The refusal of each cluster's cache or engine. Assignments are ordered by id, so a cache or an engine is checked
     // before the mounts that read it.
     let mut unserved: BTreeMap<String, String> = BTreeMap::new();
+    let mut unrelayed = refused_relays(inputs, next);
     for (cluster, WorkById(mut work)) in std::mem::take(&mut next.assignments) {
         let is_its = |it: &&DatasetMount| matches!(&work, Work::Mount(work) if work.mount == it.metadata.uid);
         let mount = inputs.mounts.iter().copied().find(is_its);
@@ -40,11 +41,18 @@ pub(super) fn enforce(inputs: &Inputs<'_>, next: &mut Plan) {
         {
             boundary.scope.trusted = Some(serves_administrator(inputs, next, &cluster));
         }
-        match boundary.refusal(&cluster, &work).or(unwritable).or_else(|| mount.and(unserved.get(&cluster).cloned())) {
+        let of_relay = if matches!(work, Work::Cache(_)) { unrelayed.remove(&cluster) } else { None };
+        match boundary
+            .refusal(&cluster, &work)
+            .or(unwritable)
+            .or(of_relay)
+            .or_else(|| mount.and(unserved.get(&cluster).cloned()))
+        {
             None => {
                 let admitted = boundary.admit(&cluster, &work, false);
                 next.assignments.extend(admitted.map(|work| (cluster, WorkById(work.into_owned()))));
             }
+            Some(_) if matches!(work, Work::Serve(_)) => {}
             // A refused watch is dropped without a message, because scans and passes report the missing grant.
             Some(_) if matches!(work, Work::Watch(_)) => {}
             Some(why) if matches!(work, Work::Scan(_)) => {
@@ -66,6 +74,7 @@ pub(super) fn enforce(inputs: &Inputs<'_>, next: &mut Plan) {
             },
         }
     }
+    next.assignments.retain(|(_, work)| !matches!(&work.0, Work::Serve(serve) if unserved.contains_key(&serve.peer)));
     for engine in &mut next.status.engines {
         if let Some(why) = unserved.get(&engine.cluster) {
             (engine.ready, engine.message) = (false, why.clone());
@@ -83,11 +92,24 @@ pub(super) fn enforce(inputs: &Inputs<'_>, next: &mut Plan) {
     }
 }
 
+/// The missing grants of relays, by the cluster that reads. A cache ends with the grant of its source, also if another
+/// cluster opens that source for it.
+fn refused_relays(inputs: &Inputs<'_>, next: &Plan) -> BTreeMap<String, String> {
+    let boundary = Boundary::of(&inputs.registry.grants, inputs.clusters, &inputs.dataset.metadata);
+    let refusal = |(cluster, WorkById(work)): &(String, WorkById)| {
+        let Work::Serve(serve) = work else { return None };
+        let mut work = work.clone();
+        confine(inputs, &boundary, cluster, &mut work);
+        Some((serve.peer.clone(), boundary.refusal(cluster, &work)?))
+    };
+    next.assignments.iter().filter_map(refusal).collect()
+}
+
 /// Limits the paths that users have named in an assignment. Returns the refusal if the work is a writable mount or
 /// engine, and the namespace may not write to the dataset.
 fn confine(inputs: &Inputs<'_>, boundary: &Boundary<'_>, cluster: &str, work: &mut Work) -> Option<String> {
     let unwritable = boundary.scope.write_refusal(inputs.dataset);
-    if matches!(work, Work::Scan(_) | Work::Watch(_) | Work::Cache(_) | Work::Mount(_)) {
+    if matches!(work, Work::Scan(_) | Work::Watch(_) | Work::Cache(_) | Work::Mount(_) | Work::Serve(_)) {
         boundary.confine_sources(inputs.dataset, cluster, lending::endpoints_mut(work));
     }
     match work {

@@ -3,11 +3,12 @@
 use super::context::{Inputs, Plan, WorkById, key, report};
 use super::mountable::{can_mount, is_of_earlier_dataset, live, takes_precedence};
 use super::pins::{self, Pins};
-use super::runtimes;
+use super::routes::{Route, Routes};
 use super::writes::{self, Refusal, WriteTargets};
+use super::{followed, runtimes};
 use crate::datasets::unlisted;
 use crate::engines::Access;
-use crate::kinds::{Cluster, Dataset, DatasetMount, DatasetMountPhase, DatasetMountStatus};
+use crate::kinds::{Cluster, DatasetMount, DatasetMountPhase, DatasetMountStatus};
 use crate::protocol::desired::{DatasetKey, Endpoint, MountWork, PausedWork, Work};
 use crate::protocol::features;
 use crate::protocol::report::{MountReport, Report};
@@ -17,12 +18,11 @@ use crate::tenancy::residency::Boundary;
 use crate::uri::{Uri, redacted};
 
 /// Assigns each live mount with its version, and computes the status of every mount.
-pub(super) fn plan(inputs: &Inputs<'_>, pins: &Pins<'_>, next: &mut Plan) {
+pub(super) fn plan(inputs: &Inputs<'_>, routes: &Routes<'_>, pins: &Pins<'_>, next: &mut Plan) {
     if inputs.mounts.is_empty() {
         return;
     }
-    let dataset = Dataset { status: Some(next.status.clone()), ..inputs.dataset.clone() };
-    let sources = route::sources(&dataset, inputs.storages);
+    let sources = route::sources(&routes.dataset, inputs.storages);
     for mount in inputs.mounts {
         let cluster = &mount.spec.cluster;
         let mut status = DatasetMountStatus {
@@ -32,8 +32,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, pins: &Pins<'_>, next: &mut Plan) {
         };
         let waits = |message: String| (DatasetMountPhase::Pending, message);
         let fails = |message: String| (DatasetMountPhase::Failed, message);
-        let sources = route::lent_to(&sources, inputs.clusters.get(cluster));
-        let source = route::nearest(&sources, cluster);
+        let followed = followed::find(inputs, routes, &sources, cluster);
         let earlier = conflicting_mount(inputs, mount);
         let engine = runtimes::assigned(next, cluster);
         status.read_only_reason = writes::read_only_reason(inputs, mount, engine).unwrap_or_default();
@@ -44,7 +43,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, pins: &Pins<'_>, next: &mut Plan) {
             }
             _ => writes::wants_to_write(inputs, mount).then(|| writes::write_targets(inputs, &next.status, mount)),
         };
-        let current = match (inputs.clusters.get(cluster), &next.status.root, source) {
+        let current = match (inputs.clusters.get(cluster), &followed) {
             _ if is_of_earlier_dataset(mount, inputs.dataset) => fails("its dataset was deleted".to_owned()),
             (None, ..) => waits(format!("cluster \"{cluster}\" is not registered")),
             (Some(known), ..) if !can_mount(known) => {
@@ -68,10 +67,10 @@ pub(super) fn plan(inputs: &Inputs<'_>, pins: &Pins<'_>, next: &mut Plan) {
                         Work::Mount(MountWork { pinned: true, ..read_only(inputs, next, mount, root, &pin.sources) });
                     let reported = assign(inputs, next, mount, work, &mut status);
                     (status.version, status.root) = (Some(pin.number), Some(root.clone()));
-                    reported
+                    once_readable(mount, pins.route(cluster, pin.number), reported)
                 }
             },
-            _ if (targets.is_some() || (next.status.root.is_some() && source.is_none()))
+            _ if (targets.is_some() || matches!(followed, Some(Err(_))))
                 && let Some(advice) = missing_engine(inputs, next, cluster) =>
             {
                 fails(advice)
@@ -84,23 +83,34 @@ pub(super) fn plan(inputs: &Inputs<'_>, pins: &Pins<'_>, next: &mut Plan) {
                     assign(inputs, next, mount, work, &mut status)
                 }
             },
-            (_, None, _) => waits(unlisted::waiting_message(&next.status)),
-            (_, _, None) => {
-                fails("the cluster can reach neither the dataset's sources nor a copy in a Storage".to_owned())
-            }
-            (_, Some(root), Some(source)) => {
-                let work = Work::Mount(read_only(
-                    inputs,
-                    next,
-                    mount,
-                    source.root.as_ref().unwrap_or(root),
-                    &source.endpoints,
-                ));
-                assign(inputs, next, mount, work, &mut status)
+            (_, None) => waits(unlisted::waiting_message(&next.status)),
+            (_, Some(Err(why))) => fails(why.clone()),
+            (_, Some(Ok(followed))) => {
+                let work = Work::Mount(read_only(inputs, next, mount, &followed.root, &followed.route.endpoints()));
+                let reported = assign(inputs, next, mount, work, &mut status);
+                match (once_readable(mount, Some(&followed.route), reported), &followed.outdated) {
+                    ((DatasetMountPhase::Mounted, _), Some(why)) => (DatasetMountPhase::Mounted, why.clone()),
+                    (reported, _) => reported,
+                }
             }
         };
         (status.phase, status.message) = current;
         next.mounts.insert(mount.metadata.name.clone(), status);
+    }
+}
+
+/// The phase and message of a mount, given those that it has `reported`. A new mount counts as mounted only once its
+/// route works, so that no job starts on files that it cannot read.
+fn once_readable(
+    mount: &DatasetMount,
+    route: Option<&Route>,
+    reported: (DatasetMountPhase, String),
+) -> (DatasetMountPhase, String) {
+    let was_mounted = mount.status.as_ref().is_some_and(|status| status.phase == DatasetMountPhase::Mounted);
+    match (reported.0, route.and_then(|route| route.obstacle.clone())) {
+        (DatasetMountPhase::Mounted, Some(why)) if was_mounted => (DatasetMountPhase::Mounted, why),
+        (DatasetMountPhase::Mounted, Some(why)) => (DatasetMountPhase::Mounting, why),
+        _ => reported,
     }
 }
 

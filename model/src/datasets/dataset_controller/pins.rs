@@ -5,17 +5,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::context::{Inputs, Plan, condition, key};
+use super::context::{Inputs, Plan, condition};
+use super::routes::{Route, Routes};
 use super::writes::Refusal;
 use super::{mountable, runtimes};
 use crate::datasets::unlisted;
 use crate::engines::Access;
 use crate::kinds::dataset::history::Version;
-use crate::kinds::{Cluster, DataProcess, Dataset, DatasetMount, Placement};
+use crate::kinds::{Cluster, DataProcess, DatasetMount, Placement};
 use crate::meta::ConditionStatus;
 use crate::protocol::desired::{Fallback, PinnedVersion};
 use crate::protocol::features;
-use crate::protocol::report::Report;
 use crate::reason::Reason;
 use crate::registration;
 use crate::resource::Resource as _;
@@ -38,11 +38,19 @@ pub(super) struct Pins<'a> {
     pub placements: Vec<(&'a Placement, &'a str, Pin)>,
     /// The pins of jobs that run in pods, each with the job's cluster.
     pub jobs: Vec<(&'a str, PinnedVersion)>,
+    routes: BTreeMap<(String, u64), Route>,
+}
+
+impl Pins<'_> {
+    /// How a cluster reads the pinned version with this number.
+    pub(super) fn route(&self, cluster: &str, number: u64) -> Option<&Route> {
+        self.routes.get(&(cluster.to_owned(), number))
+    }
 }
 
 /// Resolves the version references of mounts, Placements and jobs, and marks those versions as in use.
-pub(super) fn resolve<'a>(inputs: &Inputs<'a>, next: &mut Plan) -> Pins<'a> {
-    let resolver = Resolver { inputs, plan: next };
+pub(super) fn resolve<'a>(inputs: &Inputs<'a>, routes: &Routes<'_>, next: &mut Plan) -> Pins<'a> {
+    let mut resolver = Resolver { inputs, plan: next, routes, chosen: BTreeMap::new() };
     let (mut pins, mut placed) = (Pins::default(), BTreeMap::new());
     let mut in_use: BTreeSet<u64> = inputs.jobs.iter().map(|job| job.version).collect();
     for mount in mountable::live(inputs).filter(|mount| !mount.spec.version.is_empty()) {
@@ -67,6 +75,7 @@ pub(super) fn resolve<'a>(inputs: &Inputs<'a>, next: &mut Plan) -> Pins<'a> {
             pins.jobs.extend(resolver.serve(version, cluster, true).ok().map(|pin| (cluster, pin)));
         }
     }
+    pins.routes = resolver.chosen;
     next.status.placed_versions = placed;
     for version in &mut next.status.versions {
         version.in_use = in_use.contains(&version.number);
@@ -103,10 +112,13 @@ fn no_version(reason: Reason, why: &str) -> Refusal {
 struct Resolver<'a> {
     inputs: &'a Inputs<'a>,
     plan: &'a Plan,
+    routes: &'a Routes<'a>,
+    /// The route of each pin so far, by cluster and version number.
+    chosen: BTreeMap<(String, u64), Route>,
 }
 
-impl Resolver<'_> {
-    fn mount(&self, mount: &DatasetMount) -> Pin {
+impl<'a> Resolver<'a> {
+    fn mount(&mut self, mount: &DatasetMount) -> Pin {
         let status = mount.status.clone().unwrap_or_default();
         if let reason @ (Reason::NoSuchVersion | Reason::VersionGone) = status.effective_reason() {
             return Err(Refusal::NoVersion(reason, status.message));
@@ -120,7 +132,7 @@ impl Resolver<'_> {
     }
 
     /// The version with the `known` number, or else the one that the reference names now.
-    fn version(&self, reference: &str, known: Option<u64>) -> Result<&Version, Refusal> {
+    fn version(&self, reference: &str, known: Option<u64>) -> Result<&'a Version, Refusal> {
         if self.plan.status.versions.is_empty() {
             return Err(Refusal::Waits(unlisted::waiting_message(&self.plan.status)));
         }
@@ -130,52 +142,71 @@ impl Resolver<'_> {
         found.map_err(|unknown| no_version(Reason::NoSuchVersion, &format!("dataset \"{name}\" {unknown}")))
     }
 
-    fn serve(&self, version: &Version, cluster: &str, is_existing: bool) -> Pin {
-        let Inputs { dataset, storages, clusters, .. } = *self.inputs;
+    fn serve(&mut self, version: &Version, cluster: &str, is_existing: bool) -> Pin {
+        let Inputs { storages, clusters, .. } = *self.inputs;
         let needed = [features::VERSIONS.to_owned()];
         if let Some(why) = clusters.get(cluster).and_then(|known| features::cluster_too_old(known, &needed)) {
             return Err(Refusal::Waits(why));
         }
-        let dataset = Dataset { status: Some(self.plan.status.clone()), ..dataset.clone() };
+        let dataset = &self.routes.dataset;
         let tags = if version.tags.is_empty() { String::new() } else { format!(" ({})", version.tags.join(", ")) };
         let name = format!("version {}{tags} of dataset \"{}\"", version.number, dataset.metadata.name);
-        let holders = version.root.parse().map(|root| reads::sources(&dataset, storages, root)).unwrap_or_default();
+        let holders = version.root.parse().map(|root| reads::sources(dataset, storages, root)).unwrap_or_default();
         let holders = route::lent_to(&holders, clusters.get(cluster));
         // A copy is preferred to the sources, because it still has the version after the sources change.
         let holder = nearest_preferring(&holders, cluster, |source| source.root.is_some() && !source.has_outage);
-        if holder.is_none() && !is_existing && !self.is_fully_cached(version, cluster) {
-            if holders.is_empty() {
-                return Err(no_version(Reason::VersionGone, &reads::version_gone(&dataset, version)));
+        // A cached version counts only while it is pinned. Otherwise the cache is about to drop it.
+        let is_cached = version.in_use && self.routes.is_fully_cached(version, cluster);
+        let (route, fallbacks) = match self.routes.find(cluster, &version.root, &holders, holder.as_ref()) {
+            Ok(route) => {
+                let fallbacks = route.source.as_ref().zip(clusters.get(cluster)).map(|(holder, cluster)| {
+                    fallbacks_of(holder, &holders, route::own_sources(dataset, storages), cluster)
+                });
+                (route, fallbacks.unwrap_or_default())
             }
-            return Err(Refusal::Fails(format!(
-                "cluster \"{cluster}\" reaches no copy of {name}: migrate it to a Storage that the cluster reaches"
-            )));
-        }
-        let sources_may_change = holder.as_ref().is_none_or(|source| source.is_mirror || source.root.is_none());
-        let fallbacks = holder.as_ref().zip(clusters.get(cluster)).map_or_else(Vec::new, |(holder, cluster)| {
-            fallbacks_of(holder, &holders, route::own_sources(&dataset, storages), cluster)
-        });
-        let unchanged_files =
-            || nearest_preferring(&route::sources(&dataset, storages), cluster, |source| source.root.is_none());
-        let sources = holder.or_else(unchanged_files).map(|source| source.endpoints).unwrap_or_default();
+            Err(_) if is_existing || is_cached => (self.unchanged_files(version, cluster), Vec::new()),
+            Err(_) if holders.is_empty() && !self.routes.is_cached_anywhere(version) => {
+                return Err(no_version(Reason::VersionGone, &reads::version_gone(dataset, version)));
+            }
+            Err(why) => {
+                return Err(Refusal::Fails(format!(
+                    "cluster \"{cluster}\" reaches no copy of {name}: migrate it to a Storage that the cluster reaches \
+                     (it {why})"
+                )));
+            }
+        };
+        let sources = route.endpoints();
         let needs_engine = sources.iter().any(|source| source.uri.is_engine());
         let engine = runtimes::assigned(self.plan, cluster)
             .filter(|(_, access)| *access == Access::Socket || (*access != Access::Cached && needs_engine));
-        let fluid = registration::is_served_by_fluid(&dataset, cluster).then_some("Fluid");
+        let fluid = registration::is_served_by_fluid(dataset, cluster).then_some("Fluid");
         if let Some(engine) = engine.map(|(work, _)| work.engine.as_str()).or(fluid) {
             return Err(Refusal::Fails(format!(
                 "cluster \"{cluster}\" cannot serve {name}: it reads through {engine}, which has only the newest data"
             )));
         }
-        let (number, root, aliases) = (version.number, version.root.clone(), version.aliases.clone());
-        Ok(PinnedVersion { number, root, aliases, sources, sources_may_change, fallbacks, ..PinnedVersion::default() })
+        let pin = PinnedVersion {
+            number: version.number,
+            root: version.root.clone(),
+            aliases: version.aliases.clone(),
+            sources,
+            relayed: route.relayed.clone(),
+            sources_may_change: route.may_change,
+            fallbacks,
+            ..PinnedVersion::default()
+        };
+        self.chosen.insert((cluster.to_owned(), version.number), route);
+        Ok(pin)
     }
 
-    fn is_fully_cached(&self, version: &Version, cluster: &str) -> bool {
-        let stored = self.inputs.reports.get(&(cluster.to_owned(), key(self.inputs.dataset).cache_id()));
-        let Some(Report::Cache(report)) = stored.map(|stored| &stored.report) else { return false };
-        // A cached version counts only while it is pinned. Otherwise the cache is about to drop it.
-        version.in_use && report.of_root(&version.root).is_some_and(|held| held.cached_files == version.files)
+    /// The route to the places of the current version, which still have the files of `version` that have not changed.
+    fn unchanged_files(&self, version: &Version, cluster: &str) -> Route {
+        let mut sources = route::sources(&self.routes.dataset, self.inputs.storages);
+        sources.sort_by_key(|source| source.root.is_some());
+        let nearest = nearest_preferring(&sources, cluster, |source| source.root.is_none());
+        let route = self.routes.find(cluster, &version.root, &sources, nearest.as_ref());
+        let route = route.map(|it| Route { description: format!("unchanged files only: {}", it.description), ..it });
+        Route { may_change: true, ..route.unwrap_or_default() }
     }
 }
 

@@ -3,6 +3,7 @@
 mod mounts;
 mod partial_scans;
 mod pins;
+mod relays;
 mod residency;
 mod source_filters;
 

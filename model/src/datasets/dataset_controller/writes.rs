@@ -20,6 +20,10 @@ use crate::uri::{Uri, redacted};
 /// The limit on the size of the paths that a mount hides. They must fit into one message to the mount process.
 const MAX_HIDDEN_BYTES: usize = 16 << 10;
 
+/// What to do about a dataset that a cluster can read but not write.
+pub(crate) const ADVICE: &str = "to write from this cluster, create a dataset on the hub, with a bucket that the cluster \
+                                 reaches (`fluvial dataset create`), or a Dataset in the cluster itself";
+
 /// How many mounts of a dataset may write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WriteAccess {
@@ -115,6 +119,9 @@ pub(super) fn reachable_sources(
     let fails = |message: String| Err(Refusal::Fails(message));
     let WriteTargets { endpoints, read_only_paths } =
         sources(dataset, status).map_err(|why| Refusal::Fails(format!("{why}; mount the dataset with --read-only")))?;
+    if let Some(why) = refusal_in(&mount.spec.cluster, &endpoints, &[]) {
+        return fails(format!("{why}; or mount the dataset with --read-only"));
+    }
     if let Some(local) = endpoints.iter().find(|endpoint| endpoint.uri.is_local()) {
         if !mount.spec.node.is_empty() {
             return fails(format!(
@@ -135,6 +142,21 @@ pub(super) fn reachable_sources(
         }
     }
     Ok(WriteTargets { endpoints, read_only_paths })
+}
+
+/// Why a cluster cannot write to buckets that another cluster can, and what to do. `unreached` are the places that the
+/// cluster has failed to read.
+pub(crate) fn refusal_in(cluster: &str, targets: &[Endpoint], unreached: &[Endpoint]) -> Option<String> {
+    targets.iter().find_map(|target| {
+        let uri = &target.uri;
+        match target.secrets.values().find(|secret| !secret.cluster.is_empty() && secret.cluster != cluster) {
+            Some(secret) => Some(format!("the Secret for {uri} stays in cluster {}; {ADVICE}", secret.cluster)),
+            None => unreached
+                .iter()
+                .any(|place| place.uri == *uri && place.server() == target.server())
+                .then(|| format!("cluster {cluster} does not reach {uri}; {ADVICE}")),
+        }
+    })
 }
 
 /// The endpoint of a mount that forwards to an engine's mount.

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::workload::Workload;
+use crate::grants::Grants;
 use crate::kinds::{
     CacheLocation, Cluster, ClusterChoice, ClusterState, Dataset, DatasetChoice, Link, Placement, PlacementSpec,
     Storage,
@@ -75,7 +76,6 @@ pub fn dataset_names(workload: &Workload, caches: &[CacheLocation]) -> BTreeSet<
 
 /// The dataset that a PersistentVolumeClaim stands for in one cluster.
 struct ResolvedClaim {
-    /// If the claim names a version, the status has that version's root and size.
     dataset: Dataset,
     /// The number of the version that the claim names, if it names one.
     version: Option<u64>,
@@ -86,12 +86,10 @@ impl Inputs<'_> {
     fn resolve(&self, claim: &str, cluster: &str) -> Option<ResolvedClaim> {
         let (name, reference) = split_claim(claim);
         let own = self.datasets.get(&qualified_name(name, cluster)).filter(|own| cluster_of(own) == Some(cluster));
-        let mut dataset = own.or_else(|| self.datasets.get(name))?.clone();
+        let dataset = own.or_else(|| self.datasets.get(name))?.clone();
         let Some(reference) = reference else { return Some(ResolvedClaim { dataset, version: None }) };
-        let status = dataset.status.as_mut()?;
-        let version = status.resolve(reference).ok()?.clone();
-        (status.root, status.total_bytes) = (Some(version.root), version.bytes);
-        Some(ResolvedClaim { dataset, version: Some(version.number) })
+        let version = Some(dataset.status.as_ref()?.resolve(reference).ok()?.number);
+        Some(ResolvedClaim { dataset, version })
     }
 
     /// Adds a claim's dataset to a worker's total. `rankings` remembers the ranking of each dataset and version.
@@ -112,7 +110,18 @@ impl Inputs<'_> {
         let ranking = rankings.entry((name.clone(), version)).or_insert_with(|| {
             let Self { clusters, storages, links, .. } = *self;
             let caches: Vec<CacheLocation> = caches.clone().cloned().collect();
-            ranking::rank(&ranking::Inputs { dataset: &dataset, choice, clusters, storages, links, caches: &caches })
+            let version = version.and_then(|number| dataset.status.as_ref()?.version_numbered(number));
+            let grants = &Grants::default();
+            ranking::rank(&ranking::Inputs {
+                dataset: &dataset,
+                version,
+                grants,
+                choice,
+                clusters,
+                storages,
+                links,
+                caches: &caches,
+            })
         });
         let one =
             ranking.iter().find(|one| one.cluster == cluster).ok_or(format!("the hub has no cluster {cluster}"))?;
@@ -133,6 +142,7 @@ impl Inputs<'_> {
         let total = &mut worker.total;
         total.cached_bytes = total.cached_bytes.saturating_add(one.cached_bytes);
         total.missing_bytes = total.missing_bytes.saturating_add(one.missing_bytes);
+        total.relayed |= one.relayed;
         total.room_bytes = one.room_bytes;
         (total.seconds, total.cost) = (sum(total.seconds, one.seconds), sum(total.cost, one.cost));
         total.reasons.push(format!("{claim}: {}", one.reasons.join(", ")));

@@ -413,6 +413,7 @@ fn serving(inputs: &Inputs<'_>, work: &MigrateWork, executor: &str) -> Option<(S
         sources: work.sources.clone(),
         for_mirror: matches!(work.task(), Task::Mirror { .. }),
         folders: work.folders.clone(),
+        cache: None,
     };
     Some((through.cluster.clone(), serve))
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::inputs::{Inputs, runs_jobs_on_hosts};
 use crate::copies::versions;
 use crate::datasets::dataset_controller::rescan;
-use crate::datasets::dataset_controller::writes::{WriteAccess, access};
+use crate::datasets::dataset_controller::writes::{self, WriteAccess, access};
 use crate::kinds::dataprocess::{ClaimedDataset, JobVolume, VolumeMode};
 use crate::kinds::dataset::history::VersionId;
 use crate::kinds::{Cluster, Dataset};
@@ -82,7 +82,7 @@ fn volume(inputs: &Inputs<'_>, cluster: &Cluster, claim: &ClaimedDataset) -> Res
 }
 
 /// Whether a cluster can reach a copy of each version that the job names. The ranking of clusters does not cover this,
-/// because it considers only the main dataset's current version.
+/// because it considers only the main dataset.
 pub(super) fn reaches_named_versions(inputs: &Inputs<'_>, cluster: &str) -> bool {
     let reaches = |(claim, reference): (ClaimedDataset, String)| {
         let dataset = inputs.datasets.get(&claim.dataset)?;
@@ -93,12 +93,28 @@ pub(super) fn reaches_named_versions(inputs: &Inputs<'_>, cluster: &str) -> bool
     inputs.operation.spec.named_versions().all(|named| reaches(named) != Some(false))
 }
 
+/// Why a job's pods could not write to a dataset that is writable in another cluster, if that is so.
+pub(super) fn read_only_hint(inputs: &Inputs<'_>, cluster: &str) -> Option<String> {
+    let spec = &inputs.operation.spec;
+    let claims = spec.claims().into_iter().chain([spec.own_claim()]);
+    claims.filter(|claim| !claim.read_only && claim.version.is_none()).find_map(|claim| {
+        let dataset = inputs.datasets.get(&claim.dataset);
+        let dataset = dataset.filter(|it| access(&it.spec.access_modes) == WriteAccess::Many)?;
+        let why = writes::refusal_in(cluster, &route::mount_endpoints(dataset), &[])?;
+        Some(format!("dataset {} is read-only in cluster {cluster}: {why}", claim.dataset))
+    })
+}
+
 fn is_writable(dataset: &Dataset, cluster: &Cluster, is_native: bool) -> bool {
     match access(&dataset.spec.access_modes) {
         WriteAccess::None => false,
         _ if runs_jobs_on_hosts(cluster) || !is_native => true,
         WriteAccess::Once => false,
-        WriteAccess::Many => route::mount_endpoints(dataset).iter().all(|source| !source.uri.is_local()),
+        WriteAccess::Many => {
+            let sources = route::mount_endpoints(dataset);
+            sources.iter().all(|source| !source.uri.is_local())
+                && writes::refusal_in(&cluster.metadata.name, &sources, &[]).is_none()
+        }
     }
 }
 

@@ -247,11 +247,11 @@ pub struct Relay {
     pub never_dials: bool,
 }
 
-/// Serve a migration's sources to its executor for as long as this is assigned.
+/// Serve sources to a migration's executor, or to another cluster's cache, for as long as this is assigned.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ServeWork {
     pub dataset: DatasetKey,
-    /// The uid of the DataMigrate.
+    /// The uid of the DataMigrate, or the name of a cache's relay.
     pub operation: String,
     /// The only cluster whose agent may read.
     pub peer: String,
@@ -269,6 +269,19 @@ pub struct ServeWork {
     pub for_mirror: bool,
     #[serde(default, skip_serializing_if = "FolderCheck::is_default")]
     pub folders: FolderCheck,
+    /// Set if the peer reads for its cache, and not for a migration.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cache: Option<ServedCache>,
+}
+
+/// What is served to another cluster's cache.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ServedCache {
+    /// The name of the connections, as the peer's assignment has it.
+    pub connections: String,
+    /// The version to serve from this cluster's cache. Without it, the assignment's sources are served.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub root: Option<String>,
 }
 
 /// Remove a copy from its Storage.

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::fallback::Fallback;
+use super::relayed::RelayedSources;
 use crate::endpoint::Endpoint;
 
 /// A pinned version in a cache assignment. If its root is the assignment's own root, it only adds references and
@@ -18,6 +19,9 @@ pub struct PinnedVersion {
     pub references: Vec<String>,
     /// The endpoints from which the version is read; empty if the cluster reaches none.
     pub sources: Vec<Endpoint>,
+    /// The relay through which the version is read instead of `sources`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub relayed: Option<Box<RelayedSources>>,
     /// The files in `sources` may have changed since the version was recorded.
     pub sources_may_change: bool,
     /// The places to read from if `sources` fail, nearest first.

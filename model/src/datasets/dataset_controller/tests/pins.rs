@@ -16,7 +16,7 @@ impl World {
     }
 
     /// The sources get another version, and the tag moves to it.
-    fn move_on(&mut self, digit: &str) {
+    pub(super) fn move_on(&mut self, digit: &str) {
         let manifest =
             Version { root: digit.repeat(64), totals: Totals { files: 1, directories: 0, bytes: 1 }, digested: false };
         let status = self.dataset.status.as_mut().unwrap();

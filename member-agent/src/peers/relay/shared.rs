@@ -1,0 +1,34 @@
+//! The connections that all caches of two clusters share. A cache's relay lasts as long as its Placement, and a
+//! Placement may select thousands of datasets, so a relay cannot have connections of its own.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+
+/// One value for each cluster and name of connections, which lives as long as any relay uses it.
+pub(crate) struct Shared<T>(Mutex<HashMap<(String, String), Weak<T>>>);
+
+impl<T> Default for Shared<T> {
+    fn default() -> Self {
+        Self(Mutex::default())
+    }
+}
+
+impl<T> Shared<T> {
+    /// The value that is in use, or else the one that `create` returns.
+    pub(crate) fn get<E>(
+        &self,
+        cluster: &str,
+        name: &str,
+        create: impl FnOnce() -> Result<Arc<T>, E>,
+    ) -> Result<Arc<T>, E> {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let key = (cluster.to_owned(), name.to_owned());
+        if let Some(value) = all.get(&key).and_then(Weak::upgrade) {
+            return Ok(value);
+        }
+        all.retain(|_, value| value.strong_count() > 0);
+        let value = create()?;
+        all.insert(key, Arc::downgrade(&value));
+        Ok(value)
+    }
+}

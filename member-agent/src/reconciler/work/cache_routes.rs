@@ -1,0 +1,213 @@
+//! The reading end of caches' relays, and the probes from which the hub learns what the cluster reaches.
+//!
+//! Only the cluster's agent connects to other clusters. It passes each relay on to its nodes under the same name.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use fluvial_model::backoff::Backoff;
+use fluvial_model::causes::chain;
+use fluvial_model::protocol::desired::{CacheWork, RelayedSource, RelayedSources};
+use fluvial_model::protocol::report::{CacheReport, Reach, Report};
+use fluvial_model::reason::Reason;
+use fluvial_transfer::Access;
+use fluvial_transfer::backend::readonly::ReadOnly;
+use fluvial_transfer::records::listing::OpenMount;
+use futures::future::{join_all, try_join_all};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::super::report::WorkError;
+use super::context::Core;
+use super::failover;
+use crate::network::dial::Dialler;
+use crate::peers::relay::serve::Served;
+use crate::peers::relay::shared::Shared;
+use crate::peers::relay::{Connections, RelayBackend, Relays, ReverseConnections};
+use crate::state::locate;
+
+const FIRST_PROBE_DELAY: Duration = Duration::from_millis(250);
+/// The longest pause between the probes of a relay, which readers wait for.
+const MAX_RELAY_DELAY: Duration = Duration::from_secs(10);
+/// The longest pause between the probes of a place for which a relay can stand in.
+const MAX_PLACE_DELAY: Duration = Duration::from_mins(5);
+/// How often a cache's report is checked for a sign that a place is no longer reached.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(30);
+/// How many times a node uses its connection to the cluster's agent, so that enough reads are in flight on a long line.
+const NODE_LANES: usize = 4;
+
+/// Sources that the hub wants probed.
+pub(super) struct Place {
+    /// The sources and their fallbacks. It is enough to reach one of them.
+    pub alternatives: Vec<Vec<OpenMount>>,
+    /// The assignment has a relay in their place, so they were not reached when the hub last heard of them.
+    pub is_replaced: bool,
+}
+
+/// What the cluster's agent keeps running for one cache. It outlasts the cache's task, which ends once the agent itself
+/// has nothing left to fetch.
+struct Running {
+    /// The generation of the assignment.
+    generation: u64,
+    _forwarded: Vec<Served>,
+    _probes: AbortOnDropHandle<()>,
+}
+
+/// The routes of all caches.
+pub(crate) struct CacheRoutes {
+    core: Arc<Core>,
+    dialler: Dialler,
+    awaited: ReverseConnections,
+    relays: Relays,
+    connections: Shared<Connections>,
+    /// By the dataset's uid.
+    running: Mutex<HashMap<String, Running>>,
+}
+
+impl CacheRoutes {
+    pub(super) fn new(core: Arc<Core>, dialler: &Dialler, awaited: ReverseConnections, relays: Relays) -> Self {
+        let dialler = dialler.for_other_clusters();
+        Self { core, dialler, awaited, relays, connections: Shared::default(), running: Mutex::default() }
+    }
+
+    fn running(&self) -> MutexGuard<'_, HashMap<String, Running>> {
+        self.running.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Opens the sources of a relay, without connecting yet.
+    pub(super) fn open(&self, relayed: &RelayedSources) -> Result<Vec<OpenMount>, WorkError> {
+        let RelayedSources { relay, connections: name, operation, sources } = relayed;
+        let connections = self.connections.get(&relay.cluster, name, || {
+            if self.core.env.is_cluster_agent {
+                return self.awaited.connections(&self.dialler, relay, name);
+            }
+            let channel = self.core.env.share.cluster_agent()?;
+            Ok(Arc::new(Connections::new(name, channel.clone(), vec![channel; NODE_LANES - 1])))
+        });
+        let connections = connections.map_err(|error| WorkError::new(Reason::Unreachable, &error, true))?;
+        let open = |(number, source): (u32, &RelayedSource)| {
+            let backend = RelayBackend::new(connections.clone(), source.name.clone(), number)
+                .with_operation(operation)
+                .with_scheme(&source.scheme);
+            Ok(OpenMount { path: locate::path(&source.path)?, backend: Arc::new(ReadOnly(backend)) })
+        };
+        (0..).zip(sources).map(open).collect()
+    }
+
+    /// Passes a cache's relays on to the nodes, and probes them and `places`, until the assignment changes.
+    pub(super) fn start(
+        &self,
+        generation: u64,
+        work: &CacheWork,
+        places: BTreeMap<String, Place>,
+    ) -> Result<(), WorkError> {
+        let uid = &work.dataset.uid;
+        let id = work.dataset.cache_id();
+        if !self.core.env.is_cluster_agent || self.running().get(uid).is_some_and(|it| it.generation == generation) {
+            return Ok(());
+        }
+        let known = last_report(&self.core, &id).unwrap_or_default().reach;
+        let probe = |key: &String, alternatives, kind, unknown| Probe {
+            core: self.core.clone(),
+            id: id.clone(),
+            key: key.clone(),
+            alternatives,
+            kind,
+            reach: known.get(key).cloned().unwrap_or(unknown),
+        };
+        let mut probes = Vec::new();
+        for (key, Place { alternatives, is_replaced }) in places {
+            let unknown =
+                if is_replaced { Reach::Failed("an earlier probe failed".to_owned()) } else { Reach::Probing };
+            let kind = if work.write_targets.is_empty() { Kind::Place } else { Kind::WrittenPlace };
+            probes.push(probe(&key, alternatives, kind, unknown));
+        }
+        let mut forwarded = Vec::new();
+        for (operation, relayed) in BTreeMap::from_iter(work.relays().map(|relayed| (&relayed.operation, relayed))) {
+            let sources = self.open(relayed)?;
+            let backends = sources.iter().map(|source| source.backend.clone()).collect();
+            forwarded.push(self.relays.forward(operation, self.core.env.nodes.cluster(), backends));
+            probes.push(probe(operation, vec![sources], Kind::Relay, Reach::Probing));
+        }
+        self.stop(uid);
+        self.core.env.nodes.set_probes(&id, probes.iter().map(|it| (it.key.clone(), it.reach.clone())).collect());
+        if !probes.is_empty() {
+            let probes = fluvial_runtime::spawn(async { drop(join_all(probes.into_iter().map(Probe::run)).await) });
+            let running = Running { generation, _forwarded: forwarded, _probes: AbortOnDropHandle::new(probes) };
+            self.running().insert(uid.clone(), running);
+        }
+        Ok(())
+    }
+
+    /// Ends what [`Self::start`] began for the dataset with this uid.
+    pub(super) fn stop(&self, uid: &str) {
+        self.running().remove(uid);
+    }
+}
+
+fn last_report(core: &Core, id: &str) -> Option<CacheReport> {
+    if let Report::Cache(report) = core.ledger.last_report(id)?.report { Some(report) } else { None }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Relay,
+    Place,
+    /// A place that pods write to. Once reached it is not doubted again, since a relay would make their volumes
+    /// read-only.
+    WrittenPlace,
+}
+
+/// Finds out whether one place or relay can be read.
+struct Probe {
+    core: Arc<Core>,
+    /// The id of the cache's assignment.
+    id: String,
+    /// The key in the cache's report.
+    key: String,
+    alternatives: Vec<Vec<OpenMount>>,
+    kind: Kind,
+    reach: Reach,
+}
+
+impl Probe {
+    /// Probes until it succeeds, and again whenever the cache cannot reach its source.
+    async fn run(mut self) {
+        let longest = if self.kind == Kind::Relay { MAX_RELAY_DELAY } else { MAX_PLACE_DELAY };
+        let mut backoff = Backoff::new(FIRST_PROBE_DELAY, longest);
+        loop {
+            if self.reach == Reach::Reached {
+                backoff.reset();
+                tokio::time::sleep(RECHECK_INTERVAL).await;
+                let problem = last_report(&self.core, &self.id).and_then(|report| report.problem);
+                if self.kind == Kind::WrittenPlace || problem.is_none_or(|it| it.reason != Reason::Unreachable) {
+                    continue;
+                }
+            }
+            let reach = self.attempt().await;
+            if reach != self.reach {
+                self.core.env.nodes.record_probe(&self.id, &self.key, reach.clone()).await;
+                self.reach = reach;
+            }
+            tokio::time::sleep(backoff.next_delay()).await;
+        }
+    }
+
+    async fn attempt(&self) -> Reach {
+        let mut failure = None;
+        for sources in &self.alternatives {
+            // A relay has deadlines of its own, which leave it the time to try each way of connecting.
+            let probed = if self.kind == Kind::Relay {
+                try_join_all(sources.iter().map(|source| source.backend.probe(Access::Read))).await.map(drop)
+            } else {
+                failover::probe(sources).await
+            };
+            match probed {
+                Err(error) if self.kind != Kind::Relay || error.is_transient() => failure = failure.or(Some(error)),
+                // Any other answer came over the relay. Its other end reports what is wrong with the source.
+                _ => return Reach::Reached,
+            }
+        }
+        failure.map_or(Reach::Reached, |error| Reach::Failed(chain(&error)))
+    }
+}

@@ -1,0 +1,160 @@
+//! Tests of caches that read through the agents of other clusters.
+
+use super::*;
+use crate::protocol::desired::{CacheWork, ServeWork};
+use crate::protocol::features;
+use crate::protocol::report::{Reach, ServeReport};
+use crate::tenancy::residency::tests::grants;
+
+impl World {
+    /// The first of these Kubernetes clusters, which all listen, has scanned the dataset. The second has it placed.
+    fn apart(uri: &str, clusters: &[&str]) -> Self {
+        let mut world = Self::new(uri, clusters);
+        for name in clusters {
+            let agent = world.agent(name);
+            agent.address = format!("{name}.example:7462");
+            agent.features = features::supported();
+            agent.agent_version = "1".into();
+            agent.platform = "kubernetes".into();
+        }
+        world.dataset.metadata.labels.insert(registration::CLUSTER_LABEL.into(), clusters[0].into());
+        let source_cluster = Some(clusters[0].to_owned());
+        world.dataset.status = Some(DatasetStatus { observed_generation: 1, source_cluster, ..Default::default() });
+        world.move_on("1");
+        world.place_in(&clusters[1..2]);
+        world
+    }
+
+    fn agent(&mut self, cluster: &str) -> &mut ClusterStatus {
+        self.clusters.get_mut(cluster).unwrap().status.as_mut().unwrap()
+    }
+
+    fn cache_in(&self, cluster: &str) -> Option<CacheWork> {
+        self.plan().assignments.into_iter().find_map(|(at, work)| match work.0 {
+            Work::Cache(work) if at == cluster => Some(work),
+            _ => None,
+        })
+    }
+
+    fn status_in(&self, cluster: &str) -> CacheLocationStatus {
+        self.plan().cache_locations.into_iter().find(|it| it.spec.cluster == cluster).unwrap().status.unwrap()
+    }
+
+    fn served_by(&self, cluster: &str) -> Vec<ServeWork> {
+        let own = self.plan().assignments.into_iter().filter(|(at, _)| at == cluster);
+        own.filter_map(|(_, work)| if let Work::Serve(work) = work.0 { Some(work) } else { None }).collect()
+    }
+
+    fn report_complete(&mut self, cluster: &str) {
+        let report =
+            CacheReport { phase: CachePhase::Ready, root: "1".repeat(64), cached_files: 1, ..Default::default() };
+        self.add_report(cluster, "cache", Report::Cache(report));
+    }
+
+    fn report_reach(&mut self, key: &str, reach: Reach) {
+        let reach = [(key.to_owned(), reach)].into();
+        let report = CacheReport { phase: CachePhase::OnDemand, root: "1".repeat(64), reach, ..Default::default() };
+        self.add_report("b", "cache", Report::Cache(report));
+    }
+
+    fn report_serving(&mut self, reason: Option<Reason>) {
+        let id = Work::Serve(self.served_by("a").remove(0)).id();
+        let problem = reason.map(|reason| Problem { reason, message: "no".into(), retrying: false });
+        let report = Report::Serve(ServeReport { problem });
+        self.reports.insert(("a".into(), id), StoredReport { generation: 1, sequence: 0, report });
+    }
+}
+
+#[test]
+fn a_secret_stays_in_its_cluster_and_the_others_only_read() {
+    let mut world = World::apart("s3://bucket/d", &["a", "b"]);
+    world.place_in(&["a"]);
+    world.dataset.spec.access_modes = vec!["ReadWriteMany".into()];
+    let secret = serde_json::json!({ "secretKeyRef": { "name": "keys-of-a", "key": "id", "cluster": "a" } });
+    let options = serde_json::json!([{ "name": "access_key_id", "valueFrom": secret }]);
+    world.dataset.spec.mounts[0].encrypt_options = serde_json::from_value(options).unwrap();
+    let cache = world.cache_in("b").unwrap();
+    let [served] = &world.served_by("a")[..] else { panic!() };
+    assert_eq!((&*served.peer, &served.operation), ("b", &cache.relayed.as_ref().unwrap().operation));
+    assert!(cache.write_targets.is_empty() && cache.read_only_reason.contains("stays in cluster a"), "{cache:?}");
+    assert!(!Work::Cache(cache).to_json().unwrap().contains("keys-of-a"));
+    assert_eq!(world.cache_in("a").unwrap().write_targets.len(), 1);
+}
+
+#[test]
+fn a_cache_serves_only_while_its_relay_works_and_keeps_its_assignment_meanwhile() {
+    let mut world = World::apart("pvc://claim", &["a", "b"]);
+    let cache = world.cache_in("b");
+    let operation = world.served_by("a").remove(0).operation;
+    world.report_reach(&operation, Reach::Probing);
+    assert_eq!(world.status_in("b").phase, "Pending");
+    world.report_reach(&operation, Reach::Reached);
+    assert_eq!(world.status_in("b").phase, "OnDemand");
+    world.report_serving(Some(Reason::NotFound));
+    assert_eq!(world.status_in("b").phase, "Failed");
+    world.agent("a").state = ClusterState::Unreachable;
+    assert_eq!(world.status_in("b").message, "cluster a, which relays the dataset, is Unreachable");
+    world.report_complete("b");
+    assert_eq!((world.status_in("b").phase.as_str(), world.cache_in("b")), ("Ready", cache));
+}
+
+#[test]
+fn a_store_is_relayed_only_if_one_cluster_fails_to_read_it_and_the_other_does_not() {
+    let mut world = World::apart("s3://bucket/d", &["a", "b"]);
+    world.dataset.spec.access_modes = vec!["ReadWriteMany".into()];
+    let direct = world.cache_in("b").unwrap();
+    let place = direct.probes.first().unwrap();
+    assert!(world.served_by("a").is_empty() && !direct.write_targets.is_empty());
+    world.report_reach(place, Reach::Failed("refused".into()));
+    world.report_serving(Some(Reason::Unreachable));
+    assert_eq!(world.cache_in("b").unwrap(), direct);
+    world.report_serving(None);
+    let relayed = world.cache_in("b").unwrap();
+    assert!(relayed.relayed.is_some() && relayed.read_only_reason.contains("does not reach"), "{relayed:?}");
+    world.report_reach(place, Reach::Reached);
+    assert_eq!((world.cache_in("b").as_ref(), world.served_by("a")), (Some(&direct), vec![]));
+}
+
+#[test]
+fn a_complete_cache_stands_in_for_an_absent_source_until_the_reader_is_complete() {
+    let mut world = World::apart("pvc://claim", &["a", "b", "c"]);
+    world.place_in(&["c"]);
+    world.report_complete("b");
+    assert_eq!(world.served_by("b"), []);
+    world.agent("a").state = ClusterState::Unreachable;
+    assert_eq!(world.served_by("b")[0].cache.as_ref().unwrap().root, Some("1".repeat(64)));
+    world.report_complete("c");
+    assert_eq!([world.served_by("b"), world.served_by("c")], [[], []]);
+}
+
+#[test]
+fn without_a_route_a_claim_keeps_the_last_version_that_it_has() {
+    let mut world = World::apart("pvc://claim", &["a", "b"]);
+    world.agent("a").features.retain(|feature| feature != features::RELAYED_CACHES);
+    assert_eq!(world.cache_in("b"), None);
+    assert!(world.status_in("b").message.contains("lacks support for relayed-caches"));
+    world.report_complete("b");
+    assert_eq!(world.status_in("b").phase, "Ready");
+    world.move_on("2");
+    let cache = world.cache_in("b").unwrap();
+    assert!(cache.root == "1".repeat(64) && !cache.only_pinned, "{cache:?}");
+    assert!(cache.outdated.starts_with("version 1 is served instead of version 2"), "{cache:?}");
+    assert_eq!(world.status_in("b").message, cache.outdated);
+}
+
+#[test]
+fn a_relay_needs_the_grants_of_both_clusters_and_of_the_folder() {
+    for (uri, owner, reader, is_relayed) in [
+        ("file:///data/d", "eu", "near", true),
+        ("file:///other", "eu", "near", false),
+        ("pvc://claim", "eu", "us", false),
+        ("pvc://claim", "us", "eu", false),
+    ] {
+        let mut world = World::apart(uri, &[owner, reader]);
+        let mut grants = grants();
+        grants.specs.get_mut("europe").unwrap().clusters.push("near".into());
+        world.registry.grants = grants.into();
+        let ends = [!world.served_by(owner).is_empty(), world.cache_in(reader).is_some()];
+        assert_eq!(ends, [is_relayed; 2], "{uri} from {owner} to {reader}");
+    }
+}

@@ -1,0 +1,39 @@
+//! ④ A version that a cache reads through the agent of another cluster.
+
+use serde::{Deserialize, Serialize};
+
+use super::copies::Relay;
+use crate::endpoint::Endpoint;
+use crate::manifest::short_hash;
+
+/// The start of every [`RelayedSources::connections`].
+pub const SHARED_CONNECTIONS: &str = "caches-";
+
+/// The reading end of a cache's relay. It has no options and no Secrets, since only the other agent opens the sources.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct RelayedSources {
+    pub relay: Relay,
+    /// The name of the connections, which all caches share that read from the same cluster by the same path.
+    pub connections: String,
+    /// The name under which the other agent serves the sources.
+    pub operation: String,
+    pub sources: Vec<RelayedSource>,
+}
+
+/// One of the sources that a relay serves.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct RelayedSource {
+    /// The path at which the source appears in the dataset's tree; empty for the root.
+    pub path: String,
+    /// The scheme of the source's URI; empty for a cache.
+    pub scheme: String,
+    /// The source's name in messages.
+    pub name: String,
+}
+
+/// Identifies a place in [`fluvial_base::cache::CacheReport::reach`].
+#[must_use]
+pub fn place_id(sources: &[Endpoint]) -> String {
+    let places: Vec<String> = sources.iter().map(|source| format!("{} {}", source.server(), source.uri)).collect();
+    short_hash(&places.join("\0"), 16)
+}

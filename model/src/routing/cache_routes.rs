@@ -1,0 +1,142 @@
+//! ③ Where a cluster's cache gets a version: from a place that its agent opens, or else through a relay.
+//!
+//! A relay serves a source or a copy of its own cluster, or that cluster's cache of the version.
+//!
+//! Invariant: only a complete cache is served, and only to an incomplete one, so no two caches wait for each other.
+
+use std::collections::BTreeMap;
+
+use crate::kinds::{Cluster, ClusterState, Dataset};
+use crate::protocol::features;
+use crate::routing::relays::{self, Path};
+use crate::routing::route::{self, Source};
+use crate::tenancy::folders;
+use crate::tenancy::residency::Scope;
+
+/// How a cache gets a version.
+#[derive(Debug, Clone)]
+pub(crate) enum CacheRoute<'a> {
+    Direct(&'a Source),
+    Relayed(Relayed<'a>),
+}
+
+/// The agent through which a cache reads.
+#[derive(Debug, Clone)]
+pub(crate) struct Relayed<'a> {
+    pub owner: &'a str,
+    /// What the agent serves. `None` for its cluster's cache.
+    pub source: Option<&'a Source>,
+    pub path: Path,
+    /// The state of the agent's cluster, if it cannot serve at present.
+    pub away: Option<ClusterState>,
+}
+
+impl Relayed<'_> {
+    pub(crate) fn describe(&self) -> String {
+        let what = self.source.map_or("the cache", |source| &source.what);
+        format!("relay from {what} in cluster {}, {}", self.owner, self.path.describe())
+    }
+
+    /// Why the relay cannot serve at present, if its cluster is away.
+    pub(crate) fn absence(&self) -> Option<String> {
+        self.away.map(|state| format!("cluster {}, which relays the dataset, is {}", self.owner, state.as_str()))
+    }
+}
+
+/// The search for the route of one cluster's cache to one version.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Search<'a> {
+    pub dataset: &'a Dataset,
+    pub clusters: &'a BTreeMap<String, Cluster>,
+    pub scope: Scope<'a>,
+    pub reader: &'a str,
+    /// The sources and copies that have the version.
+    pub sources: &'a [Source],
+    /// The clusters whose caches have the whole version, in the order of their names.
+    pub caches: &'a [&'a str],
+}
+
+impl<'a> Search<'a> {
+    /// Chooses between a relay and `nearest`, the place that the cluster would open itself. A folder of another machine
+    /// is opened only if no relay is possible, since the same path may be another folder there.
+    ///
+    /// # Errors
+    /// Why there is no route, as a phrase whose subject is the cluster.
+    pub(crate) fn choose(&self, nearest: Option<&'a Source>) -> Result<CacheRoute<'a>, String> {
+        if let Some(source) = nearest
+            && (source.reached_by(self.reader) || folders::may_see(self.dataset, self.reader, self.clusters))
+        {
+            return Ok(CacheRoute::Direct(source));
+        }
+        self.relay().map(CacheRoute::Relayed).or_else(|refusal| {
+            let refusal = refusal.map(|why| format!(", and {why}")).unwrap_or_default();
+            let why = format!("can reach neither the dataset's sources nor a copy in a Storage{refusal}");
+            nearest.map(CacheRoute::Direct).ok_or(why)
+        })
+    }
+
+    /// The best relay: of a source or a copy, else of a cache. If none can serve at present, one is still returned, so
+    /// that the cache stays as it is and waits.
+    ///
+    /// # Errors
+    /// Why the first candidate was refused, if there was one.
+    pub(crate) fn relay(&self) -> Result<Relayed<'a>, Option<String>> {
+        let mut refusal = None;
+        let mut waiting = None;
+        let places = self.relayable().map(|(owner, source)| (owner, Some(source)));
+        let lacks_files = self.caches.binary_search(&self.reader).is_err();
+        let caches = if lacks_files && !self.has_engine() { self.caches } else { &[] };
+        for (owner, source) in places.chain(caches.iter().map(|owner| (*owner, None))) {
+            match self.through(owner, source) {
+                Ok(relay) if relay.away.is_none() && !source.is_some_and(|it| it.has_outage) => return Ok(relay),
+                Ok(relay) => waiting = waiting.or(Some(relay)),
+                Err(why) => refusal = refusal.or_else(|| Some(format!("cluster {owner} cannot relay it: {why}"))),
+            }
+        }
+        waiting.ok_or(refusal)
+    }
+
+    /// Whether the cluster's agent should find out if it reaches `source`, because a relay could take its place.
+    pub(crate) fn is_in_doubt(&self, source: &Source) -> bool {
+        let is_own = source.cluster.as_deref().is_none_or(|owner| {
+            let is_local = source.endpoints.iter().all(|endpoint| endpoint.uri.is_local());
+            owner == self.reader || (is_local && folders::share_machine(owner, self.reader, self.clusters))
+        });
+        !is_own
+            && self.relayable().next().is_some()
+            && self.clusters.get(self.reader).is_some_and(|reader| {
+                features::supports(reader, features::RELAYED_CACHES) && source.identity_refusal(reader).is_none()
+            })
+    }
+
+    /// An external engine opens the sources itself, so nothing can be relayed to it.
+    fn has_engine(&self) -> bool {
+        self.dataset.status.as_ref().is_some_and(|status| status.engine_in(self.reader).is_some())
+    }
+
+    /// The places of other clusters, each with its cluster.
+    fn relayable(&self) -> impl Iterator<Item = (&'a str, &'a Source)> {
+        let sources = if self.has_engine() { &[] } else { self.sources };
+        sources
+            .iter()
+            .filter(|source| !source.endpoints.iter().any(|endpoint| endpoint.uri.is_engine()))
+            .filter_map(|source| Some((source.cluster.as_deref()?, source)))
+            .filter(|(owner, _)| *owner != self.reader)
+    }
+
+    fn through(&self, owner: &'a str, source: Option<&'a Source>) -> Result<Relayed<'a>, String> {
+        let cluster = self.clusters.get(owner).filter(|it| it.metadata.deletion_timestamp.is_none());
+        let cluster = cluster.ok_or("it was removed")?;
+        if !self.scope.may_use(owner, source.is_some_and(|source| !source.reached_by(""))) {
+            return Err(self.scope.refusal(Some(owner)));
+        }
+        let needed = [features::RELAYED_CACHES.to_owned()];
+        let too_old = |name: &str| features::cluster_too_old(self.clusters.get(name)?, &needed);
+        if let Some(why) = too_old(owner).or_else(|| too_old(self.reader)).or_else(|| source?.identity_refusal(cluster))
+        {
+            return Err(why);
+        }
+        let path = relays::between(owner, self.reader, self.clusters, self.scope)?;
+        Ok(Relayed { owner, source, path, away: (!route::is_available(cluster)).then(|| cluster.state()) })
+    }
+}
