@@ -1,6 +1,7 @@
 //! ③④ What a namespace may use: places ([`residency`]), cloud identities ([`lending`]), folders and money.
 
 pub mod budget;
+pub mod detached;
 pub mod folders;
 pub mod grant_impact;
 pub mod lending;

@@ -14,6 +14,7 @@ mod as_written;
 pub mod body;
 pub mod catalog;
 mod checks;
+mod cluster_datasets;
 pub mod continuation;
 mod copies;
 mod creator;
@@ -207,7 +208,14 @@ async fn answer(state: &ApiState, request: Request) -> Result<Response, ApiError
     };
     tracing::debug!(verb = verb.as_str(), kind = target.kind.info.kind, name = ?target.name, "API call");
     let recorded = verb.changes().then(|| state.recorded(&parts.extensions, verb, &target));
+    let removes_cluster = verb == Verb::Delete && admission::is::<fluvial_kinds::kinds::Cluster>(&target.kind.info);
+    let warning = if removes_cluster {
+        Box::pin(cluster_datasets::removal_warning(state, &parts.extensions, name)).await
+    } else {
+        None
+    };
     let mut response = act(recorded.as_ref().unwrap_or(state), &target, verb, &options, &parts, body).await?;
+    write::warn(&mut response, warning.as_slice());
     if verb.changes() && AuthorizationCache::holds(&target.kind.info.prefix()) {
         caller(&parts.extensions).1.catch_up(&*state.objects.store).await;
         if verb != Verb::Create

@@ -2,7 +2,8 @@
 //! them.
 //!
 //! Invariants: the registration record is written atomically with the dataset; a cluster never modifies a dataset that
-//! it did not register, whatever its name; a dataset that has copies in Storages survives deregistration.
+//! it did not register, whatever its name; a dataset that has copies or tags survives deregistration, and returns only
+//! to the Dataset that its annotation `fluvial.io/origin` names.
 //!
 //! Deliberately absent: caching decisions (`model::dataset_controller`).
 
@@ -17,7 +18,8 @@ use fluvial_kinds::meta::TRUSTED;
 use fluvial_kinds::names::NameRule;
 use fluvial_kinds::registration::operation::prefix as operations_prefix;
 use fluvial_kinds::registration::{
-    CLUSTER_LABEL, DatasetRegistration, RegistrationRecord, registration_key, registrations_prefix,
+    CLUSTER_LABEL, DatasetRegistration, ORIGIN, RegistrationRecord, origin, outlives_registration, registration_key,
+    registrations_prefix,
 };
 use fluvial_kinds::resource::{Kind, Resource};
 use fluvial_raft::Consistency;
@@ -49,6 +51,14 @@ fn read(record: &KeyValue) -> Option<RegistrationRecord> {
     serde_json::from_slice(&record.value).ok()
 }
 
+/// The precondition that the record at `key` is still as it was read.
+fn unchanged(key: &str, record: Option<&KeyValue>) -> Compare {
+    match record {
+        Some(record) => Compare::UnchangedSince { key: key.to_owned(), revision: record.mod_revision },
+        None => Compare::Absent { key: key.to_owned() },
+    }
+}
+
 impl Registrar<'_> {
     /// Creates or updates the hub's Dataset for a registration.
     ///
@@ -63,6 +73,7 @@ impl Registrar<'_> {
                 Dataset::new(&registration.namespace, &registration.name, registration.spec(self.cluster));
             dataset.metadata.labels = registration.labels(self.cluster);
             registration.annotate(&mut dataset.metadata.annotations);
+            dataset.metadata.annotations.insert(ORIGIN.to_owned(), registration.origin(self.cluster));
             valid(&dataset, None)?;
             for _ in 0..MAX_ATTEMPTS {
                 let registered = match self.find_record(registration).await? {
@@ -78,16 +89,26 @@ impl Registrar<'_> {
         })
     }
 
-    /// A registration's record and its Dataset, if that still exists.
+    /// A registration's record and its Dataset, if that still exists. The Dataset may have been detached.
     async fn find_record(
         &self,
         registration: &DatasetRegistration,
     ) -> Result<(Option<KeyValue>, Option<(RegistrationRecord, Stored<Dataset>)>), ApiError> {
         let key = registration_key(self.cluster, &registration.namespace, &registration.name);
         let record = self.objects.store.get(&key, Consistency::Linearizable).await?;
-        let Some(registered) = record.as_ref().and_then(read) else { return Ok((record, None)) };
-        let existing = self.read_registered(&registration.namespace, &registered).await?;
-        Ok((record, existing.map(|existing| (registered, existing))))
+        if let Some(registered) = record.as_ref().and_then(read)
+            && let Some(existing) = self.read_registered(&registration.namespace, &registered).await?
+        {
+            return Ok((record, Some((registered, existing))));
+        }
+        for name in registration.names(self.cluster) {
+            let found = self.objects.get::<Dataset>(&registration.namespace, &name, Consistency::Linearizable).await?;
+            if let Some(detached) = found.filter(|found| registration.resumes(self.cluster, &found.object)) {
+                let uid = detached.object.metadata.uid.clone();
+                return Ok((record, Some((RegistrationRecord { name, uid }, detached))));
+            }
+        }
+        Ok((record, None))
     }
 
     /// Reads the registered object, ignoring one with the same name but another uid.
@@ -100,7 +121,7 @@ impl Registrar<'_> {
         Ok(found.filter(|found| found.object.meta().uid == registered.uid))
     }
 
-    /// Updates the Dataset. Returns `None` on a conflict.
+    /// Updates the Dataset, and attaches it again if it was detached. Returns `None` on a conflict.
     async fn change(
         &self,
         record: Option<KeyValue>,
@@ -118,15 +139,25 @@ impl Registrar<'_> {
         // Keep labels added on the hub.
         existing.metadata.labels.extend(desired.metadata.labels.clone());
         registration.annotate(&mut existing.metadata.annotations);
+        existing.metadata.annotations.insert(ORIGIN.to_owned(), registration.origin(self.cluster));
+        let is_resumed = record.as_ref().and_then(read).as_ref() != Some(&registered);
+        if is_resumed && let Some(status) = &mut existing.status {
+            // The sources may have changed while nobody scanned them.
+            status.scan.request();
+        }
         if existing == before {
             return Ok(Some(registered));
         }
-        if existing.spec.mounts != before.spec.mounts {
+        if is_resumed || existing.spec.mounts != before.spec.mounts {
             existing.metadata.annotations.insert(TRUSTED.to_owned(), "false".to_owned());
         }
         self.check_places(&existing, Some(&before)).await?;
         let mut txn = Txn::replace(existing.key(), revision, self.objects.encode(&existing)?);
-        txn.compares.extend(record.map(|kv| Compare::UnchangedSince { key: kv.key, revision: kv.mod_revision }));
+        let key = registration_key(self.cluster, &registration.namespace, &registration.name);
+        txn.compares.push(unchanged(&key, record.as_ref()));
+        if is_resumed {
+            txn.ops.push(Op::Put { key, value: serde_json::to_vec(&registered).map_err(no_json)? });
+        }
         let done = self.objects.store.txn(txn).await?;
         Ok(matches!(done, TxnOutcome::Committed { .. }).then_some(registered))
     }
@@ -157,15 +188,11 @@ impl Registrar<'_> {
         begin(&mut dataset.metadata, self.clock.now());
         let registered = RegistrationRecord { name, uid: dataset.metadata.uid.clone() };
         let key = registration_key(self.cluster, &registration.namespace, &registration.name);
-        let unchanged = match record {
-            Some(kv) => Compare::UnchangedSince { key: key.clone(), revision: kv.mod_revision },
-            None => Compare::Absent { key: key.clone() },
-        };
         let mut txn = Txn::create(dataset.key(), self.objects.encode(&dataset)?);
         let counted = quota::admit(self.objects, &Dataset::INFO, &registration.namespace, &registered.name).await?;
         let subject = Some(Subject::new(&Dataset::INFO, &registered.name));
         let counted = counted.map_err(|message| ApiError::Forbidden { subject, message })?;
-        txn.compares.extend([unchanged, namespace].into_iter().chain(counted.0));
+        txn.compares.extend([unchanged(&key, record.as_ref()), namespace].into_iter().chain(counted.0));
         txn.ops.push(Op::Put { key, value: serde_json::to_vec(&registered).map_err(no_json)? });
         txn.ops.extend(counted.1);
         let done = self.objects.store.txn(txn).await?;
@@ -216,13 +243,30 @@ impl Registrar<'_> {
             }
             for (record, namespace) in self.gone(&registrations_prefix(self.cluster), datasets).await? {
                 if let Some(registered) = read(&record) {
-                    self.deregister(&namespace, &registered).await?;
+                    let local_name = record.key.rsplit('/').next().unwrap_or_default();
+                    self.deregister(&namespace, local_name, &registered).await?;
                 }
                 self.objects.store.txn(Txn::delete(record.key, record.mod_revision)).await?;
                 let_go += 1;
             }
             Ok(let_go)
         })
+    }
+
+    /// The namespaces and hub names of the datasets that would be deleted with the cluster.
+    ///
+    /// # Errors
+    /// A store error.
+    pub async fn deleted_with_cluster(&self) -> Result<Vec<(String, String)>, ApiError> {
+        let mut deleted = Vec::new();
+        for (record, namespace) in self.gone(&registrations_prefix(self.cluster), &Names::new()).await? {
+            let Some(RegistrationRecord { name, uid }) = read(&record) else { continue };
+            let found = self.objects.get::<Dataset>(&namespace, &name, Consistency::Stale).await?;
+            if found.is_some_and(|found| found.object.metadata.uid == uid && !outlives_registration(&found.object)) {
+                deleted.push((namespace, name));
+            }
+        }
+        Ok(deleted)
     }
 
     /// The records under `prefix` that are not in `names`, with their namespaces.
@@ -240,8 +284,14 @@ impl Registrar<'_> {
         Ok(gone)
     }
 
-    /// Deletes a registered Dataset. If it has copies in Storages, it is only detached from its cluster.
-    async fn deregister(&self, namespace: &str, registered: &RegistrationRecord) -> Result<(), ApiError> {
+    /// Deletes a registered Dataset. If it has copies or tags, it is only detached from its cluster, where it was
+    /// called `local_name`.
+    async fn deregister(
+        &self,
+        namespace: &str,
+        local_name: &str,
+        registered: &RegistrationRecord,
+    ) -> Result<(), ApiError> {
         let RegistrationRecord { name, uid } = registered;
         for _ in 0..MAX_ATTEMPTS {
             let Some(Stored { object: mut dataset, revision }) =
@@ -249,7 +299,7 @@ impl Registrar<'_> {
             else {
                 return Ok(());
             };
-            if dataset.status.as_ref().is_none_or(|status| status.homes.is_empty()) {
+            if !outlives_registration(&dataset) {
                 let this = Preconditions { uid: Some(uid.clone()), resource_version: Some(revision.to_string()) };
                 let how = Deletion { preconditions: this, ..Deletion::default() };
                 match delete_object(self.objects, self.clock.now(), &DATASET, namespace, name, &how).await {
@@ -260,14 +310,19 @@ impl Registrar<'_> {
             }
             dataset.metadata.labels.remove(CLUSTER_LABEL);
             dataset.spec.runtimes.clear();
-            dataset.metadata.generation += 1;
+            // Earlier releases did not record the origin when they registered a dataset.
+            dataset
+                .metadata
+                .annotations
+                .entry(ORIGIN.to_owned())
+                .or_insert_with(|| origin(self.cluster, local_name, ""));
             let txn = Txn::replace(dataset.key(), revision, self.objects.encode(&dataset)?);
             if let TxnOutcome::Committed { .. } = self.objects.store.txn(txn).await? {
                 tracing::info!(
                     self.cluster,
                     namespace,
                     name,
-                    "the dataset has copies, so it stays registered without its cluster"
+                    "the dataset has copies or tags, so it stays registered without its cluster"
                 );
                 return Ok(());
             }

@@ -173,6 +173,9 @@ impl Writable {
 
     async fn remote(&self, (endpoint, inside): (&Endpoint, RelativePath)) -> Result<Box<Remote>, ApiError> {
         let (objects, meta) = (&self.state.objects, &self.dataset.metadata);
+        if let Some(why) = fluvial_model::tenancy::detached::refusal(&self.dataset) {
+            return Err(self.read_only(&why));
+        }
         let cluster = self.dataset.status.as_ref().and_then(|status| status.source_cluster.clone());
         let mut cluster = cluster.ok_or_else(|| ApiError::Unavailable {
             message: format!("no cluster has listed the sources of dataset \"{}\" yet", meta.name),

@@ -18,6 +18,9 @@ use fluvial_base::manifest::short_hash;
 
 /// The label that names the cluster which registered a Dataset.
 pub const CLUSTER_LABEL: &str = "fluvial.io/cluster";
+/// The annotation that says whose Dataset a dataset on the hub is: `CLUSTER/NAME`, followed by `/CLUSTER_UID` if that is
+/// known. Unlike [`CLUSTER_LABEL`], it stays when the Dataset or its cluster is removed.
+pub const ORIGIN: &str = "fluvial.io/origin";
 /// The annotation that shares an object: comma-separated names, or `*` for all. They are namespaces on a cluster's
 /// Dataset, and clusters on the hub's Storages and BackupRepositories.
 pub const SHARED_WITH: &str = "fluvial.io/shared-with";
@@ -48,6 +51,10 @@ pub fn registration_key(cluster: &str, namespace: &str, name: &str) -> String {
 pub struct DatasetRegistration {
     pub namespace: String,
     pub name: String,
+    /// The uid of the cluster's namespace `kube-system`, which tells the cluster from a later one of the same name.
+    /// Empty if the agent does not know it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub cluster_uid: String,
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
     /// The annotations that the hub acts on.
@@ -83,6 +90,7 @@ impl DatasetRegistration {
         Self {
             namespace: meta.namespace.clone(),
             name: meta.name.clone(),
+            cluster_uid: String::new(),
             labels: meta.labels.clone(),
             annotations,
             spec,
@@ -119,6 +127,25 @@ impl DatasetRegistration {
         [self.name.clone(), second]
     }
 
+    /// The value of the annotation [`ORIGIN`].
+    #[must_use]
+    pub fn origin(&self, cluster: &str) -> String {
+        origin(cluster, &self.name, &self.cluster_uid)
+    }
+
+    /// Whether this is the Dataset that `dataset` was detached from, so that it gets `dataset` back. If the dataset has
+    /// copies, the sources must be the same too, because the next sync would replace the copies with unrelated files.
+    #[must_use]
+    pub fn resumes(&self, cluster: &str, dataset: &Dataset) -> bool {
+        let Some(recorded) = dataset.metadata.annotations.get(ORIGIN) else { return false };
+        let is_same_dataset = *recorded == self.origin(cluster) || *recorded == origin(cluster, &self.name, "");
+        let has_copies = dataset.status.as_ref().is_some_and(|status| !status.homes.is_empty());
+        is_same_dataset
+            && cluster_of(dataset).is_none()
+            && dataset.metadata.deletion_timestamp.is_none()
+            && (!has_copies || dataset.spec.locations() == self.spec.locations())
+    }
+
     /// The labels of the hub's Dataset.
     #[must_use]
     pub fn labels(&self, cluster: &str) -> BTreeMap<String, String> {
@@ -145,6 +172,26 @@ impl DatasetRegistration {
 #[must_use]
 pub fn cluster_of(dataset: &Dataset) -> Option<&str> {
     dataset.metadata.labels.get(CLUSTER_LABEL).map(String::as_str)
+}
+
+/// The value of the annotation [`ORIGIN`] for the Dataset `name`. `cluster_uid` may be empty.
+#[must_use]
+pub fn origin(cluster: &str, name: &str, cluster_uid: &str) -> String {
+    if cluster_uid.is_empty() { format!("{cluster}/{name}") } else { format!("{cluster}/{name}/{cluster_uid}") }
+}
+
+/// The cluster that used to register a dataset, if no cluster registers it now.
+#[must_use]
+pub fn former_cluster_of(dataset: &Dataset) -> Option<&str> {
+    let origin = dataset.metadata.annotations.get(ORIGIN).filter(|_| cluster_of(dataset).is_none())?;
+    origin.split('/').next()
+}
+
+/// Whether the hub keeps a dataset when its Dataset or its cluster is removed: it has copies or tags.
+#[must_use]
+pub fn outlives_registration(dataset: &Dataset) -> bool {
+    let Some(status) = &dataset.status else { return false };
+    !status.homes.is_empty() || status.versions.iter().any(|version| !version.tags.is_empty())
 }
 
 /// Whether an object is shared with `name`.

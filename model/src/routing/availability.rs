@@ -15,8 +15,8 @@ use crate::kinds::{Cluster, ClusterState, Dataset, DatasetStatus, Home, HomeStat
 use crate::protocol::features;
 use crate::reason::Reason;
 use crate::routing::{route, sites};
-use crate::tenancy::lending;
 use crate::tenancy::lending::Access;
+use crate::tenancy::{detached, lending};
 
 /// How old a copy's `seenTime` may get before a successful health check updates it. Each update is a write to the
 /// store.
@@ -155,6 +155,9 @@ fn source_outage(
     clusters: &BTreeMap<String, Cluster>,
 ) -> Option<String> {
     let name = status.source_cluster.as_ref()?;
+    if let Some(why) = detached::refusal(dataset) {
+        return Some(why);
+    }
     let cluster = clusters.get(name);
     let is_away = !cluster.is_some_and(route::is_available);
     let has_outage = || storages.values().any(|storage| storage.outage().is_some());

@@ -23,6 +23,7 @@ use crate::kinds::{Cluster, ClusterState, Dataset, DatasetStatus, Home, HomeStat
 use crate::protocol::desired::{Endpoint, KeptVersion, Relay};
 use crate::registration;
 use crate::routing::relays::{self, Path};
+use crate::tenancy::detached;
 use crate::tenancy::lending::{self, Access};
 use crate::tenancy::residency::Scope;
 use crate::uri::Uri;
@@ -210,10 +211,11 @@ pub(crate) fn own_sources(dataset: &Dataset, storages: &BTreeMap<String, Storage
         what: format!("the mount of {}", engine.name),
     }));
     let endpoints = mount_endpoints(dataset);
-    if !endpoints.is_empty() && engines().next().is_none() {
+    if !endpoints.is_empty() && engines().next().is_none() && detached::refusal(dataset).is_none() {
         let cluster = status.and_then(|status| status.source_cluster.clone());
         let is_in_storage = owners(&endpoints, storages).iter().any(|it| cluster.as_ref().is_none_or(|own| own == it));
-        let is_registered = registration::cluster_of(dataset).is_some() || is_in_storage;
+        let is_registered =
+            registration::cluster_of(dataset).or(registration::former_cluster_of(dataset)).is_some() || is_in_storage;
         let maybe_shared = endpoints.iter().any(|e| e.uri.is_local()) && !is_registered;
         found.push(Source {
             endpoints,

@@ -36,6 +36,7 @@ impl Agent {
         let offer = DatasetRegistration {
             namespace: "team".into(),
             name: name.into(),
+            cluster_uid: String::new(),
             labels: BTreeMap::new(),
             annotations: BTreeMap::new(),
             spec,

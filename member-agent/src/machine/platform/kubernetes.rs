@@ -40,11 +40,11 @@ use fluvial_operator::{Service, crd, webhook};
 use fluvial_proto::v1::{Offered, OfferedName, Offering, OperationOffering};
 use futures::stream::{BoxStream, StreamExt as _};
 use k8s_openapi::ByteString;
-use k8s_openapi::api::core::v1::Secret;
+use k8s_openapi::api::core::v1::{Namespace, Secret};
 use kube::api::{Api, DynamicObject, ListParams};
 use kube::{Client, Config};
 use serde_json::Value;
-use tokio::sync::watch;
+use tokio::sync::{OnceCell, watch};
 use tokio::time::Instant;
 use tokio_stream::wrappers::WatchStream;
 use tokio_util::sync::CancellationToken;
@@ -166,6 +166,7 @@ pub struct Kubernetes {
     client: Client,
     /// The cluster's name on the hub.
     cluster: String,
+    cluster_uid: Arc<OnceCell<String>>,
     ledger: Ledger,
     link: HubLink,
     workers: Arc<Workers>,
@@ -224,6 +225,7 @@ impl Kubernetes {
         Ok(Self {
             client,
             cluster,
+            cluster_uid: Arc::default(),
             ledger,
             link,
             workers,
@@ -436,6 +438,18 @@ impl Kubernetes {
         self.fluid_statuses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// The uid of the namespace `kube-system`, which lasts as long as the cluster. Empty if the agent may not read it.
+    async fn cluster_uid(&self) -> Result<String, Refusal> {
+        let read = || async {
+            match Api::<Namespace>::all(self.client.clone()).get("kube-system").await {
+                Ok(namespace) => Ok(namespace.metadata.uid.unwrap_or_default()),
+                Err(kube::Error::Api(status)) if [403, 404].contains(&status.code) => Ok(String::new()),
+                Err(error) => Err(Refusal::Busy(api_problem(&error).message)),
+            }
+        };
+        self.cluster_uid.get_or_try_init(read).await.cloned()
+    }
+
     /// All objects of a kind that a namespace of the cluster has.
     async fn all<R: Resource>(&self, namespace: &str) -> Result<Vec<R>, Problem> {
         let kind = fluvial_operator::resource(&R::INFO);
@@ -542,7 +556,8 @@ fn refusal(error: &blocks::Error) -> Refusal {
 impl Agent for Kubernetes {
     async fn offer(&self, offer: &DatasetRegistration) -> Result<String, Refusal> {
         const OP: &str = "offer a dataset";
-        let offer = serde_json::to_vec(offer).map_err(|error| Refusal::Final(error.to_string()))?.into();
+        let offer = DatasetRegistration { cluster_uid: self.cluster_uid().await?, ..offer.clone() };
+        let offer = serde_json::to_vec(&offer).map_err(|error| Refusal::Final(error.to_string()))?.into();
         let call = async |mut client: blocks::Client| client.offer(Offering { offer }).await;
         let taken = self.link.call(OP, call).await.map_err(|error| refusal(&error))?;
         Ok(taken.into_inner().name)

@@ -9,14 +9,14 @@ use crate::protocol::desired::Endpoint;
 use crate::reason::Reason;
 use crate::registration;
 use crate::routing::route;
-use crate::tenancy::folders;
 use crate::tenancy::lending::{self, Access};
+use crate::tenancy::{detached, folders};
 
 /// The clusters that may be able to scan the sources, most likely first.
 ///
 /// # Errors
 /// If no cluster is granted, if the sources need an identity that no cluster lends, or if the cluster with their folder
-/// was removed.
+/// or claim was removed.
 pub(super) fn in_order(inputs: &Inputs<'_>, sources: &[Endpoint]) -> Result<Vec<String>, String> {
     let mut order = candidates(inputs, sources)?;
     eligible::keep_granted(inputs, sources, &mut order)?;
@@ -48,10 +48,13 @@ fn candidates(inputs: &Inputs<'_>, sources: &[Endpoint]) -> Result<Vec<String>, 
     if !is_cut_over && let Some(registered_by) = registration::cluster_of(dataset) {
         return Ok(vec![registered_by.to_owned()]);
     }
+    if let Some(why) = detached::refusal(dataset) {
+        return Err(why);
+    }
     let last_scanner = dataset.status.as_ref().and_then(|status| status.source_cluster.clone());
     let owners = route::owners(sources, inputs.storages);
     let mut with_folder = folders::clusters(dataset, inputs.clusters, &owners);
-    if with_folder.is_none() && is_cut_over && sources.iter().any(|source| source.uri.is_folder()) {
+    if with_folder.is_none() && is_cut_over && sources.iter().any(|source| source.uri.is_local()) {
         with_folder = last_scanner.clone().map(|cluster| vec![cluster]);
     }
     match with_folder {

@@ -94,6 +94,9 @@ pub(super) fn place(operation: &DataMigrate, dataset: &Dataset) -> Result<Option
     if mount.read_only || uri.is_read_only() {
         return Err(format!("{uri}, which contains the path /{path} of the dataset, is read-only"));
     }
+    if let Some(why) = crate::tenancy::detached::refusal(dataset) {
+        return Err(why);
+    }
     let parts = rest.split('/').filter(|part| !part.is_empty());
     let uri = parts.into_iter().try_fold(uri, |uri, part| uri.join(part)).map_err(|error| error.to_string())?;
     let owner = dataset.status.as_ref().and_then(|status| status.source_cluster.clone());
