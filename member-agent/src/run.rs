@@ -154,9 +154,11 @@ async fn serve(
     spawn_machine_tasks(&mut tasks, &parts, sockets);
     if let Some(kubernetes) = parts.kubernetes.clone() {
         let cancel = cancel.clone();
-        tasks.spawn(
-            async move { cancel.run_until_cancelled(Box::pin(kubernetes.operate())).await.unwrap_or_default() }.boxed(),
-        );
+        let nodes = parts.peers.nodes.clone();
+        let operate = async move {
+            tokio::join!(Box::pin(kubernetes.operate()), nodes.report_claims());
+        };
+        tasks.spawn(async move { cancel.run_until_cancelled(operate).await.unwrap_or_default() }.boxed());
     }
     spawn_reconciler(&mut tasks, &parts, runner);
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use fluvial_model::kinds::dataset::EngineStatus;
 use fluvial_model::protocol::desired::{CacheWork, WorkerNodes};
-use fluvial_model::protocol::report::{CacheReport, Problem};
+use fluvial_model::protocol::report::{CacheReport, ClaimStates, Problem};
 use fluvial_model::registration::DatasetRegistration;
 use fluvial_model::registration::operation::OperationRegistration;
 use futures::stream::BoxStream;
@@ -52,6 +52,13 @@ pub struct DatasetState {
     pub engine_nodes: Option<WorkerNodes>,
 }
 
+impl DatasetState {
+    /// Whether the cluster caches the dataset without having registered it.
+    pub(crate) fn is_placed_by_hub(&self) -> bool {
+        self.cache.as_ref().is_some_and(|cache| !cache.own)
+    }
+}
+
 /// The external engines that may run in the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EnabledEngines {
@@ -90,6 +97,9 @@ pub trait Agent: Send + Sync + 'static {
 
     /// Records Fluid's status for a dataset, by hub name; `None` if Fluid does not serve it.
     fn record_fluid_status(&self, dataset: NamespacedName, reported: Option<FluidStatus>);
+
+    /// Records whether pods can mount the claims of each cache, by the id of its assignment.
+    fn record_claims(&self, by_cache: HashMap<String, ClaimStates>);
 
     /// The external engines that may run in the cluster.
     fn engines(&self) -> EnabledEngines;

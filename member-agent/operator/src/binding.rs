@@ -23,7 +23,7 @@ use crate::fluid;
 
 /// The dataset that a volume handle names. The handle of a reference Dataset continues with `#` and the reference's own
 /// name.
-fn dataset_of(handle: &str) -> &str {
+pub(crate) fn dataset_of(handle: &str) -> &str {
     handle.split_once('#').map_or(handle, |(dataset, _)| dataset)
 }
 

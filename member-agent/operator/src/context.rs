@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use fluvial_model::kinds::{Dataset, OperationKind};
+use fluvial_model::protocol::report::Problem;
 use fluvial_model::registration::DatasetRegistration;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
@@ -66,6 +67,10 @@ pub(crate) struct Context {
     pub(crate) exporters: Mutex<HashMap<NamespacedName, (Value, Instant)>>,
     /// Datasets that reference others, with their targets.
     pub(crate) references: Mutex<BTreeMap<NamespacedName, DatasetReference>>,
+    /// Why the Datasets of some placed datasets could not be created.
+    pub(crate) uncreated: Mutex<HashMap<NamespacedName, Problem>>,
+    /// Triggers a new check of which claims pods can mount.
+    pub(crate) claims_changed: Notify,
     /// Recent status writes by uid, which the informer cache may not show yet.
     pub(crate) recent_statuses: Mutex<HashMap<String, (Value, Instant)>>,
     /// When any new Dataset last made progress; see [`crate::dataset::Inputs::status_delay`].

@@ -32,7 +32,7 @@ use crate::context::{
     CONCURRENCY, Context, DatasetReference, LastRegistration, RECHECK, REREGISTER_INTERVAL, RETRY, SETTLING,
     apply_params, check_again, claimed_by, now, read, waits,
 };
-use crate::dataset::{self, Binding, FROM_HUB, Inputs, Surroundings, is_from_hub};
+use crate::dataset::{self, Binding, FROM_HUB, Inputs, MANAGED_BY, Surroundings, is_from_hub};
 use crate::engine_choice::{Choice, show_as_profile_would};
 use crate::error::Error;
 use crate::informer::{ChangeStream, reference};
@@ -131,7 +131,7 @@ impl Context {
     }
 
     /// Waits for the informer caches to sync, so that unlisted objects are not mistaken for deleted ones.
-    async fn wait_for_sync(&self) -> bool {
+    pub(crate) async fn wait_for_sync(&self) -> bool {
         for (_, runtimes) in &self.runtimes {
             if !runtimes.wait_for_sync().await {
                 return false;
@@ -148,6 +148,9 @@ impl Context {
         let meta = &dataset.metadata;
         if meta.deletion_timestamp.is_some() {
             return Ok(Action::await_change());
+        }
+        if dataset::is_applied_over_placed(&dataset) {
+            return self.hand_over_to_user(&dataset).await.map(|()| Action::requeue(RETRY));
         }
         match shared::refers_to(&dataset) {
             Some(_) if self.service == Service::Fluids => return Ok(Action::await_change()),
@@ -192,6 +195,9 @@ impl Context {
                 None
             },
             has_read_only_claim: self.has_read_only_claim(&dataset),
+            is_name_placed: dataset_states
+                .get(&(meta.namespace.clone(), meta.name.clone()))
+                .is_some_and(DatasetState::is_placed_by_hub),
         };
         let (showing, now) = (self.referenced_by(&meta.namespace, &meta.name), now());
         let served = showing.iter().filter(|referrer| referrer.is_served).map(|referrer| &referrer.name);
@@ -222,6 +228,15 @@ impl Context {
         }
         exporter?;
         Ok(Action::requeue(again))
+    }
+
+    /// Turns a Dataset that was created for a Placement into one of the cluster's own.
+    async fn hand_over_to_user(&self, dataset: &Dataset) -> Result<(), Error> {
+        let meta = &dataset.metadata;
+        let datasets = Api::<DynamicObject>::namespaced_with(self.client.clone(), &meta.namespace, &self.kind);
+        let patch = Patch::Merge(json!({ "metadata": { "labels": { FROM_HUB: null, MANAGED_BY: null } } }));
+        let written = datasets.patch(&meta.name, &PatchParams::default(), &patch).await;
+        Error::unless_stale(written, "hand a placed Dataset over to the user who has applied it")
     }
 
     /// Binds, keeps or removes a Dataset's claim. Returns the claim's state, and when to check it again.
@@ -469,6 +484,7 @@ pub(crate) async fn run(
         );
     let reconcile = |object: Arc<DynamicObject>, context: Arc<Context>| async move {
         let result = context.reconcile(&object).await;
+        context.claims_changed.notify_one();
         context.record_result(&context.kind, &object, result).await
     };
     // The error policy logs failures.

@@ -13,6 +13,7 @@ use fluvial_model::kinds::{BoundRuntime, Dataset, DatasetPhase, DatasetStatus, V
 use fluvial_model::meta::{Condition, ConditionStatus, set_condition};
 use fluvial_model::protocol::desired::place_id;
 use fluvial_model::protocol::report::{Problem, Reach};
+use fluvial_model::reason::Reason;
 use fluvial_model::resource::Resource as _;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
@@ -38,6 +39,8 @@ const REQUEST: &str = "1Gi";
 const CLASS: &str = "fluid";
 /// The type of the condition that says whether pods can read the Dataset.
 const READY: &str = "Ready";
+/// The type of the condition that says that the hub has placed another dataset of the same name in the cluster.
+const NAME_CONFLICT: &str = "NameConflict";
 /// Length of the uid suffix that disambiguates volume names.
 const UID_SUFFIX_LENGTH: usize = 8;
 
@@ -56,6 +59,7 @@ pub(crate) const HUB_AWAY: &str = "HubAway";
 pub(crate) const HUB_BUSY: &str = "HubBusy";
 pub(crate) const SOURCE_CLAIM_MISSING: &str = "SourceClaimMissing";
 pub(crate) const EXPORTER_NOT_READY: &str = "ExporterNotReady";
+pub(crate) const NO_RUNTIME: &str = "NoRuntime";
 const FILES_UNREADABLE: &str = "FilesUnreadable";
 const CLAIM_TERMINATING: &str = "ClaimTerminating";
 const CLAIM_REFUSED: &str = "ClaimRefused";
@@ -100,6 +104,8 @@ pub struct Surroundings {
     pub exporter: Option<Obstacle>,
     /// Whether the Dataset's claim is read-only because it was created before the Dataset allowed writing.
     pub has_read_only_claim: bool,
+    /// Whether the hub has placed a dataset here that has this Dataset's name, and that the cluster has not registered.
+    pub is_name_placed: bool,
 }
 
 /// The state of a Dataset's claim.
@@ -130,9 +136,13 @@ impl Binding {
     }
 }
 
+pub(crate) fn ready_condition(status: &DatasetStatus) -> Option<&Condition> {
+    status.conditions.iter().find(|condition| condition.kind == READY)
+}
+
 /// The reason of the condition `Ready`.
 pub(crate) fn reason(status: &DatasetStatus) -> &str {
-    status.conditions.iter().find(|condition| condition.kind == READY).map_or("", |condition| &condition.reason)
+    ready_condition(status).map_or("", |condition| &condition.reason)
 }
 
 /// Whether the cluster's cache serves a version of the dataset, whatever the state of its own claim and of its last
@@ -219,6 +229,14 @@ impl Inputs<'_> {
 #[must_use]
 pub fn is_from_hub(dataset: &Dataset) -> bool {
     dataset.metadata.labels.contains_key(FROM_HUB)
+}
+
+/// Whether a user has applied a manifest with sources over a Dataset that was created for a Placement. `kubectl apply`
+/// merges the two without a conflict, and pods would silently get the placed dataset instead of those sources.
+pub(crate) fn is_applied_over_placed(dataset: &Dataset) -> bool {
+    let applied = dataset.metadata.annotations.get("kubectl.kubernetes.io/last-applied-configuration");
+    let applied = applied.filter(|_| is_from_hub(dataset)).and_then(|json| serde_json::from_str::<Value>(json).ok());
+    applied.is_some_and(|it| it["spec"]["mounts"].is_array() && it["metadata"]["labels"][FROM_HUB].is_null())
 }
 
 pub(crate) fn is_dataset(owner: &OwnerReference) -> bool {
@@ -326,7 +344,30 @@ pub fn status(inputs: &Inputs<'_>) -> DatasetStatus {
     status.runtimes = runtime.map(|runtime| BoundRuntime { settings: None, ..runtime.clone() }).into_iter().collect();
     status.engines = engine.into_iter().collect();
     choice.set_condition(&mut status, now);
+    match name_conflict(inputs) {
+        Some(conflict) => {
+            set_condition(&mut status.conditions, conflict);
+        }
+        None => status.conditions.retain(|condition| condition.kind != NAME_CONFLICT),
+    }
     status
+}
+
+/// The condition of a Dataset that keeps a placed dataset from getting its claim.
+fn name_conflict(inputs: &Inputs<'_>) -> Option<Condition> {
+    let name = &inputs.dataset.metadata.name;
+    let on_hub = inputs.known_as.ok().filter(|on_hub| on_hub != name && inputs.surroundings.is_name_placed)?;
+    Some(Condition {
+        kind: NAME_CONFLICT.to_owned(),
+        status: ConditionStatus::True,
+        observed_generation: inputs.dataset.metadata.generation,
+        reason: Reason::NameTaken.to_string(),
+        message: format!(
+            "the hub's dataset \"{name}\" is placed in this cluster, but pods get this Dataset, which the hub calls \
+             \"{on_hub}\": give one of the two another name"
+        ),
+        last_transition_time: inputs.now,
+    })
 }
 
 /// Decides whether pods can read a Dataset, and why. `engine` is its external engine, if it has one.
@@ -356,7 +397,7 @@ fn readiness(inputs: &Inputs<'_>, engine: Option<&EngineStatus>) -> Readiness {
         _ if inputs.is_served() => binding.claim_blocker(name).unwrap_or_else(|| with_bound_claim(inputs)),
         _ if runtime.is_none() && !inputs.is_from_hub() => {
             let message = format!("there is no runtime called \"{name}\", such as a NodeCacheRuntime");
-            Readiness::new(NotBound, "NoRuntime", message)
+            Readiness::new(NotBound, NO_RUNTIME, message)
         }
         Err(refusal @ Refusal::Final(_)) => Readiness::new(Failed, "Refused", refusal.to_string()),
         Err(refusal @ Refusal::Busy(_)) => Readiness::new(NotBound, HUB_BUSY, refusal.to_string()),
@@ -432,6 +473,11 @@ fn served(inputs: &Inputs<'_>) -> Readiness {
     if inputs.surroundings.has_read_only_claim {
         message += ", but not write, since a claim's access modes cannot change: stop its pods and delete the claim, which is then \
                     created again";
+    }
+    if let Ok(on_hub) = inputs.known_as
+        && on_hub != dataset.metadata.name
+    {
+        message += &format!("; the hub calls it \"{on_hub}\", because another dataset had its name");
     }
     let unreadable = state.and_then(|state| state.cache.as_ref()).map_or("", |cache| &cache.unreadable);
     if unreadable.is_empty() {

@@ -5,10 +5,12 @@
 //! desired state is unknown rather than empty.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use fluvial_model::protocol::desired::CacheWork;
+use fluvial_model::protocol::report::Problem;
+use fluvial_model::reason::Reason;
 use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::Namespace;
 use kube::api::{Api, DynamicObject, Patch};
@@ -16,7 +18,7 @@ use kube::{Client, ResourceExt as _};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::agent::NamespacedName;
+use crate::agent::{DatasetState, NamespacedName};
 use crate::context::{Context, apply_params, claimed_by, delete};
 use crate::dataset::{FROM_HUB, MANAGED_BY, MANAGER};
 use crate::error::Error;
@@ -32,6 +34,8 @@ const DEBOUNCE: Duration = Duration::from_millis(200);
 const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
 /// Retry delay after a failed hub call.
 const RETRY: Duration = Duration::from_secs(2);
+/// Retry delay for a Dataset that could not be created. Namespaces and quotas are not watched.
+const CREATE_RETRY: Duration = Duration::from_secs(5);
 
 /// Watches the agent's dataset status and enqueues the Datasets that changed.
 pub(crate) async fn follow(context: Arc<Context>) {
@@ -47,6 +51,7 @@ pub(crate) async fn follow(context: Arc<Context>) {
         let changed: BTreeSet<&NamespacedName> = changed.collect();
         if is_delivered || !changed.is_empty() {
             context.dataset_states.send_replace(now);
+            context.claims_changed.notify_one();
         }
         let pause = debounce(started, DEBOUNCE);
         if !changed.is_empty() {
@@ -90,6 +95,8 @@ pub(crate) async fn keep(context: Arc<Context>) {
         }
         let pause = debounce(started, DEBOUNCE);
         let recheck = if reported.is_some() { RESYNC_INTERVAL } else { RETRY };
+        let has_uncreated = !context.uncreated.lock().unwrap_or_else(PoisonError::into_inner).is_empty();
+        let recheck = if has_uncreated { recheck.min(CREATE_RETRY.max(pause)) } else { recheck };
         tokio::select! {
             // The context owns the sender, so the channel cannot close.
             Ok(()) = dataset_states.changed() => tokio::time::sleep(pause).await,
@@ -134,16 +141,18 @@ async fn compare(context: &Context, reported: &mut Option<Inventory>) -> Result<
         let all = context.datasets.state();
         all.into_iter().map(|object| (named(&object), object)).collect()
     };
+    let mut uncreated = HashMap::new();
     for (name, dataset_state) in &*dataset_states {
         if let Some(cache) = dataset_state.cache.as_ref().filter(|cache| !cache.own)
             && !brought.contains_key(name)
         {
-            skip_refusal(create_local_dataset(&context.client, context, name, cache).await, &name.0, &name.1)?;
+            let problem = try_to_create(context, name, cache).await?;
+            uncreated.extend(problem.map(|problem| (name.clone(), problem)));
         }
     }
+    record_uncreated(context, uncreated);
     for (name, object) in brought {
-        let placed =
-            dataset_states.get(&name).is_some_and(|dataset_state| dataset_state.cache.as_ref().is_some_and(|c| !c.own));
+        let placed = dataset_states.get(&name).is_some_and(DatasetState::is_placed_by_hub);
         if object.labels().contains_key(FROM_HUB) && !placed {
             let datasets = Api::<DynamicObject>::namespaced_with(context.client.clone(), &name.0, &context.kind);
             let deleted = delete(&datasets, &name.1, "delete a Dataset that the hub has unassigned").await;
@@ -151,6 +160,30 @@ async fn compare(context: &Context, reported: &mut Option<Inventory>) -> Result<
         }
     }
     Ok(())
+}
+
+/// Creates the Dataset for a placed dataset, or returns what a user must change first.
+async fn try_to_create(context: &Context, name: &NamespacedName, cache: &CacheWork) -> Result<Option<Problem>, Error> {
+    let namespace = &name.0;
+    let existing = Api::<Namespace>::all(context.client.clone()).get_opt(namespace).await;
+    if existing.map_err(Error::api("look for the namespace"))?.is_none() {
+        let message =
+            format!("the cluster has no namespace {namespace}: run `kubectl create namespace {namespace}` there");
+        return Ok(Some(Problem { reason: Reason::NamespaceMissing, message, retrying: false }));
+    }
+    let Err(error) = create_local_dataset(&context.client, context, name, cache).await else { return Ok(None) };
+    let message = error.refusal().ok_or(error)?;
+    Ok(Some(Problem { reason: Reason::ClaimRefused, message, retrying: false }))
+}
+
+/// Records why Datasets could not be created, and logs the problems that are new.
+fn record_uncreated(context: &Context, uncreated: HashMap<NamespacedName, Problem>) {
+    let mut known = context.uncreated.lock().unwrap_or_else(PoisonError::into_inner);
+    for ((namespace, name), problem) in uncreated.iter().filter(|(name, problem)| known.get(*name) != Some(*problem)) {
+        tracing::warn!(namespace, name, "{}", problem.message);
+    }
+    *known = uncreated;
+    context.claims_changed.notify_one();
 }
 
 /// Logs a refusal by a quota, a policy or a terminating namespace, so that it does not hold up the other datasets.
@@ -208,22 +241,13 @@ async fn clear_volumes(context: &Context) -> Result<(), Error> {
     Ok(())
 }
 
-/// Creates the local Dataset for one placed by the hub, if its namespace exists.
+/// Creates the local Dataset for one placed by the hub.
 async fn create_local_dataset(
     client: &Client,
     context: &Context,
     (namespace, name): &NamespacedName,
     cache: &CacheWork,
 ) -> Result<(), Error> {
-    let existing = Api::<Namespace>::all(client.clone()).get_opt(namespace).await;
-    if existing.map_err(Error::api("look for the namespace"))?.is_none() {
-        tracing::warn!(
-            namespace,
-            name,
-            "the hub placed a dataset here, but its namespace does not exist in the cluster"
-        );
-        return Ok(());
-    }
     let mount = |source: &fluvial_model::protocol::desired::Endpoint| json!({ "mountPoint": source.uri.to_string(), "name": name, "path": format!("/{}", source.path) });
     let mounts: Vec<Value> = cache.sources.iter().map(mount).collect();
     let access = if cache.write_targets.is_empty() { "ReadOnlyMany" } else { "ReadWriteMany" };

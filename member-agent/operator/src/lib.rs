@@ -4,6 +4,7 @@
 //! server through a client with timeouts (`fluvial-kube`); `informer` has their informer caches.
 //!
 //! `controller` registers Datasets with the hub and serves them to pods, and `inventory` syncs the list of them.
+//! `placed_claims` finds the claim that shows a dataset of the hub.
 //! `runtime` writes runtime statuses, `machines` evaluates node constraints, [`shared`] serves reference Datasets, and
 //! `claims` runs PVC exporters. `hub_operations` forwards operations to the hub, and `processes` runs DataProcesses as
 //! [`jobs`]. [`webhook`] steers new pods to their data. `binding` keeps volumes and claims bound, `owners` sets owner
@@ -41,6 +42,7 @@ mod node_selector;
 mod obstacles;
 mod operations;
 mod owners;
+mod placed_claims;
 mod processes;
 pub mod runtime;
 mod service;
@@ -189,6 +191,8 @@ async fn run_controllers(
         registrations: Default::default(),
         exporters: Default::default(),
         references: Default::default(),
+        uncreated: Default::default(),
+        claims_changed: Default::default(),
         recent_statuses: Default::default(),
         last_progress: Default::default(),
         registration_lock: Default::default(),
@@ -211,6 +215,7 @@ async fn run_controllers(
                 tokio::join!(
                     machines::follow(context.clone(), nodes.clone(), of_nodes),
                     version_claims::keep(context.clone()),
+                    placed_claims::report(context.clone()),
                     kueue::check::run(context.clone()).boxed(),
                     owners::report_unused_runtimes(context.clone()),
                     fluid::release_finalizers(context.clone()),

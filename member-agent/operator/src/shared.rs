@@ -17,7 +17,7 @@ use kube::api::DynamicObject;
 use kube::runtime::controller::Action;
 
 use crate::agent::NamespacedName;
-use crate::context::{Context, DatasetReference, RETRY, check_again, now, read};
+use crate::context::{Context, DatasetReference, RETRY, SETTLING, check_again, now, read};
 use crate::dataset::{
     self, Binding, ENGINE_NOT_READY, EXPORTER_NOT_READY, HUB_AWAY, HUB_BUSY, LISTING, Readiness, SERVED,
     SOURCE_CLAIM_MISSING, SOURCE_UNREADABLE,
@@ -179,7 +179,7 @@ impl Context {
         if let (Ok(of), Some(source)) = (&of, &source)
             && is_served(dataset)
             && is_shared(source, &meta.namespace)
-            && awaits_hub(source, self.hub_name_of(&of.0, &of.1).is_some())
+            && (awaits_hub(source, self.hub_name_of(&of.0, &of.1).is_some()) || self.awaits_versions(dataset, of))
         {
             // Unbinding would delete a claim that pods use. The source's next reconcile wakes this reference.
             let reference = DatasetReference { of: of.clone(), is_served: true };
@@ -218,6 +218,17 @@ impl Context {
                 .await;
         }
         Ok(Action::requeue(check_again(&binding).min(RESYNC_INTERVAL)))
+    }
+
+    /// Whether a reference names a version, and the agent has not learnt since its start which versions of the Dataset
+    /// `of` are placed. The nodes still know them.
+    fn awaits_versions(&self, dataset: &Dataset, (namespace, name): &NamespacedName) -> bool {
+        if version_of(dataset).is_none() {
+            return false;
+        }
+        let Some(states) = self.dataset_states.borrow().clone() else { return true };
+        let state = self.hub_name_of(namespace, name).and_then(|on_hub| states.get(&(namespace.clone(), on_hub)));
+        self.started.elapsed() < SETTLING && state.is_none_or(|state| state.cache.is_none())
     }
 
     /// Whether a reference keeps its claim while its source is not bound, as when the source's runtime is replaced. A

@@ -23,8 +23,8 @@ use fluvial_model::kinds::NodeUsage;
 use fluvial_model::protocol::desired::{ScanWork, Work};
 use fluvial_model::protocol::features;
 use fluvial_model::protocol::report::{
-    AgentReport, CachePhase, CacheReport, LoadReport, Problem, Reach, Report, StoredReport, VolumeWriters, merge,
-    merge_loads,
+    AgentReport, CachePhase, CacheReport, ClaimStates, LoadReport, Problem, Reach, Report, StoredReport, VolumeWriters,
+    merge, merge_loads,
 };
 use fluvial_model::reason::Reason;
 use fluvial_operator::machines::UNTAINTED;
@@ -309,6 +309,7 @@ impl Nodes {
             Report::Cache(own) => {
                 let mut merged = self.table().merge_caches(id, own, self.shared.caches);
                 merged.writers = self.volume_writers(ledger, id).map(Box::new);
+                merged.claims = self.claim_states(id);
                 if let Some(problem) = self.too_old(id, |_| true) {
                     merged.problem.get_or_insert(problem);
                     if merged.phase == CachePhase::Ready {
@@ -336,6 +337,32 @@ impl Nodes {
             own => own,
         };
         ledger.report(id, generation, &merged)
+    }
+
+    /// Whether pods can mount the claims of a cache. `None` if this agent creates no claims.
+    fn claim_states(&self, id: &str) -> Option<ClaimStates> {
+        let claims = self.shared.kubernetes.as_ref()?.claims()?;
+        let states = claims.borrow().get(id).cloned();
+        Some(states.unwrap_or_default())
+    }
+
+    /// Reports a cache again whenever the state of its claims changes.
+    pub async fn report_claims(&self) {
+        let Some(mut claims) = self.shared.kubernetes.as_ref().and_then(Kubernetes::claims) else { return };
+        let mut reported = HashMap::new();
+        loop {
+            let current = claims.borrow_and_update().clone();
+            let changed = current.keys().filter(|id| reported.get(*id) != current.get(*id)).cloned().collect();
+            match self.remerge_reports(changed).await {
+                Ok(()) => reported = current,
+                Err(error) => {
+                    tracing::warn!(error = &error as &dyn std::error::Error, "cannot report the state of claims")
+                }
+            }
+            if claims.changed().await.is_err() {
+                return;
+            }
+        }
     }
 
     /// The nodes on which pods may write to the dataset. Pods can start and write on a node that is disconnected too,

@@ -137,8 +137,16 @@ pub struct CacheReport {
     /// Set if pods may write to the dataset through volumes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub writers: Option<Box<VolumeWriters>>,
+    /// Set if pods read the dataset through claims that the agent creates.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub claims: Option<ClaimStates>,
     pub problem: Option<Problem>,
 }
+
+/// For each PersistentVolumeClaim of a dataset, why pods cannot mount it, or `None` if they can. The key is the
+/// reference of a pinned version, or empty for the claim that follows the dataset. A claim that is absent has not been
+/// checked yet.
+pub type ClaimStates = BTreeMap<String, Option<Problem>>;
 
 /// The nodes whose pods may write to a dataset, and whether they have paused writing for a cutover.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

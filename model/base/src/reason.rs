@@ -163,6 +163,10 @@ reasons! {
     // Requests that are refused.
     /// A cutover would break a mount of the dataset.
     BreaksMount,
+    /// A dataset's PersistentVolumeClaim is not bound yet.
+    ClaimPending,
+    /// The API server refuses a dataset's Dataset, volume or PersistentVolumeClaim.
+    ClaimRefused,
     DatasetExists,
     HeldByRule,
     /// The agent's cloud identity is not lent to the namespace.
@@ -170,6 +174,8 @@ reasons! {
     Invalid,
     /// A cutover would lose files that the copy has left out.
     LeftOut,
+    /// A dataset is placed in a Kubernetes cluster that lacks its namespace.
+    NamespaceMissing,
     NameTaken,
     NotAdmitted,
     NotCutOver,

@@ -37,6 +37,7 @@ mod mounts;
 mod old_agents;
 mod ownership;
 mod pins;
+mod placed_claims;
 mod removals;
 pub mod rescan;
 mod routes;
@@ -87,6 +88,7 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
     caches::plan(inputs, &routes, &pins, &mut next);
     mounts::plan(inputs, &routes, &pins, &mut next);
     watches::plan(inputs, &mut next);
+    placed_claims::explain(inputs, &mut next);
     identities::explain(inputs, &mut next);
     granted::enforce(inputs, &mut next);
     hold::confirm(inputs, &mut next);

@@ -296,6 +296,11 @@ async fn cache_progress(client: &Client, namespace: &str, path: &str) -> Result<
         }
     }
     for CacheLocation { spec, status, .. } in wanted.values().flatten() {
+        if let Some(problem) = status.as_ref().and_then(|status| status.claim_problem(&placement))
+            && problem.stalled
+        {
+            return Ok(Err(Incomplete::Failed(problem.describe(&spec.dataset, &spec.cluster))));
+        }
         if let Some(status) = status
             .as_ref()
             .filter(|status| matches!(CachePhase::parse(&status.phase), Some(CachePhase::Failed | CachePhase::Partial)))
@@ -309,7 +314,12 @@ async fn cache_progress(client: &Client, namespace: &str, path: &str) -> Result<
     for ((dataset, cluster), location) in wanted {
         let status = location.as_ref().and_then(|location| location.status.clone()).unwrap_or_default();
         match location {
-            Some(location) if CachePhase::parse(&status.phase) >= Some(enough) => ready.push(location),
+            Some(location) if CachePhase::parse(&status.phase) >= Some(enough) => {
+                match status.claim_problem(&placement) {
+                    Some(problem) => return Ok(Err(Incomplete::Waiting(problem.describe(&dataset, &cluster)))),
+                    None => ready.push(location),
+                }
+            }
             _ => {
                 let phase = if status.phase.is_empty() { "not begun" } else { status.phase.as_str() };
                 let why = scan_problem(client, namespace, &dataset).await.unwrap_or_else(|| status.message.clone());

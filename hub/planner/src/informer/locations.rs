@@ -15,7 +15,7 @@ use super::names::DatasetName;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Located {
     pub(crate) revision: Revision,
-    /// The location's phase, if the location covers the whole dataset rather than only some paths.
+    /// The location's phase, if the location covers the whole dataset rather than only some paths, and pods can mount it.
     pub(crate) whole_phase: Option<CachePhase>,
     fingerprint: u64,
 }
@@ -31,7 +31,7 @@ impl Locations {
     pub(crate) fn put(&mut self, location: &CacheLocation, revision: Revision) {
         let key = format!("{}/{}", location.metadata.namespace, location.metadata.name);
         let fingerprint = self.fingerprint(location.status.as_ref());
-        let whole = location.status.as_ref().filter(|status| status.covers(&[]));
+        let whole = location.status.as_ref().filter(|status| status.covers(&[]) && status.claim_problems.is_empty());
         let whole_phase = whole.and_then(|status| CachePhase::parse(&status.phase));
         self.known.insert(key.into(), Located { revision, whole_phase, fingerprint });
     }
@@ -72,7 +72,7 @@ impl Locations {
         // The cached fraction is left out, because it follows from the bytes and the phase.
         let reported = status.map(|s| {
             let counts = (s.cached_bytes, s.total_bytes, s.cached_files, s.total_files);
-            (&s.engine, &s.phase, &s.paths, counts, &s.nodes, &s.root, &s.versions, &s.message)
+            (&s.engine, &s.phase, &s.paths, counts, &s.nodes, &s.root, &s.versions, &s.claim_problems, &s.message)
         });
         self.fingerprints.hash_one(reported)
     }

@@ -25,7 +25,7 @@ use fluvial_model::kinds::cluster::ControlPlane;
 use fluvial_model::kinds::{DataMigrate, Dataset, SecretKeySelector};
 use fluvial_model::operations::migration::external;
 use fluvial_model::protocol::desired::{Endpoint, MigrateWork, Work};
-use fluvial_model::protocol::report::{Problem, Report};
+use fluvial_model::protocol::report::{ClaimStates, Problem, Report};
 use fluvial_model::reason::Reason;
 use fluvial_model::registration::DatasetRegistration;
 use fluvial_model::registration::operation::{HubOperation as _, OperationRegistration};
@@ -183,6 +183,8 @@ pub struct Kubernetes {
     authorizing: Arc<tokio::sync::Mutex<()>>,
     /// The status of the datasets that Fluid serves, by their name on the hub.
     fluid_statuses: Arc<Mutex<HashMap<NamespacedName, FluidStatus>>>,
+    /// Whether pods can mount the claims of each cache, by the id of its assignment.
+    claims: watch::Sender<HashMap<String, ClaimStates>>,
     /// Cancelled when the cluster starts leaving the fleet.
     leaving: CancellationToken,
     /// Whether all objects created in the cluster have been removed.
@@ -239,6 +241,7 @@ impl Kubernetes {
             remembered,
             authorizing: Arc::default(),
             fluid_statuses,
+            claims: watch::Sender::default(),
             leaving,
             clear,
             control_plane: watch::Sender::default(),
@@ -255,6 +258,12 @@ impl Kubernetes {
     #[must_use]
     pub fn serves_datasets(&self) -> bool {
         self.service == Service::Ours
+    }
+
+    /// Watches whether pods can mount the claims of each cache. `None` if the operator creates no claims.
+    #[must_use]
+    pub fn claims(&self) -> Option<watch::Receiver<HashMap<String, ClaimStates>>> {
+        self.serves_datasets().then(|| self.claims.subscribe())
     }
 
     /// The service by which the cluster's machines join, if the agent runs in the cluster.
@@ -596,6 +605,10 @@ impl Agent for Kubernetes {
             Some(reported) => self.fluid_statuses().insert(dataset, reported),
             None => self.fluid_statuses().remove(&dataset),
         };
+    }
+
+    fn record_claims(&self, by_cache: HashMap<String, ClaimStates>) {
+        self.claims.send_if_modified(|known| std::mem::replace(known, by_cache) != *known);
     }
 
     fn record_unmet(&self, by_machine: Unmet) {

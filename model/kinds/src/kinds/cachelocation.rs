@@ -56,11 +56,36 @@ pub struct CacheLocationStatus {
     /// The versions that are pinned in this cluster. They share equal files with each other and with `root`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub versions: Vec<VersionCacheStatus>,
+    /// The PersistentVolumeClaims of the dataset and its placed versions that pods cannot mount.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub claim_problems: Vec<ClaimProblem>,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::schema::Time>")]
     pub reported_time: Option<Timestamp>,
+}
+
+/// Why pods cannot mount a placed dataset, whatever the cache holds.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ClaimProblem {
+    /// The version as the Placement names it. Empty for the claim that follows the dataset.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub version: String,
+    /// Such as `NameTaken`, `NamespaceMissing` or `ClaimPending`.
+    pub reason: Reason,
+    pub message: String,
+    /// Whether the problem lasts until a user changes something.
+    pub stalled: bool,
+}
+
+impl ClaimProblem {
+    /// The problem as a sentence about a dataset in a cluster.
+    #[must_use]
+    pub fn describe(&self, dataset: &str, cluster: &str) -> String {
+        format!("pods in {cluster} cannot mount {dataset}: {}", self.message)
+    }
 }
 
 /// What the cache holds of a pinned version.

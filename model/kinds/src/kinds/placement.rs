@@ -6,7 +6,7 @@ use jiff::{SignedDuration, Timestamp};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::cachelocation::CacheLocationStatus;
+use super::cachelocation::{CacheLocationStatus, ClaimProblem};
 use super::dataset::reference::validate_reference;
 use super::{FLUVIAL_GROUP, VERSION};
 use crate::field::{FieldErrors, Path};
@@ -236,6 +236,12 @@ impl Placement {
 }
 
 impl CacheLocationStatus {
+    /// Why pods cannot mount the claim that a Placement asks for.
+    #[must_use]
+    pub fn claim_problem(&self, placement: &Placement) -> Option<&ClaimProblem> {
+        self.claim_problems.iter().find(|problem| problem.version == placement.spec.version)
+    }
+
     /// The cache's status for the version that a Placement requests; `None` if the status does not reflect the
     /// Placement yet.
     #[must_use]

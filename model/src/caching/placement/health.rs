@@ -1,4 +1,5 @@
-//! ⑧ Whether a Placement is ready: all that it names exists, it has its clusters, and their caches are filled.
+//! ⑧ Whether a Placement is ready: all that it names exists, its clusters respond, their caches are filled, and pods
+//! can mount them.
 
 use std::collections::BTreeMap;
 
@@ -68,7 +69,7 @@ pub fn obstacle(inputs: &Inputs<'_>) -> Option<Readiness> {
         None => !decision.clusters.is_empty() && choice.names.iter().all(is_chosen),
     };
     if has_enough {
-        return None;
+        return silent_clusters(decision, clusters);
     }
     let is_wanted = |name: &String| !is_chosen(name) && (choice.names.is_empty() || choice.names.contains(name));
     let refused = || decision.reasons.iter().filter(|(name, _)| is_wanted(name));
@@ -81,6 +82,17 @@ pub fn obstacle(inputs: &Inputs<'_>) -> Option<Readiness> {
     let chosen = format!("too few clusters, {} chosen", decision.clusters.len());
     let reasons = refused().take(MAX_NAMED).map(|(name, why)| format!("{name}: {why}"));
     Some(Readiness::new(health, "TooFewClusters", [chosen].into_iter().chain(reasons).collect::<Vec<_>>().join("; ")))
+}
+
+/// Names the chosen clusters whose agents have stopped responding. Their last reports no longer prove anything.
+fn silent_clusters(decision: &Decision, clusters: &BTreeMap<String, Cluster>) -> Option<Readiness> {
+    let is_silent = |name: &&String| clusters.get(*name).is_some_and(|it| it.state() == ClusterState::Unreachable);
+    let silent: Vec<&str> = decision.clusters.iter().filter(is_silent).take(MAX_NAMED).map(String::as_str).collect();
+    if silent.is_empty() {
+        return None;
+    }
+    let message = format!("no agent responds in {}, so the state of the caches there is unknown", silent.join(", "));
+    Some(Readiness::new(Health::Reconciling, "ClusterUnreachable", message))
 }
 
 /// Whether a cache that holds a whole dataset in this phase satisfies the Placement, whatever else its status says.
@@ -102,6 +114,12 @@ pub fn cache_problem(
     status: Option<CacheLocationStatus>,
 ) -> Option<Readiness> {
     let status = status.and_then(|status| status.for_placement(placement)).unwrap_or_default();
+    if let Some(problem) = status.claim_problem(placement)
+        && (problem.stalled || CachePhase::parse(&status.phase) >= Some(needed_phase(placement)))
+    {
+        let health = if problem.stalled { Health::Stalled } else { Health::Reconciling };
+        return Some(Readiness::new(health, problem.reason.as_str(), problem.describe(dataset, cluster)));
+    }
     let (health, reason) = match CachePhase::parse(&status.phase) {
         Some(phase) if phase >= needed_phase(placement) => return None,
         Some(CachePhase::Failed) => (Health::Stalled, "CacheFailed"),
