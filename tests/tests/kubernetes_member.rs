@@ -1,5 +1,7 @@
 //! A Kubernetes member cluster: Datasets sync with the hub in both directions, and pods read them.
 
+mod identity;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -17,6 +17,8 @@ use crate::dataset::{MANAGED_BY, MANAGER};
 pub const OPERATION: &str = "fluvial.io/operation";
 /// The annotation with [`ProcessWork::versions`](fluvial_model::protocol::desired::ProcessWork::versions), as JSON.
 pub const VERSIONS: &str = "fluvial.io/versions";
+/// The annotation with [`ProcessWork::datasets`](fluvial_model::protocol::desired::ProcessWork::datasets), as JSON.
+pub const DATASETS: &str = "fluvial.io/datasets";
 /// The annotation that holds the script, and its file in the container.
 const SCRIPT: &str = "fluvial.io/script";
 const SCRIPTS: &str = "/fluid-scripts";

@@ -30,7 +30,7 @@ use crate::context::{CONCURRENCY, Context, RETRY, apply_params, now, waits};
 use crate::dataset::{FROM_HUB, Obstacle};
 use crate::error::Error;
 use crate::informer::{ChangeStream, Informer, reference, resource};
-use crate::jobs::{JobEnd, ended, job, job_name, result as pod_result, without_image};
+use crate::jobs::{DATASETS, JobEnd, ended, job, job_name, result as pod_result, without_image};
 use crate::obstacles::{CRASH_LOOP, is_active};
 
 /// Job status poll interval.
@@ -252,7 +252,8 @@ impl Context {
         let from_hub = process.metadata.labels.contains_key(FROM_HUB);
         let (_, name) = if from_hub { self.called().remove(&named).unwrap_or(named) } else { named };
         let claim = kube::runtime::reflector::ObjectRef::new(&name).within(namespace);
-        self.claims.get(&claim).map(|_| name)
+        // `pin_volumes` checks the claims of the hub's datasets, and can say why one is missing.
+        (process.metadata.annotations.contains_key(DATASETS) || self.claims.get(&claim).is_some()).then_some(name)
     }
 
     async fn pods_of(&self, namespace: &str, job: &str) -> Result<Vec<Pod>, Error> {

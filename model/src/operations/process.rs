@@ -158,8 +158,16 @@ fn refusal(inputs: &Inputs<'_>, candidate: &Candidate) -> Option<String> {
     if let Some(why) = identity_refusal(inputs, &candidate.cluster) {
         return Some(why);
     }
-    (!runs_jobs_on_hosts(cluster) && !inputs.is_cached(&inputs.operation.spec.dataset.name, &candidate.cluster))
-        .then(|| "its pods do not have the dataset: place it there with a Placement".to_owned())
+    if runs_jobs_on_hosts(cluster) {
+        return None;
+    }
+    let name = &candidate.cluster;
+    let dataset = volumes::first_unplaced(inputs, name)?;
+    Some(format!(
+        "its pods do not have the dataset {dataset}: place it there with a Placement, as in `fluvial placement create \
+         {dataset}-{name} --dataset {dataset} --cluster {name} -n {}`",
+        inputs.operation.metadata.namespace
+    ))
 }
 
 /// Why the job may not run in a cluster, if it could misuse that cluster's cloud identity.
@@ -209,6 +217,7 @@ fn assign(inputs: &Inputs<'_>, mut status: DataProcessStatus, cluster: String, m
         return finish(inputs, status, OperationPhase::Failed, Reason::DatasetNotFound, "the dataset was deleted");
     };
     let DataProcess { metadata, spec, .. } = inputs.operation;
+    let claimed: &[_] = if mounts.is_empty() { &status.volumes } else { &[] };
     let work = ProcessWork {
         dataset: DatasetKey {
             namespace: dataset.metadata.namespace.clone(),
@@ -227,7 +236,8 @@ fn assign(inputs: &Inputs<'_>, mut status: DataProcessStatus, cluster: String, m
         folder_access: Default::default(),
         hidden_folders: Vec::new(),
         confined: metadata.trusted() == Some(false),
-        versions: volumes::pinned_claims(if mounts.is_empty() { &status.volumes } else { &[] }),
+        versions: volumes::pinned_claims(claimed),
+        datasets: claimed.iter().map(|volume| (volume.start.dataset.clone(), volume.start.uid.clone())).collect(),
         directory: mounts.first().map(|mount| mount.directory.clone()).unwrap_or_default(),
         others: spec.claims().into_iter().zip(mounts.iter().skip(1)).map(shown).collect(),
     };

@@ -1,4 +1,5 @@
-//! ⑤ Points a Job's volumes at the claims of the versions that its process has pinned.
+//! ⑤ Points a Job's volumes at the claims of the datasets and versions that its process names. A process from the hub
+//! uses the hub's names, and one that was created in the cluster uses the cluster's.
 
 use std::collections::BTreeMap;
 
@@ -7,12 +8,14 @@ use fluvial_model::kinds::dataset::reference::split_reference;
 use fluvial_model::reason::Reason;
 use kube::ResourceExt as _;
 use kube::runtime::reflector::ObjectRef;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::context::Context;
 use crate::dataset::FROM_HUB;
 use crate::informer;
-use crate::jobs::{DATASET_VOLUME, VERSIONS};
+use crate::jobs::{DATASET_VOLUME, DATASETS, VERSIONS};
+use crate::placed_claims::ClaimFinder;
 use crate::version_claims::{VERSION_CLAIM, claim_name};
 
 /// Why a Job is not created.
@@ -21,24 +24,56 @@ pub(super) enum Blocked {
     Fails((Reason, String)),
 }
 
+/// Decodes an annotation that holds a JSON object.
+fn annotation<T: DeserializeOwned>(process: &DataProcess, key: &str) -> Result<BTreeMap<String, T>, Blocked> {
+    let json = process.metadata.annotations.get(key).map_or("{}", String::as_str);
+    serde_json::from_str(json).map_err(|error| Blocked::Fails((Reason::Invalid, format!("annotation {key}: {error}"))))
+}
+
 impl Context {
     pub(super) fn pin_volumes(&self, process: &DataProcess, job: &mut Value) -> Result<(), Blocked> {
-        let numbers = process.metadata.annotations.get(VERSIONS).map_or("{}", String::as_str);
-        let numbers: BTreeMap<String, u64> = serde_json::from_str(numbers)
-            .map_err(|error| Blocked::Fails((Reason::Invalid, format!("annotation {VERSIONS}: {error}"))))?;
+        let numbers = annotation::<u64>(process, VERSIONS)?;
+        let uids = annotation::<String>(process, DATASETS)?;
         for volume in job["spec"]["template"]["spec"]["volumes"].as_array_mut().into_iter().flatten() {
             let Some(written) = volume["persistentVolumeClaim"]["claimName"].as_str() else { continue };
-            let (key, (dataset, reference)) = if volume["name"] == DATASET_VOLUME {
-                ("", (written, process.spec.dataset.version.as_deref()))
-            } else {
-                (written, split_reference(written))
+            let is_main = volume["name"] == DATASET_VOLUME;
+            let (dataset, reference) =
+                if is_main { (written, process.spec.dataset.version.as_deref()) } else { split_reference(written) };
+            let number = numbers.get(if is_main { "" } else { written }).map(u64::to_string);
+            let reference = number.as_deref().or(reference);
+            let on_hub = if is_main { process.spec.dataset.name.as_str() } else { dataset };
+            let claim = match (uids.get(on_hub), reference) {
+                (Some(uid), _) => self.claim_of_hub_dataset(&process.metadata.namespace, on_hub, uid, reference)?,
+                (None, Some(reference)) => self.claim_of_version(process, dataset, reference)?,
+                (None, None) => continue,
             };
-            if let Some(reference) = numbers.get(key).map(u64::to_string).as_deref().or(reference) {
-                let claim = self.claim_of_version(process, dataset, reference)?;
-                volume["persistentVolumeClaim"] = json!({ "claimName": claim, "readOnly": true });
+            if reference.is_some() {
+                volume["persistentVolumeClaim"]["readOnly"] = json!(true);
             }
+            volume["persistentVolumeClaim"]["claimName"] = json!(claim);
         }
         Ok(())
+    }
+
+    fn claim_of_hub_dataset(
+        &self,
+        namespace: &str,
+        name: &str,
+        uid: &str,
+        version: Option<&str>,
+    ) -> Result<String, Blocked> {
+        let states = self.dataset_states();
+        let cache = states.get(&(namespace.to_owned(), name.to_owned())).and_then(|state| state.cache.as_ref());
+        let Some(cache) = cache.filter(|cache| cache.dataset.uid == uid) else {
+            return Err(Blocked::Waits(format!("waiting until dataset {name} is placed in this cluster")));
+        };
+        ClaimFinder::new(self).find(cache, version).map_err(|problem| {
+            let message = format!("dataset {name} cannot be mounted: {}", problem.message);
+            match problem.reason {
+                Reason::NameTaken | Reason::ClaimRefused => Blocked::Fails((problem.reason, message)),
+                _ => Blocked::Waits(message),
+            }
+        })
     }
 
     fn claim_of_version(&self, process: &DataProcess, dataset: &str, reference: &str) -> Result<String, Blocked> {

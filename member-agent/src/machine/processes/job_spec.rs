@@ -207,6 +207,7 @@ mod tests {
         let other = ProcessMount { directory: "/run/o".into(), mount_path: "/models".into(), sub_path: String::new() };
         let work = ProcessWork {
             versions: Default::default(),
+            datasets: Default::default(),
             dataset: DatasetKey { namespace: "n".into(), name: "d".into(), uid: "u".into() },
             operation: "o".into(),
             name: "train".into(),

@@ -218,8 +218,9 @@ impl DataProcessSpec {
             ),
             (None, job) => {
                 let pod = job.as_ref().and_then(|job| job.pod_spec.clone()).unwrap_or_default().0;
-                let container = list(pod.get("containers")).into_iter().next().unwrap_or_default();
-                (list(pod.get("volumes")), list(container.get("volumeMounts")))
+                let containers = list(pod.get("containers")).into_iter().chain(list(pod.get("initContainers")));
+                let mounts: Vec<Value> = containers.flat_map(|container| list(container.get("volumeMounts"))).collect();
+                (list(pod.get("volumes")), mounts)
             }
         };
         let text = |of: &Value, name: &str| of.get(name).and_then(Value::as_str).unwrap_or_default().to_owned();

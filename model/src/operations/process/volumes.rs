@@ -37,6 +37,23 @@ pub(super) fn resolve(inputs: &Inputs<'_>, cluster: &str) -> Result<Vec<JobVolum
         .collect()
 }
 
+/// The first of the job's datasets for which the pods of a Kubernetes cluster have no claim. A claim of that name would
+/// be other data, unless it is the dataset's own source.
+pub(super) fn first_unplaced(inputs: &Inputs<'_>, cluster: &str) -> Option<String> {
+    let needs_cache = |claim: &ClaimedDataset| {
+        let Some(dataset) = inputs.datasets.get(&claim.dataset) else { return false };
+        let is_source = registration::cluster_of(dataset) == Some(cluster)
+            && route::mount_endpoints(dataset)
+                .iter()
+                .any(|it| it.uri.is_claim() && it.uri.authority() == claim.dataset);
+        // A named version comes to the cluster with the job.
+        claim.version.is_none() && !is_source
+    };
+    let spec = &inputs.operation.spec;
+    let claims = [spec.own_claim()].into_iter().chain(spec.claims().into_iter().filter(needs_cache));
+    claims.map(|claim| claim.dataset).find(|dataset| !inputs.is_cached(dataset, cluster))
+}
+
 fn volume(inputs: &Inputs<'_>, cluster: &Cluster, claim: &ClaimedDataset) -> Result<JobVolume, Unresolved> {
     let name = &claim.dataset;
     let dataset = inputs

@@ -26,6 +26,10 @@ pub struct ProcessWork {
     /// dataset has the empty key.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub versions: BTreeMap<String, u64>,
+    /// For pods: the uid of each dataset that the job mounts, by its name on the hub. The cluster may call the
+    /// dataset's claim differently, and use this name for other data.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub datasets: BTreeMap<String, String>,
     /// The path at which the process sees the dataset, or its `sub_path`.
     pub mount_path: String,
     #[serde(default, skip_serializing_if = "String::is_empty")]

@@ -9,7 +9,7 @@ use fluvial_model::reason::Reason;
 use fluvial_model::resource::Resource as _;
 use fluvial_operator::apply_params;
 use fluvial_operator::dataset::{FROM_HUB, MANAGED_BY, MANAGER};
-use fluvial_operator::jobs::{OPERATION, VERSIONS};
+use fluvial_operator::jobs::{DATASETS, OPERATION, VERSIONS};
 use futures::AsyncReadExt as _;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
@@ -169,12 +169,17 @@ fn desired_object(work: &ProcessWork) -> serde_json::Value {
     if work.cancel {
         spec["cancel"] = json!(true);
     }
+    // A hub of an earlier release names only the main dataset.
+    let mut datasets = work.datasets.clone();
+    datasets.insert(work.dataset.name.clone(), work.dataset.uid.clone());
     json!({
         "apiVersion": DataProcess::INFO.api_version(), "kind": DataProcess::INFO.kind,
         "metadata": {
             "namespace": work.dataset.namespace, "name": work.name,
             "labels": { MANAGED_BY: MANAGER, FROM_HUB: "true" },
-            "annotations": { OPERATION: work.operation, VERSIONS: json!(work.versions).to_string() },
+            "annotations": {
+                OPERATION: work.operation, VERSIONS: json!(work.versions).to_string(), DATASETS: json!(datasets).to_string(),
+            },
         },
         "spec": spec,
     })
