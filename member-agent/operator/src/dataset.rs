@@ -60,6 +60,7 @@ pub(crate) const HUB_BUSY: &str = "HubBusy";
 pub(crate) const SOURCE_CLAIM_MISSING: &str = "SourceClaimMissing";
 pub(crate) const EXPORTER_NOT_READY: &str = "ExporterNotReady";
 pub(crate) const NO_RUNTIME: &str = "NoRuntime";
+const CACHE_UNAVAILABLE: &str = "CacheUnavailable";
 const FILES_UNREADABLE: &str = "FilesUnreadable";
 const CLAIM_TERMINATING: &str = "ClaimTerminating";
 const CLAIM_REFUSED: &str = "ClaimRefused";
@@ -157,6 +158,7 @@ pub(crate) fn has_cache(status: &DatasetStatus) -> bool {
         SOURCE_CLAIM_MISSING,
         EXPORTER_NOT_READY,
         FILES_UNREADABLE,
+        CACHE_UNAVAILABLE,
     ];
     status.phase == DatasetPhase::Bound || (status.root.is_some() && reasons.contains(&reason(status)))
 }
@@ -446,7 +448,13 @@ fn with_bound_claim(inputs: &Inputs<'_>) -> Readiness {
     if let Some(readiness) = state.and_then(awaited_route) {
         return readiness;
     }
-    match state.and_then(|state| state.cache_report.as_ref()?.problem.as_ref()) {
+    let report = state.and_then(|state| state.cache_report.as_ref());
+    let has_no_version = report.is_some_and(|report| report.total_files == 0 && report.nodes.is_empty());
+    match report.and_then(|report| report.problem.as_ref()) {
+        Some(problem) if has_no_version => {
+            let phase = if problem.retrying { DatasetPhase::NotBound } else { DatasetPhase::Failed };
+            Readiness::new(phase, CACHE_UNAVAILABLE, describe(problem))
+        }
         Some(problem) => Readiness::new(DatasetPhase::Bound, "CacheDegraded", describe(problem)),
         None => served(inputs),
     }
@@ -593,8 +601,14 @@ pub(crate) mod tests {
         let cache = Some(CacheWork { unreadable: "1 failed: \"a\"".into(), ..cache() });
         let partly = DatasetState { cache, ..ready.clone() };
         let unreadable = DatasetState { cache_report: Some(CacheReport::default()), ..partly.clone() };
+        let failing = |total_files| {
+            let report = CacheReport { total_files, problem: Some(problem(false)), ..CacheReport::default() };
+            DatasetState { cache_report: Some(report), ..ready.clone() }
+        };
         use DatasetPhase::{Bound, Failed, NotBound};
         for (found, expected) in [
+            (phase_and_reason(&brought, None, Ok("set"), Some(&failing(0))), (Failed, "CacheUnavailable")),
+            (phase_and_reason(&brought, None, Ok("set"), Some(&failing(3))), (Bound, "CacheDegraded")),
             (phase_and_reason(&plain, alluxio, Ok("set"), Some(&partly)), (Bound, "FilesUnreadable")),
             (phase_and_reason(&plain, alluxio, Ok("set"), Some(&unreadable)), (Failed, "FilesUnreadable")),
             (phase_and_reason(&plain, alluxio, Ok("set"), Some(&ready)), (Bound, "Served")),
