@@ -98,6 +98,14 @@ pub(crate) fn source_borrower(object: &ObjectMeta, dataset: &Dataset) -> Borrowe
     Borrower { storage, ..borrower(object, &dataset.metadata.name) }
 }
 
+/// Whether the host of a URL or of `HOST:PORT` is the name of a Kubernetes Service. Each cluster resolves such a name to
+/// a Service of its own.
+pub(crate) fn is_service_name(address: &str) -> bool {
+    let authority = address.split_once("://").map_or(address, |(_, rest)| rest);
+    let host = authority.split(['/', ':']).next().unwrap_or_default().trim_end_matches('.').to_ascii_lowercase();
+    host.strip_suffix(".cluster.local").unwrap_or(&host).ends_with(".svc")
+}
+
 /// A version that is read from a copy together with the files that were set aside for the version.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct KeptVersion {

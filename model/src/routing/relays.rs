@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use crate::display::human_bytes;
+use crate::endpoint::is_service_name;
 use crate::kinds::datamigrate::MigratePlan;
 use crate::kinds::{Cluster, ClusterStatus};
 use crate::protocol::desired::Relay;
@@ -152,14 +153,6 @@ fn hub_refusal(owner: &str, reader: &str, clusters: &BTreeMap<String, Cluster>, 
 /// The address that an agent gives to other clusters; empty if it does not listen.
 fn advertised(status: &ClusterStatus) -> &str {
     if status.public_address.is_empty() { &status.address } else { &status.public_address }
-}
-
-/// Whether the host of a URL or of `HOST:PORT` is the name of a Kubernetes Service. Each cluster resolves such a name to
-/// a Service of its own.
-pub(crate) fn is_service_name(address: &str) -> bool {
-    let authority = address.split_once("://").map_or(address, |(_, rest)| rest);
-    let host = authority.split(['/', ':']).next().unwrap_or_default().trim_end_matches('.').to_ascii_lowercase();
-    host.strip_suffix(".cluster.local").unwrap_or(&host).ends_with(".svc")
 }
 
 /// What `fluvial doctor` says about the routes of one cluster.

@@ -15,7 +15,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::copies::kept;
-use crate::endpoint::home_endpoint;
+use crate::endpoint::{home_endpoint, is_service_name};
 pub use crate::endpoint::{mount_endpoints, storage_endpoint};
 use crate::kinds::datamigrate::Ends;
 use crate::kinds::dataset::history::Version;
@@ -52,7 +52,7 @@ impl Source {
     pub fn reached_by(&self, cluster: &str) -> bool {
         let open = |e: &Endpoint| {
             let kept_elsewhere = |owner: &str| !owner.is_empty() && owner != cluster;
-            let is_service = self.cluster.is_some() && relays::is_service_name(e.server());
+            let is_service = self.cluster.is_some() && is_service_name(e.server());
             !e.uri.is_local() && !is_service && !e.secrets.values().any(|secret| kept_elsewhere(&secret.cluster))
         };
         self.cluster.as_deref() == Some(cluster) || self.endpoints.iter().all(open)
@@ -349,7 +349,7 @@ pub(crate) fn choose_around(
 
 /// Whether a Storage is at the name of a Kubernetes Service, which in another cluster would name another server.
 pub(crate) fn is_service(storage: &Storage) -> bool {
-    storage.spec.options.get("endpoint").is_some_and(|server| relays::is_service_name(server))
+    storage.spec.options.get("endpoint").is_some_and(|server| is_service_name(server))
 }
 
 /// A route on which one agent reaches both ends.

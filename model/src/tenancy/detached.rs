@@ -3,9 +3,7 @@
 //! The name of a claim, of a cluster's Secret or of a Service means something else in every cluster, also in a new
 //! cluster that has the old one's name. A sync from there would replace the dataset's copies with unrelated files.
 
-use url::{Host, Url};
-
-use crate::endpoint::{Endpoint, mount_endpoints};
+use crate::endpoint::{Endpoint, is_service_name, mount_endpoints};
 use crate::kinds::Dataset;
 use crate::registration::{self, ORIGIN};
 
@@ -34,12 +32,6 @@ pub fn refusal(dataset: &Dataset) -> Option<String> {
 fn depends_on_cluster(source: &Endpoint) -> bool {
     source.uri.is_claim()
         || source.secrets.values().any(|secret| !secret.cluster.is_empty())
-        || is_service(source.server())
-        || (!source.uri.is_object_store() && is_service(&source.uri.to_string()))
-}
-
-/// Whether a URL's host is recognizably the name of a Kubernetes Service.
-fn is_service(address: &str) -> bool {
-    let Ok(url) = Url::parse(address) else { return false };
-    matches!(url.host(), Some(Host::Domain(name)) if name.split('.').skip(2).any(|label| label == "svc"))
+        || is_service_name(source.server())
+        || (!source.uri.is_object_store() && is_service_name(&source.uri.to_string()))
 }
