@@ -7,6 +7,7 @@
 mod caches;
 mod fleet;
 mod grants;
+mod identity;
 mod placements;
 mod routes;
 
@@ -26,8 +27,10 @@ const STEPS: &[Step] = &[
     ("from-cache", caches::a_tag_returns_to_a_from_the_nodes_of_b),
     ("sync", routes::a_claim_of_a_is_synced_to_a_private_bucket_of_b),
     ("grant", grants::a_migration_waits_for_its_storage_and_one_grant),
-    // This step changes the charts' values, so it comes last.
+    ("same-name", identity::a_job_writes_only_to_the_dataset_that_it_names),
+    // These steps change the charts' values and remove a cluster, so they come last.
     ("direct", routes::an_exposed_agent_is_read_without_the_hub),
+    ("removal", identity::a_claim_of_b_does_not_replace_the_claim_of_a_removed_cluster),
 ];
 
 fn chosen_steps() -> Vec<Step> {
