@@ -60,6 +60,8 @@ pub(crate) const HUB_BUSY: &str = "HubBusy";
 pub(crate) const SOURCE_CLAIM_MISSING: &str = "SourceClaimMissing";
 pub(crate) const EXPORTER_NOT_READY: &str = "ExporterNotReady";
 pub(crate) const NO_RUNTIME: &str = "NoRuntime";
+const NO_ROUTE: &str = "NoRoute";
+const SOURCE_UNREACHABLE: &str = "SourceUnreachable";
 const CACHE_UNAVAILABLE: &str = "CacheUnavailable";
 const FILES_UNREADABLE: &str = "FilesUnreadable";
 const CLAIM_TERMINATING: &str = "ClaimTerminating";
@@ -159,6 +161,8 @@ pub(crate) fn has_cache(status: &DatasetStatus) -> bool {
         EXPORTER_NOT_READY,
         FILES_UNREADABLE,
         CACHE_UNAVAILABLE,
+        NO_ROUTE,
+        SOURCE_UNREACHABLE,
     ];
     status.phase == DatasetPhase::Bound || (status.root.is_some() && reasons.contains(&reason(status)))
 }
@@ -439,7 +443,7 @@ fn with_bound_claim(inputs: &Inputs<'_>) -> Readiness {
     }
     if let Some(cache) = state.and_then(|state| state.cache.as_ref()).filter(|cache| !cache.outdated.is_empty()) {
         let (phase, reason) = if cache.only_pinned {
-            (DatasetPhase::NotBound, "NoRoute")
+            (DatasetPhase::NotBound, NO_ROUTE)
         } else {
             (DatasetPhase::Bound, "VersionOutdated")
         };
@@ -471,7 +475,7 @@ fn awaited_route(state: &DatasetState) -> Option<Readiness> {
         Reach::Failed(why) => format!("files that are not cached cannot be read: {why}"),
     };
     let phase = if report.cached_files == 0 { DatasetPhase::NotBound } else { DatasetPhase::Bound };
-    Some(Readiness::new(phase, "SourceUnreachable", message))
+    Some(Readiness::new(phase, SOURCE_UNREACHABLE, message))
 }
 
 /// The readiness of a Dataset whose cache and claim work.

@@ -69,8 +69,22 @@ impl<'a> ClaimFinder<'a> {
 
     fn states(&self, cache: &CacheWork) -> ClaimStates {
         let pinned = cache.versions.iter().flat_map(|version| &version.references);
-        let pinned = pinned.map(|version| (version.clone(), self.find(cache, Some(version)).err()));
-        pinned.chain([(String::new(), self.find(cache, None).err())]).collect()
+        let pinned = pinned.map(|version| (version.clone(), self.problem(cache, Some(version))));
+        pinned.chain([(String::new(), self.problem(cache, None))]).collect()
+    }
+
+    /// Why pods cannot use a claim. Its Dataset may know a reason even if it is bound, such as an engine that is down.
+    fn problem(&self, cache: &CacheWork, version: Option<&str>) -> Option<Problem> {
+        let claim = match self.find(cache, version) {
+            Ok(claim) => claim,
+            Err(problem) => return Some(problem),
+        };
+        let object = self.context.datasets.get(&reference(&self.context.kind, &cache.dataset.namespace, &claim))?;
+        // With a bound claim, `Failed` is about the last scan, or about the cache, which reports its own failures.
+        if matches!(object.data["status"]["phase"].as_str(), Some("Bound" | "Failed")) {
+            return None;
+        }
+        read(&object).ok().as_ref().map(from_status)
     }
 
     /// The name of the bound claim that shows a cache's dataset, or one of its pinned versions.
