@@ -19,6 +19,7 @@ mod key_ranges;
 pub mod limited;
 pub mod local;
 pub mod objects;
+pub mod owners;
 pub mod readonly;
 pub mod relay;
 mod selector;
@@ -43,8 +44,10 @@ use tokio::sync::mpsc;
 
 pub use self::attributes::Attributes;
 pub use self::download::Download;
-pub use self::types::{Detail, Found, PartLimits, Tag, TargetState, Written, check_link, is_md5_tag, written_mode};
-pub(crate) use self::types::{PROBE, if_present};
+pub use self::types::{
+    Detail, Found, PartLimits, RESERVED_NAME, Tag, TargetState, Written, check_link, is_md5_tag, written_mode,
+};
+pub(crate) use self::types::{PROBE, if_present, owners_table};
 use crate::TransferError;
 use crate::access::location::Access;
 
@@ -135,6 +138,9 @@ pub trait Reader: Send + Sync + 'static {
 
     /// The calls that only object stores support; `None` for other backends.
     fn as_bucket(&self) -> Option<&dyn bucket::Bucket>;
+
+    /// The calls for numeric owners; `None` if entries have none here.
+    fn as_owners(&self) -> Option<&dyn owners::Owners>;
 }
 
 /// A file tree that can also be written.

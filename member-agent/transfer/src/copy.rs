@@ -30,6 +30,7 @@ mod listings;
 mod live_tables;
 mod nodes;
 mod obstacles;
+mod owners;
 mod parts;
 mod pass;
 mod plan;

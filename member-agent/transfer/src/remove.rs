@@ -4,7 +4,7 @@ use fluvial_base::manifest::{RelativePath, Root};
 use fluvial_base::transfer::MirrorRules;
 
 use crate::TransferError;
-use crate::backend::Detail;
+use crate::backend::{Detail, owners_table};
 use crate::copy::{CopyContext, CopyJob, Mode, copy, forget};
 use crate::gate::Permit;
 
@@ -34,6 +34,10 @@ pub async fn remove_mirror(
     let (journal, mode) = (ctx.journal.clone(), Mode::Mirror { previous, rules: MirrorRules::unlimited() });
     let report = copy(CopyJob { mode, ..CopyJob::new(job, Vec::new(), location.clone()) }, ctx).await?;
     let target = location.open_in_place()?;
+    // Look first, because removing a missing object leaves a delete marker in a bucket with versions.
+    if target.verify_detail() == Detail::Tags && target.stat(&owners_table()).await.is_ok() {
+        target.remove(&owners_table()).await?;
+    }
     if report.foreign.is_empty() && target.verify_detail() == Detail::Tags {
         // Remove the marker object of the top directory, if there is one. A real top directory stays, because it may be
         // the user's.

@@ -55,7 +55,8 @@ pub struct Attributes {
 
 impl Attributes {
     /// The message with which a backend that has directories reports that it drops these attributes.
-    pub(super) fn dropped_by_folders(&self) -> Option<String> {
+    #[must_use]
+    pub fn dropped_by_folders(&self) -> Option<String> {
         (*self != Self::default()).then(|| "only object stores keep content headers, user metadata and tags".to_owned())
     }
 

@@ -20,6 +20,7 @@ use super::Reader;
 use super::attributes::Attributes;
 use super::bucket::Bucket;
 use super::download::Download;
+use super::owners::Owners;
 use super::relay::Relay;
 pub use super::types::Rate;
 use super::types::{Detail, Found, Tag};
@@ -194,6 +195,10 @@ impl Reader for Limited {
 
     async fn open_local(&self, _: &RelativePath) -> Result<Option<(std::fs::File, File)>, TransferError> {
         Ok(None)
+    }
+
+    fn as_owners(&self) -> Option<&dyn Owners> {
+        self.backend.as_owners()
     }
 
     fn as_relay(&self) -> Option<&dyn Relay> {

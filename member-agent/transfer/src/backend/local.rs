@@ -8,6 +8,7 @@ mod acl;
 mod directory;
 mod files;
 pub(super) mod in_place;
+mod ownership;
 mod threads;
 mod walk;
 mod write;
@@ -34,6 +35,7 @@ pub(crate) use self::walk::EXACT;
 use super::attributes::Attributes;
 use super::bucket::Bucket;
 use super::calls::Calls;
+use super::owners::{OwnerChange, Owners, Ownership, SetOwners};
 use super::relay::Relay;
 use super::selector::Selector;
 use super::skipped::SkipLog;
@@ -228,6 +230,40 @@ impl LocalBackend {
 }
 
 #[async_trait]
+impl Owners for LocalBackend {
+    async fn owners(&self, paths: &[RelativePath]) -> Result<Vec<Option<Ownership>>, TransferError> {
+        let inner = self.inner.clone();
+        let paths = paths.to_vec();
+        let read = move |path: &RelativePath| {
+            ownership::read(&inner, path).map_err(|error| inner.failed("stat", path.as_str(), error))
+        };
+        blocking(move || paths.iter().map(read).collect()).await
+    }
+
+    fn as_writable(&self) -> Option<&dyn SetOwners> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl SetOwners for LocalBackend {
+    async fn set_owners(&self, changes: &[OwnerChange]) -> Result<Vec<Option<Tag>>, TransferError> {
+        let inner = self.inner.clone();
+        let changes = changes.to_vec();
+        let under_way = inner.calls.begin();
+        let set = move |change: &OwnerChange| {
+            inner.check_replaceable(&change.path)?;
+            ownership::set(&inner.root, change).map_err(|error| inner.failed("set owner", change.path.as_str(), error))
+        };
+        blocking(move || {
+            let _under_way = under_way;
+            changes.iter().map(set).collect()
+        })
+        .await
+    }
+}
+
+#[async_trait]
 impl Reader for LocalBackend {
     fn name(&self) -> &str {
         &self.inner.name
@@ -331,6 +367,10 @@ impl Reader for LocalBackend {
 
     async fn remote_digest(&self, _: &RelativePath, _: &Tag, _: u64) -> Result<Option<Digest>, TransferError> {
         Ok(None)
+    }
+
+    fn as_owners(&self) -> Option<&dyn Owners> {
+        Some(self)
     }
 
     fn as_relay(&self) -> Option<&dyn Relay> {

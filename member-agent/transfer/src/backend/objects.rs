@@ -47,11 +47,13 @@ use self::service::Service;
 use self::types::{Object, SYMLINK, Wanted};
 use super::attributes::Attributes;
 use super::bucket::Bucket;
+use super::owners::Owners;
 use super::relay::Relay;
 use super::selector::Selector;
 use super::skipped::SkipLog;
 use super::types::{
-    Detail, Found, PartLimits, RESERVED_NAME, Tag, TargetState, Written, check_link, if_possible, is_probe, listed_file,
+    Detail, Found, PartLimits, RESERVED_NAME, Tag, TargetState, Written, check_link, if_possible, is_hidden,
+    listed_file,
 };
 use super::{Download, Reader, StorageBackend};
 use crate::TransferError;
@@ -317,6 +319,10 @@ impl Reader for Objects {
         Ok(None)
     }
 
+    fn as_owners(&self) -> Option<&dyn Owners> {
+        None
+    }
+
     fn as_relay(&self) -> Option<&dyn Relay> {
         None
     }
@@ -338,7 +344,7 @@ impl StorageBackend for Objects {
     }
 
     fn refuses_name(&self, path: &RelativePath) -> Option<String> {
-        (self.dialect.refuses)(&self.key(path)).or(is_probe(path.as_str()).then_some(RESERVED_NAME)).map(str::to_owned)
+        (self.dialect.refuses)(&self.key(path)).or(is_hidden(path.as_str()).then_some(RESERVED_NAME)).map(str::to_owned)
     }
 
     fn part_limits(&self) -> PartLimits {

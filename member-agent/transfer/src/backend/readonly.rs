@@ -13,6 +13,7 @@ use super::Reader;
 use super::attributes::Attributes;
 use super::bucket::Bucket;
 use super::download::Download;
+use super::owners::Owners;
 use super::relay::Relay;
 use super::types::{Detail, Found, Tag};
 use crate::TransferError;
@@ -32,6 +33,10 @@ pub trait Source: Send + Sync + 'static {
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError>;
     /// [`Reader::as_relay`].
     fn as_relay(&self) -> Option<&dyn Relay> {
+        None
+    }
+    /// [`Reader::as_owners`].
+    fn as_owners(&self) -> Option<&dyn Owners> {
         None
     }
     /// [`Reader::as_any`].
@@ -104,6 +109,10 @@ pub struct ReadOnly<S>(pub S);
 impl<S: Source> Reader for ReadOnly<S> {
     fn name(&self) -> &str {
         self.0.name()
+    }
+
+    fn as_owners(&self) -> Option<&dyn Owners> {
+        self.0.as_owners()
     }
 
     fn as_relay(&self) -> Option<&dyn Relay> {

@@ -41,6 +41,7 @@ use super::attributes::Attributes;
 use super::bucket::Bucket;
 use super::calls::Calls;
 use super::local::{is_temporary, temporary_name};
+use super::owners::Owners;
 use super::relay::Relay;
 use super::selector::Selector;
 use super::temporaries::Temporaries;
@@ -302,6 +303,10 @@ impl Reader for Sftp {
 
     async fn open_local(&self, _: &RelativePath) -> Result<Option<(std::fs::File, File)>, TransferError> {
         Ok(None)
+    }
+
+    fn as_owners(&self) -> Option<&dyn Owners> {
+        None
     }
 
     fn as_relay(&self) -> Option<&dyn Relay> {

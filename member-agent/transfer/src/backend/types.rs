@@ -105,7 +105,7 @@ pub(super) const fn listed_file(size: u64, uploaded_ns: i64) -> Entry {
     Entry::File(File { size, mtime_ns: uploaded_ns - uploaded_ns % 1_000_000_000, mode: DEFAULT_MODE, digest: None })
 }
 
-/// The mode that a file gets in a directory. Its owner is not kept, so neither are setuid and setgid.
+/// The mode that a file gets in a directory. Setuid and setgid come only together with its owner.
 #[must_use]
 pub const fn written_mode(mode: u32) -> u32 {
     mode & !0o6000
@@ -126,11 +126,18 @@ pub(super) fn is_hex(text: &str, digits: usize) -> bool {
 /// The prefix of a probe's name, which is followed by a random number.
 pub(crate) const PROBE: &str = ".fluvial-probe-";
 /// The reason for refusing to write a name that listings would leave out.
-pub(super) const RESERVED_NAME: &str = "Fluvial uses this name for its temporary files";
+pub const RESERVED_NAME: &str = "Fluvial uses this name for its temporary files";
 
-/// Whether a key is that of a probe object.
-pub(super) fn is_probe(key: &str) -> bool {
-    key.rsplit_once(PROBE).is_some_and(|(_, id)| is_hex(id, 16))
+const OWNERS_TABLE: &str = ".fluvial-owners";
+
+/// The object in which a copy keeps the owners of its entries.
+pub(crate) fn owners_table() -> RelativePath {
+    RelativePath::parse(OWNERS_TABLE).expect("the constant is a valid name")
+}
+
+/// Whether a key is that of a probe or of a table of owners, which listings leave out.
+pub(super) fn is_hidden(key: &str) -> bool {
+    key.rsplit('/').next() == Some(OWNERS_TABLE) || key.rsplit_once(PROBE).is_some_and(|(_, id)| is_hex(id, 16))
 }
 
 /// Turns "not found" into `None`.

@@ -20,7 +20,7 @@ use crate::records::listing::Listed;
 use crate::records::table_formats::{ICEBERG, Role, is_temporary};
 
 pub(super) const STAYS: &str = "Fluvial did not write it, and readers of its table or marked directory see it";
-pub(super) const REMOVED: &str = "Fluvial did not write it, and the source's table or marked directory lacks it";
+pub(super) const REMOVED: &str = "Fluvial did not write it, and the source lacks it";
 const COMMIT: &str = "Fluvial did not write this commit, so nothing is written to its table";
 const WITHHELD: &str = "withheld, because its table has a commit that Fluvial did not write";
 
@@ -35,6 +35,8 @@ pub(super) enum Fate {
 pub(super) struct ForeignInTables<'a> {
     shared: &'a Shared,
     rules: MirrorRules,
+    /// Whether foreign entries are removed outside tables too.
+    clears_volume: bool,
     tables: &'a Tables,
     /// The sources that have include or exclude patterns. A file that the patterns leave out may exist at the source
     /// although it is not listed.
@@ -56,7 +58,9 @@ impl<'a> ForeignInTables<'a> {
             }
         }
         let (rules, is_relocated, commits) = (rules.unwrap_or_default(), HashMap::new(), BTreeMap::new());
-        Ok(Self { shared, rules, tables, filters, is_relocated, commits })
+        let clears_volume =
+            shared.job.is_volume && rules.delete_foreign && (rules.allow_empty || shared.listing.sums()?.files > 0);
+        Ok(Self { shared, rules, clears_volume, tables, filters, is_relocated, commits })
     }
 
     fn is_left_out(&self, there: &Listed) -> bool {
@@ -91,21 +95,30 @@ impl<'a> ForeignInTables<'a> {
         Ok(found)
     }
 
+    fn remove(&self, there: &Listed, changes: &mut Changes) -> Result<Fate, TransferError> {
+        let is_file = !there.entry.is_directory();
+        self.shared.steps.remove(there, None, false)?;
+        self.shared.steps.set_owner(&there.path, Owner::Other)?;
+        changes.removed_foreign += u64::from(is_file);
+        if is_file && self.shared.job.dry_run {
+            self.shared.report(&there.path, FileReason::Removed, REMOVED)?;
+        }
+        Ok(Fate::Removed)
+    }
+
     /// Counts an entry, or plans its removal.
     pub(super) fn add(&mut self, there: &Listed, changes: &mut Changes) -> Result<Fate, TransferError> {
-        let (shared, path, is_file) = (self.shared, &there.path, !there.entry.is_directory());
+        let path = &there.path;
+        let is_file = !there.entry.is_directory();
+        if self.clears_volume {
+            return self.remove(there, changes);
+        }
         let Some(table) = self.tables.around(path).next().cloned() else { return Ok(Fate::OutsideTables) };
         if self.is_left_out(there) {
             return Ok(Fate::OutsideTables);
         }
         if self.rules.delete_foreign {
-            shared.steps.remove(there, None, false)?;
-            shared.steps.set_owner(path, Owner::Other)?;
-            changes.removed_foreign += u64::from(is_file);
-            if is_file && shared.job.dry_run {
-                shared.report(path, FileReason::Removed, REMOVED)?;
-            }
-            return Ok(Fate::Removed);
+            return self.remove(there, changes);
         }
         if is_temporary(&path.as_str()[table.as_str().len()..]) || self.is_relocated(&table)? {
             return Ok(Fate::OutsideTables);

@@ -101,6 +101,10 @@ pub struct CopyJob {
     pub rereads_source: bool,
     /// Lets the store copy a mirror's files server-side wherever it can verify the result. Those files get no digests.
     pub server_side: bool,
+    /// A mirror's entries get the numeric owners of the sources', and its directories and links get their times.
+    pub keeps_owners: bool,
+    /// The target is a volume, in which [`MirrorRules::delete_foreign`] applies everywhere and not only in tables.
+    pub is_volume: bool,
     /// Names successive copies of one dataset in one store. Files that have not changed since the last complete copy of the
     /// series are copied from it inside the store, not read from the sources.
     pub series: Option<String>,
@@ -141,6 +145,8 @@ impl CopyJob {
             verify: Verify::default(),
             rereads_source: false,
             server_side: false,
+            keeps_owners: false,
+            is_volume: false,
             series: None,
             mode: Mode::Create,
             reports_failures: false,
@@ -187,6 +193,9 @@ impl CopyJob {
         }
         if self.sources.is_empty() && !self.mode.is_in_place() {
             return bad("a job needs a source".to_owned());
+        }
+        if self.keeps_owners && (self.mode.rules().is_none() || self.sources.is_empty()) {
+            return bad("only a mirror that has sources can keep owners".to_owned());
         }
         if !(1..=MAX_STREAMS).contains(&self.streams) {
             return bad(format!("streams is {}; it must be 1 to {MAX_STREAMS}", self.streams));

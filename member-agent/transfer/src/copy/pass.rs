@@ -25,8 +25,8 @@ use super::steps::Steps;
 use super::tables::Tables;
 use super::top_modes::TopModes;
 use super::{
-    archived, directories, ends, foreign, foreign_in_tables, last_pass, live_tables, obstacles, plan, removal, vacuum,
-    verify,
+    archived, directories, ends, foreign, foreign_in_tables, last_pass, live_tables, obstacles, owners, plan, removal,
+    vacuum, verify,
 };
 use crate::backend::local::blocking;
 use crate::backend::{Detail, StorageBackend};
@@ -148,6 +148,9 @@ fn previous(job: &CopyJob, journal: &Journal) -> Result<Option<Previous>, Transf
 
 async fn plan_and_apply(shared: &Arc<Shared>, gate: &Gate) -> Result<CopyReport, TransferError> {
     let job = &shared.job;
+    if job.keeps_owners {
+        Box::pin(owners::collect(shared)).await?;
+    }
     let (mut planned, traffic) = shared.blocking(plan::plan).await?;
     planned.replaced_foreign += Box::pin(foreign::find_changed(shared)).await?;
     Box::pin(vacuum::excuse(shared, &mut planned)).await?;
@@ -259,6 +262,7 @@ fn intent(shared: &Shared, stopped_by: Option<Limit>) -> Result<Intent, Transfer
     let Shared { job, steps, .. } = shared;
     // A first pass is never idle, because it claims the target for the dataset even if the source is empty.
     let is_idle = !matches!(job.mode, Mode::Mirror { previous: None, .. })
+        && !job.keeps_owners
         && steps.writes.page(None)?.is_empty()
         && steps.removals(true, None)?.is_empty()
         && steps.removals(false, None)?.is_empty();
@@ -435,6 +439,9 @@ async fn commit(shared: &Arc<Shared>, report: &CopyReport) -> Result<(), Transfe
     if job.mode.is_in_place() {
         target.remove_leftovers().await?;
         directories::restrict(shared).await?;
+        if job.keeps_owners {
+            Box::pin(owners::apply(shared)).await?;
+        }
         journal.start(&job.id, &job.target.redacted(), Some(report.root))?;
         journal.forget_replaced(&job.id)?;
         return shared.blocking(|shared| shared.journal.finish(&shared.job.id, Some(&shared.job.id))).await;

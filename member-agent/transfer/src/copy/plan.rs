@@ -19,6 +19,8 @@ use crate::records::listing::scope::Scope;
 use crate::records::listing::{Listed, PAGE, Rows, tag_in};
 
 const FOREIGN: &str = "Fluvial did not put it at the target, so it stays";
+/// The directory that `fsck` keeps at the top of a volume. It is neither removed nor reported.
+const LOST_AND_FOUND: &str = "lost+found";
 const OBSTRUCTED: &str = "the target has somebody else's file or directory in its place";
 
 /// Fills [`Shared::steps`] and returns their sums.
@@ -138,7 +140,7 @@ impl Planner<'_> {
                 None => {}
             }
             // An entry that the source could not list may still exist there, so it is not removed.
-            if unknown.is_some() {
+            if unknown.is_some() || (job.is_volume && path.components().next() == Some(LOST_AND_FOUND)) {
                 continue;
             }
             let done = journal.done_file(&job.id, path)?;
@@ -169,7 +171,7 @@ impl Planner<'_> {
         for skipped in shared.at_target.reported_as(FileReason::Unsupported, PAGE as u32)? {
             let row =
                 RelativePath::parse(&skipped.path).ok().map(|path| shared.listing.get(&path)).transpose()?.flatten();
-            if row.is_none() && job.mode.is_in_place() {
+            if row.is_none() && job.mode.is_in_place() && !(job.is_volume && skipped.path == LOST_AND_FOUND) {
                 shared.listing.report(&ReportedFile::new(skipped.path, FileReason::Foreign, FOREIGN))?;
             }
         }

@@ -18,7 +18,7 @@ use tokio::sync::{Mutex, mpsc};
 use super::area::{Wanted, file_at, is_gone, name_of};
 use crate::backend::local::blocking;
 use crate::backend::readonly::Source;
-use crate::backend::{Attributes, Detail, Found, Reader, Tag};
+use crate::backend::{Attributes, Detail, Found, Reader, Tag, owners_table};
 use crate::hashing::digest;
 use crate::{BlockStore, TransferError};
 
@@ -107,6 +107,11 @@ impl KeptVersion {
     /// The version behind a backend, if it is one.
     pub(crate) fn behind(backend: &dyn Reader) -> Option<&Self> {
         backend.as_any()?.downcast_ref()
+    }
+
+    /// Whether a path names the copy's table of owners, which belongs to no version.
+    fn is_owners_table(&self, path: &RelativePath) -> bool {
+        !self.copy.capabilities().has_directories() && *path == owners_table()
     }
 
     pub(crate) fn copy(&self) -> &dyn Reader {
@@ -260,6 +265,9 @@ impl Source for KeptVersion {
     }
 
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {
+        if self.is_owners_table(path) {
+            return self.copy.stat(path).await;
+        }
         Ok(listed(path.clone(), &self.entry(path).await?))
     }
 
@@ -287,10 +295,13 @@ impl Source for KeptVersion {
     async fn read(
         &self,
         path: &RelativePath,
-        _: Option<&Tag>,
+        tag: Option<&Tag>,
         offset: u64,
         length: u64,
     ) -> Result<Bytes, TransferError> {
+        if self.is_owners_table(path) {
+            return self.copy.read(path, tag, offset, length).await;
+        }
         let file = self.file(path).await?;
         match length.min(file.size.saturating_sub(offset)) {
             0 => Ok(Bytes::new()),

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use fluvial_base::file_report::ReportedFile;
 use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
 use fluvial_transfer::backend::bucket::Bucket;
+use fluvial_transfer::backend::owners::Owners;
 use fluvial_transfer::backend::relay::Relay;
 use fluvial_transfer::backend::{
     Attributes, Capabilities, Detail, Download, Found, PartLimits, Reader, StorageBackend, Tag, TargetState, Written,
@@ -121,6 +122,9 @@ impl Reader for Hooked {
     }
     fn as_any(&self) -> Option<&dyn Any> {
         None
+    }
+    fn as_owners(&self) -> Option<&dyn Owners> {
+        self.reader.as_owners()
     }
     fn as_relay(&self) -> Option<&dyn Relay> {
         self.reader.as_relay()

@@ -5,6 +5,7 @@
 
 use std::fs::{self, File as FsFile, Metadata, Permissions};
 use std::io::{self, ErrorKind};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
@@ -27,6 +28,12 @@ static MODES: Mutex<()> = Mutex::new(());
 
 /// An open directory of a tree.
 pub(super) struct Directory(FsFile);
+
+impl AsFd for Directory {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
+    }
+}
 
 /// Turns "there is no such entry in the tree" into `None`. What lies behind a symlink is not in the tree.
 pub(super) fn if_inside<T>(result: io::Result<T>) -> io::Result<Option<T>> {

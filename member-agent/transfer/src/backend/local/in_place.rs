@@ -31,6 +31,7 @@ use crate::access::location::Access;
 use crate::backend::attributes::Attributes;
 use crate::backend::bucket::Bucket;
 use crate::backend::calls::Calls;
+use crate::backend::owners::Owners;
 use crate::backend::relay::Relay;
 use crate::backend::temporaries::Temporaries;
 use crate::backend::types::{Detail, Found, PartLimits, Tag, TargetState, Written};
@@ -247,6 +248,10 @@ impl Reader for InPlace {
 
     async fn remote_digest(&self, _: &RelativePath, _: &Tag, _: u64) -> Result<Option<Digest>, TransferError> {
         Ok(None)
+    }
+
+    fn as_owners(&self) -> Option<&dyn Owners> {
+        self.tree.as_owners()
     }
 
     fn as_relay(&self) -> Option<&dyn Relay> {

@@ -18,7 +18,7 @@ use crate::TransferError;
 use crate::backend::Reader as _;
 use crate::backend::http::{DOT_SEGMENT, has_dot_segment};
 use crate::backend::key_ranges::{self, KeyRange, QUEUED_PAGES, forward};
-use crate::backend::types::{DEFAULT_MODE, Detail, Found, Tag, if_present, is_probe, listed_file};
+use crate::backend::types::{DEFAULT_MODE, Detail, Found, Tag, if_present, is_hidden, listed_file};
 
 /// The page size for finding out whether there is any object.
 const SHORT_PAGE: usize = 16;
@@ -58,7 +58,7 @@ impl Objects {
     pub(super) async fn is_empty(&self) -> Result<bool, TransferError> {
         let mut cursor = Some(String::new());
         while let Some(page) = self.next_page(&mut cursor, SHORT_PAGE).await? {
-            if page.iter().any(|object| !is_probe(&object.key)) {
+            if page.iter().any(|object| !is_hidden(&object.key)) {
                 return Ok(false);
             }
         }
@@ -124,7 +124,7 @@ impl Objects {
         let any = AtomicBool::new(false);
         let entry_of = |object: Object| {
             if !any.load(Ordering::Relaxed) {
-                any.store(!is_probe(&object.key), Ordering::Relaxed);
+                any.store(!is_hidden(&object.key), Ordering::Relaxed);
             }
             self.listed(object, wanted)
         };
@@ -154,7 +154,7 @@ impl Objects {
         let has_modes = self.dialect.has_directory_modes;
         let name = if has_modes { below.strip_suffix('/').unwrap_or(below) } else { below.trim_end_matches('/') };
         let is_root = if has_modes { below.is_empty() } else { name.is_empty() };
-        if is_root || is_probe(below) || self.selector.skips_key(below) {
+        if is_root || is_hidden(below) || self.selector.skips_key(below) {
             return Ok(None);
         }
         let path = RelativePath::parse(name).map_err(|error| error.to_string());

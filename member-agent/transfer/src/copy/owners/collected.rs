@@ -1,0 +1,40 @@
+//! The owners that a pass has read at its sources. They are on disk, in the database of the sources' listing.
+
+use fluvial_base::manifest::RelativePath;
+use rusqlite::{OptionalExtension as _, params};
+
+use crate::TransferError;
+use crate::backend::owners::Ownership;
+use crate::records::listing::Listing;
+
+pub(super) fn create(listing: &Listing) -> Result<(), TransferError> {
+    let create = "CREATE TABLE owners (path TEXT PRIMARY KEY, uid, gid, mode, mtime, size) WITHOUT ROWID";
+    listing.with("record owners", |connection| connection.execute_batch(create))
+}
+
+pub(super) fn put(listing: &Listing, rows: &[(RelativePath, Ownership)]) -> Result<(), TransferError> {
+    listing.with("record owners", |connection| {
+        let transaction = connection.transaction()?;
+        for (path, Ownership { uid, gid, mode, mtime_ns, size }) in rows {
+            let mut insert = transaction.prepare_cached("INSERT OR REPLACE INTO owners VALUES (?, ?, ?, ?, ?, ?)")?;
+            insert.execute(params![path.as_str(), uid, gid, mode, mtime_ns, size.cast_signed()])?;
+        }
+        transaction.commit()
+    })
+}
+
+pub(super) fn get(listing: &Listing, path: &RelativePath) -> Result<Option<Ownership>, TransferError> {
+    listing.with("read owners", |connection| {
+        let mut select = connection.prepare_cached("SELECT uid, gid, mode, mtime, size FROM owners WHERE path = ?")?;
+        let found = select.query_row([path.as_str()], |row| {
+            Ok(Ownership {
+                uid: row.get("uid")?,
+                gid: row.get("gid")?,
+                mode: row.get("mode")?,
+                mtime_ns: row.get("mtime")?,
+                size: row.get::<_, i64>("size")?.cast_unsigned(),
+            })
+        });
+        found.optional()
+    })
+}
