@@ -19,7 +19,7 @@ async fn a_claim_is_filtered_by_its_exporter_and_followed_links_stay_inside_it()
     fs::write(at("other"), "private").unwrap();
     symlink("../blob", at("claim/snapshot/model")).unwrap();
     symlink("../../other", at("claim/snapshot/out")).unwrap();
-    let claims = Claims { folder: at(""), given: ["claim/snapshot".to_owned()].into() };
+    let claims = Claims { folder: at(""), given: ["claim/snapshot".to_owned()].into(), is_writable: false };
     let relays = Relays::new(1, StaticExports::Claims(claims));
     let list = async |exclude: &str| {
         let filter = json!({ "exclude": [exclude], "follow_links": true });

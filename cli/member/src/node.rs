@@ -135,7 +135,7 @@ pub enum Command {
         #[arg(long)]
         data_dir: PathBuf,
     },
-    /// Export this pod's PersistentVolumeClaims read-only to the cluster's nodes, until SIGTERM.
+    /// Export this pod's PersistentVolumeClaims to the cluster's nodes, until SIGTERM.
     Claims {
         /// The directory that has one subdirectory per claim.
         #[arg(long, value_name = "DIR")]
@@ -143,6 +143,9 @@ pub enum Command {
         /// A claim or directory to export.
         #[arg(long, value_name = "CLAIM[/DIR]", required = true)]
         give: Vec<String>,
+        /// Let the cluster's agent write to the only exported directory.
+        #[arg(long)]
+        writable: bool,
         /// A directory with the pod's token and the details of the cluster's agent.
         #[arg(long, value_name = "DIR")]
         pod_identity: PathBuf,
@@ -322,13 +325,16 @@ async fn dispatch(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
         Command::Download { claim, into, paths, pod_identity: given, data_dir } => {
             run_download(PodConfig { given, data_dir, joins: Joins::Reader { claim } }, &into, &paths).await
         }
-        Command::Claims { folder, give, pod_identity: given, data_dir, listen, advertise } => {
+        Command::Claims { folder, give, writable, pod_identity: given, data_dir, listen, advertise } => {
+            if writable && give.len() > 1 {
+                bail!("--writable takes one --give, not {}", give.len());
+            }
             let pod = PodConfig { given, data_dir: data_dir.clone(), joins: Joins::Claims };
             if !joins(&pod, shutdown_signal()?).await? {
                 return Ok(());
             }
             let (listen, advertise) = (Some(listen), Some(advertise));
-            let claims = Some(Claims { folder, given: give.into_iter().collect() });
+            let claims = Some(Claims { folder, given: give.into_iter().collect(), is_writable: writable });
             let gives = AgentConfig { claims, pod: Some(pod), without_cache: true, ..AgentConfig::default() };
             serve(AgentConfig { data_dir, listen, advertise, ..gives }).await
         }

@@ -109,7 +109,7 @@ rules:
   - apiGroups: [authentication.k8s.io]
     resources: [tokenreviews]
     verbs: [create]
-  # Exporter pods for `pvc://` sources, which a policy below restricts.
+  # Exporter pods for `pvc://` sources and targets, which a policy below restricts.
   - apiGroups: [apps]
     resources: [deployments]
     verbs: [create, patch, delete]
@@ -244,7 +244,7 @@ roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: fluvial-member
 subjects:
   - { kind: ServiceAccount, name: fluvial-member, namespace: {{ .Release.Namespace | quote }} }
 ---
-# Restricts the agent's Deployments in other namespaces to one unprivileged program that reads claims and has no
+# Restricts the agent's Deployments in other namespaces to one unprivileged program that mounts claims and has no
 # Secrets. The agent cannot change this policy. After `fluvial member join` it is deleted with the agent's role;
 # otherwise by `helm uninstall`, or by you.
 apiVersion: admissionregistration.k8s.io/v1
@@ -268,6 +268,16 @@ spec:
         || object.spec != oldObject.spec || object.metadata.labels != oldObject.metadata.labels
   variables:
     - { name: pod, expression: object.spec.template.spec }
+    - name: receives
+      expression: '"fluvial.io/receiver" in object.spec.template.metadata.labels'
+    - name: keepsOwners
+      expression: >-
+        has(namespaceObject.metadata.annotations) && "fluvial.io/keep-owners" in namespaceObject.metadata.annotations
+        && namespaceObject.metadata.annotations["fluvial.io/keep-owners"] == "true"
+    # What root needs to read the files of all users, to write them, and to set their owners.
+    - name: capabilities
+      expression: >-
+        ["DAC_OVERRIDE"] + (variables.receives ? ["FOWNER", "FSETID"] : []) + (variables.receives && variables.keepsOwners ? ["CHOWN"] : [])
   validations:
     - message: the agent changes no Deployment but its own
       expression: >-
@@ -277,7 +287,7 @@ spec:
         request.operation == "DELETE" || !has(variables.pod.initContainers) && variables.pod.containers.all(c, c.image == {{ include "fluvial.image" . | quote }}
         && has(c.securityContext) && has(c.securityContext.allowPrivilegeEscalation) && !c.securityContext.allowPrivilegeEscalation
         && has(c.securityContext.capabilities) && has(c.securityContext.capabilities.drop) && "ALL" in c.securityContext.capabilities.drop
-        && !has(c.securityContext.capabilities.add))
+        && (!has(c.securityContext.capabilities.add) || c.securityContext.capabilities.add.all(a, a in variables.capabilities)))
     - message: the pods of the agent may not access their host or the API server
       expression: >-
         request.operation == "DELETE" || !(has(variables.pod.hostNetwork) && variables.pod.hostNetwork)
@@ -288,7 +298,7 @@ spec:
         request.operation == "DELETE" || variables.pod.containers.all(c, !has(c.envFrom)
         && (!has(c.env) || c.env.all(e, !has(e.valueFrom) || has(e.valueFrom.fieldRef))))
         && variables.pod.volumes.all(v, has(v.emptyDir)
-        || has(v.persistentVolumeClaim) && has(v.persistentVolumeClaim.readOnly) && v.persistentVolumeClaim.readOnly
+        || has(v.persistentVolumeClaim) && (variables.receives || has(v.persistentVolumeClaim.readOnly) && v.persistentVolumeClaim.readOnly)
         || has(v.projected) && v.projected.sources.all(s, has(s.downwardAPI)
         || has(s.serviceAccountToken) && has(s.serviceAccountToken.audience) && s.serviceAccountToken.audience == "fluvial.io"))
 ---

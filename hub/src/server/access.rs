@@ -75,6 +75,8 @@ const RULES: &[(&str, Rule)] = &[
     ("/fluvial.v1.RelayService/Read", Rule::Nobody),
     ("/fluvial.v1.RelayService/ReadBatch", Rule::Nobody),
     ("/fluvial.v1.RelayService/Cut", Rule::Nobody),
+    ("/fluvial.v1.RelayService/GetOwners", Rule::Nobody),
+    ("/fluvial.v1.RelayService/Write", Rule::Nobody),
     ("/fluvial.v1.ShareService/ReadShared", Rule::Nobody),
     ("/fluvial.v1.CopyService/TakePart", Rule::Nobody),
 ];

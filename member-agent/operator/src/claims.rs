@@ -1,7 +1,13 @@
-//! ⑤ PVC exporters: pods that serve a Dataset's `pvc://CLAIM/DIR` sources to the cluster's nodes.
+//! ⑤ PVC exporters: pods that serve a Dataset's `pvc://CLAIM/DIR` sources to the cluster's nodes, or that are the
+//! [`receiver`] of a sync.
 //!
-//! Only pods in a claim's namespace can mount it, so an unprivileged Deployment there runs `fluvial node claims`. The
-//! Dataset owns the Deployment.
+//! Only pods in a claim's namespace can mount it, so a [`deployment`] there runs `fluvial node claims`.
+//!
+//! Invariant: an exporter keeps no claim from another pod, or from being deleted, for more than a few seconds
+//! ([`claim_sharing`]).
+
+mod deployment;
+pub mod receiver;
 
 use std::collections::BTreeSet;
 use std::sync::PoisonError;
@@ -9,32 +15,18 @@ use std::sync::PoisonError;
 use fluvial_model::kinds::{Dataset, Mount};
 use fluvial_model::resource::Resource as _;
 use fluvial_model::uri::Uri;
-use jiff::SignedDuration;
 use k8s_openapi::api::apps::v1::Deployment;
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
-use kube::ResourceExt as _;
-use kube::api::{Api, DynamicObject, ListParams, Patch};
+use kube::api::{Api, DynamicObject};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::chart_settings::ChartSettings;
-use crate::context::{Context, REREGISTER_INTERVAL, apply_params, delete, now, read};
-use crate::dataset::{EXPORTER_NOT_READY, MANAGED_BY, MANAGER, Obstacle, SOURCE_CLAIM_MISSING, is_from_hub};
+pub(crate) use self::deployment::exporter_name;
+use self::deployment::{Exporter, Rights};
+use crate::claim_sharing::{self, ClaimUsers};
+use crate::context::{Context, REREGISTER_INTERVAL, RETRY, delete, read};
+use crate::dataset::{EXPORTER_NOT_READY, Obstacle, SOURCE_CLAIM_IN_USE, SOURCE_CLAIM_MISSING, is_from_hub};
 use crate::error::Error;
-use crate::obstacles::is_active;
-use crate::webhook::affinity::{REQUIRED, require};
-use crate::webhook::sidecar::{INJECTED_VOLUMES, Sidecar};
-
-/// The label of exporter pods. Its value is the name of their Dataset.
-const CLAIMS_OF: &str = "fluvial.io/claims-of";
-/// How long a running exporter may take to connect to the agent.
-const CONNECT_TIME: SignedDuration = SignedDuration::from_secs(20);
-const PORT: u16 = 7462;
-
-/// The name of a Dataset's exporter Deployment.
-pub(crate) fn exporter_name(dataset: &str) -> String {
-    format!("fluvial-claims-{dataset}")
-}
+use crate::namespaces::security;
 
 /// The `pvc://` URIs among these mounts. Each names a claim and a folder in it.
 fn named(mounts: &[Mount]) -> BTreeSet<Uri> {
@@ -55,141 +47,119 @@ fn had_pvc_sources(dataset: &Dataset) -> bool {
     dataset.status.as_ref().is_some_and(|status| !named(&status.mounts).is_empty())
 }
 
-/// The Deployment that exports these PVC directories for a Dataset. It runs as the Dataset's `owner`, or else as
-/// `default_user`.
-fn deployment(dataset: &Dataset, folders: &BTreeSet<Uri>, pod: &Sidecar, default_user: Option<i64>) -> Value {
-    let claims: BTreeSet<&str> = folders.iter().map(Uri::authority).collect();
+/// The exporter of these PVC directories for a Dataset. It runs as the Dataset's `owner`, or else as `default_user`.
+fn exporter<'a>(dataset: &'a Dataset, folders: &'a BTreeSet<Uri>, default_user: Option<i64>) -> Exporter<'a> {
     let meta = &dataset.metadata;
     let owner = dataset.spec.owner.as_ref();
-    let user = owner.and_then(|owner| owner.uid).or(default_user);
-    let group = owner.and_then(|owner| owner.gid).or(default_user);
-    let labels = json!({ CLAIMS_OF: meta.name });
-    let volume = |index: usize| format!("claim-{index}");
-    let empty = |name: &str| json!({ "name": name, "emptyDir": {} });
-    let claimed = claims.iter().enumerate().map(|(index, claim)| {
-        json!({ "name": volume(index), "persistentVolumeClaim": { "claimName": claim, "readOnly": true } })
-    });
-    let volumes: Vec<Value> = claimed.chain([pod.volume(), empty("work"), empty("temporary")]).collect();
-    let given = [(INJECTED_VOLUMES, "/given", true), ("work", "/work", false), ("temporary", "/tmp", false)];
-    let given = given.map(|(name, path, only)| json!({ "name": name, "mountPath": path, "readOnly": only }));
-    let read = claims.iter().enumerate().map(
-        |(index, claim)| json!({ "name": volume(index), "mountPath": format!("/claims/{claim}"), "readOnly": true }),
-    );
-    let mounts: Vec<Value> = read.chain(given).collect();
-    let annotations: Value = pod.annotations().map(|(name, value)| (name, Value::from(value))).collect();
-    let command =
-        ["node", "claims", "--folder=/claims", "--pod-identity=/given", "--data-dir=/work"].map(str::to_owned);
-    let reached = [format!("--listen=[::]:{PORT}"), format!("--advertise=$(ADDRESS):{PORT}")];
-    let give = folders.iter().map(|uri| format!("--give={}{}", uri.authority(), uri.path()));
-    let arguments: Vec<String> = command.into_iter().chain(reached).chain(give).collect();
-    let mut security = json!({ "runAsNonRoot": user != Some(0), "seccompProfile": { "type": "RuntimeDefault" } });
-    for (field, id) in [("runAsUser", user), ("runAsGroup", group)].into_iter().filter(|(_, id)| id.is_some()) {
-        security[field] = id.into();
+    Exporter {
+        namespace: &meta.namespace,
+        id: &meta.name,
+        owner: json!({ "apiVersion": Dataset::INFO.api_version(), "kind": Dataset::INFO.kind, "name": meta.name, "uid": meta.uid }),
+        claims: folders.iter().map(|uri| (uri.authority(), uri.authority())).collect(),
+        exports: folders.iter().map(|uri| format!("{}{}", uri.authority(), uri.path())).collect(),
+        user: owner.and_then(|owner| owner.uid).or(default_user),
+        group: owner.and_then(|owner| owner.gid).or(default_user),
+        rights: Rights::Read,
+        node: None,
     }
-    let mut deployment = json!({
-        "apiVersion": "apps/v1", "kind": "Deployment",
-        "metadata": {
-            "namespace": meta.namespace, "name": exporter_name(&meta.name), "labels": { MANAGED_BY: MANAGER, CLAIMS_OF: meta.name },
-            "ownerReferences": [{
-                "apiVersion": Dataset::INFO.api_version(), "kind": Dataset::INFO.kind, "name": meta.name, "uid": meta.uid,
-            }],
-        },
-        "spec": {
-            "replicas": 1,
-            // Stop the old pod before starting a new one, because a claim may be attachable to only one node at a time.
-            "strategy": { "type": "Recreate" },
-            "selector": { "matchLabels": labels },
-            "template": {
-                "metadata": { "labels": labels, "annotations": annotations },
-                "spec": {
-                    "automountServiceAccountToken": false, "enableServiceLinks": false,
-                    "securityContext": security,
-                    "containers": [{
-                        "name": "claims", "image": pod.image,
-                        "args": arguments,
-                        "env": [{ "name": "ADDRESS", "valueFrom": { "fieldRef": { "fieldPath": "status.podIP" } } }],
-                        "ports": [{ "name": "nodes", "containerPort": PORT }],
-                        "securityContext": {
-                            "allowPrivilegeEscalation": false, "readOnlyRootFilesystem": true,
-                            "capabilities": { "drop": ["ALL"] },
-                        },
-                        "volumeMounts": mounts,
-                    }],
-                    "volumes": volumes,
-                },
-            },
-        },
-    });
-    configure(&mut deployment["spec"]["template"]["spec"], &pod.settings);
-    deployment
-}
-
-/// Applies the chart's value `helperPods` to a pod's spec.
-fn configure(spec: &mut Value, settings: &ChartSettings) {
-    for field in ["nodeSelector", "tolerations", "affinity", "priorityClassName"] {
-        if let Some(value) = settings.helper(field) {
-            spec[field] = value.clone();
-        }
-    }
-    require(&mut spec["affinity"]["nodeAffinity"][REQUIRED], &settings.platform_rules());
-    settings.add_pull_secrets(spec);
-    settings.configure_container(&mut spec["containers"][0]);
 }
 
 impl Context {
     /// Applies the exporter for a locally created Dataset's PVCs, or deletes it if there are none left. Datasets from
-    /// the hub get no exporter, since their authors may have no permissions in this cluster.
-    pub(crate) async fn reconcile_pvc_exporter(&self, dataset: &Dataset) -> Result<(), Error> {
+    /// the hub get no exporter, since their authors may have no permissions in this cluster. Returns why the exporter
+    /// must not run at present.
+    pub(crate) async fn reconcile_pvc_exporter(&self, dataset: &Dataset) -> Result<Option<Obstacle>, Error> {
         if is_from_hub(dataset) {
-            return Ok(());
+            return Ok(None);
         }
-        let meta = &dataset.metadata;
-        let deployments = Api::<Deployment>::namespaced(self.client.clone(), &meta.namespace);
-        let (folders, key) = (named(&dataset.spec.mounts), (meta.namespace.clone(), meta.name.clone()));
-        let exporters = || self.exporters.lock().unwrap_or_else(PoisonError::into_inner);
+        let folders = named(&dataset.spec.mounts);
         if folders.is_empty() {
             if had_pvc_sources(dataset) {
-                exporters().remove(&key);
-                delete(&deployments, &exporter_name(&meta.name), "delete the Deployment for unused claims").await?;
+                self.set_exporter(dataset, Value::Null).await?;
             }
+            return Ok(None);
+        }
+        let place = self.place_exporter(dataset, &folders).await?;
+        let Some(pod) = self.agent.sidecar() else { return Ok(place.err()) };
+        let desired = match place.clone() {
+            Ok(node) => {
+                let default_user = security(&self.client, &dataset.metadata.namespace).await?.default_user;
+                Exporter { node, ..exporter(dataset, &folders, default_user) }.deployment(&pod)
+            }
+            Err(_) => Value::Null,
+        };
+        self.set_exporter(dataset, desired).await?;
+        Ok(place.err())
+    }
+
+    /// The node that a Dataset's exporter must run on, if any, or why it must not run.
+    async fn place_exporter(
+        &self,
+        dataset: &Dataset,
+        folders: &BTreeSet<Uri>,
+    ) -> Result<Result<Option<String>, Obstacle>, Error> {
+        let meta = &dataset.metadata;
+        let mut claims = Vec::new();
+        for name in folders.iter().map(Uri::authority).collect::<BTreeSet<_>>() {
+            match claim_sharing::claim(&self.client, &meta.namespace, name).await? {
+                Ok(claim) => claims.push(claim),
+                Err(why) => {
+                    return Ok(Err(Obstacle::new(SOURCE_CLAIM_MISSING, format!("{why}, which a pvc:// mount names"))));
+                }
+            }
+        }
+        let node = claim_sharing::node_for(&meta.name, &claims, &self.claim_users(&meta.namespace).await?, false);
+        Ok(node
+            .map_err(|why| Obstacle::new(SOURCE_CLAIM_IN_USE, format!("its pvc:// sources are not read while {why}"))))
+    }
+
+    /// The pods that use claims. All Datasets of a namespace share one recent list.
+    async fn claim_users(&self, namespace: &str) -> Result<ClaimUsers, Error> {
+        let known = || self.claim_users.lock().unwrap_or_else(PoisonError::into_inner);
+        known().retain(|_, (_, at)| at.elapsed() < RETRY / 2);
+        if let Some((users, _)) = known().get(namespace) {
+            return Ok(users.clone());
+        }
+        let users = claim_sharing::users(&self.client, namespace).await?;
+        known().insert(namespace.to_owned(), (users.clone(), Instant::now()));
+        Ok(users)
+    }
+
+    /// Applies a Dataset's Deployment, or deletes it if `desired` is null, unless that was done recently.
+    async fn set_exporter(&self, dataset: &Dataset, desired: Value) -> Result<(), Error> {
+        let meta = &dataset.metadata;
+        let key = (meta.namespace.clone(), meta.name.clone());
+        let exporters = || self.exporters.lock().unwrap_or_else(PoisonError::into_inner);
+        if exporters().get(&key).is_some_and(|(known, at)| *known == desired && at.elapsed() < REREGISTER_INTERVAL) {
             return Ok(());
         }
-        let Some(pod) = self.agent.sidecar() else { return Ok(()) };
-        let desired = deployment(dataset, &folders, &pod, self.security_of(&meta.namespace).await?.default_user);
-        let is_there = |(known, at): &(Value, Instant)| *known == desired && at.elapsed() < REREGISTER_INTERVAL;
-        if exporters().get(&key).is_some_and(is_there) {
-            return Ok(());
+        // A request that fails may still take effect.
+        exporters().remove(&key);
+        if desired.is_null() {
+            let deployments = Api::<Deployment>::namespaced(self.client.clone(), &meta.namespace);
+            delete(&deployments, &exporter_name(&meta.name), "delete the Deployment for unused claims").await?;
+        } else {
+            deployment::apply(&self.client, &meta.namespace, &meta.name, &desired).await?;
         }
-        let applied = deployments.patch(&exporter_name(&meta.name), &apply_params(), &Patch::Apply(&desired)).await;
-        applied.map_err(Error::api("apply the Deployment for the claims of a Dataset"))?;
         exporters().insert(key, (desired, Instant::now()));
         Ok(())
     }
 
-    /// Why a Dataset's PVCs are not exported, if it has any and the cause is known.
+    /// Why the pod of a Dataset's exporter does not work, if the cause is known.
     pub(crate) async fn exporter_obstacle(
         &self,
         dataset: &Dataset,
         is_unreachable: bool,
     ) -> Result<Option<Obstacle>, Error> {
         let meta = &dataset.metadata;
-        let claims = Api::<PersistentVolumeClaim>::namespaced(self.client.clone(), &meta.namespace);
-        for name in named(&dataset.spec.mounts).iter().map(Uri::authority).collect::<BTreeSet<_>>() {
-            if claims.get_opt(name).await.map_err(Error::api("look up the claim of a source"))?.is_none() {
-                let message =
-                    format!("there is no claim \"{name}\" in namespace {}, which a pvc:// mount names", meta.namespace);
-                return Ok(Some(Obstacle::new(SOURCE_CLAIM_MISSING, message)));
+        let key = (meta.namespace.clone(), meta.name.clone());
+        let applied = self.exporters.lock().unwrap_or_else(PoisonError::into_inner).get(&key).cloned();
+        let cause = match (deployment::pod(&self.client, &meta.namespace, &meta.name).await?, applied) {
+            (Some(pod), _) => deployment::why_unusable(&self.client, &pod, is_unreachable).await?,
+            (None, Some((desired, _))) if !desired.is_null() => {
+                deployment::apply(&self.client, &meta.namespace, &meta.name, &desired).await?
             }
-        }
-        let own = ListParams::default().labels(&format!("{CLAIMS_OF}={}", meta.name));
-        let pods = Api::<Pod>::namespaced(self.client.clone(), &meta.namespace).list(&own).await;
-        let cause = match pods.map_err(Error::api("look up the exporter's pod"))?.items.into_iter().find(is_active) {
-            None => self.pod_refusal(dataset).await?,
-            Some(pod) if is_unreachable && has_run_for(&pod, CONNECT_TIME) => Some(format!(
-                "pod {} runs, but the agents cannot reach it: a NetworkPolicy must allow DNS, and port {PORT} from and to their pods",
-                pod.name_any()
-            )),
-            Some(pod) => self.pod_obstacle(&pod).await?.map(|obstacle| obstacle.message),
+            (None, _) => None,
         };
         let exporter = exporter_name(&meta.name);
         Ok(cause.map(|cause| {
@@ -199,28 +169,6 @@ impl Context {
             )
         }))
     }
-
-    /// Why the exporter's Deployment cannot create its pod.
-    async fn pod_refusal(&self, dataset: &Dataset) -> Result<Option<String>, Error> {
-        let meta = &dataset.metadata;
-        let key = (meta.namespace.clone(), meta.name.clone());
-        let known = self.exporters.lock().unwrap_or_else(PoisonError::into_inner).get(&key).cloned();
-        let Some((desired, _)) = known else { return Ok(None) };
-        // The agent has no permission to read Deployments, so apply this one again: the response includes its status.
-        let deployments = Api::<Deployment>::namespaced(self.client.clone(), &meta.namespace);
-        let applied = deployments.patch(&exporter_name(&meta.name), &apply_params(), &Patch::Apply(desired)).await;
-        let status = applied.map_err(Error::api("apply the Deployment for the claims of a Dataset"))?.status;
-        let mut conditions = status.and_then(|status| status.conditions).into_iter().flatten();
-        Ok(conditions
-            .find(|it| it.type_.as_deref() == Some("ReplicaFailure") && it.status.as_deref() == Some("True"))
-            .and_then(|it| it.message))
-    }
-}
-
-fn has_run_for(pod: &Pod, time: SignedDuration) -> bool {
-    let container = pod.status.as_ref().and_then(|status| status.container_statuses.as_ref()?.first());
-    let since = container.and_then(|container| container.state.as_ref()?.running.as_ref()?.started_at.as_ref());
-    since.is_some_and(|since| now().as_second() - since.0.as_second() >= time.as_secs())
 }
 
 #[cfg(test)]
@@ -232,6 +180,7 @@ mod tests {
     use fluvial_model::kinds::runtime::RunAs;
 
     use super::*;
+    use crate::webhook::sidecar::Sidecar;
 
     #[test]
     fn exporter_pod_mounts_the_datasets_claims_unprivileged() {
@@ -244,9 +193,9 @@ mod tests {
         let settings = Arc::new(json!({ "helperPods": helper }).to_string().parse().unwrap());
         let pod =
             Sidecar { image: "fluvial:1".into(), given: BTreeMap::from([("member", "m:1".to_owned())]), settings };
-        let plain = deployment(&Dataset::new("team", "set", DatasetSpec::default()), &folders, &pod, None);
+        let plain = exporter(&Dataset::new("team", "set", DatasetSpec::default()), &folders, None).deployment(&pod);
         assert_eq!(plain.pointer("/spec/template/spec/securityContext/runAsUser"), None, "OpenShift assigns one");
-        let made = deployment(&dataset, &folders, &pod, Some(65532));
+        let made = exporter(&dataset, &folders, Some(65532)).deployment(&pod);
         let spec = &made["spec"]["template"]["spec"];
         assert_eq!(
             (&spec["nodeSelector"], &spec["imagePullSecrets"]),

@@ -20,6 +20,7 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 
 use crate::agent::{Agent, DatasetState, NamespacedName};
+use crate::claim_sharing::ClaimUsers;
 use crate::dataset::{Binding, MANAGER};
 use crate::error::Error;
 use crate::informer::Informer;
@@ -65,6 +66,8 @@ pub(crate) struct Context {
     pub(crate) registrations: Mutex<HashMap<NamespacedName, LastRegistration>>,
     /// Each Dataset's exporter Deployment, and when it was applied.
     pub(crate) exporters: Mutex<HashMap<NamespacedName, (Value, Instant)>>,
+    /// By namespace, the pods that use claims, and when they were listed.
+    pub(crate) claim_users: Mutex<HashMap<String, (ClaimUsers, Instant)>>,
     /// Datasets that reference others, with their targets.
     pub(crate) references: Mutex<BTreeMap<NamespacedName, DatasetReference>>,
     /// Why the Datasets of some placed datasets could not be created.

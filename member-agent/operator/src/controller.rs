@@ -183,16 +183,16 @@ impl Context {
         let dataset_state =
             known_as.as_ref().ok().and_then(|name| dataset_states.get(&(meta.namespace.clone(), name.clone())));
         if (runtime.is_some() || is_from_hub(&dataset)) && self.stays_bound(&dataset, &known_as, dataset_state) {
-            return exporter.map(|()| Action::requeue(RETRY));
+            return exporter.map(|_| Action::requeue(RETRY));
         }
         let checks_exporter = claims::needs_exporter(&dataset)
             && dataset_state
                 .map_or(runtime.is_some(), |it| it.problem.is_some() || it.lacks_exporter || it.cache.is_none());
         let surroundings = Surroundings {
-            exporter: if checks_exporter {
-                self.exporter_obstacle(&dataset, self.is_cut_off(dataset_state)).await?
-            } else {
-                None
+            exporter: match &exporter {
+                Ok(Some(obstacle)) => Some(obstacle.clone()),
+                _ if checks_exporter => self.exporter_obstacle(&dataset, self.is_cut_off(dataset_state)).await?,
+                _ => None,
             },
             has_read_only_claim: self.has_read_only_claim(&dataset),
             is_name_placed: dataset_states
@@ -215,7 +215,8 @@ impl Context {
             now,
         };
         let (binding, mut again) = self.reconcile_claim(&inputs).await?;
-        if checks_exporter {
+        // Pods and other people's claims are not watched, so only polling shows that an exporter must give way.
+        if claims::needs_exporter(&dataset) {
             again = again.min(RETRY);
         }
         let inputs = Inputs { binding: &binding, ..inputs };

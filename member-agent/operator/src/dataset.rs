@@ -58,6 +58,7 @@ pub(crate) const ENGINE_NOT_READY: &str = "EngineNotReady";
 pub(crate) const HUB_AWAY: &str = "HubAway";
 pub(crate) const HUB_BUSY: &str = "HubBusy";
 pub(crate) const SOURCE_CLAIM_MISSING: &str = "SourceClaimMissing";
+pub(crate) const SOURCE_CLAIM_IN_USE: &str = "SourceClaimInUse";
 pub(crate) const EXPORTER_NOT_READY: &str = "ExporterNotReady";
 pub(crate) const NO_RUNTIME: &str = "NoRuntime";
 const NO_ROUTE: &str = "NoRoute";
@@ -496,8 +497,11 @@ fn served(inputs: &Inputs<'_>) -> Readiness {
         return Readiness::new(DatasetPhase::Bound, SERVED, message);
     }
     let has_claims = dataset.spec.mounts.iter().any(|mount| mount.mount_point.starts_with("pvc://"));
-    let advice =
-        if has_claims { "set spec.owner to a user who may read them" } else { "make them readable and scan again" };
+    let advice = if has_claims {
+        "set spec.owner to a user who may read them, or to uid 0 for the files of all users"
+    } else {
+        "make them readable and scan again"
+    };
     let has_files = state.and_then(|state| state.cache_report.as_ref()).is_some_and(|report| report.total_files > 0);
     let (phase, rest) =
         if has_files { (DatasetPhase::Bound, &*message) } else { (DatasetPhase::Failed, "pods would see no files") };

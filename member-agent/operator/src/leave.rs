@@ -36,6 +36,7 @@ pub struct RemainingObjects {
 /// If an API server request fails.
 pub fn leave(client: &Client, service: Service) -> BoxFuture<'_, Result<RemainingObjects, Error>> {
     async move {
+        claims::receiver::sweep(client, Vec::new).await?;
         if service == Service::Fluids {
             // Remove only the loads that the hub created. Fluid owns the status of the other objects.
             forget_kind(client, &DataLoad::INFO, false).await?;

@@ -6,7 +6,8 @@
 //! `controller` registers Datasets with the hub and serves them to pods, and `inventory` syncs the list of them.
 //! `placed_claims` finds the claim that shows a dataset of the hub.
 //! `runtime` writes runtime statuses, `machines` evaluates node constraints, [`shared`] serves reference Datasets, and
-//! `claims` runs PVC exporters. `hub_operations` forwards operations to the hub, and `processes` runs DataProcesses as
+//! `claims` runs PVC exporters, and `claim_sharing` keeps them out of the way of other pods.
+//! `hub_operations` forwards operations to the hub, and `processes` runs DataProcesses as
 //! [`jobs`]. [`webhook`] steers new pods to their data. `binding` keeps volumes and claims bound, `owners` sets owner
 //! references, `events` records Events, and [`leave()`] cleans up when the cluster is removed. `obstacles` says why a
 //! pod does not run. [`chart_settings`] and `namespaces` decide what the pods of the operator look like.
@@ -19,6 +20,7 @@
 pub mod agent;
 mod binding;
 pub mod chart_settings;
+mod claim_sharing;
 mod claims;
 mod context;
 mod controller;
@@ -72,6 +74,7 @@ use self::context::{Context, Operations};
 use self::controller::Triggers;
 use self::informer::Informer;
 
+pub use self::claims::receiver;
 pub use self::context::apply_params;
 pub use self::error::Error as ObjectError;
 pub use self::informer::resource;
@@ -190,6 +193,7 @@ async fn run_controllers(
         dataset_states: Default::default(),
         registrations: Default::default(),
         exporters: Default::default(),
+        claim_users: Default::default(),
         references: Default::default(),
         uncreated: Default::default(),
         claims_changed: Default::default(),

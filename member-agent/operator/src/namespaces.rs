@@ -1,8 +1,8 @@
 //! ⑤ What a namespace demands of the pods that the operator creates in it.
 
 use k8s_openapi::api::core::v1::{LimitRange, Namespace, ResourceQuota};
-use kube::ResourceExt as _;
 use kube::api::{Api, ApiResource, DynamicObject, ListParams};
+use kube::{Client, ResourceExt as _};
 
 use crate::chart_settings::NOBODY;
 use crate::context::Context;
@@ -11,6 +11,8 @@ use crate::error::Error;
 /// OpenShift's annotation of the users that a namespace's pods may run as.
 const USER_RANGE: &str = "openshift.io/sa.scc.uid-range";
 const POD_SECURITY: &str = "pod-security.kubernetes.io/enforce";
+/// The annotation with which an administrator lets syncs set owners. The chart's admission policy checks it too.
+pub(crate) const KEEP_OWNERS: &str = "fluvial.io/keep-owners";
 
 /// A namespace's security rules.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,18 +21,21 @@ pub(crate) struct Security {
     pub is_restricted: bool,
     /// The user for pods that name none; `None` if the platform assigns one.
     pub default_user: Option<i64>,
+    /// Whether syncs may set the owners of files in its claims.
+    pub may_keep_owners: bool,
+}
+
+pub(crate) async fn security(client: &Client, namespace: &str) -> Result<Security, Error> {
+    let found = Api::<Namespace>::all(client.clone()).get(namespace).await;
+    let found = found.map_err(Error::api("look up the namespace"))?;
+    Ok(Security {
+        is_restricted: found.labels().get(POD_SECURITY).is_some_and(|level| level == "restricted"),
+        default_user: if found.annotations().contains_key(USER_RANGE) { None } else { Some(NOBODY) },
+        may_keep_owners: found.annotations().get(KEEP_OWNERS).is_some_and(|value| value == "true"),
+    })
 }
 
 impl Context {
-    pub(crate) async fn security_of(&self, namespace: &str) -> Result<Security, Error> {
-        let found = Api::<Namespace>::all(self.client.clone()).get(namespace).await;
-        let found = found.map_err(Error::api("look up the namespace"))?;
-        Ok(Security {
-            is_restricted: found.labels().get(POD_SECURITY).is_some_and(|level| level == "restricted"),
-            default_user: if found.annotations().contains_key(USER_RANGE) { None } else { Some(NOBODY) },
-        })
-    }
-
     /// The resources, such as `limits.cpu`, that a container must specify in this namespace. These are the ones that a
     /// ResourceQuota counts, unless the namespace has a LimitRange to supply defaults.
     pub(crate) async fn required_resources(&self, namespace: &str) -> Result<Vec<&'static str>, Error> {

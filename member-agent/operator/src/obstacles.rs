@@ -2,10 +2,9 @@
 //! it.
 
 use k8s_openapi::api::core::v1::{Event, Pod};
-use kube::ResourceExt as _;
 use kube::api::{Api, ListParams};
+use kube::{Client, ResourceExt as _};
 
-use crate::context::Context;
 use crate::dataset::Obstacle;
 use crate::error::Error;
 
@@ -47,34 +46,29 @@ pub(crate) fn is_active(pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_none() && !matches!(phase, Some("Succeeded" | "Failed"))
 }
 
-impl Context {
-    /// Why a pod does not run. `None` if it is merely slow to start. The pod's events are read too, because only they
-    /// show that a volume cannot be mounted.
-    pub(crate) async fn pod_obstacle(&self, pod: &Pod) -> Result<Option<Obstacle>, Error> {
-        let found = in_status(pod);
-        if found.is_some() || !is_unstarted(pod) {
-            return Ok(found);
-        }
-        let warning = self.last_warning(&pod.namespace().unwrap_or_default(), &pod.uid().unwrap_or_default()).await?;
-        // Ignore an old scheduling failure: the pod's status shows that it has been scheduled since.
-        let warning = warning.filter(|warning| warning.reason != "FailedScheduling");
-        Ok(warning
-            .map(|it| Obstacle { message: format!("pod {} does not start: {}", pod.name_any(), it.message), ..it }))
+/// Why a pod does not run. `None` if it is merely slow to start. The pod's events are read too, because only they
+/// show that a volume cannot be mounted.
+pub(crate) async fn pod_obstacle(client: &Client, pod: &Pod) -> Result<Option<Obstacle>, Error> {
+    let found = in_status(pod);
+    if found.is_some() || !is_unstarted(pod) {
+        return Ok(found);
     }
+    let warning = last_warning(client, &pod.namespace().unwrap_or_default(), &pod.uid().unwrap_or_default()).await?;
+    // Ignore an old scheduling failure: the pod's status shows that it has been scheduled since.
+    let warning = warning.filter(|warning| warning.reason != "FailedScheduling");
+    Ok(warning.map(|it| Obstacle { message: format!("pod {} does not start: {}", pod.name_any(), it.message), ..it }))
+}
 
-    /// The newest warning about the object with this uid. `None` also if the agent's role is too old to list events.
-    pub(crate) async fn last_warning(&self, namespace: &str, uid: &str) -> Result<Option<Obstacle>, Error> {
-        let about = ListParams::default().fields(&format!("involvedObject.uid={uid},type=Warning"));
-        let events = match Api::<Event>::namespaced(self.client.clone(), namespace).list(&about).await {
-            Err(kube::Error::Api(status)) if status.code == 403 => return Ok(None),
-            listed => listed.map_err(Error::api("list events"))?.items,
-        };
-        let newest = events.into_iter().max_by_key(|event| event.last_timestamp.clone());
-        Ok(newest.map(|event| Obstacle {
-            reason: event.reason.unwrap_or_default(),
-            message: event.message.unwrap_or_default(),
-        }))
-    }
+/// The newest warning about the object with this uid. `None` also if the agent's role is too old to list events.
+pub(crate) async fn last_warning(client: &Client, namespace: &str, uid: &str) -> Result<Option<Obstacle>, Error> {
+    let about = ListParams::default().fields(&format!("involvedObject.uid={uid},type=Warning"));
+    let events = match Api::<Event>::namespaced(client.clone(), namespace).list(&about).await {
+        Err(kube::Error::Api(status)) if status.code == 403 => return Ok(None),
+        listed => listed.map_err(Error::api("list events"))?.items,
+    };
+    let newest = events.into_iter().max_by_key(|event| event.last_timestamp.clone());
+    Ok(newest
+        .map(|event| Obstacle { reason: event.reason.unwrap_or_default(), message: event.message.unwrap_or_default() }))
 }
 
 #[cfg(test)]

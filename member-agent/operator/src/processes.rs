@@ -31,7 +31,8 @@ use crate::dataset::{FROM_HUB, Obstacle};
 use crate::error::Error;
 use crate::informer::{ChangeStream, Informer, reference, resource};
 use crate::jobs::{DATASETS, JobEnd, ended, job, job_name, result as pod_result, without_image};
-use crate::obstacles::{CRASH_LOOP, is_active};
+use crate::namespaces::security;
+use crate::obstacles::{CRASH_LOOP, is_active, last_warning, pod_obstacle};
 
 /// Job status poll interval.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -209,13 +210,12 @@ impl Context {
         let pods = self.pods_of(&namespace, &job.name_any()).await?;
         if let Some(pod) = pods.iter().find(|pod| is_active(pod)) {
             // A crash loop is no obstacle: the container does run, until the Job's retries are used up.
-            return Ok(self.pod_obstacle(pod).await?.filter(|obstacle| obstacle.reason != CRASH_LOOP));
+            return Ok(pod_obstacle(&self.client, pod).await?.filter(|obstacle| obstacle.reason != CRASH_LOOP));
         }
         if pods.iter().any(|pod| pod.status.as_ref().is_some_and(|it| it.phase.as_deref() == Some("Succeeded"))) {
             return Ok(None);
         }
-        let refusal = self
-            .last_warning(&namespace, &job.uid().unwrap_or_default())
+        let refusal = last_warning(&self.client, &namespace, &job.uid().unwrap_or_default())
             .await?
             .filter(|it| it.reason == "FailedCreate");
         Ok(refusal.map(|it| {
@@ -227,7 +227,7 @@ impl Context {
     /// namespace without such rules, the container may still run as root.
     async fn make_admissible(&self, process: &DataProcess, claim: &str, container: &mut Value) -> Result<(), Error> {
         let namespace = &process.metadata.namespace;
-        let security = self.security_of(namespace).await?;
+        let security = security(&self.client, namespace).await?;
         if security.is_restricted {
             let dataset = self.datasets.get(&reference(&self.kind, namespace, claim));
             let owner = dataset.and_then(|it| it.data["spec"]["owner"]["uid"].as_i64()).filter(|user| *user != 0);

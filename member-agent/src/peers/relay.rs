@@ -10,7 +10,7 @@
 //! their own cluster's agent.
 //!
 //! A Kubernetes cluster uses the same protocol for storage its agent cannot see ([`exported`]): PVCs through an
-//! exporter pod, and host directories through a node.
+//! exporter pod, and host directories through a node. A sync into a PVC ([`claim_target`]) sends its [`writes`] to a pod too.
 //!
 //! Invariants: only the assigned cluster can read, only the assigned sources, and only while the assignment lasts; data
 //! exported without an assignment is served only within the cluster; a read returns exactly the file version that was
@@ -18,6 +18,7 @@
 
 pub mod backend;
 mod batches;
+mod claim_target;
 mod connections;
 mod connector;
 mod export_request;
@@ -28,8 +29,10 @@ pub mod serve;
 pub(crate) mod shared;
 mod source;
 mod wire;
+mod writes;
 
 pub use backend::RelayBackend;
+pub use claim_target::ClaimTarget;
 pub use connections::Connections;
 pub use exported::ExportedBackend;
 pub use reverse::ReverseConnections;

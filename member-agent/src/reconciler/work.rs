@@ -11,6 +11,7 @@ mod cache;
 mod cache_relay;
 mod cache_routes;
 mod cache_versions;
+mod claim_target;
 mod comparison;
 mod context;
 mod engine;
@@ -234,6 +235,7 @@ impl Dispatcher {
             // The task that did the work has already stopped, in a state from which it can resume.
             let pause_result = match &**paused {
                 Work::Process(process) => self.jobs.pause_process(process).await,
+                Work::Migrate(sync) if sync.target.uri.is_claim() => self.copies.release_claim(sync).await,
                 Work::Mount(mount) => self.mounts.pause_mount(id, generation, mount).await,
                 _ => Ok(()),
             };
@@ -262,6 +264,7 @@ impl Dispatcher {
             }
             Work::Migrate(migrate) => {
                 let pass = Box::pin(self.copies.migrate_with_restores(id, generation, migrate, &secrets, cancel));
+                let pass = Box::pin(self.copies.while_claim_is_free(migrate, pass));
                 Box::pin(self.copies.with_tables(pass, migrate, &secrets, cancel)).await
             }
             Work::Remove(remove) => self.copies.remove(remove, &secrets, cancel).await,

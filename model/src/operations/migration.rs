@@ -48,6 +48,7 @@ mod running;
 mod source_lost;
 mod space;
 mod start;
+mod volume;
 
 /// Decides the next state.
 #[must_use]
@@ -148,7 +149,9 @@ fn begin_copy(state: &mut State<'_>, dataset: &Dataset) -> Next {
             };
         state.status.version = state.chosen.as_ref().map(|chosen| chosen.version.number);
     }
-    if operation.spec.mode.makes_new_copy() {
+    if operation.target_claim().is_some() {
+        volume::begin(state, dataset)
+    } else if operation.spec.mode.makes_new_copy() {
         home::begin(state, dataset)
     } else if operation.metadata.annotations.contains_key(KEEP_ONLY) && !operation.spec.common.dry_run {
         import::begin(state, dataset)
@@ -188,6 +191,7 @@ fn advance(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Next {
         Task::Mirror { .. } if mirror::falls_back(state, &work, &report) => Next::Continue,
         _ if work.is_dry_run() => start::estimated(state, &report),
         Task::Create | Task::Continue => home::ended(state, cluster, &work, &report),
+        Task::Mirror { .. } if work.target.uri.is_claim() => volume::ended(state, cluster, &work, &report),
         Task::Mirror { .. } => match mirror::ended(state, &work, &report) {
             Ok(_) if spec.source_lost => Next::Continue,
             Ok(_) if spec.mode == MigrateMode::Cutover => cutover::passed(state, &work, &report),

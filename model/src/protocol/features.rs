@@ -18,6 +18,10 @@ pub const SYNC: &str = "sync";
 pub const DELETE_FOREIGN: &str = "delete-foreign";
 /// The option `serverSide` of a sync.
 pub const SERVER_SIDE: &str = "server-side";
+/// The option `keepOwners` of a sync.
+pub const KEEP_OWNERS: &str = "keep-owners";
+/// A PersistentVolumeClaim as the target of a sync.
+pub const CLAIM_TARGETS: &str = "claim-targets";
 /// The options `allowEmpty`, `keepForeign` and `deleteBefore` of a sync.
 pub const MIRROR_RULES: &str = "mirror-rules";
 /// Files that are set aside for earlier versions, and copies of a chosen version.
@@ -86,6 +90,8 @@ const SUPPORTED: &[&str] = &[
     DESCRIPTIONS,
     DIRECT_WRITES,
     GRANTED_FOLDERS,
+    CLAIM_TARGETS,
+    KEEP_OWNERS,
     KEPT_IMPORTS,
     KEPT_VERSIONS,
     HEALTH_CHECKS,
@@ -129,6 +135,7 @@ pub fn needed(work: &Work) -> Vec<String> {
     if let Work::Migrate(migrate) = work.underlying() {
         features.extend(migrate.pass.iter().flat_map(|pass| of_pass(pass)).map(str::to_owned));
         let target = &migrate.target;
+        features.extend(target.uri.is_claim().then(|| CLAIM_TARGETS.to_owned()));
         let has_class = target.options.contains_key("storage_class")
             && backends::store(target.uri.scheme()).is_some_and(|store| store.has_recent_classes);
         features.extend(has_class.then(|| ARCHIVES.to_owned()));
@@ -175,6 +182,7 @@ fn of_pass(pass: &Pass) -> Vec<&'static str> {
         restore,
         relocation,
         server_side,
+        keeps_owners,
         number: _,
         dry_run: _,
         max_bytes: _,
@@ -193,6 +201,7 @@ fn of_pass(pass: &Pass) -> Vec<&'static str> {
         (replace_limit.is_some(), REPLACE_LIMIT),
         (*reads_source || comparison.is_some(), SOURCE_COMPARISON),
         (*server_side, SERVER_SIDE),
+        (*keeps_owners, KEEP_OWNERS),
         (*imports_kept, KEPT_IMPORTS),
         (restore.is_some(), ARCHIVES),
         (relocation.as_ref().is_some_and(|step| *step != Relocation::Warn), TABLE_RELOCATION),

@@ -258,6 +258,11 @@ rows:
       - [{ uri: "file://$DIR/b/payroll" }, host directory]
       - [{ uri: "s3://bucket/other", options: { endpoint: $S3_ENDPOINT, ca_file: $DIR/b/ca.pem }, encryptOptions: *keys }, *grant]
       - [{ uri: "s3://bucket/other", options: *endpoint, encryptOptions: *keys, cloud: other, region: other }, administrator]
+  - name: claim-cluster
+    create: [*dataset, { kind: DataMigrate, spec: { from: *from, to: { externalStorage: { uri: "pvc://disk", cluster: $X } } } }]
+    admitOnly: true
+    own: lab
+    others: *clusters
   - name: export-secret
     create:
       - *dataset
@@ -495,7 +500,7 @@ exempt:
     *.tolerations *.nodeSelector *.affinity *.schedulerName Dataset.spec.nodeAffinity.required *.affinityStrategy.policy
     *.affinityStrategy.*.name *.affinityStrategy.dependOn.apiVersion *.affinityStrategy.dependOn.namespace
   A row tries it in another form: >-
-    Secret.data DataRestore.spec.snapshot DataProcess.spec.processor.script.command
+    DataMigrate.spec.from.externalStorage.cluster Secret.data DataRestore.spec.snapshot DataProcess.spec.processor.script.command
   A server is opened with the team's own keys, as the rows do for S3: >-
     scheme.oss scheme.gs scheme.azblob scheme.abfss scheme.cos scheme.obs scheme.sftp scheme.hf scheme.webhdfs scheme.http scheme.https
     option.endpoint option.region option.account_name option.username option.user_name option.tenant_id option.client_id option.sqs_queue

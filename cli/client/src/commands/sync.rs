@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Result, bail, ensure};
 use clap::builder::Resettable;
 use clap::{Arg, Args, Id};
-use fluvial_kinds::kinds::datamigrate::Follow;
+use fluvial_kinds::kinds::datamigrate::{ExternalStorage, Follow};
 use fluvial_kinds::kinds::dataset::reference::split_reference;
 use fluvial_kinds::kinds::{DataMigrateSpec, MigrateMode};
 use http::Method;
@@ -26,7 +26,7 @@ use crate::wait::Unusable;
 
 /// The headings of `sync --help`, with their options. The first has those of everyday use.
 const HEADINGS: [(&str, &str); 5] = [
-    ("Options", "to dry_run follow wait path namespace"),
+    ("Options", "to dry_run follow wait path cluster keep_owners namespace"),
     ("Keys and servers of a URI", "options secret_options"),
     ("Removing and replacing files", "max_delete allow_empty keep_foreign delete_foreign delete_before take_over"),
     (
@@ -65,6 +65,12 @@ pub struct Sync {
     /// The directory in a named Storage; / is the Storage itself. Default: that of the last sync, or the dataset's name.
     #[arg(long, value_name = "DIR")]
     path: Option<String>,
+    /// The Kubernetes cluster that has the target `pvc://CLAIM`. Default: the cluster of the Dataset.
+    #[arg(long)]
+    cluster: Option<String>,
+    /// Keep numeric owners, and the times of directories and links. In a folder or a claim, an administrator must allow it.
+    #[arg(long)]
+    keep_owners: bool,
     /// Keep going until cancelled: after each notification or change in a folder, and at an interval. --wait waits for the first pass.
     #[arg(long, conflicts_with = "schedule")]
     follow: bool,
@@ -175,7 +181,8 @@ struct MirrorArgs {
     /// Remove the files that have left the source before copying, to make room.
     #[arg(long)]
     delete_before: bool,
-    /// Remove the files that Fluvial did not write from the copy's tables and marked directories. --dry-run lists them.
+    /// Remove the files that Fluvial did not write from the copy's tables and marked directories, or from a claim.
+    /// --dry-run lists them.
     #[arg(long, conflicts_with = "keep_foreign")]
     delete_foreign: bool,
     /// If source and target are in one store, have it copy the objects that its own checksums can prove. They get no digests.
@@ -195,9 +202,15 @@ fn seconds(duration: Duration) -> u32 {
 }
 
 impl Sync {
-    /// Whether the source or any target is a folder or a URI.
+    /// Whether the source or any target is a folder or a URI that is registered for the sync.
     pub(crate) fn has_locations(&self) -> bool {
-        self.to.iter().chain([&self.dataset]).any(|text| is_location(text))
+        self.claim().is_none() && self.to.iter().chain([&self.dataset]).any(|text| is_location(text))
+    }
+
+    /// The first target that is a PersistentVolumeClaim.
+    fn claim(&self) -> Option<ExternalStorage> {
+        let uri = self.to.iter().find(|target| target.starts_with("pvc://"))?.clone();
+        Some(ExternalStorage { uri, cluster: self.cluster.clone().unwrap_or_default(), ..ExternalStorage::default() })
     }
 
     pub(crate) const fn is_dry_run(&self) -> bool {
@@ -207,8 +220,8 @@ impl Sync {
     /// Adds the options to a spec that has the dataset and the targets.
     fn apply(&self, spec: DataMigrateSpec) -> DataMigrateSpec {
         let follow = self.follow.then(|| Follow { interval_seconds: self.interval.map(seconds) });
-        let Self { take_over, allow_stale, .. } = *self;
-        DataMigrateSpec { follow, take_over, allow_stale, ..self.mirror.apply(self.copy.apply(spec)) }
+        let Self { take_over, allow_stale, keep_owners, .. } = *self;
+        DataMigrateSpec { follow, take_over, allow_stale, keep_owners, ..self.mirror.apply(self.copy.apply(spec)) }
     }
 }
 
@@ -222,6 +235,22 @@ pub(crate) async fn sync(kubeconfig: Option<PathBuf>, arguments: Sync) -> Result
     };
     let namespace = in_path("namespace", start.namespace.of(&client))?;
     places::refuse_bare_folders(&client, namespace, std::slice::from_ref(dataset), to).await?;
+    if let Some(claim) = arguments.claim() {
+        ensure!(
+            to.len() == 1 && path.is_none() && options.is_empty(),
+            "{} must be the only target, without --path or options: write a directory as pvc://CLAIM/DIR",
+            claim.uri
+        );
+        ensure!(
+            !is_location(dataset),
+            "a claim is synced from a dataset: create one for the source, and give its name"
+        );
+        let mut spec = migrate::spec_with_paths(dataset, Vec::new(), MigrateMode::Sync);
+        spec.to.external_storage = Some(claim);
+        let created = migrate::create(&client, arguments.apply(spec), schedule, start).await?;
+        return migrate::report(&client, &created, &StartArgs { wait: !schedule.is_set(), ..start.clone() }).await;
+    }
+    ensure!(arguments.cluster.is_none(), "--cluster is for a target pvc://CLAIM: a Storage has its own cluster");
     if !arguments.has_locations() {
         ensure!(options.is_empty(), "options are for URIs: see `fluvial dataset set-source` and `fluvial storage set`");
         let spec = migrate::spec(dataset, to.iter().map(String::as_str), path.as_deref(), MigrateMode::Sync);

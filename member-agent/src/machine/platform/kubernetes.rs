@@ -11,6 +11,7 @@ mod grants;
 pub mod installation;
 mod probe;
 mod process;
+mod receivers;
 mod uninstall;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -292,6 +293,7 @@ impl Kubernetes {
             () = keep => {}
             () = Box::pin(probe::run(&self.client, &self.control_plane)) => {}
             () = self.sweep_engine_pods() => {}
+            () = Box::pin(self.sweep_receivers()) => {}
         }
         self.clean_up().await;
     }

@@ -8,10 +8,11 @@ use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use fluvial_model::backends::{self, Capabilities};
 use fluvial_model::file_report::ReportedFile;
-use fluvial_model::manifest::{DIRECTORY_MODE, Digest, Entry, RelativePath};
+use fluvial_model::manifest::{DIRECTORY_MODE, Digest, Entry, File, RelativePath};
 use fluvial_proto::v1;
 use fluvial_transfer::TransferError;
 use fluvial_transfer::backend::limited::Rate;
+use fluvial_transfer::backend::owners::{Owners, Ownership};
 use fluvial_transfer::backend::readonly::Source;
 use fluvial_transfer::backend::relay::{ChunkRequest, Chunks, Relay};
 use fluvial_transfer::backend::skipped::SkipLog;
@@ -23,15 +24,18 @@ use tonic::{Status, Streaming};
 use super::batches::Batches;
 use super::connections::Connections;
 use super::wire::{
-    attributes_from_wire, chunks_from_wire, error_of, from_wire, range_to_wire, size_on_wire, skipped_from_wire,
-    with_framing,
+    attributes_from_wire, chunks_from_wire, error_of, from_wire, owner_from_wire, range_to_wire, size_on_wire,
+    skipped_from_wire, with_framing,
 };
+use super::writes::Call;
 use crate::state::memory::CHUNK;
 
 /// Timeout for one response: a stat, or a 1 MiB chunk from a slow disk over a slow link.
 const ANSWER: Duration = Duration::from_secs(30);
 /// Timeout for the next listing page, which can be slow in a large tree.
 const NEXT_PAGE: Duration = Duration::from_secs(120);
+/// Timeout for a write, which may have to flush a whole file system.
+const WRITTEN: Duration = Duration::from_secs(120);
 /// How many ranges of one read are requested at a time.
 const RANGES_AT_ONCE: usize = 64;
 
@@ -136,7 +140,7 @@ impl RelayBackend {
         error_of(op, self.name.clone(), path.to_string(), status)
     }
 
-    fn invalid_entry(&self, op: &'static str, path: &RelativePath) -> TransferError {
+    pub(super) fn invalid_entry(&self, op: &'static str, path: &RelativePath) -> TransferError {
         let code = "an entry that is invalid in a dataset".to_owned();
         TransferError::Server { op, backend: self.name.clone(), path: path.to_string(), status: 400, code }
     }
@@ -161,6 +165,26 @@ impl RelayBackend {
     ) -> Result<Option<T>, TransferError> {
         let next = self.connections.wait(within, answers.message()).await;
         next.map_err(|status| self.failed(op, path, &status))
+    }
+
+    /// Makes a call that changes a claim.
+    pub(super) async fn write(
+        &self,
+        call: &Call,
+        path: &RelativePath,
+        file: Option<&File>,
+        data: Bytes,
+    ) -> Result<v1::RelayWritten, TransferError> {
+        let request = v1::RelayWriteRequest {
+            operation: self.connections.operation.clone(),
+            call: serde_json::json!(call).to_string().into(),
+            path: path.to_string(),
+            file: file.map(|file| v1::RelayFile { size: file.size, mtime_ns: file.mtime_ns, mode: file.mode }),
+            data,
+        };
+        let mut client = self.connections.client();
+        let answer = self.connections.wait(WRITTEN, client.write(request)).await;
+        answer.map(tonic::Response::into_inner).map_err(|status| self.failed("write", path, &status))
     }
 
     /// The queue for batched reads. `None` if the other agent does not support batches.
@@ -272,6 +296,29 @@ fn if_implemented<T>(result: Result<T, TransferError>) -> Result<Option<T>, Tran
 }
 
 #[async_trait]
+impl Owners for RelayBackend {
+    async fn owners(&self, paths: &[RelativePath]) -> Result<Vec<Option<Ownership>>, TransferError> {
+        const OP: &str = "read the owners in";
+        let root = RelativePath::root();
+        let request = v1::RelayOwnersRequest {
+            operation: self.connections.operation.clone(),
+            source: self.source,
+            paths: paths.iter().map(ToString::to_string).collect(),
+        };
+        let mut client = self.connections.client();
+        let Some(answer) = if_implemented(self.call(OP, &root, client.get_owners(request)).await)? else {
+            let what = format!("the agent that reads {} is too old to send owners: upgrade it", self.name);
+            return Err(TransferError::BadJob { what });
+        };
+        self.connections.charge(size_on_wire(&answer)).await;
+        if answer.owners.len() != paths.len() {
+            return Err(self.invalid_entry(OP, &root));
+        }
+        Ok(answer.owners.into_iter().map(owner_from_wire).collect())
+    }
+}
+
+#[async_trait]
 impl Relay for RelayBackend {
     fn limit(&self, rate: Rate) {
         self.connections.limit(rate);
@@ -304,6 +351,10 @@ impl Relay for RelayBackend {
 impl Source for RelayBackend {
     fn name(&self) -> &str {
         &self.name
+    }
+
+    fn as_owners(&self) -> Option<&dyn Owners> {
+        Some(self)
     }
 
     fn as_relay(&self) -> Option<&dyn Relay> {

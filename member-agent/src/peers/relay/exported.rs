@@ -14,6 +14,7 @@ use fluvial_model::protocol::desired::DatasetKey;
 use fluvial_model::protocol::features::SOURCE_FILTERS;
 use fluvial_model::uri::Uri;
 use fluvial_operator::machines::folder_rule;
+use fluvial_transfer::backend::owners::{Owners, Ownership};
 use fluvial_transfer::backend::readonly::Source;
 use fluvial_transfer::backend::skipped::SkipLog;
 use fluvial_transfer::backend::{Attributes, Detail, Found, Tag};
@@ -170,9 +171,20 @@ impl ExportedBackend {
 }
 
 #[async_trait]
+impl Owners for ExportedBackend {
+    async fn owners(&self, paths: &[RelativePath]) -> Result<Vec<Option<Ownership>>, TransferError> {
+        self.ask(|relay| async move { relay.owners(paths).await }).await
+    }
+}
+
+#[async_trait]
 impl Source for ExportedBackend {
     fn name(&self) -> &str {
         &self.name
+    }
+
+    fn as_owners(&self) -> Option<&dyn Owners> {
+        Some(self)
     }
 
     async fn probe(&self) -> Result<(), TransferError> {

@@ -24,7 +24,8 @@ use tonic::{Request, Response, Status};
 
 use super::export_request::ExportRequest;
 use super::source::{Buffers, Source, changed};
-use super::wire::{attributes_to_wire, path_from_wire, status, tag_from_wire, to_wire};
+use super::wire::{attributes_to_wire, owner_to_wire, path_from_wire, status, tag_from_wire, to_wire};
+use super::writes::Receiving;
 use crate::machine::engines::{EngineBackend, Engines};
 use crate::state::locate::is_below;
 use crate::state::memory::{CHUNK, MemoryLimit};
@@ -49,20 +50,26 @@ pub struct Claims {
     pub folder: PathBuf,
     /// `CLAIM` or `CLAIM/DIR`.
     pub given: BTreeSet<String>,
+    /// Whether the pod receives a sync. It then has one directory, which its cluster's agent may write.
+    pub is_writable: bool,
 }
 
 impl Claims {
-    fn open(&self, request: &ExportRequest) -> Result<Arc<dyn Reader>, Status> {
-        let asked = &request.path;
+    /// Where the claim of `CLAIM/DIR` is mounted.
+    fn mount_point(&self, asked: &str) -> PathBuf {
+        self.folder.join(asked.split('/').next().unwrap_or_default())
+    }
+
+    /// The directory `CLAIM/DIR`, if it is exported.
+    fn directory(&self, asked: &str) -> Result<PathBuf, Status> {
         if !self.given.contains(asked) {
             return Err(Status::permission_denied(format!("this pod does not give access to {asked}")));
         }
-        let claim = self.folder.join(asked.split('/').next().unwrap_or_default());
         let folder = self.folder.join(asked);
-        if !is_below(&folder, &claim) {
+        if !is_below(&folder, &self.mount_point(asked)) {
             return Err(Status::permission_denied(format!("{asked} leads outside its claim")));
         }
-        request.open(&folder, Some(claim))
+        Ok(folder)
     }
 }
 
@@ -77,7 +84,7 @@ pub enum StaticExports {
 }
 
 impl StaticExports {
-    fn open(&self, request: &ExportRequest) -> Option<Result<Arc<dyn Reader>, Status>> {
+    fn open(&self, request: &ExportRequest, receiving: &Receiving) -> Option<Result<Arc<dyn Reader>, Status>> {
         let asked = &request.path;
         match self {
             Self::Nothing => None,
@@ -88,7 +95,12 @@ impl StaticExports {
                 Some(Err(Status::permission_denied(format!("{asked} is not below {}", allowed.display()))))
             }
             Self::Folders(allowed, _) => Some(request.open(Path::new(asked), allowed.clone())),
-            Self::Claims(claims) => Some(claims.open(request)),
+            Self::Claims(claims) => Some(claims.directory(asked).and_then(|folder| {
+                if claims.is_writable {
+                    return receiving.backend(&folder).map(|target| target as Arc<dyn Reader>);
+                }
+                request.open(&folder, Some(claims.mount_point(asked)))
+            })),
         }
     }
 }
@@ -97,6 +109,7 @@ impl StaticExports {
 #[derive(Clone)]
 pub struct Relays {
     given: StaticExports,
+    receiving: Arc<Receiving>,
     serving: Arc<Mutex<HashMap<String, Arc<Serving>>>>,
     buffers: Buffers,
     /// The buffers for what is passed on to nodes. They are separate, since two agents that read from each other would
@@ -131,7 +144,13 @@ impl Relays {
     /// Creates the service, which buffers at most `chunks` MiB across all peers, and as much for its own nodes.
     #[must_use]
     pub fn new(chunks: usize, given: StaticExports) -> Self {
-        Self { given, serving: Arc::default(), buffers: Buffers::new(chunks), forwarding: Buffers::new(chunks) }
+        Self {
+            given,
+            receiving: Arc::default(),
+            serving: Arc::default(),
+            buffers: Buffers::new(chunks),
+            forwarding: Buffers::new(chunks),
+        }
     }
 
     fn all(&self) -> MutexGuard<'_, HashMap<String, Arc<Serving>>> {
@@ -165,7 +184,7 @@ impl Relays {
 
     /// The source that a call is about, if the caller may read it.
     fn source<T>(&self, request: &Request<T>, operation: &str, source: u32) -> Result<Source, Status> {
-        if let Some(backend) = self.given.open(&ExportRequest::decode(operation)?) {
+        if let Some(backend) = self.given.open(&ExportRequest::decode(operation)?, &self.receiving) {
             return Ok(Source { backend: backend?, over: CancellationToken::new(), buffers: self.buffers.clone() });
         }
         let peer = request.extensions().get::<Peer>().and_then(|peer| peer.verified.as_ref());
@@ -345,6 +364,32 @@ impl RelayService for Relays {
             part_size: asked.part_size,
         });
         Ok(Response::new(source.cut(chunker.map_err(|error| status(&error))?)))
+    }
+
+    async fn get_owners(&self, request: Request<v1::RelayOwnersRequest>) -> Result<Response<v1::RelayOwners>, Status> {
+        let asked = request.get_ref();
+        let source = self.source(&request, &asked.operation, asked.source)?;
+        let paths: Vec<_> = asked.paths.iter().map(|path| path_from_wire(path)).collect::<Result<_, _>>()?;
+        let tree = source.backend.as_owners().ok_or_else(|| Status::failed_precondition("its files have no owners"))?;
+        let owners = source.during(tree.owners(&paths)).await?.into_iter().map(owner_to_wire).collect();
+        Ok(Response::new(v1::RelayOwners { owners }))
+    }
+
+    async fn write(&self, request: Request<v1::RelayWriteRequest>) -> Result<Response<v1::RelayWritten>, Status> {
+        // The listener has checked that the caller belongs to this pod's cluster.
+        let peer = request.extensions().get::<Peer>().and_then(|peer| peer.verified.as_ref());
+        let is_agent = peer.is_some_and(|verified| matches!(verified.identity, Identity::Cluster { .. }));
+        let folder = match &self.given {
+            StaticExports::Claims(claims) if claims.is_writable && is_agent => {
+                claims.directory(&request.get_ref().operation)?
+            }
+            _ => {
+                return Err(Status::permission_denied(
+                    "only a cluster's agent writes, and only to a pod that receives a sync",
+                ));
+            }
+        };
+        self.receiving.write(&folder, request.into_inner()).await.map(Response::new)
     }
 
     async fn get_attributes(

@@ -1,11 +1,14 @@
 //! ⑤ Converts listing entries, attributes, chunks and errors to and from their wire format.
 
+use std::io;
+
 use fluvial_model::causes::chain;
 use fluvial_model::file_report::{FileReason, ReportedFile};
 use fluvial_model::manifest::{Digest, Entry, File, RelativePath};
 use fluvial_model::old_messages;
 use fluvial_proto::v1;
 use fluvial_transfer::TransferError;
+use fluvial_transfer::backend::owners::Ownership;
 use fluvial_transfer::backend::relay::{Chunk, Chunks};
 use fluvial_transfer::backend::{Attributes, Found, Tag, advice};
 use serde::{Deserialize, Serialize};
@@ -88,6 +91,16 @@ pub(super) fn from_wire(entry: v1::RelayEntry) -> Option<Found> {
     Some(Found { path, entry, tag })
 }
 
+pub(super) fn owner_to_wire(found: Option<Ownership>) -> v1::RelayOwner {
+    let Some(Ownership { uid, gid, mode, mtime_ns, size }) = found else { return v1::RelayOwner::default() };
+    v1::RelayOwner { uid, gid, metadata: Some(v1::RelayFile { size, mtime_ns, mode }) }
+}
+
+pub(super) fn owner_from_wire(sent: v1::RelayOwner) -> Option<Ownership> {
+    let v1::RelayFile { size, mtime_ns, mode } = sent.metadata?;
+    Some(Ownership { uid: sent.uid, gid: sent.gid, mode, mtime_ns, size })
+}
+
 pub(super) fn attributes_to_wire(given: Attributes) -> v1::RelayAttributes {
     v1::RelayAttributes {
         content_type: given.content_type,
@@ -131,7 +144,10 @@ enum SourceError {
     CredentialsRefused { code: String },
     Refused { code: String, advice: String },
     BadEntry { name: String, why: String },
-    Io { why: String },
+    Io { why: String, errno: Option<i32> },
+    NoSpace,
+    ReadOnly,
+    Unsupported { path: String, why: String },
 }
 
 /// Maps a backend error to a gRPC status, which [`error_of`] maps back.
@@ -151,7 +167,14 @@ pub(super) fn status(error: &TransferError) -> Status {
         TransferError::BadEntry { name, why, .. } => {
             (Code::FailedPrecondition, SourceError::BadEntry { name: name.clone(), why: why.clone() })
         }
-        TransferError::Io { source, .. } => (Code::FailedPrecondition, SourceError::Io { why: source.to_string() }),
+        TransferError::Io { source, path, .. } if source.kind() == io::ErrorKind::Unsupported => {
+            (Code::FailedPrecondition, SourceError::Unsupported { path: path.clone(), why: source.to_string() })
+        }
+        TransferError::Io { source, .. } => {
+            (Code::FailedPrecondition, SourceError::Io { why: source.to_string(), errno: source.raw_os_error() })
+        }
+        TransferError::NoSpace { .. } => (Code::FailedPrecondition, SourceError::NoSpace),
+        TransferError::ReadOnly { .. } => (Code::FailedPrecondition, SourceError::ReadOnly),
         _ => return Status::failed_precondition(message),
     };
     Status::with_details(code, message, serde_json::to_vec(&details).unwrap_or_default().into())
@@ -168,7 +191,15 @@ pub(super) fn error_of(op: &'static str, backend: String, path: String, status: 
             TransferError::Refused { op, backend, path, code, advice: advice::from_text(&advice) }
         }
         Ok(SourceError::BadEntry { name, why }) => TransferError::BadEntry { backend, name, why },
-        Ok(SourceError::Io { why }) => TransferError::Io { op, backend, path, source: std::io::Error::other(why) },
+        Ok(SourceError::Io { why, errno }) => {
+            let source = errno.map_or_else(|| io::Error::other(why), io::Error::from_raw_os_error);
+            TransferError::Io { op, backend, path, source }
+        }
+        Ok(SourceError::Unsupported { path, why }) => {
+            TransferError::Io { op, backend, path, source: io::Error::new(io::ErrorKind::Unsupported, why) }
+        }
+        Ok(SourceError::NoSpace) => TransferError::NoSpace { op, backend, path },
+        Ok(SourceError::ReadOnly) => TransferError::ReadOnly { op, backend, path },
         Err(_) => match status.code() {
             Code::NotFound => TransferError::NotFound { op, backend, path },
             Code::Aborted => TransferError::Changed { backend, path },

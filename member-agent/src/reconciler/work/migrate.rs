@@ -64,6 +64,7 @@ fn apply_options(pass: &Pass, job: &mut CopyJob) {
         max_bytes,
         restore,
         server_side,
+        keeps_owners,
         number: _,
         assigned: _,
         task: _,
@@ -82,6 +83,7 @@ fn apply_options(pass: &Pass, job: &mut CopyJob) {
     } = *pass;
     (job.reports_failures, job.dry_run, job.max_bytes, job.restore) = (true, dry_run, max_bytes, restore);
     job.server_side = server_side;
+    job.keeps_owners = keeps_owners;
 }
 
 /// Advice on what a user can do about a full target. It starts with a separator, to be appended to a message.
@@ -179,7 +181,8 @@ impl CopyTasks {
         if let Some(pass) = &work.pass {
             apply_options(pass, &mut job);
         }
-        let to = job.open_target()?;
+        job.is_volume = work.target.uri.is_claim();
+        let to = if job.is_volume { Box::pin(self.open_claim(work)).await? } else { job.open_target()? };
         job.shares_target = work.shares_target;
         job.verify = match work.verify {
             MigrateVerify::Checksum => Verify::Checksum,
@@ -422,7 +425,9 @@ impl CopyTasks {
         // A copy that a pass continues is already recorded on the hub, which removes it if necessary. So it is removed
         // here only if the operation was cancelled.
         let discards = !stays && (*work.task() == Task::Create || (*work.task() == Task::Continue && work.cancel));
-        if (discards && self.journal.has_started(&job)?) || self.journal.has_uploads(&job)? {
+        if work.target.uri.is_claim() {
+            self.release_claim(work).await?;
+        } else if (discards && self.journal.has_started(&job)?) || self.journal.has_uploads(&job)? {
             self.clean_target(work, secrets, discards).await?;
         }
         clear_spool(&self.journal, &job);

@@ -151,6 +151,7 @@ impl Found<'_> {
     fn migration(&mut self, spec: &Value) {
         for external in [&spec["from"]["externalStorage"], &spec["to"]["externalStorage"]] {
             self.uri(&external["uri"]);
+            self.name(Need::Cluster, &external["cluster"]);
             self.options(&external["options"], &external["encryptOptions"]);
         }
         let dataset = text(&spec["from"]["dataset"]["name"]).unwrap_or_default();

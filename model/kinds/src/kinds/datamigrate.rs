@@ -44,6 +44,8 @@ pub const TARGET_OF: &str = "fluvial.io/target-of";
 /// part's target.
 pub const RECENTLY_REMOVED: &str = "fluvial.io/recently-removed";
 
+const ONLY_FOR_CLAIMS: &str = "must not be set, except for a target pvc://CLAIM";
+
 object!(
     /// A migration of one dataset.
     DataMigrate,
@@ -96,7 +98,7 @@ impl MigrateVerify {
 /// Fluid's fields, plus `to.storage`, `to.storages`, `to.externalStorage.options`, `mode`, `verify`, `maxCost`,
 /// `dryRun`, `pause`, `cancel`, `priority`, `trigger`, `maxDelete`, `follow`, `repair`, `undo`, `deadlineSeconds`,
 /// `allowEmpty`, `allowStale`, `keepForeign`, `deleteBefore`, `allowLeftOut`, `oldSource`, `readSource`, `sourceLost`,
-/// `maxReplace`, `deleteForeign`, `relocateTables`, `restoreArchived`, `storageClass`, `serverSide`.
+/// `maxReplace`, `deleteForeign`, `relocateTables`, `restoreArchived`, `storageClass`, `serverSide`, `keepOwners`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 #[schemars(extend("required" = ["from", "to"]))]
@@ -136,13 +138,17 @@ pub struct DataMigrateSpec {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub delete_before: bool,
     /// With mode `sync` or `cutover`: remove the files that Fluvial did not write from the copy's tables and marked
-    /// directories.
+    /// directories, or from anywhere in a claim.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub delete_foreign: bool,
     /// With mode `sync` or `cutover`: let the store copy the objects that its own checksums can verify. Such objects
     /// get no digests.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub server_side: bool,
+    /// With mode `sync`, or a claim as the target: keep numeric owners, setuid and setgid, and the times of directories
+    /// and links. In a folder or a claim, an administrator must allow this.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keep_owners: bool,
     /// With mode `sync`: keep running, and copy changes as they happen.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub follow: Option<Follow>,
@@ -262,13 +268,17 @@ pub struct StorageRef {
     pub path: String,
 }
 
-/// An external location that is not a Storage. As a target it must not exist yet, and it is not recorded as a copy of
-/// the dataset.
+/// An external location that is not a Storage. As a target it must not exist yet, unless it is a claim, and it is not
+/// recorded as a copy of the dataset.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 #[schemars(extend("required" = ["uri"]))]
 pub struct ExternalStorage {
     pub uri: String,
+    /// For a target `pvc://CLAIM/DIR`: the cluster that has the claim, in the operation's namespace. By default it is the
+    /// cluster in which the DataMigrate was created, or else that of the Dataset.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub cluster: String,
     /// The same options as for a Storage. Fluid puts them in the URI.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub options: BTreeMap<String, String>,
@@ -352,6 +362,12 @@ impl DataMigrate {
         self.spec.to.storage.as_ref().map(|s| s.name.as_str())
     }
 
+    /// The target, if it is a PersistentVolumeClaim.
+    #[must_use]
+    pub fn target_claim(&self) -> Option<&ExternalStorage> {
+        self.spec.to.external_storage.as_ref().filter(|outside| outside.is_claim())
+    }
+
     /// Whether the operation has `to.storages`. It then copies nothing itself, but starts one migration for each
     /// target.
     #[must_use]
@@ -420,6 +436,9 @@ impl DataMigrate {
             errors.push(&at, "must not be set when there is also a Storage");
         }
         outside.check(&at, errors);
+        if outside.is_claim() {
+            return self.check_claim(outside, &at, errors);
+        }
         if Uri::parse(&outside.uri).is_ok_and(|uri| uri.is_read_only()) {
             errors.invalid(&at.key("uri"), &outside.uri, "cannot be written to");
         }
@@ -428,9 +447,37 @@ impl DataMigrate {
         }
     }
 
+    fn check_claim(&self, claim: &ExternalStorage, at: &Path, errors: &mut FieldErrors) {
+        let spec = Path::root("spec");
+        if !matches!(self.spec.mode, MigrateMode::Copy | MigrateMode::Sync) {
+            errors.push(&spec.key("mode"), "must be copy or sync if the target is a claim");
+        }
+        if !claim.cluster.is_empty()
+            && let Some(problem) = NameRule::Dns1123Subdomain.problem(&claim.cluster)
+        {
+            errors.invalid(&at.key("cluster"), &claim.cluster, problem);
+        }
+        if !claim.options.is_empty() || !claim.encrypt_options.is_empty() {
+            errors.push(at, "a claim takes no options");
+        }
+        for (field, is_set) in [
+            ("follow", self.spec.follow.is_some()),
+            ("maxReplace", self.spec.max_replace.is_some()),
+            ("takeOver", self.spec.take_over),
+        ] {
+            if is_set {
+                errors
+                    .push(&spec.key(field), "needs a Storage as the target: a claim is synced once, or on a schedule");
+            }
+        }
+    }
+
     /// Validates an import from an external location into a dataset.
     fn check_arrival(&self, outside: &ExternalStorage, spec: &Path, errors: &mut FieldErrors) {
         outside.check(&spec.key("from").key("externalStorage"), errors);
+        if outside.is_claim() && !outside.cluster.is_empty() {
+            errors.push(&spec.key("from").key("externalStorage").key("cluster"), ONLY_FOR_CLAIMS);
+        }
         let to = spec.key("to");
         if self.targets().next().is_some() || self.spec.to.external_storage.is_some() {
             errors.push(&to, "must be a dataset: data from an external location belongs to no dataset");
@@ -458,6 +505,7 @@ impl DataMigrate {
         for (field, is_set, mode, name) in [
             ("follow", spec.follow.is_some(), MigrateMode::Sync, "sync"),
             ("allowStale", spec.allow_stale, MigrateMode::Sync, "sync"),
+            ("keepOwners", spec.keep_owners && self.target_claim().is_none(), MigrateMode::Sync, "sync"),
             ("repair", spec.repair, MigrateMode::Verify, "verify"),
             ("undo", spec.undo, MigrateMode::Cutover, "cutover"),
             ("sourceLost", spec.source_lost, MigrateMode::Cutover, "cutover"),
@@ -567,6 +615,12 @@ impl DataMigrate {
 }
 
 impl ExternalStorage {
+    /// Whether the location is a PersistentVolumeClaim.
+    #[must_use]
+    pub fn is_claim(&self) -> bool {
+        Uri::parse(&self.uri).is_ok_and(|uri| uri.is_claim())
+    }
+
     /// Converts a URI in JuiceFS's form `minio://HOST[:PORT]/BUCKET/PREFIX` by moving the host into the options. If the
     /// options already name an endpoint and the URI has no port, it is left alone and means `minio://BUCKET/PREFIX`, as
     /// in a Dataset.
@@ -591,6 +645,9 @@ impl ExternalStorage {
     fn check(&self, at: &Path, errors: &mut FieldErrors) {
         validate_uri(&self.normalized().uri, &at.key("uri"), errors);
         validate_options(&self.options, &self.encrypt_options, at, errors);
+        if !self.is_claim() && !self.cluster.is_empty() {
+            errors.push(&at.key("cluster"), ONLY_FOR_CLAIMS);
+        }
         site::validate(&self.cloud, &self.region, at, errors);
         if Uri::parse(&self.uri).is_ok_and(|uri| uri.is_folder()) {
             errors.invalid(&at.key("uri"), &self.uri, "is a host directory: create a Storage for it");
@@ -672,7 +729,7 @@ impl Resource for DataMigrate {
                 DataMigrateSpec, old, self, errors;
                 fixed: from, to, mode, verify, repair, allow_stale, keep_foreign, delete_foreign, undo, source_lost, allow_left_out,
                     old_source, read_source, version, take_over, run_after, relocate_tables, restore_archived,
-                    storage_class, server_side;
+                    storage_class, server_side, keep_owners;
                 editable: max_cost, max_delete, max_replace, allow_empty, delete_before, follow, deadline_seconds,
                     parallelism, block, image, image_tag,
                     image_pull_policy, runtime_type, options, parallel_options, pod_metadata,

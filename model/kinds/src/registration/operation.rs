@@ -114,6 +114,10 @@ impl HubOperation for DataMigrate {
     }
 
     fn restrict_to(&mut self, cluster: &str) {
+        if let Some(claim) = self.spec.to.external_storage.as_mut().filter(|it| it.is_claim() && it.cluster.is_empty())
+        {
+            cluster.clone_into(&mut claim.cluster);
+        }
         // Secret references mean the cluster's Secrets, not the hub's.
         let outside = [&mut self.spec.from.external_storage, &mut self.spec.to.external_storage].into_iter().flatten();
         for option in outside.flat_map(|outside| &mut outside.encrypt_options) {

@@ -46,7 +46,7 @@ pub(super) fn route(
 }
 
 fn usual(state: &State<'_>, prices: &Prices<'_>, sources: &[Source], target: &Storage) -> Result<Route, NoRoute> {
-    if target.metadata.name.is_empty() {
+    if target.metadata.name.is_empty() && state.inputs.operation.target_claim().is_none() {
         return external::route(sources, target, prices.sites.clusters, state.inputs.scope());
     }
     private_stores::choose(state, sources, target)
@@ -148,6 +148,7 @@ pub(super) fn reason_to_wait(state: &State<'_>, prices: &Prices<'_>, rate: Rate,
         matches!(it.spec.mode, MigrateMode::Copy | MigrateMode::Sync)
             && it.spec.from.dataset.is_some()
             && it.spec.follow.is_none()
+            && !own.spec.keep_owners
             && !it.spec.common.dry_run
     };
     let running = state.inputs.peers.iter().filter(|peer| peer.is_running).map(|peer| peer.migration);

@@ -170,6 +170,7 @@ impl<'a> State<'a> {
         if self.known.root.is_none()
             && reads_sources
             && spec.mode == MigrateMode::Sync
+            && spec.to.external_storage.is_none()
             && !spec.common.dry_run
             && hold::is_active(self.inputs.operation)
             && self.inputs.dataset.is_some_and(is_in_buckets)

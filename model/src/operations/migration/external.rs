@@ -13,6 +13,7 @@ use crate::kinds::{
     StorageSpec,
 };
 use crate::protocol::desired::Endpoint;
+use crate::registration;
 use crate::routing::route::{self, NoRoute, Route, Source};
 use crate::tenancy::residency::Scope;
 use crate::uri::Uri;
@@ -34,11 +35,12 @@ fn endpoint(operation: &DataMigrate, outside: &ExternalStorage) -> Option<Endpoi
     Some(route::storage_endpoint(&storage, Uri::parse(&storage.spec.uri).ok()?))
 }
 
-/// Represents an external location as a Storage that is not in the catalog and has no cluster.
+/// Represents an external location as a Storage that is not in the catalog. Only a claim has a cluster.
 fn storage(operation: &DataMigrate, outside: &ExternalStorage) -> Storage {
-    let ExternalStorage { uri, options, .. } = outside.normalized();
+    let ExternalStorage { uri, cluster, options, .. } = outside.normalized();
     let encrypt_options = with_secrets_of(&operation.metadata.namespace, &outside.encrypt_options);
-    let storage = Storage::new("", "", StorageSpec { uri, options, encrypt_options, ..StorageSpec::default() });
+    let storage =
+        Storage::new("", "", StorageSpec { uri, cluster, options, encrypt_options, ..StorageSpec::default() });
     on_behalf_of(&borrower(&operation.metadata, operation.dataset().unwrap_or_default().1), storage)
 }
 
@@ -71,7 +73,11 @@ pub(super) fn source(operation: &DataMigrate) -> Option<Source> {
 /// The reason why the target is not writable.
 pub(super) fn place(operation: &DataMigrate, dataset: &Dataset) -> Result<Option<Storage>, String> {
     if let Some(outside) = &operation.spec.to.external_storage {
-        return Ok(Some(storage(operation, outside)));
+        let mut target = storage(operation, outside);
+        if outside.is_claim() && outside.cluster.is_empty() {
+            registration::cluster_of(dataset).unwrap_or_default().clone_into(&mut target.spec.cluster);
+        }
+        return Ok(Some(target));
     }
     let Some(into) = &operation.spec.to.dataset else { return Ok(None) };
     if let Some(engine) = dataset.status.iter().flat_map(|status| &status.engines).find(|engine| engine.source) {

@@ -371,6 +371,7 @@ impl Round<'_> {
             keep_foreign: spec.keep_foreign,
             delete_foreign: spec.delete_foreign,
             server_side: spec.server_side,
+            keep_owners: spec.keep_owners,
             delete_before: spec.delete_before,
             take_over: spec.take_over && status.follow.as_ref().is_none_or(|follow| follow.passes == 0),
             parallelism: spec.parallelism,

@@ -39,6 +39,10 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
             &message,
         );
     }
+    if spec.keep_owners && uri.is_folder() && inputs.operation.metadata.trusted() != Some(true) {
+        let message = format!("only an administrator may sync to the folder {uri} with --keep-owners (keepOwners)");
+        return state.fail(Reason::AccessDenied, &message);
+    }
     if !follow::is_due(state) {
         return Next::Idle;
     }
@@ -91,10 +95,18 @@ struct Candidates {
     copies: Vec<Source>,
 }
 
+/// Whether a sync that keeps owners must not read this source. Nothing shows whether the owners of a copy in a folder
+/// are the original ones, or those of the agent that wrote it.
+fn lacks_owners(state: &State<'_>, source: &Source) -> bool {
+    state.inputs.operation.spec.keep_owners && source.endpoints.iter().any(|endpoint| endpoint.is_home)
+}
+
 fn candidates(state: &State<'_>, dataset: &Dataset, uri: &Uri) -> Candidates {
     let is_target = |source: &Source| source.is_mirror && source.endpoints.iter().any(|endpoint| endpoint.uri == *uri);
     let all = route::sources(dataset, state.inputs.storages).into_iter();
-    let (own, copies) = all.filter(|source| !is_target(source)).partition(|source| source.root.is_none());
+    let (own, copies) = all
+        .filter(|source| !is_target(source) && !lacks_owners(state, source))
+        .partition(|source| source.root.is_none());
     Candidates { own, copies }
 }
 
@@ -117,9 +129,21 @@ pub(super) fn others_first(sources: &[Source], uri: &Uri) -> Vec<Source> {
 
 /// Chooses what the pass reads: the dataset's sources, or a copy if the sources are unreachable or more expensive. A
 /// copy may replace the sources only if a scan has just confirmed that it is current, or with `allowStale`.
-fn sources(state: &mut State<'_>, dataset: &Dataset, target: &Storage, uri: &Uri) -> Result<Vec<Source>, Next> {
+pub(super) fn sources(
+    state: &mut State<'_>,
+    dataset: &Dataset,
+    target: &Storage,
+    uri: &Uri,
+) -> Result<Vec<Source>, Next> {
     if let Some(chosen) = &state.chosen {
-        return Ok(others_first(&chosen.sources, uri));
+        let mut sources = others_first(&chosen.sources, uri);
+        sources.retain(|source| !lacks_owners(state, source));
+        if sources.is_empty() && !chosen.sources.is_empty() {
+            let message =
+                "only copies in folders have this version, and owners are read from the source or from a bucket";
+            return Err(state.fail(Reason::Invalid, message));
+        }
+        return Ok(sources);
     }
     let (inputs, Candidates { own, copies }) = (state.inputs, candidates(state, dataset, uri));
     let may_fall_back = inputs.operation.spec.allow_stale && !copies.is_empty();
@@ -145,7 +169,9 @@ fn sources(state: &mut State<'_>, dataset: &Dataset, target: &Storage, uri: &Uri
     }
     let (prices, all) = (cheapest::prices(state, dataset, inputs.operation.spec.verify), [&own[..], &copies].concat());
     let rate = |sources| cheapest::route(state, &prices, sources, target).ok().map(|route| prices.rate(&route, target));
-    let is_best = |own| state.known.has_unreadable_files() || !rate(&all).is_some_and(|best| prices.saves(own, best));
+    // A scan cannot confirm that the owners in a copy are current, since they are no part of a version.
+    let needs_sources = inputs.operation.spec.keep_owners || state.known.has_unreadable_files();
+    let is_best = |own| needs_sources || !rate(&all).is_some_and(|best| prices.saves(own, best));
     let direct = rate(&own);
     if copies.is_empty() || !may_read_copies(state) || direct.is_some_and(is_best) {
         return rescan::running_scan(dataset, inputs.clusters, inputs.now).map_or(Ok(own), |why| Err(state.wait(why)));
@@ -257,6 +283,19 @@ pub(super) fn ended(
         Some(version) => home_state::left_unfinished(home, version, now),
         None => interrupt_mirror(state, work, report.kept),
     }
+    let (reason, message) = why_incomplete(state, work, report, &done);
+    let message = message + &remarks + &state.blame_source(work, &reason);
+    Err((reason, message))
+}
+
+/// Why a pass has not brought its target up to date. `done` describes what the pass has changed.
+pub(super) fn why_incomplete(
+    state: &State<'_>,
+    work: &MigrateWork,
+    report: &MigrateReport,
+    done: &str,
+) -> (Reason, String) {
+    let result = report.result.as_deref().cloned().unwrap_or_default();
     let broken = if let Task::Mirror { rules, .. } = work.task() { *rules } else { rules::of(state) };
     let stopped = |effect: &str| {
         // If no rule explains the stop, it was the limit on deletions, which is the only rule that older agents know.
@@ -264,7 +303,7 @@ pub(super) fn ended(
         let (reason, why) = rules::explain(refusal, &broken, &result.changes);
         (reason, format!("{effect}: {why}"))
     };
-    let (reason, message) = match (result.stopped_by, failure(report)) {
+    match (result.stopped_by, failure(report)) {
         (Some(Limit::Deletions), _) => stopped("nothing was changed"),
         (Some(Limit::DeletionsAfterCopying), _) if broken.delete_before => {
             stopped("the remaining removals were stopped")
@@ -272,7 +311,5 @@ pub(super) fn ended(
         (Some(Limit::DeletionsAfterCopying), _) => stopped("nothing was removed"),
         (None, (Reason::Incomplete, message)) => (Reason::Incomplete, format!("{message}: {done}")),
         (_, (reason, message)) => (reason, message.to_owned()),
-    };
-    let message = message + &remarks + &state.blame_source(work, &reason);
-    Err((reason, message))
+    }
 }

@@ -182,7 +182,9 @@ pub(super) fn ended(state: &mut State<'_>, cluster: &str, work: &MigrateWork, re
     }
     // The stored claim records each pass that wrote or compared files, even if the version stayed the same. The copy's
     // description must match the claim, so record the pass here too.
-    let had_work = |it: &PassResult| it.stopped_by.is_none() && (!it.changes.is_empty() || it.changes.compared > 0);
+    let had_work = |it: &PassResult| {
+        it.stopped_by.is_none() && (!it.changes.is_empty() || it.changes.compared > 0 || work.keeps_owners())
+    };
     if work.updates_mirror()
         && report.result.as_deref().is_some_and(had_work)
         && let Some(home) = state.home_of(work)

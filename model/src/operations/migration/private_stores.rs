@@ -44,7 +44,7 @@ pub(super) fn to_probe(state: &State<'_>, route: &Route, target: &Storage) -> En
             .is_ok()
     };
     let is_foreign = |cluster: &String| !cluster.is_empty() && cluster != executor;
-    let is_routed_here = !target.metadata.name.is_empty();
+    let is_routed_here = !target.metadata.name.is_empty() || state.inputs.operation.target_claim().is_some();
     let reads_foreign_store = source.cluster.as_ref().is_some_and(is_foreign) && source.reached_by(executor);
     Ends {
         source: is_routed_here && reads_foreign_store && has_route(Ends { source: true, ..known }),

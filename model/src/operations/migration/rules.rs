@@ -133,7 +133,7 @@ pub(super) fn remarks(done: &Changes) -> String {
         (done.replaced_foreign, "replaced that Fluvial did not write"),
         (done.taken_over, "taken over that Fluvial did not write"),
         (done.held_back, "not removed until every file is copied"),
-        (done.removed_foreign, "that Fluvial did not write removed from tables"),
+        (done.removed_foreign, "that Fluvial did not write removed"),
     ];
     counted(counts) + &table_remarks(done)
 }
@@ -166,7 +166,7 @@ pub(super) fn plan_remarks(plan: &Changes, failed: u64) -> String {
         (plan.replaced_foreign, "would be replaced that Fluvial did not write"),
         (plan.taken_over, "that Fluvial did not write would be taken over if equal, or else replaced"),
         (if failed > 0 { plan.removed } else { 0 }, "would not be removed until every file is copied"),
-        (plan.removed_foreign, "that Fluvial did not write would be removed from tables"),
+        (plan.removed_foreign, "that Fluvial did not write would be removed"),
     ];
     counted(counts) + &table_remarks(plan)
 }

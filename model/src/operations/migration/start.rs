@@ -346,6 +346,7 @@ pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> M
         // before the deadline.
         reads_source: operation.spec.read_source && state.status.passes.deadline.is_none(),
         server_side: operation.spec.server_side && matches!(request.task, Task::Mirror { .. }),
+        keeps_owners: operation.spec.keep_owners && matches!(request.task, Task::Mirror { .. }),
         has_fallback: false,
         probes: private_stores::to_probe(state, route, request.target),
         replace_limit: route.source.root.clone().or_else(|| state.known.root.clone()).zip(operation.spec.max_replace),

@@ -90,6 +90,11 @@ impl MigrateWork {
     }
 
     #[must_use]
+    pub fn keeps_owners(&self) -> bool {
+        self.pass.as_ref().is_some_and(|pass| pass.keeps_owners)
+    }
+
+    #[must_use]
     pub fn reads_source(&self) -> bool {
         self.pass.as_ref().is_some_and(|pass| pass.reads_source)
     }
@@ -142,6 +147,9 @@ pub struct Pass {
     /// Let the store copy files by itself where checksums can prove the result.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub server_side: bool,
+    /// Keep numeric owners, and the times of directories and links.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_owners: bool,
     /// The version can be read elsewhere too, so the pass ends if its sources do not answer.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_fallback: bool,

@@ -60,6 +60,8 @@ const LINES: &[(&str, &[TestIdentity], Code)] = &[
     ("RelayService/Read", NONE, Code::Unimplemented),
     ("RelayService/ReadBatch", NONE, Code::Unimplemented),
     ("RelayService/Cut", NONE, Code::Unimplemented),
+    ("RelayService/GetOwners", NONE, Code::Unimplemented),
+    ("RelayService/Write", NONE, Code::Unimplemented),
     ("ShareService/ReadShared", NONE, Code::Unimplemented),
     ("CopyService/TakePart", NONE, Code::Unimplemented),
     // Nonexistent methods.

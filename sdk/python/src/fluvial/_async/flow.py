@@ -87,6 +87,8 @@ class AsyncSteps(ABC):
         delete_before: bool = False,
         delete_foreign: bool = False,
         server_side: bool = False,
+        keep_owners: bool = False,
+        cluster: str | None = None,
         take_over: bool = False,
         verify: Literal["checksum", "read-back"] = "checksum",
         parallelism: int | None = None,
@@ -99,7 +101,7 @@ class AsyncSteps(ABC):
         """Brings a plain copy at a fixed path up to date, writing only what has changed.
 
         Args:
-            to: A storage or its name, or a list of them.
+            to: A storage or its name, a list of them, or `pvc://CLAIM/DIR`.
             path: The directory in the storage. Default: that of the last sync, or the dataset's name.
             follow: Keep going until cancelled, so that no later step ever starts.
             interval: The seconds between the full listings of `follow`. Default: from 10, up to 600 while idle.
@@ -110,6 +112,8 @@ class AsyncSteps(ABC):
             delete_before: Remove the files that have left the source before copying, to make room.
             delete_foreign: Remove the files that Fluvial did not write from the copy's tables and marked directories.
             server_side: Have the store copy what its own checksums can prove. Those files get no digests.
+            keep_owners: Keep numeric owners. In a directory or a claim, an administrator must allow it.
+            cluster: The cluster that has the claim. Default: that of the Dataset.
             take_over: Overwrite a copy that another fleet has claimed, or that a restored hub has lost track of.
             verify: Trust the store's checksums and the earlier passes, or read every byte back.
             parallelism: A fixed number of streams. Default: as many as the line and the stores take.
@@ -122,10 +126,14 @@ class AsyncSteps(ABC):
         """
         if interval is not None and not follow:
             raise ValueError("interval needs follow=True")
-        if is_location(to):
+        is_claim = isinstance(to, str) and to.startswith("pvc://")
+        if (path if is_claim else cluster) is not None:
+            raise ValueError("path is for a storage, and cluster is for pvc://CLAIM/DIR")
+        if is_location(to) and not is_claim:
             raise ValueError("a step syncs to a storage: for a directory or a URI, call client.sync(dataset, to)")
         spec = compact(mode="sync", verify=verify, parallelism=parallelism, maxCost=max_cost, maxDelete=max_delete)
-        spec |= {"to": _in_storage(to, path), "dryRun": dry_run}
+        target = {"externalStorage": compact(uri=to, cluster=cluster)} if is_claim else _in_storage(to, path)
+        spec |= {"to": target, "dryRun": dry_run}
         spec |= _enabled(
             allowEmpty=allow_empty,
             allowStale=allow_stale,
@@ -133,7 +141,7 @@ class AsyncSteps(ABC):
             deleteBefore=delete_before,
             deleteForeign=delete_foreign,
         )
-        spec |= _enabled(takeOver=take_over, serverSide=server_side)
+        spec |= _enabled(takeOver=take_over, serverSide=server_side, keepOwners=keep_owners)
         if follow:
             spec["follow"] = compact(intervalSeconds=interval)
         return self._migration("sync", spec | _classes(storage_class, restore_archived), options)

@@ -1,0 +1,145 @@
+//! ⑤ Decides whether, and on which node, an exporter may mount claims without keeping them from other pods.
+
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use kube::api::{Api, ListParams};
+use kube::{Client, ResourceExt as _};
+
+use crate::error::Error;
+
+/// The label of exporter pods. Its value is the name of their Dataset, or stands for their sync.
+pub(crate) const CLAIMS_OF: &str = "fluvial.io/claims-of";
+/// The additional label of the exporters that write, with the same value.
+pub(crate) const RECEIVER: &str = "fluvial.io/receiver";
+/// The annotation of an exporter that is pinned to the node on which its claims are used.
+pub(crate) const FOLLOWS_NODE: &str = "fluvial.io/follows-node";
+
+/// A pod that has claims, and has not ended.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ClaimUser {
+    name: String,
+    claims: Vec<String>,
+    node: Option<String>,
+    is_terminating: bool,
+    /// For an exporter: the value of its label [`CLAIMS_OF`].
+    exporter: Option<String>,
+    /// For an exporter: whether it was told to run on its node.
+    is_pinned: bool,
+    /// Whether it is the exporter of a source, which gives way to all other pods.
+    gives_way: bool,
+}
+
+pub(crate) type ClaimUsers = Arc<[ClaimUser]>;
+
+/// Lists the pods of a namespace that have claims, from the API server's cache.
+pub(crate) async fn users(client: &Client, namespace: &str) -> Result<ClaimUsers, Error> {
+    let unfinished = ListParams::default().fields("status.phase!=Succeeded,status.phase!=Failed").match_any();
+    let pods = Api::<Pod>::namespaced(client.clone(), namespace).list(&unfinished).await;
+    let user = |pod: &Pod| {
+        let spec = pod.spec.as_ref()?;
+        let claims = spec.volumes.iter().flatten().filter_map(|volume| volume.persistent_volume_claim.as_ref());
+        Some(ClaimUser {
+            name: pod.name_any(),
+            claims: claims.map(|claim| claim.claim_name.clone()).collect(),
+            node: spec.node_name.clone(),
+            is_terminating: pod.metadata.deletion_timestamp.is_some(),
+            exporter: pod.labels().get(CLAIMS_OF).cloned(),
+            is_pinned: pod.annotations().contains_key(FOLLOWS_NODE),
+            gives_way: pod.labels().contains_key(CLAIMS_OF) && !pod.labels().contains_key(RECEIVER),
+        })
+    };
+    let pods = pods.map_err(Error::api("look up the pods that use a claim"))?;
+    Ok(pods.iter().filter_map(user).filter(|user| !user.claims.is_empty()).collect())
+}
+
+/// Looks up a claim. The inner error says that it is missing or being deleted.
+pub(crate) async fn claim(
+    client: &Client,
+    namespace: &str,
+    name: &str,
+) -> Result<Result<PersistentVolumeClaim, String>, Error> {
+    let found = Api::<PersistentVolumeClaim>::namespaced(client.clone(), namespace).get_opt(name).await;
+    Ok(match found.map_err(Error::api("look up a claim"))? {
+        None => Err(format!("there is no claim \"{name}\" in namespace {namespace}")),
+        Some(claim) if claim.metadata.deletion_timestamp.is_some() => {
+            Err(format!("somebody has deleted the claim \"{name}\" in namespace {namespace}"))
+        }
+        Some(claim) => Ok(claim),
+    })
+}
+
+/// The node to which the exporter with the label `own` must be pinned, if any. With `needs_them_alone`, it shares no
+/// claim with another pod.
+///
+/// # Errors
+/// Why the exporter must not run at present.
+pub(crate) fn node_for(
+    own: &str,
+    claims: &[PersistentVolumeClaim],
+    users: &[ClaimUser],
+    needs_them_alone: bool,
+) -> Result<Option<String>, String> {
+    let is_own = |user: &&ClaimUser| user.exporter.as_deref() == Some(own);
+    let mut needed: Option<&String> = None;
+    for claim in claims {
+        let name = claim.name_any();
+        let has_mode =
+            |mode: &str| claim.spec.iter().flat_map(|it| it.access_modes.iter().flatten()).any(|it| it == mode);
+        let is_bound = claim.spec.as_ref().is_some_and(|spec| spec.volume_name.is_some());
+        let has_one_node = has_mode("ReadWriteOnce") && !has_mode("ReadWriteMany");
+        for user in users.iter().filter(|user| !user.gives_way && !is_own(user) && user.claims.contains(&name)) {
+            let why = match &user.node {
+                _ if has_mode("ReadWriteOncePod") => "which only one pod can mount (ReadWriteOncePod)",
+                _ if needs_them_alone => "whose files get another group when it is written in a restricted namespace",
+                // The first pod that is scheduled may decide in which zone the volume is made.
+                None if !is_bound => "which is not bound yet",
+                Some(node) if has_one_node && !user.is_terminating && *needed.get_or_insert(node) != node => {
+                    "which only one node can mount (ReadWriteOnce), and a pod on another node uses these claims too"
+                }
+                _ => continue,
+            };
+            return Err(format!("pod {} uses the claim \"{name}\", {why}", user.name));
+        }
+    }
+    // Pinning or unpinning restarts the exporter, so one that is in the right place stays as it is.
+    let placed = users.iter().filter(is_own).find(|own| own.node.is_some() && !own.is_terminating);
+    Ok(match placed {
+        Some(own) if needed.is_none() || own.node.as_ref() == needed => own.node.clone().filter(|_| own.is_pinned),
+        _ => needed.cloned(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_exporter_follows_the_node_of_a_claims_user_or_gives_way() {
+        let app = |node: Option<&str>| ClaimUser {
+            claims: vec!["disk".into()],
+            node: node.map(Into::into),
+            ..ClaimUser::default()
+        };
+        let own = |node, is_pinned| ClaimUser { exporter: Some("set".into()), gives_way: true, is_pinned, ..app(node) };
+        let leaving = ClaimUser { is_terminating: true, ..app(Some("one")) };
+        for (mode, users, expected) in [
+            ("ReadWriteOncePod", vec![own(Some("one"), false)], Ok(None)),
+            ("ReadWriteOncePod", vec![own(Some("one"), false), app(None)], Err(())),
+            ("ReadWriteOncePod", vec![leaving.clone()], Err(())),
+            ("ReadWriteOnce", vec![app(Some("one"))], Ok(Some("one"))),
+            ("ReadWriteOnce", vec![app(Some("one")), own(Some("one"), false)], Ok(None)),
+            ("ReadWriteOnce", vec![leaving, app(Some("two")), own(Some("one"), true)], Ok(Some("two"))),
+            ("ReadWriteOnce", vec![app(Some("one")), app(Some("two"))], Err(())),
+            ("ReadWriteOnce", vec![own(Some("one"), true)], Ok(Some("one"))),
+            ("ReadWriteOnce", vec![own(None, true)], Ok(None)),
+            ("ReadWriteMany", vec![app(Some("one")), app(Some("two"))], Ok(None)),
+        ] {
+            let claim = json!({ "metadata": { "name": "disk" }, "spec": { "accessModes": [mode], "volumeName": "v" } });
+            let found = node_for("set", &[serde_json::from_value(claim).unwrap()], &users, false);
+            assert_eq!(found.as_ref().map(Option::as_deref).map_err(drop), expected, "{mode} {users:?}");
+        }
+    }
+}

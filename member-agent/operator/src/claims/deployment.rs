@@ -1,0 +1,209 @@
+//! The Deployment of an exporter, and why its pod does not work.
+
+use std::collections::BTreeMap;
+
+use jiff::SignedDuration;
+use k8s_openapi::api::apps::v1::Deployment;
+use k8s_openapi::api::core::v1::Pod;
+use kube::api::{Api, ListParams, Patch};
+use kube::{Client, ResourceExt as _};
+use serde_json::{Value, json};
+
+use crate::chart_settings::ChartSettings;
+use crate::claim_sharing::{CLAIMS_OF, FOLLOWS_NODE, RECEIVER};
+use crate::context::{apply_params, now};
+use crate::dataset::{MANAGED_BY, MANAGER};
+use crate::error::Error;
+use crate::obstacles::{is_active, pod_obstacle};
+use crate::webhook::affinity::{REQUIRED, require};
+use crate::webhook::sidecar::{INJECTED_VOLUMES, Sidecar};
+
+/// How long a running exporter may take to connect to the agent.
+const CONNECT_TIME: SignedDuration = SignedDuration::from_secs(20);
+const PORT: u16 = 7462;
+
+/// The name of the Deployment with this [`Exporter::id`].
+pub(crate) fn exporter_name(id: &str) -> String {
+    format!("fluvial-claims-{id}")
+}
+
+/// What an exporter does to its claims.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Rights {
+    Read,
+    Write,
+    SetOwners,
+}
+
+impl Rights {
+    /// The capabilities that root needs for the files of all users. Pod Security `baseline` admits them, unlike
+    /// `DAC_READ_SEARCH`.
+    const fn capabilities(self) -> &'static [&'static str] {
+        match self {
+            Self::Read => &["DAC_OVERRIDE"],
+            Self::Write => &["DAC_OVERRIDE", "FOWNER", "FSETID"],
+            Self::SetOwners => &["DAC_OVERRIDE", "FOWNER", "FSETID", "CHOWN"],
+        }
+    }
+}
+
+pub(super) struct Exporter<'a> {
+    pub namespace: &'a str,
+    /// The name of the Dataset, or one that stands for a sync.
+    pub id: &'a str,
+    /// The reference to the object that owns the Deployment.
+    pub owner: Value,
+    /// The claims, by the names under which they are mounted.
+    pub claims: BTreeMap<&'a str, &'a str>,
+    /// The exported directories, as `NAME/DIR`.
+    pub exports: Vec<String>,
+    pub user: Option<i64>,
+    pub group: Option<i64>,
+    pub rights: Rights,
+    /// The node that the pod must run on.
+    pub node: Option<String>,
+}
+
+impl Exporter<'_> {
+    pub(super) fn deployment(&self, pod: &Sidecar) -> Value {
+        let only_reads = self.rights == Rights::Read;
+        let mut labels = json!({ CLAIMS_OF: self.id });
+        let volume = |index: usize| format!("claim-{index}");
+        let empty = |name: &str| json!({ "name": name, "emptyDir": {} });
+        let claimed = self.claims.values().enumerate().map(|(index, claim)| {
+        json!({ "name": volume(index), "persistentVolumeClaim": { "claimName": claim, "readOnly": only_reads } })
+    });
+        let volumes: Vec<Value> = claimed.chain([pod.volume(), empty("work"), empty("temporary")]).collect();
+        let given = [(INJECTED_VOLUMES, "/given", true), ("work", "/work", false), ("temporary", "/tmp", false)];
+        let given = given.map(|(name, path, only)| json!({ "name": name, "mountPath": path, "readOnly": only }));
+        let read = self.claims.keys().enumerate().map(
+        |(index, claim)| json!({ "name": volume(index), "mountPath": format!("/claims/{claim}"), "readOnly": only_reads }),
+    );
+        let mounts: Vec<Value> = read.chain(given).collect();
+        let annotations: Value = pod.annotations().map(|(name, value)| (name, Value::from(value))).collect();
+        let command =
+            ["node", "claims", "--folder=/claims", "--pod-identity=/given", "--data-dir=/work"].map(str::to_owned);
+        let reached = [format!("--listen=[::]:{PORT}"), format!("--advertise=$(ADDRESS):{PORT}")];
+        let give = self.exports.iter().map(|export| format!("--give={export}"));
+        let mut arguments: Vec<String> = command.into_iter().chain(reached).chain(give).collect();
+        let mut security =
+            json!({ "runAsNonRoot": self.user != Some(0), "seccompProfile": { "type": "RuntimeDefault" } });
+        let mut capabilities = json!({ "drop": ["ALL"] });
+        if self.user == Some(0) {
+            capabilities["add"] = self.rights.capabilities().into();
+        }
+        if !only_reads {
+            labels[RECEIVER] = self.id.into();
+            arguments.push("--writable".to_owned());
+        }
+        // Without root, only this group lets a pod write to a new volume.
+        let volume_group = self.group.filter(|_| !only_reads && self.user != Some(0));
+        if volume_group.is_some() {
+            security["fsGroupChangePolicy"] = "OnRootMismatch".into();
+        }
+        let ids = [("runAsUser", self.user), ("runAsGroup", self.group), ("fsGroup", volume_group)];
+        for (field, id) in ids.into_iter().filter(|(_, id)| id.is_some()) {
+            security[field] = id.into();
+        }
+        let mut deployment = json!({
+            "apiVersion": "apps/v1", "kind": "Deployment",
+            "metadata": {
+                "namespace": self.namespace, "name": exporter_name(self.id),
+                "labels": { MANAGED_BY: MANAGER, CLAIMS_OF: self.id }, "ownerReferences": [self.owner],
+            },
+            "spec": {
+                "replicas": 1,
+                // Stop the old pod before starting a new one, because a claim may be attachable to only one node at a time.
+                "strategy": { "type": "Recreate" },
+                "selector": { "matchLabels": labels },
+                "template": {
+                    "metadata": { "labels": labels, "annotations": annotations },
+                    "spec": {
+                        "automountServiceAccountToken": false, "enableServiceLinks": false,
+                        "securityContext": security,
+                        "containers": [{
+                            "name": "claims", "image": pod.image,
+                            "args": arguments,
+                            "env": [{ "name": "ADDRESS", "valueFrom": { "fieldRef": { "fieldPath": "status.podIP" } } }],
+                            "ports": [{ "name": "nodes", "containerPort": PORT }],
+                            "securityContext": {
+                                "allowPrivilegeEscalation": false, "readOnlyRootFilesystem": true,
+                                "capabilities": capabilities,
+                            },
+                            "volumeMounts": mounts,
+                        }],
+                        "volumes": volumes,
+                    },
+                },
+            },
+        });
+        configure(&mut deployment["spec"]["template"]["spec"], &pod.settings);
+        if let Some(node) = &self.node {
+            pin(&mut deployment["spec"]["template"], node);
+        }
+        deployment
+    }
+}
+
+/// Applies the chart's value `helperPods` to a pod's spec.
+fn configure(spec: &mut Value, settings: &ChartSettings) {
+    for field in ["nodeSelector", "tolerations", "affinity", "priorityClassName"] {
+        if let Some(value) = settings.helper(field) {
+            spec[field] = value.clone();
+        }
+    }
+    require(&mut spec["affinity"]["nodeAffinity"][REQUIRED], &settings.platform_rules());
+    settings.add_pull_secrets(spec);
+    settings.configure_container(&mut spec["containers"][0]);
+}
+
+/// Makes a pod that has a required node affinity run on one node.
+fn pin(template: &mut Value, node: &str) {
+    template["metadata"]["annotations"][FOLLOWS_NODE] = node.into();
+    let terms = &mut template["spec"]["affinity"]["nodeAffinity"][REQUIRED]["nodeSelectorTerms"];
+    let rule = json!({ "key": "metadata.name", "operator": "In", "values": [node] });
+    for term in terms.as_array_mut().into_iter().flatten() {
+        term["matchFields"] = term["matchFields"].as_array().into_iter().flatten().chain([&rule]).cloned().collect();
+    }
+}
+
+/// Applies a Deployment, and returns why it cannot create its pod. This is the only way to learn that, since the agent
+/// may not read Deployments.
+pub(super) async fn apply(
+    client: &Client,
+    namespace: &str,
+    id: &str,
+    desired: &Value,
+) -> Result<Option<String>, Error> {
+    let deployments = Api::<Deployment>::namespaced(client.clone(), namespace);
+    let applied = deployments.patch(&exporter_name(id), &apply_params(), &Patch::Apply(desired)).await;
+    let status = applied.map_err(Error::api("apply the Deployment that mounts claims"))?.status;
+    let mut conditions = status.and_then(|status| status.conditions).into_iter().flatten();
+    Ok(conditions
+        .find(|it| it.type_.as_deref() == Some("ReplicaFailure") && it.status.as_deref() == Some("True"))
+        .and_then(|it| it.message))
+}
+
+/// An exporter's current pod.
+pub(super) async fn pod(client: &Client, namespace: &str, id: &str) -> Result<Option<Pod>, Error> {
+    let own = ListParams::default().labels(&format!("{CLAIMS_OF}={id}"));
+    let pods = Api::<Pod>::namespaced(client.clone(), namespace).list(&own).await;
+    Ok(pods.map_err(Error::api("look up the exporter's pod"))?.items.into_iter().find(is_active))
+}
+
+/// Why an exporter's pod does not work, if the cause is known.
+pub(super) async fn why_unusable(client: &Client, pod: &Pod, is_unreachable: bool) -> Result<Option<String>, Error> {
+    if is_unreachable && has_run_for(pod, CONNECT_TIME) {
+        return Ok(Some(format!(
+            "pod {} runs, but the agents cannot reach it: a NetworkPolicy must allow DNS, and port {PORT} from and to their pods",
+            pod.name_any()
+        )));
+    }
+    Ok(pod_obstacle(client, pod).await?.map(|obstacle| obstacle.message))
+}
+
+fn has_run_for(pod: &Pod, time: SignedDuration) -> bool {
+    let container = pod.status.as_ref().and_then(|status| status.container_statuses.as_ref()?.first());
+    let since = container.and_then(|container| container.state.as_ref()?.running.as_ref()?.started_at.as_ref());
+    since.is_some_and(|since| now().as_second() - since.0.as_second() >= time.as_secs())
+}

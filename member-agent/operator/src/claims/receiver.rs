@@ -1,0 +1,161 @@
+//! The exporter through which a sync writes to a claim. It exists only while the sync is assigned.
+//!
+//! Invariant: the hub's word alone never opens a claim for writing, since a user of the hub may have no permissions in
+//! this cluster. An annotation on the claim, or a DataMigrate in the cluster, must name the dataset.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use fluvial_model::manifest::short_hash;
+use fluvial_model::protocol::desired::MigrateWork;
+use k8s_openapi::api::apps::v1::Deployment;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use kube::api::{Api, ListParams};
+use kube::{Client, ResourceExt as _};
+use serde_json::json;
+
+use super::deployment::{self, Exporter, Rights, exporter_name};
+use crate::claim_sharing::{self, RECEIVER};
+use crate::context::delete;
+use crate::dataset::{MANAGED_BY, MANAGER};
+use crate::error::Error;
+use crate::namespaces::{KEEP_OWNERS, Security, security};
+use crate::webhook::sidecar::Sidecar;
+
+/// The annotation of a claim that names the dataset which may be synced into it, by its name on the hub.
+const RECEIVES: &str = "fluvial.io/receives";
+
+/// Whether a sync can write to its claim.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum State {
+    /// The Deployment is applied, and nothing is known to be wrong with its pod.
+    Applied,
+    /// The pod cannot run yet, for this reason.
+    Waiting(String),
+    /// The cluster has not allowed the sync.
+    Refused(String),
+}
+
+/// The name that stands for a sync in its exporter's labels, and in the path that the exporter announces.
+fn id(operation: &str) -> String {
+    format!("sync-{}", short_hash(operation, 16))
+}
+
+/// The name under which the exporter announces the target. It differs from `CLAIM/DIR`, so that no reader of a source
+/// and no other sync uses this pod.
+#[must_use]
+pub fn export(work: &MigrateWork) -> String {
+    format!("{}{}", id(&work.operation), work.target.uri.path())
+}
+
+fn refusal(
+    work: &MigrateWork,
+    claim: &PersistentVolumeClaim,
+    security: Security,
+    is_asked_here: bool,
+) -> Option<String> {
+    let namespace = &work.dataset.namespace;
+    let dataset = &work.dataset.name;
+    let name = claim.name_any();
+    if claim.labels().get(MANAGED_BY).is_some_and(|manager| manager == MANAGER) {
+        Some(format!("the claim \"{name}\" is that of a Dataset: sync to an ordinary claim"))
+    } else if !is_asked_here && claim.annotations().get(RECEIVES) != Some(dataset) {
+        Some(format!(
+            "the claim \"{name}\" does not accept dataset {dataset}: run `kubectl annotate pvc {name} -n {namespace} \
+             --overwrite {RECEIVES}={dataset}` there"
+        ))
+    } else if work.keeps_owners() && !security.may_keep_owners {
+        Some(format!(
+            "namespace {namespace} may not keep owners: an administrator allows it with `kubectl annotate namespace \
+             {namespace} {KEEP_OWNERS}=true` there"
+        ))
+    } else if work.keeps_owners() && security.is_restricted {
+        Some(format!(
+            "only root can set owners, so namespace {namespace} needs the Pod Security level baseline, not restricted"
+        ))
+    } else {
+        None
+    }
+}
+
+/// Starts, moves or stops the exporter of a sync. `is_asked_here` says that a DataMigrate of this cluster asks for the
+/// sync, and `is_connected` that the exporter has connected to the agent.
+///
+/// # Errors
+/// If a request to the API server fails.
+pub async fn reconcile(
+    client: &Client,
+    pod: &Sidecar,
+    work: &MigrateWork,
+    is_asked_here: bool,
+    is_connected: bool,
+) -> Result<State, Error> {
+    let namespace = &work.dataset.namespace;
+    let claim = match claim_sharing::claim(client, namespace, work.target.uri.authority()).await? {
+        Ok(claim) => claim,
+        Err(why) => return remove(client, work).await.map(|()| State::Waiting(why)),
+    };
+    let security = security(client, namespace).await?;
+    if let Some(why) = refusal(work, &claim, security, is_asked_here) {
+        return remove(client, work).await.map(|()| State::Refused(why));
+    }
+    // A new volume belongs to root, so the pod runs as root where the namespace admits that.
+    let is_root = work.keeps_owners() || (!security.is_restricted && security.default_user.is_some());
+    let id = id(&work.operation);
+    let users = claim_sharing::users(client, namespace).await?;
+    let node = match claim_sharing::node_for(&id, std::slice::from_ref(&claim), &users, !is_root) {
+        Ok(node) => node,
+        Err(why) => return remove(client, work).await.map(|()| State::Waiting(why)),
+    };
+    let user = if is_root { Some(0) } else { security.default_user };
+    let exporter = Exporter {
+        namespace,
+        id: &id,
+        owner: json!({ "apiVersion": "v1", "kind": "PersistentVolumeClaim", "name": claim.name_any(), "uid": claim.uid() }),
+        claims: BTreeMap::from([(id.as_str(), work.target.uri.authority())]),
+        exports: vec![export(work)],
+        user,
+        group: user,
+        rights: if work.keeps_owners() { Rights::SetOwners } else { Rights::Write },
+        node,
+    };
+    let cause = match deployment::apply(client, namespace, &id, &exporter.deployment(pod)).await {
+        Err(error) => return error.refusal().map(State::Refused).ok_or(error),
+        Ok(_) if is_connected => None,
+        Ok(Some(refusal)) => Some(refusal),
+        Ok(None) => match deployment::pod(client, namespace, &id).await? {
+            Some(pod) => deployment::why_unusable(client, &pod, true).await?,
+            None => None,
+        },
+    };
+    Ok(cause.map_or(State::Applied, State::Waiting))
+}
+
+/// Deletes the exporter of a sync, if there is one.
+///
+/// # Errors
+/// If the request fails.
+pub async fn remove(client: &Client, work: &MigrateWork) -> Result<(), Error> {
+    remove_named(client, &work.dataset.namespace, &id(&work.operation)).await
+}
+
+async fn remove_named(client: &Client, namespace: &str, id: &str) -> Result<(), Error> {
+    let deployments = Api::<Deployment>::namespaced(client.clone(), namespace);
+    delete(&deployments, &exporter_name(id), "delete the Deployment that writes to a claim").await
+}
+
+/// Deletes the exporters of all syncs except those whose uids `running` returns. A sync that ends while the agent is
+/// being replaced leaves its exporter behind.
+///
+/// # Errors
+/// If a request fails.
+pub async fn sweep(client: &Client, running: impl FnOnce() -> Vec<String>) -> Result<(), Error> {
+    let pods = Api::<Pod>::all(client.clone()).list(&ListParams::default().labels(RECEIVER).match_any()).await;
+    let pods = pods.map_err(Error::api("list the pods that write to claims"))?.items;
+    let kept: BTreeSet<String> = running().iter().map(|operation| id(operation)).collect();
+    for pod in pods {
+        if let Some(id) = pod.labels().get(RECEIVER).filter(|id| !kept.contains(*id)) {
+            remove_named(client, &pod.namespace().unwrap_or_default(), id).await?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,82 @@
+//! Runs the pods through which syncs write to claims.
+
+use std::time::Duration;
+
+use fluvial_model::causes::chain;
+use fluvial_model::kinds::DataMigrate;
+use fluvial_model::kinds::Operation as _;
+use fluvial_model::protocol::desired::{MigrateWork, Work};
+use fluvial_model::protocol::report::Problem;
+use fluvial_model::reason::Reason;
+use fluvial_model::uri::Uri;
+use fluvial_operator::agent::Agent as _;
+use fluvial_operator::receiver::{self, State};
+
+use super::{Kubernetes, RETRY_DELAY, problem};
+
+const SWEEP_INTERVAL: Duration = Duration::from_mins(5);
+
+impl Kubernetes {
+    /// Starts the pod of a sync, or moves or stops it if other pods need the claim.
+    ///
+    /// # Errors
+    /// Why the pod does not run.
+    pub async fn reconcile_receiver(&self, work: &MigrateWork, is_connected: bool) -> Result<(), Problem> {
+        let explain = |why: &str| format!("{} in cluster {} cannot be written: {why}", work.target.uri, self.cluster);
+        let Some(pod) = self.sidecar() else {
+            let why = "its agent must run inside the cluster, as the Helm chart installs it";
+            return Err(problem(Reason::Unsupported, explain(why), false));
+        };
+        let migrations: Vec<DataMigrate> = self.all(&work.dataset.namespace).await?;
+        let is_asked_here = migrations.iter().any(|migration| self.asks_for(migration, work));
+        match Box::pin(receiver::reconcile(&self.client, &pod, work, is_asked_here, is_connected)).await {
+            Ok(State::Applied) => Ok(()),
+            Ok(State::Waiting(why)) => Err(problem(Reason::NotWritable, explain(&why), true)),
+            Ok(State::Refused(why)) => Err(problem(Reason::AccessDenied, explain(&why), false)),
+            Err(error) => Err(problem(Reason::Unreachable, explain(&chain(&error)), true)),
+        }
+    }
+
+    /// Whether a DataMigrate of this cluster copies the work's dataset to the work's target.
+    fn asks_for(&self, migration: &DataMigrate, work: &MigrateWork) -> bool {
+        let Some((claim, (_, dataset))) = migration.target_claim().zip(migration.dataset()) else { return false };
+        (!migration.phase().is_final() || migration.repetition().is_some())
+            && ["", &self.cluster].contains(&claim.cluster.as_str())
+            && Uri::parse(&claim.uri).is_ok_and(|uri| uri == work.target.uri)
+            && (work.dataset.name == dataset || work.dataset.name == format!("{dataset}-{}", self.cluster))
+    }
+
+    /// Stops the pod of a sync.
+    ///
+    /// # Errors
+    /// If the API server fails.
+    pub async fn remove_receiver(&self, work: &MigrateWork) -> Result<(), Problem> {
+        if self.installation.is_none() {
+            return Ok(());
+        }
+        receiver::remove(&self.client, work).await.map_err(|error| problem(Reason::Unreachable, chain(&error), true))
+    }
+
+    /// Keeps removing the pods of syncs that are not assigned. A sync that is assigned later starts its pod again.
+    pub(super) async fn sweep_receivers(&self) {
+        if self.installation.is_none() {
+            return std::future::pending().await;
+        }
+        let running = || {
+            let assigned = self.ledger.with_prefix("migrate/").into_iter();
+            let operations = assigned.filter_map(|entry| match &entry.assignment.work {
+                Work::Migrate(work) => Some(work.operation.clone()),
+                _ => None,
+            });
+            operations.collect()
+        };
+        loop {
+            // A new agent first needs a moment to get its assignments.
+            tokio::time::sleep(RETRY_DELAY).await;
+            match receiver::sweep(&self.client, running).await {
+                Ok(()) => tokio::time::sleep(SWEEP_INTERVAL).await,
+                Err(error) => tracing::warn!(error = chain(&error), "the pods of ended syncs may still hold claims"),
+            }
+        }
+    }
+}

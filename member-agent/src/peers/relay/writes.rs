@@ -1,0 +1,152 @@
+//! The calls with which a cluster's agent writes to a claim, and how the pod that mounts the claim carries them out.
+
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use fluvial_model::manifest::{File, RelativePath};
+use fluvial_proto::v1;
+use fluvial_transfer::backend::owners::{OwnerChange, Owners, Ownership};
+use fluvial_transfer::backend::{Attributes, StorageBackend, Tag, Written};
+use fluvial_transfer::{Access, Location, TransferContext, TransferError};
+use serde::{Deserialize, Serialize};
+use tonic::Status;
+
+use super::wire::{path_from_wire, status};
+
+/// A method of [`StorageBackend`], with the arguments that [`v1::RelayWriteRequest`] has no fields for. The agent
+/// starts the pod with its own image, so both ends are of one release.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Call {
+    /// A pass begins: wait for the calls of earlier passes, and forget which uploads they have begun.
+    Start,
+    Probe,
+    Put,
+    Begin,
+    CanContinue {
+        upload: String,
+    },
+    PutPart {
+        upload: String,
+        offset: u64,
+    },
+    Complete {
+        upload: String,
+        receipts: Vec<String>,
+    },
+    Abort {
+        upload: String,
+    },
+    Rename {
+        from: RelativePath,
+        tag: String,
+    },
+    SetModeAndTime {
+        tag: String,
+    },
+    MakeDirectory,
+    SetDirectoryMode {
+        mode: u32,
+    },
+    MakeSymlink {
+        target: String,
+    },
+    /// Each change has a path and a tag.
+    SetOwners {
+        changes: Vec<(String, String, Ownership)>,
+    },
+    Sync {
+        paths: Vec<String>,
+    },
+    Remove,
+    RemoveLeftovers,
+}
+
+/// The directory that a pod receives a copy in. It stays open between calls, because it remembers the temporary files
+/// that its listings have seen.
+#[derive(Default)]
+pub(super) struct Receiving {
+    context: TransferContext,
+    open: Mutex<Option<Arc<dyn StorageBackend>>>,
+}
+
+impl Receiving {
+    pub(super) fn backend(&self, folder: &Path) -> Result<Arc<dyn StorageBackend>, Status> {
+        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(backend) = &*open {
+            return Ok(backend.clone());
+        }
+        let uri = format!("file://{}", std::path::absolute(folder)?.display());
+        let location = Location { context: self.context.clone(), ..Location::new(uri) };
+        Ok(open.insert(location.open_in_place().map_err(|error| status(&error))?).clone())
+    }
+
+    pub(super) async fn write(
+        &self,
+        folder: &Path,
+        request: v1::RelayWriteRequest,
+    ) -> Result<v1::RelayWritten, Status> {
+        let call = serde_json::from_slice(&request.call)
+            .map_err(|error| Status::invalid_argument(format!("the call cannot be read: {error}")))?;
+        // Hold on to the earlier backend until the new one shares its record of unfinished calls.
+        let _earlier =
+            self.open.lock().unwrap_or_else(PoisonError::into_inner).take_if(|_| matches!(call, Call::Start));
+        carry_out(&*self.backend(folder)?, call, request).await
+    }
+}
+
+async fn carry_out(
+    target: &dyn StorageBackend,
+    call: Call,
+    request: v1::RelayWriteRequest,
+) -> Result<v1::RelayWritten, Status> {
+    let path = &path_from_wire(&request.path)?;
+    let v1::RelayFile { size, mtime_ns, mode } = request.file.unwrap_or_default();
+    let file = &File { size, mtime_ns, mode, digest: None };
+    let plain = &Attributes::default();
+    let nothing = |()| v1::RelayWritten::default();
+    let text = |text| v1::RelayWritten { results: vec![text], checked: false };
+    let written = |written: Written| v1::RelayWritten { results: vec![written.tag.0], checked: written.checked };
+    let result: Result<_, TransferError> = match call {
+        Call::Start => target.wait_for_pending_calls().await.map(nothing),
+        Call::Probe => target.probe(Access::Write).await.map(nothing),
+        Call::Put => target.put(path, file, plain, request.data).await.map(written),
+        Call::Begin => target.begin(path, file, plain).await.map(text),
+        Call::CanContinue { upload } => {
+            target.can_continue(path, &upload).await.map(|can| if can { text(upload) } else { nothing(()) })
+        }
+        Call::PutPart { upload, offset } => target.put_part(path, &upload, 0, offset, request.data).await.map(text),
+        Call::Complete { upload, receipts } => target.complete(path, &upload, file, &receipts).await.map(written),
+        Call::Abort { upload } => target.abort(path, &upload).await.map(nothing),
+        Call::Rename { from, tag } => target
+            .rename(&from, &Tag(tag), path, file, plain)
+            .await
+            .map(|renamed| renamed.map(written).unwrap_or_default()),
+        Call::SetModeAndTime { tag } => target.set_mode_and_time(path, &Tag(tag), file).await.map(|tag| text(tag.0)),
+        Call::MakeDirectory => target.make_directory(path, false).await.map(nothing),
+        Call::SetDirectoryMode { mode } => target.set_directory_mode(path, mode).await.map(nothing),
+        Call::MakeSymlink { target: to } => target.make_symlink(path, &to).await.map(written),
+        Call::SetOwners { changes } => return set_owners(target, changes).await,
+        Call::Sync { paths } => {
+            let paths: Vec<_> = paths.iter().map(|path| path_from_wire(path)).collect::<Result<_, _>>()?;
+            target.sync(&paths).await.map(nothing)
+        }
+        Call::Remove => target.remove(path).await.map(nothing),
+        Call::RemoveLeftovers => target.remove_leftovers().await.map(nothing),
+    };
+    result.map_err(|error| status(&error))
+}
+
+async fn set_owners(
+    target: &dyn StorageBackend,
+    sent: Vec<(String, String, Ownership)>,
+) -> Result<v1::RelayWritten, Status> {
+    let mut changes = Vec::new();
+    for (path, tag, ownership) in sent {
+        changes.push(OwnerChange { path: path_from_wire(&path)?, tag: Tag(tag), ownership });
+    }
+    let target =
+        target.as_owners().and_then(Owners::as_writable).ok_or_else(|| Status::unimplemented("it has no owners"))?;
+    let tags = target.set_owners(&changes).await.map_err(|error| status(&error))?;
+    let results = tags.into_iter().map(|tag| tag.map(|tag| tag.0).unwrap_or_default()).collect();
+    Ok(v1::RelayWritten { results, checked: true })
+}

@@ -1,0 +1,81 @@
+//! Opens a claim as the target of a sync, and gives it up when its application needs it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use fluvial_model::protocol::desired::MigrateWork;
+use fluvial_model::protocol::report::Problem;
+use fluvial_model::reason::Reason;
+use fluvial_operator::receiver;
+use fluvial_transfer::backend::StorageBackend;
+use tokio::time::{Instant, sleep};
+
+use super::super::report::WorkError;
+use super::tasks::CopyTasks;
+use crate::peers::relay::ClaimTarget;
+
+/// How long one attempt waits for a pod that is starting.
+const START_TIMEOUT: Duration = Duration::from_mins(2);
+const START_POLL: Duration = Duration::from_secs(1);
+/// The pause between two checks of whether a running sync may keep its claim.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+impl CopyTasks {
+    /// Starts the pod that mounts the claim, and waits until it has connected.
+    pub(super) async fn open_claim(&self, work: &MigrateWork) -> Result<Arc<dyn StorageBackend>, WorkError> {
+        let uri = &work.target.uri;
+        let Some(kubernetes) = &self.core.env.kubernetes else {
+            let message = format!("{uri} needs a Kubernetes cluster, which this is not: choose another --cluster");
+            return Err(WorkError::Problem(Problem { reason: Reason::Unsupported, message, retrying: false }));
+        };
+        let export = receiver::export(work);
+        let deadline = Instant::now() + START_TIMEOUT;
+        while Instant::now() < deadline {
+            let pod = self.core.env.share.exporter_of(&format!("{}/{export}", work.dataset.namespace));
+            kubernetes.reconcile_receiver(work, pod.is_some()).await.map_err(WorkError::Problem)?;
+            if let Some((_, channel)) = pod {
+                return Ok(Arc::new(ClaimTarget::new(channel, &export, uri.to_string())));
+            }
+            sleep(START_POLL).await;
+        }
+        let message = format!("the pod that writes to {uri} has not started within {} s", START_TIMEOUT.as_secs());
+        Err(WorkError::Problem(Problem { reason: Reason::NotWritable, message, retrying: true }))
+    }
+
+    /// Runs a pass. If its target is a claim, the pass fails as soon as the claim may no longer be written.
+    pub(super) async fn while_claim_is_free<T>(
+        &self,
+        work: &MigrateWork,
+        pass: impl Future<Output = Result<T, WorkError>>,
+    ) -> Result<T, WorkError> {
+        let Some(kubernetes) = self.core.env.kubernetes.as_ref().filter(|_| work.target.uri.is_claim()) else {
+            return pass.await;
+        };
+        let lost = async {
+            loop {
+                sleep(CHECK_INTERVAL).await;
+                match kubernetes.reconcile_receiver(work, true).await {
+                    // The copy itself does not need the API server.
+                    Err(problem) if problem.reason != Reason::Unreachable => return problem,
+                    _ => {}
+                }
+            }
+        };
+        let ended = tokio::select! {
+            ended = pass => ended,
+            problem = Box::pin(lost) => Err(WorkError::Problem(problem)),
+        };
+        // Let go at once, since the hub may be away for long. If this fails, the clean-up of the work tries again.
+        let continues = matches!(ended, Err(WorkError::Cancelled | WorkError::Problem(Problem { retrying: true, .. })));
+        if !continues {
+            let _ = kubernetes.remove_receiver(work).await;
+        }
+        ended
+    }
+
+    /// Stops the pod of a sync to a claim. The next sync removes the unfinished files.
+    pub(super) async fn release_claim(&self, work: &MigrateWork) -> Result<(), WorkError> {
+        let Some(kubernetes) = &self.core.env.kubernetes else { return Ok(()) };
+        kubernetes.remove_receiver(work).await.map_err(WorkError::Problem)
+    }
+}

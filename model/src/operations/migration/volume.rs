@@ -1,0 +1,76 @@
+//! ③ Syncs into a PersistentVolumeClaim. The claim is updated in place like a mirror, but the hub does not record it as a
+//! copy, because it belongs to an application that goes on to change it.
+
+use fluvial_base::problem::UNEXPECTEDLY_EMPTY;
+
+use super::context::{Next, State};
+use super::start::{self, Request};
+use super::{external, location, mirror, rules};
+use crate::datasets::dataset_controller::rescan;
+use crate::file_report::FileReason;
+use crate::kinds::{Dataset, MigrateMode, OperationPhase};
+use crate::protocol::desired::{MigrateWork, Task};
+use crate::protocol::report::{MigratePhase, MigrateReport};
+use crate::reason::Reason;
+use crate::registration;
+
+pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
+    let operation = state.inputs.operation;
+    let Ok(Some(target)) = external::place(operation, dataset) else {
+        return state.fail(Reason::Invalid, "the operation names no claim");
+    };
+    let uri = match location::target_uri(operation, dataset, &target) {
+        Ok(uri) => uri,
+        Err(why) => return state.fail(Reason::Invalid, &why),
+    };
+    let cluster = target.spec.cluster.as_str();
+    if cluster.is_empty() {
+        let message = format!("name the cluster that has {uri}, with --cluster (to.externalStorage.cluster)");
+        return state.fail(Reason::Invalid, &message);
+    }
+    let mut own = dataset.spec.readable_mounts().into_iter().map(|(_, source)| source);
+    if registration::cluster_of(dataset) == Some(cluster)
+        && let Some(source) = own.find(|source| source.contains(&uri) || uri.contains(source))
+    {
+        let message = format!(
+            "{uri} in cluster {cluster} overlaps the dataset's source {source}; choose another claim or --cluster"
+        );
+        return state.fail(Reason::Overlap, &message);
+    }
+    let sources = match mirror::sources(state, dataset, &target, &uri) {
+        Ok(sources) => sources,
+        Err(next) => return next,
+    };
+    let mut rules = rules::of(state);
+    if operation.spec.mode == MigrateMode::Copy {
+        rules.max_delete.get_or_insert(0);
+    }
+    let task = Task::Mirror { previous_root: None, rules };
+    start::copy(state, &Request { dataset, target: &target, uri, task, verify: operation.spec.verify }, &sources)
+}
+
+/// Ends the operation with the result of its pass. The files that a failed pass has copied stay in the claim.
+pub(super) fn ended(state: &mut State<'_>, cluster: &str, work: &MigrateWork, report: &MigrateReport) -> Next {
+    let remarks = state.record_result(work, report);
+    let result = report.result.as_deref().cloned().unwrap_or_default();
+    let mut done = start::describe(&result.changes) + &rules::remarks(&result.changes);
+    let Some(version) = report.version.as_ref().filter(|_| report.phase == MigratePhase::Done) else {
+        let (reason, message) = mirror::why_incomplete(state, work, report, &done);
+        return state.fail(reason, &(message + &remarks));
+    };
+    let expects_files = state.inputs.dataset.is_some_and(rescan::expects_files) && state.status.version.is_none();
+    if version.totals.files == 0 && expects_files && !state.inputs.operation.spec.allow_empty {
+        return state.fail(Reason::SourceEmpty, &format!("{UNEXPECTEDLY_EMPTY}, or sync with --allow-empty"));
+    }
+    if result.files.count(FileReason::Foreign) > 0 {
+        done += "; the claim also has entries that the source lacks, which a sync with --delete-foreign removes";
+    }
+    state.status.root = Some(version.root.clone());
+    let (reason, outcome) = if mirror::is_stale(state, work) {
+        (Reason::SyncedFromCopy, "is synced from a copy, and may be behind the source")
+    } else {
+        (Reason::Synced, "is synced")
+    };
+    let message = format!("{} in cluster {cluster} {outcome}: {done}{remarks}", work.target.uri);
+    state.finish(OperationPhase::Complete, reason, &message)
+}
