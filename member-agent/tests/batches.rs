@@ -219,7 +219,7 @@ async fn an_older_agent_is_asked_once_for_a_batch_and_sends_whole_files() {
 async fn batches_are_bounded_and_hold_their_memory_until_they_are_sent() {
     let folder = tempfile::tempdir().unwrap();
     fs::create_dir(folder.path().join("claim")).unwrap();
-    let claims = Claims { folder: folder.path().to_owned(), given: ["claim".to_owned()].into() };
+    let claims = Claims { folder: folder.path().to_owned(), given: ["claim".to_owned()].into(), is_writable: false };
     let relays = Relays::new(1, StaticExports::Claims(claims));
     let batch = |count, length| {
         let ranges = vec![v1::RelayRange { path: "../outside".to_owned(), length, ..Default::default() }; count];

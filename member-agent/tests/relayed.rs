@@ -136,7 +136,8 @@ async fn relay_forwards_skipped_files_attributes_digests_and_errors() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn refusal_of_the_relay_is_not_that_of_a_file() {
-    let nothing = fluvial_member_agent::peers::relay::Claims { folder: "claims".into(), given: [].into() };
+    let nothing =
+        fluvial_member_agent::peers::relay::Claims { folder: "claims".into(), given: [].into(), is_writable: false };
     let routes = Routes::new(RelayServiceServer::new(Relays::new(1, StaticExports::Claims(nothing))));
     relayed(Some(routes), async |relay| {
         let refused = relay.stat(&path("3")).await;

@@ -30,6 +30,7 @@ pub mod moto;
 pub mod mount;
 pub mod network;
 mod output;
+pub mod owners;
 mod polling;
 pub mod postgres;
 pub mod promise;

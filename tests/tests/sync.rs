@@ -7,6 +7,7 @@ mod deletion;
 mod kept;
 mod live;
 mod loads;
+mod owners;
 mod ownership;
 mod protection;
 mod restore_points;

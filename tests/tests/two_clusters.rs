@@ -10,6 +10,7 @@ mod grants;
 mod identity;
 mod placements;
 mod routes;
+mod volumes;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Instant;
@@ -28,6 +29,10 @@ const STEPS: &[Step] = &[
     ("sync", routes::a_claim_of_a_is_synced_to_a_private_bucket_of_b),
     ("grant", grants::a_migration_waits_for_its_storage_and_one_grant),
     ("same-name", identity::a_job_writes_only_to_the_dataset_that_it_names),
+    ("volume", volumes::a_claim_moves_to_b_with_its_owners),
+    ("fluid-claim", volumes::fluids_migration_fills_a_claim_in_a_restricted_namespace),
+    ("gives-way", volumes::an_exporter_gives_way_to_the_application_and_to_deletion),
+    ("restarts", volumes::restarts_in_mid_copy_lose_no_finished_file),
     // These steps change the charts' values and remove a cluster, so they come last.
     ("direct", routes::an_exposed_agent_is_read_without_the_hub),
     ("removal", identity::a_claim_of_b_does_not_replace_the_claim_of_a_removed_cluster),

@@ -68,11 +68,17 @@ impl Fleet {
     /// Runs the commands of one section of the guide as they are printed, and returns their output.
     #[track_caller]
     pub fn follow_guide(&self, heading: &str) -> String {
-        let guide = fs::read_to_string(repo_root().join(GUIDE)).unwrap();
+        self.follow_page(GUIDE, heading)
+    }
+
+    /// Like [`Self::follow_guide`], for any page of the manual.
+    #[track_caller]
+    pub fn follow_page(&self, page: &str, heading: &str) -> String {
+        let guide = fs::read_to_string(repo_root().join(page)).unwrap();
         let section = guide.split("\n## ").find(|section| section.lines().next() == Some(heading));
         let blocks = section.unwrap_or_default().split("```sh\n").skip(1);
         let script: String = blocks.map(|rest| rest.split_once("```").unwrap().0).collect();
-        assert!(!script.is_empty(), "{GUIDE} has no commands under the heading {heading:?}");
+        assert!(!script.is_empty(), "{page} has no commands under the heading {heading:?}");
         self.shell(&script)
     }
 
