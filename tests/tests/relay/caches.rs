@@ -176,3 +176,29 @@ fn a_bucket_is_relayed_for_as_long_as_the_cluster_does_not_reach_it() {
     network.heal();
     until_status(api, "set.b", "route", "read from the dataset's mounts");
 }
+
+#[test]
+fn a_placement_waits_for_a_route_and_keeps_its_last_version_when_the_route_is_lost() {
+    promised("clusters/last-reachable");
+    let mut fleet = Federation::start_with(1, &["a", "b"], &["--relay-limit=off"]);
+    let source = dataset_of_a(&fleet);
+    let api = &fleet.api.clone();
+    run(api, "placement create near --dataset set --cluster b");
+    until_status(api, "set.b", "message", "--listen");
+
+    fleet.kill_member("b");
+    fleet.member_arguments = vec!["--listen=127.0.0.1:0".to_owned()];
+    fleet.run_member("b");
+    until_status(api, "set.b", "phase", "Ready");
+
+    fleet.kill_member("b");
+    fleet.member_arguments.clear();
+    fleet.run_member("b");
+    api.wait_until("cachelocation", "set.b", "/status", |status| status["relay"].is_null());
+    fs::write(source.join("note"), "second").unwrap();
+    run(api, "dataset rescan set --wait");
+    until_status(api, "set.b", "message", "version 1 is served instead of version 2");
+    let mount = Mounted::by(api, "set", "b", fleet.folder().join("mount"));
+    assert_eq!(fs::read_to_string(mount.directory.join("note")).unwrap(), "first");
+    run(api, "process set@1 --cluster b --wait --timeout 2m -- grep -q first /data/note");
+}

@@ -1,7 +1,7 @@
 //! The stored CacheLocations, each reduced to a fingerprint and a phase. The planner mostly needs to know only whether
 //! a location is up to date and filled.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, RandomState};
 use std::ops::Bound;
 
@@ -24,6 +24,8 @@ pub(crate) struct Located {
 #[derive(Debug, Default)]
 pub(crate) struct Locations {
     known: BTreeMap<Box<str>, Located>,
+    /// The keys of the locations in which any version has failed.
+    failed: BTreeSet<Box<str>>,
     fingerprints: RandomState,
 }
 
@@ -33,12 +35,20 @@ impl Locations {
         let fingerprint = self.fingerprint(location.status.as_ref());
         let whole = location.status.as_ref().filter(|status| status.covers(&[]) && status.claim_problems.is_empty());
         let whole_phase = whole.and_then(|status| CachePhase::parse(&status.phase));
+        let mut phases =
+            location.status.iter().flat_map(|it| it.versions.iter().map(|held| &held.phase).chain([&it.phase]));
+        if phases.any(|phase| phase == CachePhase::Failed.as_str()) {
+            self.failed.insert(key.as_str().into());
+        } else {
+            self.failed.remove(key.as_str());
+        }
         self.known.insert(key.into(), Located { revision, whole_phase, fingerprint });
     }
 
     /// Removes a location and returns its dataset.
     pub(super) fn remove(&mut self, key: &str) -> Option<DatasetName> {
         self.known.remove(key)?;
+        self.failed.remove(key);
         Some(dataset(key).into())
     }
 
@@ -59,6 +69,11 @@ impl Locations {
         self.known.keys().map(|key| dataset(key))
     }
 
+    /// The datasets that have a failed location.
+    pub(super) fn failed_datasets(&self) -> BTreeSet<DatasetName> {
+        self.failed.iter().map(|key| dataset(key).into()).collect()
+    }
+
     /// Whether the stored status equals `status`, ignoring the report time.
     pub(crate) fn has_status(&self, located: &Located, status: Option<&CacheLocationStatus>) -> bool {
         located.fingerprint == self.fingerprint(status)
@@ -72,7 +87,8 @@ impl Locations {
         // The cached fraction is left out, because it follows from the bytes and the phase.
         let reported = status.map(|s| {
             let counts = (s.cached_bytes, s.total_bytes, s.cached_files, s.total_files);
-            (&s.engine, &s.phase, &s.paths, counts, &s.nodes, &s.root, &s.versions, &s.claim_problems, &s.message)
+            let texts = (&s.route, &s.relay, &s.message);
+            (&s.engine, &s.phase, &s.paths, counts, &s.nodes, &s.root, &s.versions, &s.claim_problems, texts)
         });
         self.fingerprints.hash_one(reported)
     }

@@ -58,11 +58,12 @@ impl InformerCache {
     }
 
     /// Enqueues the datasets that are scanned by a cluster that has changed since the last tick, and the datasets with
-    /// unmet rules, which may be waiting for such a cluster.
+    /// unmet rules or failed caches, which may be waiting for such a cluster or for a route to it.
     pub(crate) fn enqueue_for_changed_clusters(&mut self) {
         let changed = std::mem::take(&mut self.changed_clusters);
         if !changed.is_empty() {
             self.work_queue.datasets(self.datasets.listed_by(&changed));
+            self.work_queue.datasets(self.locations.failed_datasets().into_iter().collect());
             self.work_queue.datasets(self.rules.unmet());
         }
     }

@@ -116,7 +116,11 @@ impl CacheTasks {
         let id = work.probes.get(&place_id(&version.sources))?;
         let mounts = locate::mounts(&version.sources, secrets, &self.core.env.transfer).ok()?;
         let mut alternatives = vec![self.core.open(&work.dataset, &mounts).ok()?];
-        alternatives.extend(self.fallbacks(work, version, secrets).into_iter().map(|fallback| fallback.sources));
+        // The dataset's own sources have only the unchanged files of an earlier version, so reaching them is not enough.
+        let is_current = !work.only_pinned && version.root == work.root;
+        let mut version = version.clone();
+        version.fallbacks.retain(|fallback| fallback.is_copy || is_current);
+        alternatives.extend(self.fallbacks(work, &version, secrets).into_iter().map(|fallback| fallback.sources));
         Some((id.clone(), Place { alternatives, is_replaced: version.relayed.is_some() }))
     }
 

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::context::{Inputs, Plan, condition};
 use super::routes::{Route, Routes};
 use super::writes::Refusal;
-use super::{mountable, runtimes};
+use super::{followed, mountable, runtimes};
 use crate::datasets::unlisted;
 use crate::engines::Access;
 use crate::kinds::dataset::history::Version;
@@ -155,8 +155,12 @@ impl<'a> Resolver<'a> {
         let holders = route::lent_to(&holders, clusters.get(cluster));
         // A copy is preferred to the sources, because it still has the version after the sources change.
         let holder = nearest_preferring(&holders, cluster, |source| source.root.is_some() && !source.has_outage);
-        // A cached version counts only while it is pinned. Otherwise the cache is about to drop it.
-        let is_cached = version.in_use && self.routes.is_fully_cached(version, cluster);
+        // A cached version counts only while it is pinned or still served. Otherwise the cache is about to drop it.
+        let is_served = || {
+            let followed = followed::find(self.inputs, self.routes, &route::sources(dataset, storages), cluster);
+            matches!(followed, Some(Ok(followed)) if followed.number == version.number)
+        };
+        let is_cached = self.routes.is_fully_cached(version, cluster) && (version.in_use || is_served());
         let (route, fallbacks) = match self.routes.find(cluster, &version.root, &holders, holder.as_ref()) {
             Ok(route) => {
                 let fallbacks = route.source.as_ref().zip(clusters.get(cluster)).map(|(holder, cluster)| {
