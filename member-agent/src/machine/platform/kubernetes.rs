@@ -155,6 +155,8 @@ struct SecretCache {
     allowed: HashMap<(String, User, Endpoint), Instant>,
     /// By operation, the target that an assigned migration was allowed to write.
     targets: HashMap<String, Endpoint>,
+    /// The hub's names for the cluster's Datasets, by which a DataMigrate's permission to write a claim is checked.
+    hub_names: HashMap<NamespacedName, String>,
     /// The authorized engines that mount their own sources. The key is the work without its topology.
     engines: HashMap<EngineWork, Instant>,
     /// Whole Secrets are cached, so that all keys of a Secret change together.
@@ -567,11 +569,14 @@ fn refusal(error: &blocks::Error) -> Refusal {
 impl Agent for Kubernetes {
     async fn offer(&self, offer: &DatasetRegistration) -> Result<String, Refusal> {
         const OP: &str = "offer a dataset";
+        let named = (offer.namespace.clone(), offer.name.clone());
         let offer = DatasetRegistration { cluster_uid: self.cluster_uid().await?, ..offer.clone() };
         let offer = serde_json::to_vec(&offer).map_err(|error| Refusal::Final(error.to_string()))?.into();
         let call = async |mut client: blocks::Client| client.offer(Offering { offer }).await;
         let taken = self.link.call(OP, call).await.map_err(|error| refusal(&error))?;
-        Ok(taken.into_inner().name)
+        let name = taken.into_inner().name;
+        self.remembered().hub_names.insert(named, name.clone());
+        Ok(name)
     }
 
     async fn operate(&self, offer: &OperationRegistration) -> Result<Value, Refusal> {
@@ -595,6 +600,7 @@ impl Agent for Kubernetes {
             existing.contains(&(namespace.clone(), reported.name.clone()))
         };
         self.fluid_statuses().retain(|known_as, reported| is_there(known_as, reported));
+        self.remembered().hub_names.retain(|named, _| existing.contains(named));
         let let_go = kept.into_inner().let_go;
         if let_go > 0 {
             tracing::info!(let_go, "the hub unregistered objects that were deleted from the cluster");

@@ -28,22 +28,28 @@ impl Kubernetes {
             return Err(problem(Reason::Unsupported, explain(why), false));
         };
         let migrations: Vec<DataMigrate> = self.all(&work.dataset.namespace).await?;
-        let is_asked_here = migrations.iter().any(|migration| self.asks_for(migration, work));
+        let asking = migrations.iter().filter(|migration| self.has_target_of(migration, work));
+        let hub_name = |(namespace, name): (&str, &str)| {
+            self.remembered().hub_names.get(&(namespace.to_owned(), name.to_owned())).cloned()
+        };
+        let datasets: Vec<Option<String>> = asking.filter_map(DataMigrate::dataset).map(hub_name).collect();
+        let is_asked_here = datasets.iter().flatten().any(|name| *name == work.dataset.name);
+        // An agent that has just started may get the work before it has registered the Dataset again.
+        let may_be_asked = !is_asked_here && datasets.contains(&None);
         match Box::pin(receiver::reconcile(&self.client, &pod, work, is_asked_here, is_connected)).await {
             Ok(State::Applied) => Ok(()),
             Ok(State::Waiting(why)) => Err(problem(Reason::NotWritable, explain(&why), true)),
-            Ok(State::Refused(why)) => Err(problem(Reason::AccessDenied, explain(&why), false)),
+            Ok(State::Refused(why)) => Err(problem(Reason::AccessDenied, explain(&why), may_be_asked)),
             Err(error) => Err(problem(Reason::Unreachable, explain(&chain(&error)), true)),
         }
     }
 
-    /// Whether a DataMigrate of this cluster copies the work's dataset to the work's target.
-    fn asks_for(&self, migration: &DataMigrate, work: &MigrateWork) -> bool {
-        let Some((claim, (_, dataset))) = migration.target_claim().zip(migration.dataset()) else { return false };
+    /// Whether a DataMigrate of this cluster may still run, and has the work's target.
+    fn has_target_of(&self, migration: &DataMigrate, work: &MigrateWork) -> bool {
+        let Some(claim) = migration.target_claim() else { return false };
         (!migration.phase().is_final() || migration.repetition().is_some())
             && ["", &self.cluster].contains(&claim.cluster.as_str())
             && Uri::parse(&claim.uri).is_ok_and(|uri| uri == work.target.uri)
-            && (work.dataset.name == dataset || work.dataset.name == format!("{dataset}-{}", self.cluster))
     }
 
     /// Stops the pod of a sync.
