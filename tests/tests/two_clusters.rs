@@ -54,6 +54,7 @@ fn a_teams_datasets_in_one_cluster_are_usable_in_the_other() {
     let fleet = Fleet::start();
     let mut failed = Vec::new();
     for (name, step) in steps {
+        eprintln!("step {name} begins");
         let started = Instant::now();
         if catch_unwind(AssertUnwindSafe(|| step(&fleet))).is_ok() {
             eprintln!("step {name} passed in {:.0?}", started.elapsed());

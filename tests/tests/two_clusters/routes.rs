@@ -2,7 +2,9 @@
 
 use std::fs;
 
+use fluvial_tests::federation::DEADLINE;
 use fluvial_tests::kubernetes::Site;
+use fluvial_tests::wait::wait_for;
 
 use super::fleet::{Fleet, TEAM, claim_dataset, run_pod};
 
@@ -41,7 +43,8 @@ pub fn a_claim_of_a_is_synced_to_a_private_bucket_of_b(fleet: &Fleet) {
 
 pub fn an_exposed_agent_is_read_without_the_hub(fleet: &Fleet) {
     fleet.follow_guide("Connect the clusters directly");
-    assert!(fleet.b.reaches(&format!("{}:7462", fleet.a.cluster.network.public_address())));
+    let exposed = format!("{}:7462", fleet.a.cluster.network.public_address());
+    wait_for(DEADLINE, "b to reach the agent of a", || fleet.b.reaches(&exposed).then_some(()).ok_or(&exposed));
     // Once the hub relays nothing, the files can only take the direct route.
     fleet.shell(
         "helm --kubeconfig a.kubeconfig upgrade fluvial-hub deploy/hub-chart -n fluvial-hub --reuse-values --wait \
