@@ -81,6 +81,11 @@ spec:
                     properties:
                       uri:
                         type: string
+                      cluster:
+                        type: string
+                        description: |-
+                          For a target `pvc://CLAIM/DIR`: the cluster that has the claim, in the operation's namespace. By default it is the
+                          cluster in which the DataMigrate was created, or else that of the Dataset.
                       options:
                         type: object
                         description: The same options as for a Storage. Fluid puts them in the URI.
@@ -126,8 +131,8 @@ spec:
                         type: string
                         description: The location's region in that cloud.
                     description: |-
-                      An external location that is not a Storage. As a target it must not exist yet, and it is not recorded as a copy of
-                      the dataset.
+                      An external location that is not a Storage. As a target it must not exist yet, unless it is a claim, and it is not
+                      recorded as a copy of the dataset.
                     required:
                     - uri
                 description: 'The source or target: a dataset, a Storage or an external location.'
@@ -178,6 +183,11 @@ spec:
                     properties:
                       uri:
                         type: string
+                      cluster:
+                        type: string
+                        description: |-
+                          For a target `pvc://CLAIM/DIR`: the cluster that has the claim, in the operation's namespace. By default it is the
+                          cluster in which the DataMigrate was created, or else that of the Dataset.
                       options:
                         type: object
                         description: The same options as for a Storage. Fluid puts them in the URI.
@@ -223,8 +233,8 @@ spec:
                         type: string
                         description: The location's region in that cloud.
                     description: |-
-                      An external location that is not a Storage. As a target it must not exist yet, and it is not recorded as a copy of
-                      the dataset.
+                      An external location that is not a Storage. As a target it must not exist yet, unless it is a claim, and it is not
+                      recorded as a copy of the dataset.
                     required:
                     - uri
                 description: 'The source or target: a dataset, a Storage or an external location.'
@@ -284,12 +294,17 @@ spec:
                 type: boolean
                 description: |-
                   With mode `sync` or `cutover`: remove the files that Fluvial did not write from the copy's tables and marked
-                  directories.
+                  directories, or from anywhere in a claim.
               serverSide:
                 type: boolean
                 description: |-
                   With mode `sync` or `cutover`: let the store copy the objects that its own checksums can verify. Such objects
                   get no digests.
+              keepOwners:
+                type: boolean
+                description: |-
+                  With mode `sync`, or a claim as the target: keep numeric owners, setuid and setgid, and the times of directories
+                  and links. In a folder or a claim, an administrator must allow this.
               follow:
                 type: object
                 properties:
@@ -1034,7 +1049,7 @@ spec:
               Fluid's fields, plus `to.storage`, `to.storages`, `to.externalStorage.options`, `mode`, `verify`, `maxCost`,
               `dryRun`, `pause`, `cancel`, `priority`, `trigger`, `maxDelete`, `follow`, `repair`, `undo`, `deadlineSeconds`,
               `allowEmpty`, `allowStale`, `keepForeign`, `deleteBefore`, `allowLeftOut`, `oldSource`, `readSource`, `sourceLost`,
-              `maxReplace`, `deleteForeign`, `relocateTables`, `restoreArchived`, `storageClass`, `serverSide`.
+              `maxReplace`, `deleteForeign`, `relocateTables`, `restoreArchived`, `storageClass`, `serverSide`, `keepOwners`.
             required:
             - from
             - to
@@ -1324,6 +1339,9 @@ spec:
                   through:
                     type: string
                     description: 'With `relay`: the cluster through whose agent the bytes are read.'
+                  connection:
+                    type: string
+                    description: 'With `relay`: whether the two agents are connected directly or through a hub, and how to get a faster route.'
                   fromUri:
                     type: string
                   fromCluster:
@@ -1754,6 +1772,9 @@ spec:
                           type: string
                         through:
                           description: 'With `relay`: the cluster through whose agent the bytes are read.'
+                          type: string
+                        connection:
+                          description: 'With `relay`: whether the two agents are connected directly or through a hub, and how to get a faster route.'
                           type: string
                         fromUri:
                           type: string
@@ -2235,6 +2256,27 @@ spec:
                     items:
                       type: string
                     description: The places that earlier passes failed to read. The next pass reads another place, if there is one.
+                  privateStores:
+                    type: object
+                    properties:
+                      ends:
+                        type: object
+                        properties:
+                          source:
+                            type: boolean
+                          target:
+                            type: boolean
+                        description: A choice among the two ends of a copy.
+                        x-kubernetes-preserve-unknown-fields: true
+                      errors:
+                        type: array
+                        items:
+                          type: string
+                      time:
+                        type: string
+                        format: date-time
+                    description: The stores that the next pass leaves to the agents of their own clusters.
+                    x-kubernetes-preserve-unknown-fields: true
                   nextTime:
                     type: string
                     format: date-time
