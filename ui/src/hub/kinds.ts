@@ -153,6 +153,7 @@ export interface Plan {
   route: string;
   executor?: string;
   through?: string;
+  connection?: string;
   fromUri?: string;
   toUri?: string;
   bytes?: number;

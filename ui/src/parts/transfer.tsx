@@ -110,6 +110,7 @@ export function PlanDetails({ plan }: { plan: Plan }) {
               from {plan.fromUri} to {plan.toUri}
             </li>
           )}
+          {plan.connection && <li>the agents connect {plan.connection}</li>}
           {plan.reasons?.map((reason) => (
             <li>{reason}</li>
           ))}
