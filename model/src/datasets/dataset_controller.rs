@@ -45,6 +45,7 @@ mod runtimes;
 mod scan;
 mod scanners;
 mod watches;
+mod write_reach;
 pub mod writes;
 
 /// The key in `status.operationRef` for the unfinished migrations, whose names are joined by commas.

@@ -34,7 +34,7 @@ pub use self::fallback::Fallback;
 pub use self::follows::Follows;
 pub use self::pinned::PinnedVersion;
 pub use self::process::{ProcessMount, ProcessWork};
-pub use self::relayed::{RelayedSource, RelayedSources, SHARED_CONNECTIONS, place_id};
+pub use self::relayed::{RelayedSource, RelayedSources, SHARED_CONNECTIONS, place_id, write_probe_id};
 pub use self::watch::{WatchTask, WatchWork};
 pub use crate::endpoint::{Endpoint, KeptVersion, WorkerNodes};
 use crate::engines::EngineWork;
@@ -189,6 +189,11 @@ impl CacheWork {
     /// The roots of all versions to hold.
     pub fn roots(&self) -> impl Iterator<Item = &String> {
         std::iter::once(&self.root).chain(self.versions.iter().map(|version| &version.root))
+    }
+
+    /// The places from which the main version may be read: its sources, then their fallbacks.
+    pub fn places(&self) -> impl Iterator<Item = &[Endpoint]> {
+        std::iter::once(&self.sources[..]).chain(self.fallbacks.iter().map(|fallback| &fallback.sources[..]))
     }
 
     /// The relays of all versions. Versions may share a relay.

@@ -40,7 +40,7 @@ const NODE_LANES: usize = 4;
 pub(super) struct Place {
     /// The sources and their fallbacks. It is enough to reach one of them.
     pub alternatives: Vec<Vec<OpenMount>>,
-    /// The assignment has a relay in their place, so they were not reached when the hub last heard of them.
+    /// The assignment does without them, so they were not reached when the hub last heard of them.
     pub is_replaced: bool,
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use fluvial_engine::{CacheRequest, EngineError, Fallback, Loaded};
 use fluvial_model::backoff::Backoff;
 use fluvial_model::manifest::RelativePath;
-use fluvial_model::protocol::desired::{CacheWork, Endpoint, PinnedVersion, Work, place_id};
+use fluvial_model::protocol::desired::{CacheWork, Endpoint, PinnedVersion, Work, place_id, write_probe_id};
 use fluvial_model::protocol::report::{CachePhase, CacheReport, Problem};
 use fluvial_model::reason::Reason;
 use fluvial_model::tenancy::lending::Access;
@@ -64,7 +64,7 @@ impl CacheTasks {
             _ => (&current, work.versions.as_slice()),
         };
         let places = std::iter::once(first).chain(rest).filter_map(|version| self.to_probe(work, version, secrets));
-        self.routes.start(generation, work, BTreeMap::from_iter(places))?;
+        self.routes.start(generation, work, BTreeMap::from_iter(places.chain(self.write_probe(work, secrets))))?;
         // If the hub no longer lends the agent's cloud identity to a source, the engine must close the sources that it
         // has open. So prepare the version without sources first, and return the error at the end.
         let refusal = first.sources.iter().find_map(|source| source.identity_refusal(Access::Read));
@@ -122,6 +122,15 @@ impl CacheTasks {
         version.fallbacks.retain(|fallback| fallback.is_copy || is_current);
         alternatives.extend(self.fallbacks(work, &version, secrets).into_iter().map(|fallback| fallback.sources));
         Some((id.clone(), Place { alternatives, is_replaced: version.relayed.is_some() }))
+    }
+
+    /// The buckets that pods write to with the id of their probe, if the hub wants to know whether the cluster reaches
+    /// them.
+    fn write_probe(&self, work: &CacheWork, secrets: &Secrets) -> Option<(String, Place)> {
+        let targets = work.places().find(|place| work.probes.contains(&write_probe_id(place)))?;
+        let mounts = locate::mounts(targets, secrets, &self.core.env.transfer).ok()?;
+        let alternatives = vec![self.core.open(&work.dataset, &mounts).ok()?];
+        Some((write_probe_id(targets), Place { alternatives, is_replaced: work.write_targets.is_empty() }))
     }
 
     fn backends(

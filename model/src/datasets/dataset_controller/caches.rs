@@ -12,7 +12,7 @@ use super::followed::{self, Followed};
 use super::pins::{self, Pins};
 use super::routes::{Route, Routes};
 use super::writes::{self, Refusal, WriteTargets};
-use super::{mountable, runtimes};
+use super::{mountable, runtimes, write_reach};
 use crate::datasets::unlisted;
 use crate::engines::{Access, NATIVE};
 use crate::file_report::Summary;
@@ -248,7 +248,7 @@ fn cache_work(
     next: &Plan,
     cluster: &str,
     desired: &DesiredCache<'_>,
-    main: CacheWork,
+    mut main: CacheWork,
 ) -> CacheWork {
     let mut placements = if main.only_pinned { Vec::new() } else { desired.placements.clone() };
     let mut versions = Vec::new();
@@ -281,7 +281,9 @@ fn cache_work(
     let Limits { replicas, worker_nodes, quota_bytes } =
         if is_placed || external.is_some() { Limits::default() } else { desired.limits.clone() };
     let targets = writes::volume_write_targets(inputs.dataset, &next.status, engine.map(|(work, _)| work));
-    let unreached = if main.relayed.is_some() { &main.sources[..] } else { &[] };
+    let reach = write_reach::find(inputs, &next.status, cluster, &targets.endpoints, &main);
+    main.probes.extend(reach.probe);
+    let unreached = if reach.is_cut_off { &targets.endpoints[..] } else { &[] };
     let refusal = writes::refusal_in(cluster, &targets.endpoints, unreached);
     let WriteTargets { endpoints: write_targets, read_only_paths } =
         if refusal.is_some() { WriteTargets::default() } else { targets };

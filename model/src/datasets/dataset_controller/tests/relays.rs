@@ -1,7 +1,7 @@
 //! Tests of caches that read through the agents of other clusters.
 
 use super::*;
-use crate::protocol::desired::{CacheWork, ServeWork};
+use crate::protocol::desired::{CacheWork, ServeWork, write_probe_id};
 use crate::protocol::features;
 use crate::protocol::report::{Reach, ServeReport};
 use crate::tenancy::residency::tests::grants;
@@ -113,6 +113,33 @@ fn a_store_is_relayed_only_if_one_cluster_fails_to_read_it_and_the_other_does_no
     assert!(relayed.relayed.is_some() && relayed.read_only_reason.contains("does not reach"), "{relayed:?}");
     world.report_reach(place, Reach::Reached);
     assert_eq!((world.cache_in("b").as_ref(), world.served_by("a")), (Some(&direct), vec![]));
+}
+
+#[test]
+fn a_cluster_that_reads_a_copy_writes_only_to_a_bucket_that_it_reaches() {
+    let mut world = World::apart("s3://bucket/d", &["a", "b"]);
+    world.dataset.spec.access_modes = vec!["ReadWriteMany".into()];
+    let spec = StorageSpec { uri: "s3://copies".into(), cluster: "b".into(), ..StorageSpec::default() };
+    world.storages.insert("near".into(), Storage::new("", "near", spec));
+    let copy = serde_json::json!({
+        "storage": "near", "cluster": "b", "uri": "s3://copies/d", "root": "1".repeat(64), "bytes": 1, "files": 1,
+        "state": "Ready", "verifiedTime": "2027-01-01T00:00:00Z",
+    });
+    world.dataset.status.as_mut().unwrap().homes.push(serde_json::from_value(copy).unwrap());
+    let writable = world.cache_in("b").unwrap();
+    let probe = write_probe_id(&writable.write_targets);
+    assert!(writable.probes.contains(&probe), "{writable:?}");
+
+    world.report_reach(&probe, Reach::Failed("refused".into()));
+    let cut_off = world.cache_in("b").unwrap();
+    assert!(cut_off.write_targets.is_empty() && cut_off.read_only_reason.contains("does not reach"), "{cut_off:?}");
+    assert!(cut_off.probes.contains(&probe));
+    world.report_reach(&probe, Reach::Reached);
+    assert_eq!(world.cache_in("b").unwrap(), writable);
+
+    // In b, the name of a Service would lead to another server.
+    world.dataset.spec.mounts[0].options.insert("endpoint".into(), "http://minio.data.svc:9000".into());
+    assert_eq!(world.cache_in("b").unwrap().write_targets, []);
 }
 
 #[test]
