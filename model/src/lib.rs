@@ -25,6 +25,7 @@ pub mod datasets;
 mod endpoint;
 pub mod engines;
 pub mod fleet;
+pub mod locations;
 pub mod operations;
 pub mod protocol;
 pub mod routing;

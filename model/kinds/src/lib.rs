@@ -20,6 +20,7 @@ pub mod keys;
 pub mod kinds;
 pub mod lending;
 pub mod loans;
+pub mod locations;
 pub mod meta;
 pub mod names;
 pub mod readiness;

@@ -1,0 +1,76 @@
+//! ① The request and the answer of `POST /apis/fluvial.io/v1alpha1/namespaces/NS/locations`, with which clients work on
+//! folders and URIs instead of named objects.
+//!
+//! A client only makes its paths real and reads its environment. `fluvial_model::locations` decides all the rest.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::kinds::StorageRef;
+use crate::meta::ObjectMeta;
+
+/// The label of the datasets, Storages and syncs that the hub has created for locations.
+pub const REGISTERED: &str = "fluvial.io/registered";
+
+/// Whether the hub has created an object for a location, so that later requests for that location may change it.
+#[must_use]
+pub fn is_registered(meta: &ObjectMeta) -> bool {
+    meta.labels.contains_key(REGISTERED)
+}
+
+/// Values that must not be printed.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SecretValues(pub BTreeMap<String, String>);
+
+impl std::fmt::Debug for SecretValues {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_set().entries(self.0.keys()).finish()
+    }
+}
+
+/// One command on locations.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+pub struct LocationRequest {
+    /// URIs, or the names of datasets. A folder is a `file://` URI with its real path.
+    pub sources: Vec<String>,
+    /// URIs, or the names of Storages.
+    pub targets: Vec<String>,
+    /// The directory in the Storages that are given by name.
+    pub path: String,
+    /// The client's machine, as agents name theirs. A client on no agent's machine can name no folders.
+    pub machine: String,
+    /// The variables from which the clouds' tools would take servers and identities.
+    pub environment: SecretValues,
+    /// Each end gets the options that its backend knows. A key may begin with `source.` or `target.`.
+    pub options: BTreeMap<String, String>,
+    pub secret_options: SecretValues,
+    pub include: Vec<String>,
+    pub exclude: Vec<String>,
+    pub follow_links: bool,
+    /// A DataMigrate without `spec.from` and `spec.to`, which the hub completes and creates.
+    pub sync: Option<Value>,
+    /// A CopyRule without the names of its datasets and Storages, which the hub completes and applies.
+    pub rule: Option<Value>,
+    /// Only plan: nothing is stored, and nothing is written to any location.
+    pub dry_run: bool,
+}
+
+/// What the locations of a request mean.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct LocationAnswer {
+    /// The dataset of each source.
+    pub datasets: Vec<String>,
+    /// The Storage of each target, with the path of the copy.
+    pub storages: Vec<StorageRef>,
+    /// Lines for the user: the server and identity of each URI, and what was or would be registered and changed.
+    pub notes: Vec<String>,
+    pub warnings: Vec<String>,
+    /// The DataMigrate. After a dry run it has its final status, but is not stored.
+    pub sync: Option<Value>,
+    /// An equal follower or schedule was running already, and `sync` is that one.
+    pub existed: bool,
+}

@@ -1,0 +1,3 @@
+//! ① What the folders and URIs of a command mean.
+
+pub use fluvial_kinds::locations::{LocationAnswer, LocationRequest, REGISTERED, SecretValues, is_registered};
