@@ -7,9 +7,9 @@ use clap::{ArgMatches, FromArgMatches, Subcommand};
 use futures::future::LocalBoxFuture;
 
 use crate::commands::{
-    apply, audit, backup, catalog, cluster, completion, dataset, delete, describe, doctor, edit, flow, get, grant,
-    hook, kubeconfig, load, migrate, mount, namespace, op, placement, process, protect, query, repository, search,
-    status, storage, sync, token, ui, user, watch,
+    apply, audit, backup, catalog, cluster, completion, cutover, dataset, delete, describe, doctor, edit, flow, get,
+    grant, hook, kubeconfig, load, migrate, mount, namespace, op, placement, process, protect, query, repository,
+    search, status, storage, sync, token, ui, user, watch,
 };
 use crate::nouns;
 
@@ -55,7 +55,7 @@ pub enum Command {
     /// Read a dataset's copies again, and find or repair damage.
     Verify(sync::Verify),
     /// Sync a last time, then make the copy the dataset's source.
-    Cutover(sync::Cutover),
+    Cutover(cutover::Cutover),
     /// Keep several current copies, and replace those that are lost.
     Protect(protect::Arguments),
     /// Prefetch a dataset into its caches.
@@ -175,7 +175,7 @@ impl Command {
                 Self::Migrate(arguments) => migrate::run(kubeconfig, arguments).await,
                 Self::Sync(arguments) => Box::pin(sync::sync(kubeconfig, arguments)).await,
                 Self::Verify(arguments) => sync::verify(kubeconfig, arguments).await,
-                Self::Cutover(arguments) => Box::pin(sync::cutover(kubeconfig, arguments)).await,
+                Self::Cutover(arguments) => Box::pin(cutover::cutover(kubeconfig, arguments)).await,
                 Self::Protect(arguments) => Box::pin(protect::run(kubeconfig, arguments)).await,
                 Self::Load(arguments) => load::run(kubeconfig, arguments).await,
                 Self::Backup(arguments) => backup::run(kubeconfig, arguments).await,

@@ -1,4 +1,4 @@
-//! `fluvial sync`, `verify` and `cutover`: the DataMigrates that work on a copy in place.
+//! `fluvial sync` and `verify`: the DataMigrates that work on a copy in place.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -7,13 +7,10 @@ use anyhow::{Result, bail, ensure};
 use clap::builder::Resettable;
 use clap::{Arg, Args, Id};
 use fluvial_kinds::kinds::datamigrate::{ExternalStorage, Follow};
-use fluvial_kinds::kinds::dataset::reference::split_reference;
 use fluvial_kinds::kinds::{DataMigrateSpec, MigrateMode};
 use http::Method;
 use kube::Client;
 
-use super::going_back;
-use super::lost_sources::{self, Place};
 use super::migrate::{self, CopyArgs};
 use super::operation::{ScheduleArgs, StartArgs};
 use super::options::Options;
@@ -123,55 +120,9 @@ pub struct Verify {
     start: StartArgs,
 }
 
-#[derive(Debug, Args)]
-pub struct Cutover {
-    /// The dataset. With --source-lost, NAME@REF goes back to that version, such as photos@yesterday, even if the source answers.
-    #[arg(value_name = "DATASET[@REF]", required_unless_present_any = ["cluster", "cloud"], value_parser = migrate::dataset_or_version)]
-    dataset: Option<String>,
-    /// The Storage of the copy. With --source-lost the default is the one with the latest version.
-    #[arg(long, value_name = "STORAGE", required_unless_present_any = ["undo", "source_lost"])]
-    to: Option<String>,
-    /// The source is gone: verify a copy, and make it the source with the version that it has.
-    #[arg(long, conflicts_with_all = ["undo", "read_source", "deadline"])]
-    source_lost: bool,
-    #[command(flatten)]
-    place: Place,
-    /// The directory in the Storage, as for `sync`.
-    #[arg(long, value_name = "DIR", requires = "to")]
-    path: Option<String>,
-    /// Read from the original sources again. Fails if they cannot be listed, are empty, or have lost more files than
-    /// --max-delete allows.
-    #[arg(long)]
-    undo: bool,
-    /// Read every file at both ends in the first pass, and compare the objects' metadata and tags. This finds changes that
-    /// sizes, times and ETags do not show.
-    #[arg(long, conflicts_with = "undo")]
-    read_source: bool,
-    /// Switch although the source has entries that the dataset cannot hold, such as an object `a` beside `a/b`, or tables that
-    /// cannot be relocated. With --source-lost: switch without the files that are lost in the copy.
-    #[arg(long, conflicts_with_all = ["undo", "cluster", "cloud"])]
-    allow_left_out: bool,
-    /// Write new metadata for Iceberg tables, so that they read and write their new place, and name the files to register.
-    /// This also works after the cutover.
-    #[arg(long, conflicts_with_all = ["undo", "cluster", "cloud"])]
-    relocate_tables: bool,
-    /// Give up if the source still changes this long after the first pass. Default: 30s.
-    #[arg(long, value_name = "DURATION", value_parser = duration)]
-    deadline: Option<Duration>,
-    /// Return at once. By default it waits.
-    #[arg(long, conflicts_with = "wait")]
-    no_wait: bool,
-    #[command(flatten)]
-    mirror: MirrorArgs,
-    #[command(flatten)]
-    copy: CopyArgs,
-    #[command(flatten)]
-    start: StartArgs,
-}
-
 /// What a pass may do to a mirror.
 #[derive(Debug, Args)]
-struct MirrorArgs {
+pub(super) struct MirrorArgs {
     /// Let a source without files empty the copy.
     #[arg(long)]
     allow_empty: bool,
@@ -191,13 +142,13 @@ struct MirrorArgs {
 }
 
 impl MirrorArgs {
-    fn apply(&self, spec: DataMigrateSpec) -> DataMigrateSpec {
+    pub(super) fn apply(&self, spec: DataMigrateSpec) -> DataMigrateSpec {
         let Self { allow_empty, keep_foreign, delete_before, delete_foreign, server_side } = *self;
         DataMigrateSpec { allow_empty, keep_foreign, delete_before, delete_foreign, server_side, ..spec }
     }
 }
 
-fn seconds(duration: Duration) -> u32 {
+pub(super) fn seconds(duration: Duration) -> u32 {
     u32::try_from(duration.as_millis().div_ceil(1000)).unwrap_or(u32::MAX)
 }
 
@@ -310,46 +261,4 @@ pub(crate) async fn verify(kubeconfig: Option<PathBuf>, arguments: Verify) -> Re
     let spec = migrate::spec(&dataset, storage.as_deref(), None, MigrateMode::Verify);
     let spec = DataMigrateSpec { repair, take_over, old_source, read_source, ..spec };
     migrate::start(kubeconfig, spec, &schedule, &StartArgs { wait: !no_wait && !schedule.is_set(), ..start }).await
-}
-
-pub(crate) async fn cutover(kubeconfig: Option<PathBuf>, arguments: Cutover) -> Result<()> {
-    let Cutover {
-        dataset,
-        to,
-        source_lost,
-        place,
-        path,
-        undo,
-        read_source,
-        allow_left_out,
-        relocate_tables,
-        deadline,
-        no_wait,
-        mirror,
-        copy,
-        start,
-    } = arguments;
-    let Some(dataset) = dataset else {
-        let (client, dry_run) =
-            (client::connect(kubeconfig).await?, copy.apply(DataMigrateSpec::default()).common.dry_run);
-        return lost_sources::run(&client, &place, to.as_deref(), dry_run, &start).await;
-    };
-    let mut spec = copy.apply(migrate::spec(&dataset, to.as_deref(), path.as_deref(), MigrateMode::Cutover));
-    if let (name, Some(reference)) = split_reference(&dataset)
-        && source_lost
-    {
-        let client = client::connect(kubeconfig.clone()).await?;
-        let number = going_back::show_loss(&client, start.namespace.of(&client), name, reference).await?;
-        spec.version = number.map_or(spec.version, |number| number.to_string());
-    }
-    let spec = DataMigrateSpec {
-        undo,
-        source_lost,
-        read_source,
-        allow_left_out,
-        relocate_tables,
-        deadline_seconds: deadline.map(seconds),
-        ..mirror.apply(spec)
-    };
-    migrate::start(kubeconfig, spec, &ScheduleArgs::default(), &StartArgs { wait: !no_wait, ..start }).await
 }
