@@ -9,7 +9,7 @@ use futures::future::LocalBoxFuture;
 use crate::commands::{
     apply, audit, backup, catalog, cluster, completion, cutover, dataset, delete, describe, doctor, edit, flow, get,
     grant, hook, kubeconfig, load, migrate, mount, namespace, op, placement, process, protect, query, repository,
-    search, status, storage, sync, token, ui, user, watch,
+    search, status, storage, sync, token, ui, user, verify, watch,
 };
 use crate::nouns;
 
@@ -53,7 +53,7 @@ pub enum Command {
     /// Make or update a verified copy of a folder, bucket or dataset.
     Sync(sync::Sync),
     /// Read a dataset's copies again, and find or repair damage.
-    Verify(sync::Verify),
+    Verify(verify::Verify),
     /// Sync a last time, then make the copy the dataset's source.
     Cutover(cutover::Cutover),
     /// Keep several current copies, and replace those that are lost.
@@ -174,7 +174,7 @@ impl Command {
                 Self::Placement(command) => placement::run(kubeconfig, command).await,
                 Self::Migrate(arguments) => migrate::run(kubeconfig, arguments).await,
                 Self::Sync(arguments) => Box::pin(sync::sync(kubeconfig, arguments)).await,
-                Self::Verify(arguments) => sync::verify(kubeconfig, arguments).await,
+                Self::Verify(arguments) => verify::verify(kubeconfig, arguments).await,
                 Self::Cutover(arguments) => Box::pin(cutover::cutover(kubeconfig, arguments)).await,
                 Self::Protect(arguments) => Box::pin(protect::run(kubeconfig, arguments)).await,
                 Self::Load(arguments) => load::run(kubeconfig, arguments).await,

@@ -47,4 +47,5 @@ pub(crate) mod sync;
 pub(crate) mod token;
 pub(crate) mod ui;
 pub(crate) mod user;
+pub(crate) mod verify;
 pub(crate) mod watch;
