@@ -37,6 +37,6 @@ pub use fluvial_base::{
 };
 use fluvial_kinds::substitution;
 pub use fluvial_kinds::{
-    access, binding, catalog, cloudevent, default_roles, dialect, display, field, grants, kinds, meta, names,
-    readiness, redundancy, registration, resource, schema, selector, tolerant, uri, usage,
+    access, binding, catalog, cloudevent, cutover_plan, default_roles, dialect, display, field, grants, kinds, meta,
+    names, readiness, redundancy, registration, resource, rule_change, schema, selector, tolerant, uri, usage,
 };

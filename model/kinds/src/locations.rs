@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::kinds::StorageRef;
+use crate::kinds::copyrule::RulePlan;
 use crate::meta::ObjectMeta;
 
 /// The label of the datasets, Storages and syncs that the hub has created for locations.
@@ -52,7 +53,8 @@ pub struct LocationRequest {
     pub follow_links: bool,
     /// A DataMigrate without `spec.from` and `spec.to`, which the hub completes and creates.
     pub sync: Option<Value>,
-    /// A CopyRule without the names of its datasets and Storages, which the hub completes and applies.
+    /// A CopyRule without the names of its datasets and Storages, which the hub completes and applies. Its spec
+    /// is a [`RuleChange`](crate::rule_change::RuleChange), and its name is optional.
     pub rule: Option<Value>,
     /// Only plan: nothing is stored, and nothing is written to any location.
     pub dry_run: bool,
@@ -73,4 +75,10 @@ pub struct LocationAnswer {
     pub sync: Option<Value>,
     /// An equal follower or schedule was running already, and `sync` is that one.
     pub existed: bool,
+    /// The CopyRule as it is stored; absent after a dry run.
+    pub rule: Option<Value>,
+    /// Whether the rule was `created` or `configured`, or is `unchanged`.
+    pub rule_outcome: String,
+    /// What the rule does. Only a dry run knows the size of a new source.
+    pub rule_plan: Option<RulePlan>,
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_base::manifest::RelativePath;
 use jiff::SignedDuration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -23,6 +24,9 @@ pub const FOR_RULE: &str = "fluvial.io/copy-rule";
 /// The annotation on a rule's or drain's sync that only adds its version to the mirror's kept versions, without
 /// changing the mirror's own files.
 pub const KEEP_ONLY: &str = "fluvial.io/keep-only";
+/// The annotation with which a client has a stalled CopyRule, or the drain of a Storage, tried again. A new value
+/// increases the object's generation, so `observedGeneration` shows when the status describes the new attempt.
+pub const RETRY_REQUESTED: &str = "fluvial.io/retry-requested";
 
 const DEFAULT_KEEP: SignedDuration = SignedDuration::from_hours(7 * 24);
 const DEFAULT_REPLACE_AFTER: SignedDuration = SignedDuration::from_hours(1);
@@ -43,7 +47,7 @@ pub struct CopyRuleSpec {
     pub datasets: DatasetChoice,
     /// How many copies of each dataset to keep in addition to its source. Each copy is in a different Storage.
     pub copies: u32,
-    /// The Storages to choose from; by default all.
+    /// The Storages to choose from; by default all but those that were registered for a folder or a URI.
     #[serde(skip_serializing_if = "StorageChoice::is_any")]
     pub storages: StorageChoice,
     /// `cloud`, `region`, `zone`, `cluster` or the key of a label. No two copies of a dataset are placed in Storages
@@ -85,11 +89,22 @@ pub struct StorageChoice {
     pub names: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub selector: Option<LabelSelector>,
+    /// The directory of the copy in each of these Storages, for a rule with one dataset. The Storages must be in
+    /// `names`. The rule never removes such a copy.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub paths: BTreeMap<String, String>,
 }
 
 impl StorageChoice {
     fn is_any(&self) -> bool {
-        self.names.is_empty() && self.selector.is_none()
+        self.names.is_empty() && self.selector.is_none() && self.paths.is_empty()
+    }
+
+    /// Whether a Storage is selected by its name or by a label that it has, and not just because nothing excludes it.
+    #[must_use]
+    pub fn asks_for(&self, storage: &ObjectMeta) -> bool {
+        let needs_its_label = |it: &LabelSelector| it.matches(&storage.labels) && !it.matches(&BTreeMap::new());
+        self.names.contains(&storage.name) || self.selector.as_ref().is_some_and(needs_its_label)
     }
 
     #[must_use]
@@ -127,6 +142,10 @@ pub struct RulePlan {
     pub keep_seconds: u32,
     /// The plans for the first few datasets.
     pub items: Vec<DatasetPlan>,
+    /// The spec that was planned.
+    pub spec: CopyRuleSpec,
+    /// The warnings that storing the rule would give.
+    pub warnings: Vec<String>,
 }
 
 /// Where a rule would keep one dataset.
@@ -153,6 +172,9 @@ pub struct DatasetPlan {
 pub struct PlannedCopy {
     pub storage: String,
     pub cloud: String,
+    /// Where the copy is, or the place that the rule names for it.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub uri: String,
     /// The Storage has a mirror of the dataset already.
     pub exists: bool,
     /// The most bytes that would be transferred. `cost` is the cost of that transfer.
@@ -179,6 +201,22 @@ impl CopyRuleSpec {
     pub fn keep_seconds(&self) -> u32 {
         let keep = duration(self.keep.as_ref()).unwrap_or(DEFAULT_KEEP);
         if self.keeps_none() { 0 } else { u32::try_from(keep.as_secs()).unwrap_or(u32::MAX) }
+    }
+
+    fn validate_paths(&self, at: &Path, errors: &mut FieldErrors) {
+        if !self.storages.paths.is_empty() && self.datasets.only().is_none() {
+            errors.push(at, "needs a rule that names exactly one dataset, because two copies cannot share a directory");
+        }
+        for (storage, path) in &self.storages.paths {
+            let inner = path.trim_matches('/');
+            if !self.storages.names.contains(storage) {
+                errors.invalid(at, storage, "must be one of spec.storages.names");
+            } else if inner.is_empty() {
+                errors.invalid(at, path, "must be a directory in the Storage, since restore points are kept beside it");
+            } else if let Err(problem) = RelativePath::parse(inner) {
+                errors.invalid(at, path, problem);
+            }
+        }
     }
 
     fn keeps_none(&self) -> bool {
@@ -237,6 +275,7 @@ impl Resource for CopyRule {
         for (field, selector) in [("datasets", &spec.datasets.selector), ("storages", &spec.storages.selector)] {
             selector.iter().for_each(|selector| selector.validate(&at.key(field).key("selector"), errors));
         }
+        spec.validate_paths(&at.key("storages").key("paths"), errors);
         if !(1..=MAX_COPIES).contains(&spec.copies) {
             errors.push(&at.key("copies"), format!("is {}, and must be between 1 and {MAX_COPIES}", spec.copies));
         }
@@ -277,6 +316,17 @@ mod tests {
             problems(json!({ "datasets": { "names": ["d"] }, "copies": 2, "verifyEvery": "30d", "keep": 0 })),
             ""
         );
+        for (datasets, paths, is_valid) in [
+            (json!(["d"]), json!({ "s": "a/b" }), true),
+            (json!(["d", "e"]), json!({ "s": "a" }), false),
+            (json!(["d"]), json!({ "other": "a" }), false),
+            (json!(["d"]), json!({ "s": "/" }), false),
+            (json!(["d"]), json!({ "s": "../a" }), false),
+        ] {
+            let storages = json!({ "names": ["s"], "paths": paths });
+            let found = problems(json!({ "datasets": { "names": datasets }, "copies": 1, "storages": storages }));
+            assert_eq!(found.is_empty(), is_valid, "{paths}: {found}");
+        }
         let found = problems(json!({ "spreadBy": "a b", "replaceAfter": "soon", "interval": "0s", "keep": 7 }));
         for field in ["datasets", "copies", "spreadBy", "replaceAfter", "interval", "keep"] {
             assert!(found.contains(&format!("spec.{field}")), "{field}: {found}");

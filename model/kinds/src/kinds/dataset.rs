@@ -30,7 +30,7 @@ pub use self::home::{
     WriteHold,
 };
 pub use self::outside::OutsidePlace;
-pub use self::protection::{CopyTask, Peak, Protection, RuleState};
+pub use self::protection::{Blocked, CopyTask, Peak, Protection, RuleState};
 use self::reference::UnknownVersion;
 pub use self::scan_state::{ScanPhase, ScanState};
 pub use self::untracked::UntrackedCopy;

@@ -78,6 +78,15 @@ pub struct DatasetChoice {
 }
 
 impl DatasetChoice {
+    /// The name of the dataset, if no other can ever be selected.
+    #[must_use]
+    pub fn only(&self) -> Option<&str> {
+        match (&self.names[..], &self.selector) {
+            ([only], None) => Some(only),
+            _ => None,
+        }
+    }
+
     /// Whether this dataset is selected.
     #[must_use]
     pub fn includes(&self, dataset: &ObjectMeta) -> bool {

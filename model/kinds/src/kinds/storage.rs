@@ -106,6 +106,12 @@ pub struct StorageStatus {
 }
 
 impl Storage {
+    /// Identifies this Storage and the generation of its spec, as a dataset's status records them during a drain.
+    #[must_use]
+    pub fn observed(&self) -> String {
+        format!("{}/{}", self.metadata.uid, self.metadata.generation)
+    }
+
     /// Whether only the Storage's own cluster can reach it.
     #[must_use]
     pub fn is_local(&self) -> bool {

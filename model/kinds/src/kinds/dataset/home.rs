@@ -206,6 +206,9 @@ pub struct KeepStatus {
     /// The mirror is the whole Storage, so nothing can be set aside.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub fills_storage: bool,
+    /// The last sync to the mirror named a version. Rules and drains do not update it, unless a rule names its path.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub restored: bool,
     /// The DataMigrate whose pass is updating the mirror.
     pub pass: Option<String>,
     /// The copy, as `STORAGE=URI`, that will take over this copy's kept versions. This copy is removed afterwards.

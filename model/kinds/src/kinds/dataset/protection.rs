@@ -32,12 +32,28 @@ pub struct Protection {
     /// The drain cannot continue until a user acts.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub drain_stalled: bool,
+    /// The rules and drains that seem to need a user. They count as stalled once that has lasted a few seconds.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub blocked: Vec<Blocked>,
     /// When the sources are listed next.
     #[schemars(with = "Option<crate::schema::Time>")]
     pub scan_time: Option<Timestamp>,
     /// When a delay ends or a verification is due.
     #[schemars(with = "Option<crate::schema::Time>")]
     pub next_time: Option<Timestamp>,
+}
+
+/// Since when a rule or a drain has been unable to continue.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Blocked {
+    /// The uid and generation of the CopyRule or of the Storage, as `UID/GENERATION`.
+    pub observed: String,
+    /// The name of the Storage that is being drained; empty for a rule.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub storage: String,
+    #[schemars(with = "crate::schema::Time")]
+    pub time: Timestamp,
 }
 
 /// The highest number of files that the copies have had recently, and the time since which they have had fewer.
