@@ -14,6 +14,8 @@ pub const DIRECTORY: &str = ".fluvial-versions";
 
 /// The words that begin the last piece of advice in the message of a conflict. That advice applies only to mirrors.
 const OVERWRITE_ADVICE: &str = "; to overwrite it";
+/// How many sources of one directory a claim remembers.
+const MAX_SOURCES: usize = 256;
 
 /// Rewrites a message of [`Token::describe`] for a copy that is not a mirror, and so cannot be synced to.
 #[must_use]
@@ -64,6 +66,36 @@ pub struct Claim {
     pub writer: String,
     /// The counter of the last pass that changed files.
     pub changed_at: u64,
+    /// A hash of the source's place. Only a plain copy has one: a mirror of a registered dataset without tags, a rule
+    /// or a cutover.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub source: String,
+    /// The hashes of the other sources that are synced into the same directory, the most recent first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub shared_with: Vec<String>,
+}
+
+impl Claim {
+    /// Whether nothing but later syncs from its source depends on the copy.
+    #[must_use]
+    pub const fn is_plain(&self) -> bool {
+        !self.source.is_empty()
+    }
+
+    /// The hashes of all sources that have files in the directory, the most recent first.
+    pub fn sources(&self) -> impl Iterator<Item = &String> {
+        std::iter::once(&self.source).chain(&self.shared_with).filter(|source| !source.is_empty()).take(MAX_SOURCES)
+    }
+}
+
+/// What a sync between locations may do with the plain copies of others.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LocationRights {
+    /// The source was filled from the target, so the sync continues the copy of any source.
+    pub continues: bool,
+    /// The sync removes nothing, so it may share the directory with other sources.
+    pub shares: bool,
 }
 
 /// The fencing token of an assignment: the claim that the agent must write, and what it may expect to find.
@@ -78,6 +110,9 @@ pub struct Token {
     pub take_over: bool,
     /// Write the claim even if no file changes.
     pub always: bool,
+    /// Set for the passes of a sync between locations.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub location: Option<LocationRights>,
 }
 
 /// Why a token conflicts with the claim that is stored in the Storage.
@@ -107,6 +142,40 @@ impl Token {
         (&found.fleet.id, &found.namespace) == (&own.fleet.id, &own.namespace) && found.predecessor != own.predecessor
     }
 
+    /// Whether a stored claim shows that this work's source has been synced to the directory before.
+    #[must_use]
+    pub fn has_source_in(&self, found: &Claim) -> bool {
+        found.sources().any(|source| *source == self.claim.source)
+    }
+
+    /// Whether the files of all sources in a stored claim become those of this work's copy.
+    #[must_use]
+    pub fn replaces(&self, found: &Claim) -> bool {
+        let is_newcomer = !self.is_own(found) && !self.has_source_in(found);
+        self.take_over || (is_newcomer && self.location.is_some_and(|rights| rights.continues))
+    }
+
+    /// The value of [`Claim::shared_with`] when this work writes its claim over a stored one.
+    #[must_use]
+    pub fn other_sources(&self, found: &Claim) -> Vec<String> {
+        let is_own = |source: &String| *source == self.claim.source || (self.is_own(found) && *source == found.source);
+        if self.replaces(found) { Vec::new() } else { found.sources().filter(|it| !is_own(it)).cloned().collect() }
+    }
+
+    /// Whether two plain copies lie one inside the other. That does no harm, since each removes only its own files.
+    #[must_use]
+    pub fn may_nest_with(&self, found: &Claim) -> bool {
+        self.claim.is_plain() && found.is_plain() && found.path != self.claim.path
+    }
+
+    /// Whether the work may go on although another fleet has written this claim.
+    fn may_join(&self, found: &Claim) -> bool {
+        let is_entitled = |rights: LocationRights| {
+            rights.continues || (rights.shares && self.claim.is_plain()) || self.has_source_in(found)
+        };
+        self.may_nest_with(found) || (found.is_plain() && self.location.is_some_and(is_entitled))
+    }
+
     /// Why the work must not change the copy, given a stored claim at, above or below the copy's path. `None` if it
     /// may.
     #[must_use]
@@ -122,7 +191,8 @@ impl Token {
             // The claim is for another copy. If this hub wrote the claim and still used that copy, the hub would have
             // reported an overlap, so the copy was given up and may be overwritten. A former source is an exception,
             // because programs may still use it after its dataset is deleted.
-            (found.fleet != own.fleet || found.is_source || self.is_inherited(found)).then_some(Conflict::Foreign)
+            let is_of_other_fleet = found.fleet != own.fleet && !self.may_join(found);
+            (is_of_other_fleet || found.is_source || self.is_inherited(found)).then_some(Conflict::Foreign)
         }
     }
 
@@ -136,10 +206,12 @@ impl Token {
     /// A message that says who owns the location, and what the user can do.
     #[must_use]
     pub fn describe(&self, conflict: Conflict, found: &Claim, place: &str) -> String {
+        let is_location = self.location.is_some() || self.claim.is_plain();
+        let elsewhere = if is_location { "choose another target" } else { "use another --path" };
         if conflict == Conflict::Foreign && self.is_inherited(found) {
             return format!(
                 "{place} has a copy that a deleted namespace has left{OVERWRITE_ADVICE}, an administrator must sync to it with \
-                 --take-over; otherwise use another --path"
+                 --take-over; otherwise {elsewhere}"
             );
         }
         let own = &self.claim;
@@ -173,9 +245,7 @@ impl Token {
             }
             _ => "",
         };
-        format!(
-            "{place} {whose}{adoption}{OVERWRITE_ADVICE}{loss}, sync to it with --take-over; otherwise use another --path"
-        )
+        format!("{place} {whose}{adoption}{OVERWRITE_ADVICE}{loss}, sync to it with --take-over; otherwise {elsewhere}")
     }
 }
 

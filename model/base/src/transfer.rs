@@ -132,6 +132,9 @@ pub struct MirrorRules {
     /// If too many files were removed from tables, postpone those removals instead of stopping the pass.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub defers_doubtful: bool,
+    /// Nothing is removed. The files that have left the source remain the mirror's own.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub no_delete: bool,
 }
 
 /// The rule that a planned pass would break.

@@ -15,6 +15,10 @@ use crate::meta::ObjectMeta;
 /// The label of the datasets, Storages and syncs that the hub has created for locations.
 pub const REGISTERED: &str = "fluvial.io/registered";
 
+/// The annotation of a sync whose source this fleet has earlier filled from the target. Such a sync continues the copy
+/// that another source or fleet has made there.
+pub const CONTINUES: &str = "fluvial.io/continues";
+
 /// Whether the hub has created an object for a location, so that later requests for that location may change it.
 #[must_use]
 pub fn is_registered(meta: &ObjectMeta) -> bool {

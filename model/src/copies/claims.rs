@@ -60,6 +60,7 @@ pub(crate) fn token(home: &Home, storage: &Storage, claim: Claim, writer: Option
         known: counter.saturating_sub(writer.is_some().into()),
         take_over: home.claim.taken_over && writer.is_some(),
         always: false,
+        location: None,
     };
     Some((base, token))
 }

@@ -97,7 +97,8 @@ impl MigrateVerify {
 /// Fluid's fields, plus `to.storage`, `to.storages`, `to.externalStorage.options`, `mode`, `verify`, `maxCost`,
 /// `dryRun`, `pause`, `cancel`, `priority`, `trigger`, `maxDelete`, `follow`, `repair`, `undo`, `deadlineSeconds`,
 /// `allowEmpty`, `allowStale`, `keepForeign`, `deleteBefore`, `allowLeftOut`, `oldSource`, `readSource`, `sourceLost`,
-/// `maxReplace`, `deleteForeign`, `relocateTables`, `restoreArchived`, `storageClass`, `serverSide`, `keepOwners`.
+/// `maxReplace`, `deleteForeign`, `relocateTables`, `restoreArchived`, `storageClass`, `serverSide`, `keepOwners`,
+/// `noDelete`, `bytesPerSecond`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 #[schemars(extend("required" = ["from", "to"]))]
@@ -148,6 +149,12 @@ pub struct DataMigrateSpec {
     /// and links. In a folder or a claim, an administrator must allow this.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub keep_owners: bool,
+    /// With mode `sync`: remove nothing at the target. A later sync without this option removes the files that stayed.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub no_delete: bool,
+    /// The highest average rate at which the source is read, for all targets together. Links apply as well.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bytes_per_second: Option<u64>,
     /// With mode `sync`: keep running, and copy changes as they happen.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub follow: Option<Follow>,
@@ -479,6 +486,7 @@ impl DataMigrate {
             ("follow", spec.follow.is_some(), MigrateMode::Sync, "sync"),
             ("allowStale", spec.allow_stale, MigrateMode::Sync, "sync"),
             ("keepOwners", spec.keep_owners && self.target_claim().is_none(), MigrateMode::Sync, "sync"),
+            ("noDelete", spec.no_delete, MigrateMode::Sync, "sync"),
             ("repair", spec.repair, MigrateMode::Verify, "verify"),
             ("undo", spec.undo, MigrateMode::Cutover, "cutover"),
             ("sourceLost", spec.source_lost, MigrateMode::Cutover, "cutover"),
@@ -566,6 +574,19 @@ impl DataMigrate {
         }
     }
 
+    fn check_limits(&self, at: &Path, errors: &mut FieldErrors) {
+        let spec = &self.spec;
+        if spec.no_delete && (spec.delete_before || spec.delete_foreign || spec.max_replace.is_some()) {
+            errors.push(&at.key("noDelete"), "must not be set with deleteBefore, deleteForeign or maxReplace");
+        }
+        if spec.bytes_per_second == Some(0) {
+            errors.push(&at.key("bytesPerSecond"), "must be at least 1; omit it to copy without a limit");
+        }
+        if spec.bytes_per_second.is_some() && (spec.mode == MigrateMode::Verify || spec.undo || spec.source_lost) {
+            errors.push(&at.key("bytesPerSecond"), "must not be set for a verification, or with undo or sourceLost");
+        }
+    }
+
     fn check_storage_paths(&self, errors: &mut FieldErrors) {
         for (StorageRef { path, .. }, at) in self.storage_fields() {
             let inner = path.trim_matches('/');
@@ -646,6 +667,7 @@ impl Resource for DataMigrate {
             }
         }
         self.check_mode(&spec, errors);
+        self.check_limits(&spec, errors);
         if self.spec.parallelism.is_some_and(|n| n == 0 || n > MAX_STREAMS) {
             errors.push(&spec.key("parallelism"), format!("must be between 1 and {MAX_STREAMS}"));
         }
@@ -661,7 +683,7 @@ impl Resource for DataMigrate {
                 DataMigrateSpec, old, self, errors;
                 fixed: from, to, mode, verify, repair, allow_stale, keep_foreign, delete_foreign, undo, source_lost, allow_left_out,
                     old_source, read_source, version, take_over, run_after, relocate_tables, restore_archived,
-                    storage_class, server_side, keep_owners;
+                    storage_class, server_side, keep_owners, no_delete, bytes_per_second;
                 editable: max_cost, max_delete, max_replace, allow_empty, delete_before, follow, deadline_seconds,
                     parallelism, block, image, image_tag,
                     image_pull_policy, runtime_type, options, parallel_options, pod_metadata,

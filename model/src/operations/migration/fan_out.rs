@@ -372,6 +372,8 @@ impl Round<'_> {
             delete_foreign: spec.delete_foreign,
             server_side: spec.server_side,
             keep_owners: spec.keep_owners,
+            no_delete: spec.no_delete,
+            bytes_per_second: spec.bytes_per_second.map(|rate| rate.div_ceil(self.targets.len() as u64)),
             delete_before: spec.delete_before,
             take_over: spec.take_over && status.follow.as_ref().is_none_or(|follow| follow.passes == 0),
             parallelism: spec.parallelism,

@@ -28,6 +28,7 @@ pub(super) fn of(state: &State<'_>) -> MirrorRules {
         keep_foreign: spec.keep_foreign,
         delete_before: spec.delete_before,
         delete_foreign: spec.delete_foreign,
+        no_delete: spec.no_delete,
         accepts_later_commits: spec.mode == MigrateMode::Cutover && spec.allow_left_out,
         // A follower with several targets runs its passes as parts, which have the annotation `RECENTLY_REMOVED`.
         defers_doubtful: spec.follow.is_some()
@@ -118,7 +119,7 @@ pub(super) fn explain(refusal: Refusal, rules: &MirrorRules, plan: &Changes) -> 
         Refusal::ForeignFiles => {
             let message = format!(
                 "the target has files that Fluvial did not write at {} of the source's paths; move them away, choose another \
-                 --path, or sync without --keep-foreign to replace them",
+                 target, or sync without --keep-foreign to replace them",
                 plan.replaced_foreign + plan.taken_over
             );
             (Reason::ForeignFiles, message)
