@@ -103,6 +103,8 @@ pub struct HubConfig {
     pub clock: Option<SharedClock>,
     /// Whether this hub runs the planner when it leads. Disabled only in tests of other components.
     pub plans: bool,
+    /// Whether this hub runs no controller but the one that finds out which clusters are Ready, as for a dry run.
+    pub only_answers: bool,
     /// Whether this hub keeps the file index up to date. Disabled in the simulation, which has only one thread.
     pub indexes_files: bool,
     /// Receives the OpenLineage events of jobs.
@@ -132,6 +134,7 @@ impl HubConfig {
             timings: Timings::default(),
             clock: None,
             plans: true,
+            only_answers: false,
             indexes_files: true,
             lineage_server: None,
             log: LogLimits::default(),
@@ -216,6 +219,7 @@ impl Hub {
             let options = TaskOptions {
                 postgres_listener,
                 plans: config.plans,
+                only_answers: config.only_answers,
                 indexes_files: config.indexes_files,
                 lineage_server: config.lineage_server,
             };
@@ -262,6 +266,7 @@ struct Serving {
 struct TaskOptions {
     postgres_listener: Option<TcpListener>,
     plans: bool,
+    only_answers: bool,
     indexes_files: bool,
     lineage_server: Option<LineageServer>,
 }
@@ -424,17 +429,19 @@ impl Components {
         } else {
             tasks.spawn(setup::write_default_roles(objects.clone(), clock.clone()).boxed());
         }
-        if options.plans {
-            tasks.spawn(elections::report(store.clone(), objects.clone(), clock.clone()).boxed());
+        let planning = PlannerContext {
+            objects: objects.clone(),
+            clock: clock.clone(),
+            liveness: liveness.clone(),
+            lineage_server: options.lineage_server,
+            needs_resync: Arc::default(),
+        };
+        if options.only_answers {
+            tasks.spawn(planner::run_liveness(planning));
+        } else if options.plans {
+            tasks.spawn(elections::report(store.clone(), objects.clone(), clock).boxed());
             tasks.spawn(controllers::run_write_checks(views.clone()));
             tasks.spawn(controllers::run_health_checks(views));
-            let planning = PlannerContext {
-                objects: objects.clone(),
-                clock,
-                liveness: liveness.clone(),
-                lineage_server: options.lineage_server,
-                needs_resync: Arc::default(),
-            };
             tasks.set.spawn(planner::run(planning, cancel.clone()));
         }
         tracing::info!(id = record.node_id, address = %server.address(), "hub started");

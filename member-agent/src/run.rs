@@ -9,6 +9,7 @@ mod download;
 mod parts;
 mod pod;
 mod profile;
+mod resume;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,6 +24,7 @@ use tokio_util::sync::CancellationToken;
 pub use self::config::{AgentConfig, STAGING_BYTES, StartError};
 pub use self::download::{Downloaded, Downloader};
 use self::parts::{MachineParts, MachineSockets, Parts, PeerParts, UplinkSenders};
+pub use self::resume::Resume;
 use crate::files::reads;
 use crate::machine::engines::Engines;
 use crate::machine::garbage;
@@ -213,8 +215,10 @@ fn spawn_reconciler(tasks: &mut JoinSet<()>, parts: &Parts, runner: Runner) {
         tasks.spawn(async move { backups.run(reconciled).await }.boxed());
     }
     let (ledger, engine) = (parts.opened.ledger.clone(), parts.machine.engine.clone());
+    let resume = parts.config.resume.clone();
     tasks.spawn(
         async move {
+            cancel.run_until_cancelled(resume.due(&ledger)).await;
             reconciler::run(ledger, runner, cancel).await;
             reconciled.cancel();
             engine.stop().await;

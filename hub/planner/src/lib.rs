@@ -80,6 +80,30 @@ pub fn run(context: PlannerContext, cancel: CancellationToken) -> BoxFuture<'sta
     })
 }
 
+/// Only keeps the states of clusters current, for a hub that must start no work. It never returns.
+pub fn run_liveness(context: PlannerContext) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        loop {
+            if let Err(error) = Box::pin(track_liveness(&context)).await {
+                warn!(error = %chain(&error), "the states of clusters were not updated");
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    })
+}
+
+/// Waits until this hub is elected, and then updates the states of clusters until it is no longer the leader.
+async fn track_liveness(context: &PlannerContext) -> Result<(), ObjectError> {
+    let (_, mut informer, mut watch) = standby::until_elected(context).await?;
+    let leading = Instant::now();
+    let mut failures = Failures::default();
+    while context.objects.store.leadership().borrow().is_self {
+        catch_up(context, &mut informer, &mut watch, tokio::time::Instant::now() + CATCH_UP).await?;
+        cluster::update_liveness(context, &informer, &mut failures, leading.elapsed()).await?;
+    }
+    Ok(())
+}
+
 /// Waits as a follower until this hub is elected, and then plans until it is no longer the leader.
 async fn one_term(context: &PlannerContext) -> Result<(), ObjectError> {
     let (term, informer, watch) = standby::until_elected(context).await?;

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use fluvial_engine::EngineError;
 use fluvial_transfer::TransferError;
 
+use super::resume::Resume;
 use crate::files::reads;
 use crate::machine::platform::host::{self, TierConfig};
 use crate::machine::platform::kubernetes::{self, Platform};
@@ -74,6 +75,8 @@ pub struct AgentConfig {
     /// Whether a graceful shutdown unmounts everything and interrupts all jobs. Otherwise they keep running for the
     /// next agent.
     pub mounts_end: bool,
+    /// When the assignments in the ledger are taken up.
+    pub resume: Resume,
     /// The uid and gid that DataProcess jobs run as; defaults to the agent's.
     pub process_user: Option<(u32, u32)>,
     /// The state that the agent's transfers share. Agents in one process get clones of the same context, so that each
