@@ -382,6 +382,10 @@ fn summary(name: &str, status: &CommonStatus) -> String {
     if !status.phase.is_final() {
         return format!("{name}: {}{moved}: {}", status.reason, status.message);
     }
+    if status.phase != OperationPhase::Complete {
+        // The command's error has the reason and the message.
+        return format!("{name}: {}{moved}{took}", status.phase_text());
+    }
     format!("{name}: {}{moved}{took}: {}", status.phase_text(), status.message)
 }
 
@@ -437,5 +441,6 @@ mod tests {
             "operation \"op\" is Failed: NoSpace: full"
         );
         assert!(complete("op", &status(OperationPhase::Cancelled)).is_err());
+        assert_eq!(summary("op", &status(OperationPhase::Failed)), "op: Failed", "only the error has the message");
     }
 }
