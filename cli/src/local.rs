@@ -10,6 +10,9 @@
 //! New hubs and members join as they would over a network, with a token from the API.
 //! Invariant: hubs are never removed implicitly; asking for fewer than the directory holds is refused.
 
+mod port;
+mod stored_work;
+
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -22,6 +25,7 @@ use fluvial_hub::run::Failure;
 use fluvial_hub::run::{self, Hub, HubConfig, InitOptions, JoinOptions, RunningHub};
 use fluvial_member_agent::machine::engines;
 use fluvial_member_agent::metrics::endpoint::Config as MetricsConfig;
+use fluvial_member_agent::run::Resume;
 use fluvial_member_agent::state::own_files;
 use fluvial_member_agent::{Agent, AgentConfig, JoinConfig, RunningAgent, TransferContext, UplinkState};
 use fluvial_model::kinds::{Cluster, ClusterState};
@@ -35,6 +39,7 @@ use tokio::net::TcpListener;
 
 use fluvial_client::{client, objects};
 
+use self::stored_work::StoredWork;
 use crate::admin_kubeconfig;
 use crate::catalog_options::CatalogOptions;
 
@@ -47,9 +52,31 @@ const VOTERS_READY: Duration = Duration::from_secs(60);
 /// The maximum number of hubs. More would only make each write slower.
 const MAX_HUBS: usize = 7;
 /// The default listen address of the first hub.
-pub(crate) const DEFAULT_LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7461);
+const DEFAULT_LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7461);
+const ANY_PORT: SocketAddr = SocketAddr::new(DEFAULT_LISTEN.ip(), 0);
 /// The lifetime of join tokens, which this process uses immediately.
 const TOKEN_SECONDS: u64 = 60;
+
+/// What a fleet is started for.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Purpose {
+    /// The user has asked for the fleet, which resumes all its work.
+    #[default]
+    Fleet,
+    /// A command needs the fleet. The syncs that earlier commands have left unfinished are cancelled.
+    Command,
+    /// The fleet runs no stored work. It has a port and a kubeconfig of its own, so that no other command finds it.
+    DryRun,
+}
+
+impl Purpose {
+    const fn kubeconfig(self) -> &'static str {
+        match self {
+            Self::Fleet | Self::Command => "kubeconfig",
+            Self::DryRun => "hub-1/dry-run.kubeconfig",
+        }
+    }
+}
 
 /// The requested federation. Unset fields keep what the data directory has.
 #[derive(Debug, Default)]
@@ -65,6 +92,11 @@ pub(crate) struct FederationConfig {
     pub metrics: Option<MetricsConfig>,
     /// A new fleet begins without the AccessGrant `open`.
     pub separate_teams: bool,
+    pub purpose: Purpose,
+    /// Whether a single hub on the loopback interface may run on another port than its own.
+    pub may_move: bool,
+    /// Whether the start lists the work that it resumes.
+    pub lists_work: bool,
 }
 
 /// The running hubs and members.
@@ -77,6 +109,8 @@ pub(crate) struct Federation {
     metrics: BTreeMap<String, MetricsConfig>,
     /// The transfer state, which all members share because they may write to the same targets.
     transfer: TransferContext,
+    purpose: Purpose,
+    stored_work: StoredWork,
 }
 
 impl Federation {
@@ -85,32 +119,38 @@ impl Federation {
     /// # Errors
     /// If a component fails to start; the others are then stopped.
     pub(crate) async fn start(config: FederationConfig) -> Result<Self> {
-        let FederationConfig { data_dir, hubs, members, engines, listen, catalog, metrics, separate_teams } = config;
-        let names = members.unwrap_or_else(|| member_names(&data_dir));
+        let names = config.members.clone().unwrap_or_else(|| member_names(&config.data_dir));
         check_names(&names)?;
-        let metrics = metrics.map(|first| metrics_ports(&first, &names)).transpose()?.unwrap_or_default();
-        let mut federation =
-            Self { engines, metrics, ..Self::start_hubs(data_dir, hubs, listen, catalog, separate_teams).await? };
-        for name in names {
-            if let Err(error) = federation.add_member(&name).await {
-                federation.shutdown().await;
-                return Err(error);
-            }
+        let metrics =
+            config.metrics.as_ref().map(|first| metrics_ports(first, &names)).transpose()?.unwrap_or_default();
+        let lists_work = config.lists_work && hub_count(&config.data_dir) > 0;
+        let mut federation = Self { metrics, ..Box::pin(Self::start_hubs(config)).await? };
+        if let Err(error) = Box::pin(federation.start_members(&names, lists_work)).await {
+            federation.shutdown().await;
+            return Err(error);
         }
         Ok(federation)
+    }
+
+    async fn start_members(&mut self, names: &[String], lists_work: bool) -> Result<()> {
+        if lists_work {
+            let review = StoredWork::review(&self.client, self.purpose == Purpose::Command);
+            self.stored_work = review.await.context("listing the fleet's unfinished work")?;
+        }
+        for name in names {
+            self.add_member(name).await?;
+        }
+        self.stored_work.settle(&self.client).await;
+        Ok(())
     }
 
     /// Starts only the hubs.
     ///
     /// # Errors
     /// As [`Federation::start`].
-    pub(crate) async fn start_hubs(
-        data_dir: PathBuf,
-        count: Option<usize>,
-        listen: Option<SocketAddr>,
-        mut catalog: CatalogOptions,
-        separate_teams: bool,
-    ) -> Result<Self> {
+    pub(crate) async fn start_hubs(config: FederationConfig) -> Result<Self> {
+        let FederationConfig { data_dir, hubs: count, engines, listen, mut catalog, separate_teams, purpose, .. } =
+            config;
         let data_dir = std::path::absolute(&data_dir).with_context(|| format!("finding {}", data_dir.display()))?;
         let hubs = (1..=MAX_HUBS).map(|number| hub_dir(&data_dir, number));
         hubs.chain(["members", "kubeconfig"].map(|name| data_dir.join(name)))
@@ -130,22 +170,35 @@ impl Federation {
              accessgrant open --dry-run`",
             data_dir.display()
         );
+        let listen = listen.or((purpose == Purpose::DryRun && existing == 0).then_some(ANY_PORT));
         let mut listener = None;
+        let mut moved_to = None;
         if existing == 0 {
-            listener = Some(make_first(&data_dir, listen.unwrap_or(DEFAULT_LISTEN), separate_teams).await?);
-        } else if let Some(listen) = listen {
-            let record = DataDirectory::new(&hub_dir(&data_dir, 1)).record()?;
-            ensure!(
-                record.listen == listen,
-                "--listen {listen}: the hub in {} was created for {}: use that address",
-                data_dir.display(),
-                record.listen
-            );
+            let bound = port::listen(listen.unwrap_or(DEFAULT_LISTEN), config.may_move && listen.is_none()).await?;
+            make_first(&data_dir, bound.local_addr()?, separate_teams)?;
+            listener = Some(bound);
+        } else {
+            let own = DataDirectory::new(&hub_dir(&data_dir, 1)).record()?.listen;
+            let wanted = listen.unwrap_or(own);
+            if config.may_move && desired == 1 && own.ip().is_loopback() && wanted.ip() == own.ip() {
+                let wanted = if purpose == Purpose::DryRun { ANY_PORT } else { wanted };
+                let bound = port::listen(wanted, listen.is_none()).await?;
+                moved_to = Some(bound.local_addr()?).filter(|address| *address != own);
+                listener = Some(bound);
+            } else {
+                ensure!(
+                    wanted == own,
+                    "--listen {wanted}: the hub in {} was created for {own}: use that address",
+                    data_dir.display()
+                );
+            }
         }
         let mut hubs = Vec::new();
         for number in 1..=existing.max(1) {
             let mut config = HubConfig::new(hub_dir(&data_dir, number));
             config.listener = listener.take().map(Into::into);
+            config.names.public_addresses.extend(moved_to.map(|address| address.to_string()));
+            config.only_answers = purpose == Purpose::DryRun;
             config.postgres_listen = catalog.postgres_listen.take();
             config.lineage_server.clone_from(&lineage_server);
             match Hub::start(config).await {
@@ -156,15 +209,17 @@ impl Federation {
                 }
             }
         }
-        match Self::complete(&data_dir, &mut hubs, desired, lineage_server).await {
+        match Self::complete(&data_dir, &mut hubs, desired, lineage_server, purpose).await {
             Ok(client) => Ok(Self {
                 data_dir,
                 hubs,
                 members: BTreeMap::new(),
-                engines: engines::Config::default(),
+                engines,
                 client,
                 metrics: BTreeMap::new(),
                 transfer: TransferContext::default(),
+                purpose,
+                stored_work: StoredWork::default(),
             }),
             Err(error) => {
                 stop(hubs).await;
@@ -179,12 +234,21 @@ impl Federation {
         hubs: &mut Vec<RunningHub>,
         desired: usize,
         lineage_server: Option<run::LineageServer>,
+        purpose: Purpose,
     ) -> Result<Client> {
         ready(hubs).await?;
         let url = url(hubs);
-        let kubeconfig = data_dir.join("kubeconfig");
-        if !kubeconfig.exists() {
+        let kubeconfig = data_dir.join(purpose.kubeconfig());
+        if purpose == Purpose::DryRun || !kubeconfig.exists() {
             client::write_private(&kubeconfig, &run::admin_kubeconfig(&hub_dir(data_dir, 1), &url)?)?;
+        }
+        if let [only] = hubs.as_slice()
+            && only.address().ip().is_loopback()
+        {
+            port::tell_kubeconfig(&kubeconfig, &url)?;
+            for name in member_names(data_dir) {
+                port::tell_member(&member_dir(data_dir, &name), only)?;
+            }
         }
         admin_kubeconfig::renew_local(&hub_dir(data_dir, 1), &kubeconfig);
         let client = client::connect(Some(kubeconfig)).await?;
@@ -249,6 +313,10 @@ impl Federation {
                 url: None,
             }),
             mounts_end: true,
+            resume: match self.purpose {
+                Purpose::DryRun => Resume::Never,
+                Purpose::Fleet | Purpose::Command => Resume::AfterCancelling(self.stored_work.cancelled_uids.clone()),
+            },
             engines: self.engines.clone(),
             metrics: self.metrics.get(name).cloned(),
             transfer: self.transfer.clone(),
@@ -317,11 +385,16 @@ impl Federation {
     }
 
     pub(crate) fn kubeconfig(&self) -> PathBuf {
-        self.data_dir.join("kubeconfig")
+        self.data_dir.join(self.purpose.kubeconfig())
+    }
+
+    /// What the start has resumed and cancelled, in lines for the user.
+    pub(crate) fn notes(&self) -> &[String] {
+        &self.stored_work.notes
     }
 
     pub(crate) fn hub_urls(&self) -> Vec<String> {
-        self.hubs.iter().map(|hub| format!("https://{}", hub.record().advertise)).collect()
+        self.hubs.iter().map(|hub| format!("https://{}", port::address(hub))).collect()
     }
 
     pub(crate) fn members(&self) -> Vec<&str> {
@@ -348,6 +421,11 @@ fn hub_dir(data_dir: &Path, number: usize) -> PathBuf {
 
 fn member_dir(data_dir: &Path, name: &str) -> PathBuf {
     data_dir.join("members").join(name)
+}
+
+/// Whether any member has joined the fleet in a directory.
+pub(crate) fn has_members(data_dir: &Path) -> bool {
+    !member_names(data_dir).is_empty()
 }
 
 /// How many hubs the folder holds; they are numbered without gaps.
@@ -390,17 +468,15 @@ fn check_names(names: &[String]) -> Result<()> {
     Ok(())
 }
 
-async fn make_first(data_dir: &Path, listen: SocketAddr, separate_teams: bool) -> Result<TcpListener> {
-    let listener = TcpListener::bind(listen).await.with_context(|| format!("listening on {listen}"))?;
-    let listen = listener.local_addr().with_context(|| format!("listening on {listen}"))?;
+fn make_first(data_dir: &Path, listen: SocketAddr, separate_teams: bool) -> Result<()> {
     let trust_domain = TrustDomain::new("fluvial.local").context("naming the trust domain")?;
     let data_dir = hub_dir(data_dir, 1);
     run::init(InitOptions { data_dir, listen, advertise: None, trust_domain, etcd: None, separate_teams })?;
-    Ok(listener)
+    Ok(())
 }
 
 fn url(hubs: &[RunningHub]) -> String {
-    hubs.first().map(|hub| format!("https://{}", hub.record().advertise)).unwrap_or_default()
+    hubs.first().map(|hub| format!("https://{}", port::address(hub))).unwrap_or_default()
 }
 
 fn hubs_ip(hubs: &[RunningHub]) -> IpAddr {
@@ -468,11 +544,16 @@ mod tests {
     async fn options_that_conflict_with_the_data_directory_are_rejected_early() {
         let folder = tempfile::tempdir().unwrap();
         let start = async |hubs, listen| {
-            Federation::start_hubs(folder.path().into(), hubs, listen, CatalogOptions::default(), false)
-                .await
-                .map(|_| ())
-                .unwrap_err()
-                .to_string()
+            Box::pin(Federation::start_hubs(FederationConfig {
+                data_dir: folder.path().into(),
+                hubs,
+                listen,
+                ..FederationConfig::default()
+            }))
+            .await
+            .map(|_| ())
+            .unwrap_err()
+            .to_string()
         };
         assert!(start(Some(0), None).await.starts_with("--hubs 0: must be 1 to 7"));
         assert!(start(Some(8), None).await.starts_with("--hubs 8: must be 1 to 7"));

@@ -6,9 +6,11 @@
 //! Deliberately absent: decisions and I/O in the commands themselves; every command calls the hub's crate or its API.
 
 mod admin_kubeconfig;
+mod background;
 mod catalog_options;
 mod commands;
 mod local;
+mod on_demand;
 mod sbom;
 
 use std::io::{IsTerminal as _, Write as _};
@@ -112,6 +114,9 @@ fn main() -> ExitCode {
         .try_get_matches_from(&words)
         .unwrap_or_else(|error| help::with_tips(error, &command(), &words).exit());
     let arguments = parse(&matches).unwrap_or_else(|error| error.exit());
+    if matches!(&arguments.command, Command::Up(up) if up.background.is_some()) {
+        background::close_inherited_descriptors();
+    }
     fluvial_mount::limit_malloc_arenas();
     // The default filter silences the client library, which logs errors that it also returns, because a failure should
     // print only one line. It also hides openraft's warnings of late heartbeats, on which nobody can act.
@@ -155,10 +160,15 @@ fn main() -> ExitCode {
                 Command::ServeMount(arguments) => children::serve_mount(arguments).await,
                 Command::RunProcess(arguments) => children::supervise(&arguments),
                 Command::Client(command) if command.starts_fleet() && kubeconfig.is_none() => {
-                    up::with_local_fleet(command.is_dry_run(), |kubeconfig| command.run(kubeconfig, self::command))
-                        .await
+                    on_demand::with_local_fleet(command.is_dry_run(), |kubeconfig| {
+                        command.run(kubeconfig, self::command)
+                    })
+                    .await
                 }
-                Command::Client(command) => command.run(kubeconfig, self::command).await,
+                Command::Client(command) if command.is_interactive() => command.run(kubeconfig, self::command).await,
+                Command::Client(command) => {
+                    on_demand::while_fleet_runs(kubeconfig.clone(), command.run(kubeconfig, self::command)).await
+                }
             };
             let error = outcome.as_ref().err().map(|error| format!("{error:#}"));
             traces::finish(&format!("fluvial {name}"), started, error.as_deref()).await;

@@ -148,6 +148,12 @@ impl Command {
         }
     }
 
+    /// Whether the command runs until the user ends it, even if its fleet is stopped meanwhile.
+    #[must_use]
+    pub const fn is_interactive(&self) -> bool {
+        matches!(self, Self::Ui(_) | Self::Watch(_) | Self::Edit(_))
+    }
+
     /// Runs the command. `command_line` builds the binary's whole command line, for shell completion.
     ///
     /// The future is boxed so that it is compiled in this crate and not in the caller's.

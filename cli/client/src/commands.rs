@@ -20,7 +20,7 @@ pub(crate) mod grant;
 mod grant_impact;
 pub(crate) mod hook;
 pub mod hubs;
-pub(crate) mod kubeconfig;
+pub mod kubeconfig;
 pub(crate) mod load;
 mod logs;
 mod lost_sources;

@@ -17,7 +17,7 @@ use fluvial_client::demo::{self, BUCKET, CLOUD, Endpoint, ONPREM, STEPS, Show};
 use fluvial_client::output;
 use fluvial_client::signals::shutdown_signal;
 
-use crate::local::Federation;
+use crate::local::{Federation, FederationConfig};
 
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
@@ -118,9 +118,13 @@ async fn perform(source: &Path, data_dir: &Path) -> Result<()> {
     let mut show = Show::new(STEPS);
     show.step("three hubs, of which any two suffice")?;
     let any_port = Some(([127, 0, 0, 1], 0).into());
-    let mut federation =
-        Box::pin(Federation::start_hubs(data_dir.join("federation"), Some(3), any_port, Default::default(), false))
-            .await?;
+    let mut federation = Box::pin(Federation::start_hubs(FederationConfig {
+        data_dir: data_dir.join("federation"),
+        hubs: Some(3),
+        listen: any_port,
+        ..FederationConfig::default()
+    }))
+    .await?;
     show.done(&format!("{}; kubectl --kubeconfig {}", federation.url(), federation.kubeconfig().display()))?;
 
     let endpoint = Endpoint::start(&data_dir.join("s3"), BUCKET)?;

@@ -13,6 +13,7 @@ use fluvial_tests::bed::{bed_bin, free_port, repo_root};
 use fluvial_tests::etcd::Etcd;
 use fluvial_tests::issuer::{Issuer, unix_now};
 use fluvial_tests::minio::Minio;
+use fluvial_tests::promise::promised;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use serde_json::json;
@@ -112,6 +113,19 @@ fn the_readme_syncs_two_buckets() {
 #[test]
 fn folders_and_uris_are_registered_once_and_mistakes_leave_nothing() {
     run_with_buckets(read("cli/tests/first_hour/locations.sh"));
+}
+
+#[test]
+fn a_fleet_that_a_command_starts_does_nothing_unasked() {
+    promised("local-fleet/one-start");
+    promised("local-fleet/inheritance");
+    promised("local-fleet/process-settings");
+    promised("local-fleet/port");
+    promised("local-fleet/resumes");
+    promised("local-fleet/unfinished");
+    promised("local-fleet/dry-run");
+    promised("local-fleet/gone");
+    run(read("cli/tests/first_hour/local-fleet.sh"), &[]);
 }
 
 #[test]

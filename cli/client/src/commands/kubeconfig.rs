@@ -39,7 +39,10 @@ pub(crate) async fn kubectl(kubeconfig: Option<PathBuf>, Kubectl { arguments }: 
 }
 
 /// Returns the text of a kubeconfig with `server` as the server of its current context.
-fn with_server(text: &str, server: &str) -> Result<String> {
+///
+/// # Errors
+/// If the text is no kubeconfig with a current context.
+pub fn with_server(text: &str, server: &str) -> Result<String> {
     let mut config: Value = serde_yaml_ng::from_str(text).context("reading the kubeconfig")?;
     let current = config["contexts"]
         .as_array()

@@ -1,0 +1,210 @@
+//! The process that runs a local fleet: how it is started in the background, found and stopped.
+//!
+//! Invariants: a process is signalled only while it holds the lock on `up.pid`, so a stale file is harmless; a fleet
+//! starts and is stopped under the lock on `start.lock`; a background process keeps no descriptor of its caller.
+
+use std::fs::{self, File, TryLockError};
+use std::io::{Seek as _, SeekFrom, Write as _};
+use std::os::fd::RawFd;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use fluvial_client::{client, output};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use serde_json::Value;
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::process::{Child, Command};
+use tokio::time::Instant;
+
+pub(crate) const PID_FILE: &str = "up.pid";
+pub(crate) const LOG_FILE: &str = "up.log";
+const LOCK_FILE: &str = "start.lock";
+/// The default data directory, relative to the home directory.
+pub(crate) const DEFAULT_DATA_DIR: &str = ".local/share/fluvial";
+/// How long to wait for the background process. It is longer than that process's own timeouts, so that its more
+/// specific error is shown.
+const START_TIMEOUT: Duration = Duration::from_secs(600);
+const STOP_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long to wait for the start lock, which a dry run may hold for an hour.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(3900);
+/// A shorter wait for the start lock is not mentioned.
+const SILENT_WAIT: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+pub(crate) fn in_home(path: &str) -> Result<PathBuf> {
+    Ok(PathBuf::from(std::env::var_os("HOME").context("$HOME is not set: pass --data-dir")?).join(path))
+}
+
+/// The real path of the kubeconfig that other commands would use.
+pub(crate) fn resolved(kubeconfig: Option<PathBuf>) -> Option<PathBuf> {
+    client::kubeconfig(kubeconfig).ok()?.canonicalize().ok()
+}
+
+/// The right to start or stop the fleet in a directory.
+///
+/// The background process shares the lock as its standard input, so the lock lasts even if the caller is killed.
+pub(crate) struct StartLock(File);
+
+impl StartLock {
+    /// Waits for the lock. Creates the directory if it is missing.
+    pub(crate) async fn take(data_dir: &Path) -> Result<Self> {
+        let path = data_dir.join(LOCK_FILE);
+        let locking = || format!("locking {}", path.display());
+        fs::create_dir_all(data_dir).with_context(locking)?;
+        let file = File::options().create(true).read(true).append(true).open(&path).with_context(locking)?;
+        let began = Instant::now();
+        let mut is_silent = true;
+        loop {
+            match file.try_lock() {
+                Ok(()) => return Ok(Self(file)),
+                Err(TryLockError::WouldBlock) => tokio::time::sleep(POLL_INTERVAL).await,
+                Err(TryLockError::Error(error)) => return Err(error).with_context(locking),
+            }
+            ensure!(began.elapsed() < LOCK_TIMEOUT, "another command has held {} for {LOCK_TIMEOUT:?}", path.display());
+            if began.elapsed() >= SILENT_WAIT && std::mem::take(&mut is_silent) {
+                eprintln!(
+                    "waiting for another command, which starts or stops the local fleet or uses it for a dry run"
+                );
+            }
+        }
+    }
+
+    /// In the background process: gives up its share of the lock.
+    pub(crate) fn release_inherited() -> Result<()> {
+        nix::unistd::dup2_stdin(File::open("/dev/null")?).context("releasing the start lock")
+    }
+}
+
+/// Closes the descriptors that the caller had left open, such as the lock of `flock` or a pipe whose end somebody awaits.
+/// One that an argument names as `/dev/fd/N` stays. Call this before the process opens anything itself.
+pub(crate) fn close_inherited_descriptors() {
+    let entries = fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
+    let open: Vec<RawFd> = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
+    for descriptor in open.into_iter().filter(|descriptor| *descriptor > 2) {
+        if !std::env::args_os().any(|word| Path::new(&word).ends_with(format!("fd/{descriptor}"))) {
+            // This fails for the descriptor of the listing itself, which is closed already.
+            let _ = nix::unistd::close(descriptor);
+        }
+    }
+}
+
+/// Resolves when the parent process, which has this id, has ended. Without an id it never resolves.
+pub(crate) async fn orphaned(parent: Option<u32>) {
+    let Some(parent) = parent else { return std::future::pending().await };
+    while std::os::unix::process::parent_id() == parent {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Writes and locks the pid file. Call this after the hubs have started, which proves that no other process uses the
+/// directory.
+pub(crate) fn lock_pid_file(data_dir: &Path) -> Result<File> {
+    let mut file = tempfile::NamedTempFile::new_in(data_dir)?;
+    writeln!(file, "{}", std::process::id())?;
+    file.as_file().try_lock()?;
+    Ok(file.persist(data_dir.join(PID_FILE))?)
+}
+
+/// The id of the process that runs the fleet in a directory, if it is running.
+pub(crate) fn running(data_dir: &Path) -> Result<Option<Pid>> {
+    let path = data_dir.join(PID_FILE);
+    let reading = || format!("reading {}", path.display());
+    let file = match File::open(&path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+        file => file.with_context(reading)?,
+    };
+    match file.try_lock_shared() {
+        Ok(()) => Ok(None),
+        Err(TryLockError::WouldBlock) => {
+            let text = std::io::read_to_string(file).with_context(reading)?;
+            Ok(Some(Pid::from_raw(text.trim().parse::<i32>().ok().filter(|pid| *pid > 0).with_context(reading)?)))
+        }
+        Err(TryLockError::Error(error)) => Err(error).with_context(reading),
+    }
+}
+
+pub(crate) fn this_program() -> Result<Command> {
+    Ok(Command::new(std::env::current_exe().context("finding this program")?))
+}
+
+/// A fleet that this process has started. It goes on when this is dropped.
+pub(crate) struct Started {
+    pub process: Child,
+    /// The JSON that the fleet printed when it was ready.
+    pub ready: Value,
+}
+
+impl Started {
+    pub(crate) async fn stop(mut self) -> Result<()> {
+        let Some(pid) = self.process.id() else { return Ok(()) };
+        kill(Pid::from_raw(pid.try_into()?), Signal::SIGTERM).with_context(|| format!("stopping process {pid}"))?;
+        if tokio::time::timeout(STOP_TIMEOUT, self.process.wait()).await.is_err() {
+            self.process.kill().await.with_context(|| format!("killing process {pid}"))?;
+        }
+        Ok(())
+    }
+}
+
+/// Prints what a fleet has resumed and cancelled at its start.
+pub(crate) fn print_notes(ready: &Value) {
+    for note in ready["notes"].as_array().into_iter().flatten() {
+        eprintln!("{}", output::cell(note));
+    }
+}
+
+/// Runs `fluvial up` in the background until it is ready. If this process ends before that, so does the fleet.
+pub(crate) async fn start(data_dir: &Path, lock: &StartLock, mut command: Command) -> Result<Started> {
+    if let Some(pid) = running(data_dir)? {
+        bail!(
+            "the fleet is already running as process {pid}; to stop it: fluvial down --data-dir {}",
+            data_dir.display()
+        );
+    }
+    let path = data_dir.join(LOG_FILE);
+    let log = File::options().create(true).read(true).append(true).open(&path);
+    let mut log = log.with_context(|| format!("opening {}", path.display()))?;
+    let log_start = log.metadata()?.len();
+    let mut child = command
+        .arg(format!("--background={}", std::process::id()))
+        .stdin(lock.0.try_clone()?)
+        .stdout(Stdio::piped())
+        .stderr(log.try_clone()?)
+        .spawn()
+        .context("starting the background process")?;
+    let mut lines = BufReader::new(child.stdout.take().context("the background process has no output")?).lines();
+    let problem = tokio::select! {
+        line = lines.next_line() => match line {
+            Ok(Some(line)) => {
+                let ready = serde_json::from_str(&line).context("reading the background process's output")?;
+                return Ok(Started { process: child, ready });
+            }
+            _ => {
+                log.seek(SeekFrom::Start(log_start))?;
+                let text = std::io::read_to_string(log).unwrap_or_default();
+                text.lines().rev().find_map(|line| line.strip_prefix("error: ")).unwrap_or("its process ended").to_owned()
+            }
+        },
+        () = tokio::time::sleep(START_TIMEOUT) => format!("it was not ready within {START_TIMEOUT:?}"),
+    };
+    child.kill().await.context("ending the background process")?;
+    bail!("the fleet did not start: {problem} (log: {})", path.display())
+}
+
+/// Stops the fleet in a directory, and returns whether it was running.
+pub(crate) async fn stop(data_dir: &Path, timeout: Duration) -> Result<bool> {
+    if running(data_dir)?.is_none() {
+        return Ok(false);
+    }
+    let _lock = StartLock::take(data_dir).await?;
+    let Some(pid) = running(data_dir)? else { return Ok(true) };
+    kill(pid, Signal::SIGTERM).with_context(|| format!("stopping process {pid}"))?;
+    let deadline = Instant::now() + timeout;
+    while running(data_dir)? == Some(pid) {
+        ensure!(Instant::now() < deadline, "process {pid} was asked to stop but is still running after {timeout:?}");
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Ok(true)
+}

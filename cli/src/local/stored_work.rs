@@ -1,0 +1,138 @@
+//! The work that a stopped fleet has left: a start lists it, and may cancel the syncs whose commands have ended.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::Result;
+use fluvial_client::{client, objects};
+use fluvial_model::kinds::copyrule::FOR_RULE;
+use fluvial_model::kinds::{CopyRule, DataMigrate, OPERATIONS, Operation as _};
+use fluvial_model::locations::REGISTERED;
+use fluvial_model::resource::{KindInfo, Resource as _};
+use http::Method;
+use kube::Client;
+use serde_json::{Value, json};
+
+/// How many resumed objects are named.
+const MAX_LINES: usize = 20;
+/// How long a start waits for the end of the syncs that it has cancelled. Their targets may be down.
+const CANCEL_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// What a start has found.
+#[derive(Default)]
+pub(super) struct StoredWork {
+    /// Lines for the user.
+    pub notes: Vec<String>,
+    /// The uids of the cancelled syncs and their parts.
+    pub cancelled_uids: BTreeSet<String>,
+    /// The namespaces and names of the cancelled syncs.
+    cancelled: Vec<(String, String)>,
+}
+
+impl StoredWork {
+    /// Lists the unfinished operations and the rules. With `cancels`, it cancels the one-time syncs between locations.
+    pub(super) async fn review(client: &Client, cancels: bool) -> Result<Self> {
+        let mut operations = Vec::new();
+        for info in OPERATIONS {
+            operations.extend(list(client, info).await?.into_iter().filter(is_unfinished));
+        }
+        let mut found = Self::default();
+        let mut resumed = Vec::new();
+        // The runs of a schedule, the steps of a flow and the syncs of a rule are stopped through their owner.
+        let is_own = |operation: &&Value| {
+            owner(operation).is_empty() && operation["metadata"]["annotations"][FOR_RULE].is_null()
+        };
+        for operation in operations.iter().filter(is_own) {
+            let namespace = text(operation, "/metadata/namespace");
+            let name = text(operation, "/metadata/name");
+            let what = describe(operation);
+            let is_cancelled = operation["spec"]["cancel"] == true;
+            if is_cancelled || cancels && is_abandoned(operation) {
+                let uid = text(operation, "/metadata/uid");
+                let parts = operations.iter().filter(|part| owner(part) == uid);
+                found
+                    .cancelled_uids
+                    .extend(parts.chain([operation]).map(|part| text(part, "/metadata/uid").to_owned()));
+            } else {
+                resumed.push(format!("resuming {what}; `fluvial op cancel {name} -n {namespace}` stops it"));
+                continue;
+            }
+            if !is_cancelled {
+                let path = objects::path(&DataMigrate::INFO, namespace, Some(name));
+                let patch = json!({ "spec": { "cancel": true } });
+                client::write(client, Method::PATCH, &path, Some((client::MERGE_PATCH, &patch))).await?;
+                found.notes.push(format!("cancelled {what}; its command continues the copy when it is run again"));
+                found.cancelled.push((namespace.to_owned(), name.to_owned()));
+            }
+        }
+        for rule in list(client, &CopyRule::INFO).await? {
+            let namespace = text(&rule, "/metadata/namespace");
+            let name = text(&rule, "/metadata/name");
+            resumed.push(format!("resuming the rule {name}; `fluvial delete copyrule {name} -n {namespace}` stops it"));
+        }
+        if resumed.len() > MAX_LINES {
+            let more = resumed.split_off(MAX_LINES).len();
+            resumed.push(format!("resuming {more} more: see `fluvial op list -A` and `fluvial get copyrules -A`"));
+        }
+        found.notes.extend(resumed);
+        Ok(found)
+    }
+
+    /// Gives the cancelled syncs time to end, so that the next sync finds their targets free.
+    pub(super) async fn settle(&self, client: &Client) {
+        let all = self.cancelled.iter().map(|(namespace, name)| {
+            let ended = |sync: Option<DataMigrate>| Ok(sync.is_none_or(|sync| sync.phase().is_final()).then_some(()));
+            objects::until(client, namespace, name, CANCEL_TIMEOUT, "a cancellation", ended)
+        });
+        if let Err(error) = futures::future::try_join_all(all).await {
+            tracing::warn!("{error:#}");
+        }
+    }
+}
+
+/// The objects of a kind in all namespaces.
+async fn list(client: &Client, info: &KindInfo) -> Result<Vec<Value>> {
+    let path = format!("/apis/{}/{}/{}", info.group, info.version, info.plural);
+    let mut all = client::get(client, &path, client::JSON).await?;
+    Ok(serde_json::from_value(all["items"].take())?)
+}
+
+fn text<'a>(object: &'a Value, pointer: &str) -> &'a str {
+    object.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
+}
+
+/// The uid of the object that has started an operation, if any has.
+fn owner(operation: &Value) -> &str {
+    text(operation, "/metadata/ownerReferences/0/uid")
+}
+
+fn recurs(operation: &Value) -> bool {
+    !matches!(text(operation, "/spec/policy"), "" | "Once")
+}
+
+fn is_unfinished(operation: &Value) -> bool {
+    let has_ended = matches!(text(operation, "/status/phase"), "Complete" | "Failed" | "Cancelled");
+    operation["spec"]["pause"] != true && (!has_ended || recurs(operation))
+}
+
+/// Whether an unfinished operation is a one-time sync between locations. Its command has waited for it, and has failed.
+fn is_abandoned(operation: &Value) -> bool {
+    operation["kind"] == DataMigrate::INFO.kind
+        && operation["metadata"]["labels"][REGISTERED].is_string()
+        && operation["spec"]["follow"].is_null()
+        && !recurs(operation)
+}
+
+fn describe(operation: &Value) -> String {
+    let kind = match text(operation, "/spec/mode") {
+        _ if recurs(operation) => "schedule",
+        _ if operation["spec"]["follow"].is_object() => "follower",
+        "sync" => "unfinished sync",
+        _ => "unfinished operation",
+    };
+    let name = text(operation, "/metadata/name");
+    match text(operation, "/status/plan/toUri") {
+        "" => format!("the {kind} {name}"),
+        target => format!("the {kind} {name} to {target}"),
+    }
+}

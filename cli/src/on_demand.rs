@@ -1,0 +1,150 @@
+//! The local fleet that a command with folders or URIs starts when no fleet is configured.
+//!
+//! Invariants: the fleet inherits no cloud settings or credentials, because each command brings its own; the fleet of a
+//! dry run serves only that command, and holds the start lock until it ends.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow};
+use fluvial_client::signals::shutdown_signal;
+use fluvial_model::cloud_variables::is_cloud_variable;
+use nix::unistd::Pid;
+use tokio::process::Command;
+use tokio::time::Instant;
+
+use crate::background::{self, DEFAULT_DATA_DIR, StartLock, in_home, resolved, running};
+
+/// How long a waiting command gives its fleet to come back, as it does in an upgrade.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(30);
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
+const PROXY_VARIABLES: [&str; 4] = ["HTTPS_PROXY", "HTTP_PROXY", "ALL_PROXY", "NO_PROXY"];
+
+/// Runs a command on the configured fleet or, if there is none, on the default local fleet, which is started if needed.
+///
+/// Only a dry run installs signal handlers here, so any other command handles Ctrl-C as it does on a running fleet.
+pub(crate) async fn with_local_fleet<F: Future<Output = Result<()>>>(
+    is_dry_run: bool,
+    run: impl FnOnce(Option<PathBuf>) -> F,
+) -> Result<()> {
+    let data_dir = in_home(DEFAULT_DATA_DIR)?;
+    if resolved(None).is_some_and(|configured| !lies_in(&configured, &data_dir)) {
+        return run(None).await;
+    }
+    if is_dry_run && !data_dir.exists() {
+        let folder = tempfile::tempdir().context("making a folder")?;
+        return with_temporary_fleet(folder.path(), &StartLock::take(folder.path()).await?, run).await;
+    }
+    let lock = StartLock::take(&data_dir).await?;
+    match running(&data_dir)? {
+        Some(pid) => warn_of_differences(pid),
+        None if is_dry_run => return with_temporary_fleet(&data_dir, &lock, run).await,
+        None => {
+            let fleet = background::start(&data_dir, &lock, up(&data_dir, "command")?).await?;
+            eprintln!("started a local fleet in {}; `fluvial down` stops it", data_dir.display());
+            background::print_notes(&fleet.ready);
+        }
+    }
+    drop(lock);
+    let kubeconfig = Some(data_dir.join("kubeconfig"));
+    while_fleet_runs(kubeconfig.clone(), run(kubeconfig)).await
+}
+
+async fn with_temporary_fleet<F: Future<Output = Result<()>>>(
+    data_dir: &Path,
+    lock: &StartLock,
+    run: impl FnOnce(Option<PathBuf>) -> F,
+) -> Result<()> {
+    let interrupted = shutdown_signal()?;
+    let mut fleet = background::start(data_dir, lock, up(data_dir, "dry-run")?).await?;
+    let kubeconfig = PathBuf::from(fleet.ready["kubeconfig"].as_str().context("the fleet named no kubeconfig")?);
+    let outcome = tokio::select! {
+        outcome = run(Some(kubeconfig)) => outcome,
+        () = interrupted => Err(anyhow!("interrupted")),
+        _ = fleet.process.wait() => Err(anyhow!("the local fleet has stopped: run the command again")),
+    };
+    outcome.and(fleet.stop().await)
+}
+
+/// The command that runs the fleet.
+fn up(data_dir: &Path, purpose: &str) -> Result<Command> {
+    let mut command = background::this_program()?;
+    command.args(["up", "--purpose", purpose, "--data-dir"]).arg(std::path::absolute(data_dir)?).current_dir("/");
+    for (name, _) in std::env::vars_os() {
+        if name == "SSH_AUTH_SOCK" || name.to_str().is_some_and(is_cloud_variable) {
+            command.env_remove(name);
+        }
+    }
+    Ok(command)
+}
+
+fn lies_in(kubeconfig: &Path, data_dir: &Path) -> bool {
+    data_dir.canonicalize().is_ok_and(|real| kubeconfig.starts_with(real))
+}
+
+/// Runs `work`, but fails if it uses the default local fleet and that stops. Commands wait through the outages of other
+/// fleets, but no service manager restarts this one.
+pub(crate) async fn while_fleet_runs(
+    kubeconfig: Option<PathBuf>,
+    work: impl Future<Output = Result<()>>,
+) -> Result<()> {
+    let local = resolved(kubeconfig).zip(in_home(DEFAULT_DATA_DIR).ok());
+    let Some((kubeconfig, data_dir)) = local.filter(|(kubeconfig, data_dir)| lies_in(kubeconfig, data_dir)) else {
+        return work.await;
+    };
+    let process = || running(&data_dir).ok().flatten();
+    let first_process = process();
+    let first_settings = fs::read(&kubeconfig).ok();
+    let gone = async {
+        let mut deadline = Instant::now() + RESTART_TIMEOUT;
+        while Instant::now() < deadline {
+            tokio::time::sleep(WATCH_INTERVAL).await;
+            // A fleet that has come back on another port has rewritten the kubeconfig, and is out of the command's reach.
+            if process().is_some_and(|pid| Some(pid) == first_process || fs::read(&kubeconfig).ok() == first_settings) {
+                deadline = Instant::now() + RESTART_TIMEOUT;
+            }
+        }
+    };
+    tokio::select! {
+        outcome = work => outcome,
+        () = gone => Err(anyhow!(
+            "the local fleet has stopped (log: {}); `fluvial up --detach` starts it again and continues its work",
+            data_dir.join(background::LOG_FILE).display()
+        )),
+    }
+}
+
+/// Warns of settings that belong to a whole process, and in which the running fleet differs from this command.
+fn warn_of_differences(fleet: Pid) {
+    let (Some(theirs), Some(ours)) = (ProcessSettings::of(fleet), ProcessSettings::of(Pid::this())) else { return };
+    let advice = "after `fluvial down`, the next command starts it with its own";
+    // The values are not shown, because a proxy's URL may hold a password.
+    if !ours.proxies.is_empty() && ours.proxies != theirs.proxies {
+        eprintln!("warning: the local fleet keeps the proxy variables that it was started with; {advice}");
+    }
+    if ours.umask & !theirs.umask != 0 {
+        eprintln!("warning: the local fleet keeps the umask {:03o} that it was started with; {advice}", theirs.umask);
+    }
+}
+
+struct ProcessSettings {
+    proxies: BTreeMap<String, String>,
+    umask: u32,
+}
+
+impl ProcessSettings {
+    fn of(pid: Pid) -> Option<Self> {
+        let environment = fs::read(format!("/proc/{pid}/environ")).ok()?;
+        let proxies = String::from_utf8_lossy(&environment)
+            .split('\0')
+            .filter_map(|entry| entry.split_once('='))
+            .map(|(name, value)| (name.to_ascii_uppercase(), value.to_owned()))
+            .filter(|(name, value)| PROXY_VARIABLES.contains(&name.as_str()) && !value.is_empty())
+            .collect();
+        let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+        let umask = status.lines().find_map(|line| line.strip_prefix("Umask:"))?;
+        Some(Self { proxies, umask: u32::from_str_radix(umask.trim(), 8).ok()? })
+    }
+}
