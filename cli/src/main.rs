@@ -181,6 +181,12 @@ fn main() -> ExitCode {
             // Unlike `eprintln!`, this does not panic if the reader has gone.
             let _ =
                 writeln!(std::io::stderr(), "error: {}", fluvial_client::output::plain_lines(&format!("{error:#}")));
+            // Other guesses are already refused by the parser.
+            if matches!(matches.subcommand(), Some(("dataset", verb)) if verb.subcommand_name() != Some("ls")) {
+                for tip in help::tips_for_guess(&command(), &words) {
+                    let _ = writeln!(std::io::stderr(), "  tip: {tip}");
+                }
+            }
             ExitCode::FAILURE
         }
     }
@@ -246,7 +252,7 @@ mod tests {
             ("protcet", "'protect'"),
             ("complete", "'completion'"),
             ("repair", "'fluvial verify'"),
-            ("sync ./a ./b", "'--to ./b'"),
+            ("sync a b", "'--to b'"),
             ("backup photos --nightly", "--schedule '0 2 * * *'"),
             ("dataset cp photos . --version 2", "NAME@TAG"),
         ] {
@@ -255,6 +261,24 @@ mod tests {
             let error = command().try_get_matches_from(&words).unwrap_err();
             let text = help::with_tips(error, &command(), &words).to_string();
             assert!(text.contains(tip) && !text.contains("complete-names") && !text.contains("serve-mount"), "{text}");
+        }
+    }
+
+    #[test]
+    fn guesses_from_other_tools_get_the_right_command() {
+        let root = command();
+        let mut parser = command();
+        for row in include_str!("guesses.txt").lines().filter(|row| !row.starts_with('#')) {
+            let (guess, expected) = row.split_once(" => ").unwrap();
+            let words = shell_words::split(&format!("fluvial {guess}")).unwrap();
+            let words: Vec<std::ffi::OsString> = words.into_iter().map(Into::into).collect();
+            let error = parser.try_get_matches_from_mut(&words).expect_err(guess);
+            let text = help::with_tips(error, &root, &words).to_string();
+            assert!(text.contains(expected) && !text.contains("hunter2"), "{guess}: {text}");
+            assert!(!expected.starts_with("there is no") || !text.contains("tip: try"), "{guess}: {text}");
+            if let Some(proposal) = expected.strip_prefix("try '").and_then(|rest| rest.strip_suffix('\'')) {
+                parser.try_get_matches_from_mut(shell_words::split(proposal).unwrap()).expect(proposal);
+            }
         }
     }
 

@@ -1,5 +1,8 @@
 //! Adds groups of commands and examples to `--help`, and tips to the errors for unknown commands and options.
 
+mod guesses;
+mod vocabulary;
+
 use std::ffi::OsString;
 use std::fmt::Write as _;
 
@@ -23,9 +26,11 @@ const MAX_EXAMPLES: usize = 5;
 const WIDTH: usize = 80;
 
 /// Command names from other tools, each with the Fluvial commands that the user may mean.
-const SYNONYMS: [(&str, &[&str]); 16] = [
+const SYNONYMS: &[(&str, &[&str])] = &[
     ("ls list", &["list", "dataset ls", "dataset list"]),
-    ("cp copy upload download pull push", &["cp", "dataset cp", "sync"]),
+    ("cp copy upload download pull push", &["cp", "sync --no-delete", "dataset cp"]),
+    ("s3 aws rclone", &["sync", "ls", "dataset s3"]),
+    ("lsd lsl lsf lsjson tree size du", &["ls"]),
     ("version", &["versions", "--version", "dataset versions"]),
     ("history log", &["versions", "dataset versions", "op logs"]),
     ("changes compare", &["diff", "dataset diff"]),
@@ -94,6 +99,13 @@ pub(crate) fn examples(lines: &[&str]) -> String {
 /// Adds tips to the error for an unknown command or argument. The parser's own suggestions are based only on spelling,
 /// and may name hidden commands.
 pub fn with_tips(mut error: Error, root: &Command, words: &[OsString]) -> Error {
+    let guessed = if error.use_stderr() { tips_for_guess(root, words) } else { Vec::new() };
+    if !guessed.is_empty() {
+        error.remove(ContextKind::SuggestedArg);
+        error.remove(ContextKind::SuggestedSubcommand);
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(guessed.into_iter().map(Into::into).collect()));
+        return error;
+    }
     let unknown =
         [ContextKind::InvalidSubcommand, ContextKind::InvalidArg].into_iter().find_map(|kind| error.get(kind));
     let Some(ContextValue::String(word)) = unknown.cloned() else { return error };
@@ -126,6 +138,13 @@ pub fn with_tips(mut error: Error, root: &Command, words: &[OsString]) -> Error 
     error
 }
 
+/// The tips for a command line that was meant for another tool, or that gives a location in place of a dataset's name.
+#[must_use]
+pub fn tips_for_guess(root: &Command, words: &[OsString]) -> Vec<String> {
+    let words: Option<Vec<&str>> = words.iter().skip(1).map(|word| word.to_str()).collect();
+    guesses::tips(root, &words.unwrap_or_default())
+}
+
 /// The tip for an argument that a command does not have.
 fn meant_argument(command: &Command, word: &str) -> Option<String> {
     let has = |long: &str| command.get_arguments().any(|option| option.get_long() == Some(long));
@@ -139,8 +158,10 @@ fn meant_argument(command: &Command, word: &str) -> Option<String> {
 /// The commands that the user may mean by `word` after the command `path`: its synonyms under `path` or, failing that,
 /// a command named `word` elsewhere.
 fn meant(root: &Command, path: &str, word: &str) -> Vec<String> {
-    let exists =
-        |line: &String| line == "--version" || line.split(' ').try_fold(root, Command::find_subcommand).is_some();
+    let exists = |line: &String| {
+        line == "--version"
+            || line.trim_end_matches(" --no-delete").split(' ').try_fold(root, Command::find_subcommand).is_some()
+    };
     let synonyms = SYNONYMS.iter().filter(|(words, _)| words.split(' ').any(|it| it == word)).flat_map(|(_, it)| *it);
     let mut found: Vec<String> = synonyms.map(|line| format!("{path}{line}")).filter(exists).collect();
     if found.is_empty() {

@@ -1,0 +1,199 @@
+//! Translates a command line that was written for rclone, rsync or the AWS CLI.
+//!
+//! Invariant: a proposed command does no more than the guess asked for. It keeps every option, such as a dry run or a
+//! filter, and none is proposed if an option has no counterpart.
+
+use clap::{Arg, Command};
+use fluvial_kinds::uri::redacted;
+
+use super::vocabulary::{Meaning, NO_REMOTES, SWITCHES, VALUED, VERBS};
+use crate::location::is_location;
+
+/// The tips for the words after the program's name. Empty if they are no command on folders or URIs.
+pub(super) fn tips(root: &Command, words: &[&str]) -> Vec<String> {
+    let is_prefix = |word: &&&str| matches!(**word, "rclone" | "aws" | "s3" | "dataset");
+    let (prefix, rest) = words.split_at(words.iter().take_while(is_prefix).count());
+    let Some((name, arguments)) = rest.split_first() else { return Vec::new() };
+    let Some(verb) = VERBS.iter().find(|verb| has(verb.names, name)) else { return Vec::new() };
+    let has_location = arguments.iter().any(|word| is_location(word));
+    let is_own = prefix.is_empty() && root.find_subcommand(name).is_some();
+    // These take the names of datasets, and a colon or a slash in their arguments need not mean a location.
+    let takes_names = prefix.contains(&"dataset") || is_own && !verb.command.starts_with(name);
+    let is_explicit = |word: &&str| word.contains("://") || *name != "cp" && word.starts_with(['.', '/']);
+    if takes_names && !arguments.first().is_some_and(is_explicit) {
+        return Vec::new();
+    }
+    let mut proposal: Vec<String> = verb.command.split_whitespace().map(str::to_owned).collect();
+    let Some(command) = proposal.first().and_then(|name| root.find_subcommand(name)) else {
+        let may_mean_objects = matches!(*name, "rm" | "remove" | "cat") && !has_location;
+        return if may_mean_objects { Vec::new() } else { vec![verb.remark.to_owned()] };
+    };
+    let is_same_command = is_own && command.get_name() == *name;
+    let mut guess = Guess::read(command, arguments, is_same_command);
+    let is_sync = command.get_name() == "sync";
+    let is_complete = guess.operands.len() + guess.targets.len() > usize::from(is_sync) && !guess.operands.is_empty();
+    if !has_location && (is_own || !is_complete) {
+        return Vec::new();
+    }
+    if !guess.obstacles.is_empty() {
+        return guess.obstacles;
+    }
+    let lacks_to = is_sync && guess.operands.len() == 2 && guess.targets.is_empty();
+    let has_remote = guess.operands.iter().chain(&guess.targets).any(|operand| remote_path(operand).is_some());
+    if guess.has_unknown || !is_complete || is_same_command && !(guess.is_translated || lacks_to || has_remote) {
+        return Vec::new();
+    }
+    if lacks_to {
+        guess.targets.extend(guess.operands.pop());
+    } else if is_sync && guess.operands.len() > 1 {
+        return vec!["a sync has one source: run 'fluvial sync SOURCE --to TARGET --no-delete' for each".to_owned()];
+    }
+    // `aws s3 sync` and rsync delete only on request.
+    if (*name == "rsync" || *name == "sync" && prefix.contains(&"s3")) && !arguments.contains(&"--delete") {
+        proposal.push("--no-delete".to_owned());
+    }
+    let mut implied = proposal.split_off(1);
+    implied.retain(|option| !guess.options.contains(option));
+    proposal.extend(guess.operands.iter().map(|operand| location(operand, is_same_command)));
+    proposal.extend(guess.targets.iter().flat_map(|target| ["--to".to_owned(), location(target, is_same_command)]));
+    proposal.extend(implied.into_iter().chain(guess.options));
+    let mut tips = vec![format!("try 'fluvial {}'", proposal.join(" "))];
+    tips.extend(guess.remarks);
+    if has_remote {
+        tips.push(NO_REMOTES.to_owned());
+        tips.push("for NAME:PATH in a dataset, see 'fluvial dataset cp' and 'fluvial dataset ls'".to_owned());
+    }
+    tips.extend((!verb.remark.is_empty()).then(|| verb.remark.to_owned()));
+    tips
+}
+
+/// The arguments of a guess, with the options in Fluvial's words.
+#[derive(Default)]
+struct Guess<'a> {
+    operands: Vec<&'a str>,
+    /// The values of `--to`.
+    targets: Vec<&'a str>,
+    options: Vec<String>,
+    remarks: Vec<String>,
+    /// Why no command does what was asked.
+    obstacles: Vec<String>,
+    /// Whether it has an option of another tool.
+    is_translated: bool,
+    /// Whether it has what may be a misspelt option of Fluvial, for which the parser has the better tip.
+    has_unknown: bool,
+}
+
+impl<'a> Guess<'a> {
+    fn read(command: &Command, arguments: &[&'a str], is_same_command: bool) -> Self {
+        let mut guess = Self::default();
+        let mut words = arguments.iter().copied().peekable();
+        while let Some(word) = words.next() {
+            if !word.starts_with('-') {
+                guess.operands.push(word);
+                continue;
+            }
+            let (name, attached) = word.split_once('=').map_or((word, None), |(name, value)| (name, Some(value)));
+            let is_name_next = words.peek().is_some_and(|next| !next.starts_with('-') && !is_location(next));
+            // Fluvial's -n takes a namespace, and that of rclone and rsync means a dry run.
+            let own = option(command, name).filter(|_| name != "-n" || is_same_command && is_name_next);
+            let mut value = || attached.or_else(|| words.next_if(|next| !next.starts_with("--"))).unwrap_or("VALUE");
+            let find = |table: &[(&str, Meaning)]| table.iter().find(|row| has(row.0, name)).map(|row| row.1);
+            if name == "--to" && own.is_some() {
+                guess.targets.push(value());
+            } else if name == "--kubeconfig" || own.is_some_and(takes_value) {
+                guess.options.push(format!("{name} {}", without_secret(name, value())));
+            } else if own.is_some() {
+                guess.options.push(quoted(word));
+            } else if let Some(meaning) = find(SWITCHES) {
+                guess.translate(command, name, meaning, "");
+            } else if let Some(meaning) = find(VALUED) {
+                let is_bare = name == "--sse" && attached.is_none() && !arguments.iter().any(|word| is_cipher(word));
+                guess.translate(command, name, meaning, if is_bare { "AES256" } else { value() });
+            } else if is_same_command {
+                guess.has_unknown = true;
+            } else {
+                guess.refuse(command, name);
+            }
+        }
+        // For the AWS CLI, --include only undoes an --exclude.
+        if guess.options.iter().any(|option| option.starts_with("--include ")) {
+            guess.options.retain(|option| option != "--exclude \"*\"");
+        }
+        guess
+    }
+
+    fn translate(&mut self, command: &Command, name: &str, meaning: Meaning, value: &str) {
+        self.is_translated = true;
+        match meaning {
+            Meaning::Is(words) if words.split(' ').next().and_then(|own| option(command, own)).is_none() => {
+                self.refuse(command, name);
+            }
+            Meaning::Is(words) if value.is_empty() => self.options.push(words.to_owned()),
+            Meaning::Is(words) if words.ends_with('=') => self.options.push(format!("{words}{}", quoted(value))),
+            Meaning::Is(words) => self.options.push(format!("{words} {}", quoted(value))),
+            Meaning::Needless(why) => self.remarks.push(format!("{name} is not needed: {why}")),
+            Meaning::Missing(instead) => self.obstacles.push(format!("there is no {name}: {instead}")),
+        }
+    }
+
+    fn refuse(&mut self, command: &Command, name: &str) {
+        self.obstacles.push(format!("there is no {name}: see 'fluvial {} --help'", command.get_name()));
+    }
+}
+
+fn has(names: &str, name: &str) -> bool {
+    names.split(' ').any(|known| known == name)
+}
+
+fn is_cipher(word: &str) -> bool {
+    word == "AES256" || word.starts_with("aws:kms")
+}
+
+/// The command's option that is written as `name`, with its hyphens.
+fn option<'c>(command: &'c Command, name: &str) -> Option<&'c Arg> {
+    command.get_arguments().find(|option| match name.strip_prefix("--") {
+        Some(long) => option.get_long() == Some(long) || option.get_all_aliases().unwrap_or_default().contains(&long),
+        None => option
+            .get_all_short_aliases()
+            .into_iter()
+            .flatten()
+            .chain(option.get_short())
+            .any(|short| name == format!("-{short}")),
+    })
+}
+
+fn takes_value(option: &Arg) -> bool {
+    option.get_action().takes_values() && !option.is_require_equals_set()
+}
+
+/// An option's value for a tip. That of a backend option may be a key, and is not repeated.
+fn without_secret(name: &str, value: &str) -> String {
+    match value.split_once('=') {
+        Some((key, _)) if name.ends_with("-option") => quoted(&format!("{key}=VALUE")),
+        _ => quoted(value),
+    }
+}
+
+/// The path of rclone's `REMOTE:PATH`.
+fn remote_path(operand: &str) -> Option<&str> {
+    let (remote, path) = operand.split_once(':')?;
+    (!remote.contains(['/', '@']) && !path.starts_with("//")).then_some(path)
+}
+
+/// An operand as Fluvial takes it. For the other tools, a bare name is a folder.
+fn location(operand: &str, may_be_name: bool) -> String {
+    quoted(&match remote_path(operand) {
+        Some(path) => format!("SCHEME://{}", path.trim_start_matches('/')),
+        None if may_be_name || is_location(operand) => operand.to_owned(),
+        None => format!("./{operand}"),
+    })
+}
+
+/// A word for a shell, without the password of a URI. It gets double quotes, because the tip is in single ones.
+fn quoted(word: &str) -> String {
+    let word = fluvial_base::text::plain_lines(&if word.contains("://") { redacted(word) } else { word.to_owned() });
+    if !word.is_empty() && word.chars().all(|letter| letter.is_alphanumeric() || "-_./:=@,+%".contains(letter)) {
+        return word;
+    }
+    format!("\"{}\"", ["\\", "\"", "$", "`"].iter().fold(word, |text, mark| text.replace(mark, &format!("\\{mark}"))))
+}

@@ -1,0 +1,145 @@
+//! The commands and options of rclone, rsync and the AWS CLI, with what Fluvial has in their place.
+
+/// What Fluvial has for another tool's command on folders and URIs.
+pub(super) struct Verb {
+    /// The other tools' names, separated by spaces.
+    pub names: &'static str,
+    /// Fluvial's command, with the options that make it do the same. Empty if there is none.
+    pub command: &'static str,
+    pub remark: &'static str,
+}
+
+const fn verb(names: &'static str, command: &'static str, remark: &'static str) -> Verb {
+    Verb { names, command, remark }
+}
+
+pub(super) const VERBS: &[Verb] = &[
+    verb("sync mirror rsync", "sync", ""),
+    verb("copy cp copyto copyurl upload download push pull", "sync --no-delete", ""),
+    verb(
+        "restore",
+        "sync --no-delete",
+        "a synced copy comes back by a sync; 'fluvial restore' reads backup repositories",
+    ),
+    verb(
+        "backup",
+        "sync",
+        "'fluvial protect' also keeps restore points; 'fluvial backup' writes to backup repositories",
+    ),
+    verb("move mv moveto", "sync --no-delete", "no command removes a source: do that yourself after the copy"),
+    verb("verify check diff compare", "verify", ""),
+    verb("ls list lsd lsf", "ls", ""),
+    verb("tree", "ls --recursive", ""),
+    verb("lsl", "ls --recursive --long", ""),
+    verb("lsjson", "ls --output json", ""),
+    verb(
+        "size du ncdu",
+        "ls --recursive --long",
+        "it shows the size of each file; no command adds them up for a location",
+    ),
+    verb(
+        "cat",
+        "",
+        "only the files of a dataset can be printed: run 'fluvial dataset create NAME --source LOCATION --wait', then \
+         'fluvial dataset cat NAME:FILE'",
+    ),
+    verb(
+        "rm remove delete deletefile purge rmdir rmdirs rb",
+        "",
+        "no command deletes the files at a location; 'fluvial dataset remove-copy NAME --from STORAGE' removes a copy that \
+         Fluvial made, 'fluvial dataset delete NAME' forgets a source, and 'fluvial dataset list' has the names",
+    ),
+    verb("mb mkdir touch", "", "no command creates buckets or empty files; a sync creates the folders that it needs"),
+    verb("bisync", "", "no command syncs both ways: run 'fluvial sync A --to B --no-delete', and then the reverse"),
+    verb("md5sum sha1sum hashsum checksum", "", "no command prints checksums; 'fluvial verify A B' compares contents"),
+    verb("presign", "", "no command makes public links; 'fluvial dataset share' lets other users read a dataset"),
+    verb("config configure listremotes login", "", NO_REMOTES),
+];
+
+pub(super) const NO_REMOTES: &str = "there are no remotes to configure: write a URI such as s3://BUCKET/PREFIX, which uses the \
+     settings of that cloud's own tools, or add --profile NAME or --endpoint-url URL";
+
+/// What becomes of another tool's option.
+#[derive(Clone, Copy)]
+pub(super) enum Meaning {
+    /// These words replace it. Its value follows them, without a space after `=`.
+    Is(&'static str),
+    /// It can be left out, for this reason.
+    Needless(&'static str),
+    /// Fluvial cannot do this, so no command is proposed.
+    Missing(&'static str),
+}
+
+use Meaning::{Is, Missing, Needless};
+
+/// The options without a value, by their names.
+pub(super) const SWITCHES: &[(&str, Meaning)] = &[
+    ("-n --dryrun", Is("--dry-run")),
+    ("--s3-requester-pays", Is("--option enable_request_payer=true")),
+    ("--server-side-across-configs", Is("--server-side")),
+    ("-P --progress -v -vv --verbose", Needless("the progress is always shown, and --dry-run lists the files")),
+    (
+        "-q --quiet --no-progress --only-show-errors",
+        Needless("the progress goes to standard error, which you can redirect"),
+    ),
+    (
+        "--delete --delete-after --delete-during",
+        Needless("a sync removes the files of its copy that have left the source"),
+    ),
+    ("-r -R --recursive --create-empty-src-dirs", Needless("a folder is always taken with everything below it")),
+    (
+        "-a -av -avz -avP -avh --archive -M --metadata -l --links --no-follow-symlinks",
+        Needless("modes, times and links are kept"),
+    ),
+    (
+        "-c --checksum --size-only --exact-timestamps --download",
+        Needless("contents are always verified, and unchanged files are not copied"),
+    ),
+    ("--fast-list --track-renames --s3-no-check-bucket --partial --human-readable", Needless("that is the default")),
+    (
+        "-u --update --ignore-existing --no-overwrite --immutable",
+        Missing("a file that differs is replaced; --keep-foreign stops instead if Fluvial did not write it"),
+    ),
+    ("--summarize", Missing("--long shows the size of each file, but nothing adds them up")),
+    ("--one-way", Missing("'fluvial sync A --to B --no-delete --dry-run' lists what B lacks")),
+    ("--delete-excluded", Missing("excluded files at the target are left alone")),
+    ("--no-verify-ssl --no-check-certificate", Missing("name the server's CA with --option ca_file=PATH")),
+    ("-i --interactive", Missing("look at the plan with --dry-run first")),
+];
+
+/// The options with a value, by their names.
+pub(super) const VALUED: &[(&str, Meaning)] = &[
+    ("--transfers", Is("--parallelism")),
+    ("--endpoint --s3-endpoint", Is("--endpoint-url")),
+    ("--s3-profile", Is("--profile")),
+    ("--s3-storage-class", Is("--storage-class")),
+    ("--region --s3-region", Is("--option region=")),
+    ("--source-region", Is("--option source.region=")),
+    ("--source-profile", Is("--option source.profile=")),
+    ("--source-endpoint-url", Is("--option source.endpoint=")),
+    ("--target-profile --dest-profile --destination-profile", Is("--option target.profile=")),
+    ("--sse --s3-server-side-encryption", Is("--option target.server_side_encryption=")),
+    ("--sse-kms-key-id --s3-sse-kms-key-id", Is("--option target.server_side_encryption_aws_kms_key_id=")),
+    ("--acl --s3-acl", Is("--option target.acl=")),
+    ("--ca-bundle --ca-cert", Is("--option ca_file=")),
+    (
+        "--checkers --retries --s3-chunk-size --multi-thread-streams --stats --s3-provider",
+        Needless("Fluvial chooses that itself"),
+    ),
+    ("--request-payer", Missing("write --option enable_request_payer=true")),
+    (
+        "--exclude-from --include-from --filter-from --files-from --filter",
+        Missing("repeat --exclude PATTERN or --include PATTERN for each pattern"),
+    ),
+    (
+        "--max-age --min-age --max-size --min-size --max-depth",
+        Missing("files are chosen only by name, with --include and --exclude"),
+    ),
+    ("--backup-dir --suffix", Missing("'fluvial protect SOURCE --to TARGET' keeps earlier versions")),
+    (
+        "--content-type --cache-control",
+        Missing("the content type comes from the file's extension, and no other header can be set"),
+    ),
+    ("--log-file", Missing("redirect the output; 'fluvial op report NAME' lists the files that were left out")),
+    ("--config", Missing(NO_REMOTES)),
+];
