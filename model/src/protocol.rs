@@ -4,6 +4,7 @@
 
 pub mod desired;
 pub mod features;
+pub mod inspection;
 pub(crate) mod json;
 pub mod preconditions;
 pub mod report;

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_base::file_report::Summary;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -62,6 +63,10 @@ pub struct LocationRequest {
     pub rule: Option<Value>,
     /// Only plan: nothing is stored, and nothing is written to any location.
     pub dry_run: bool,
+    /// Lists the only source.
+    pub list: Option<ListRequest>,
+    /// Reads the only source and the only target, and compares their contents.
+    pub compare: bool,
 }
 
 /// What the locations of a request mean.
@@ -79,10 +84,46 @@ pub struct LocationAnswer {
     pub sync: Option<Value>,
     /// An equal follower or schedule was running already, and `sync` is that one.
     pub existed: bool,
+    /// After a dry run with several targets: the DataMigrates that `status.targets` names.
+    pub parts: Vec<Value>,
+    /// After a dry run: for the name of each DataMigrate that reports files, a path at which `PATH/report` lists them.
+    pub reports: BTreeMap<String, String>,
+    pub list: Option<ListPage>,
+    pub comparison: Option<Comparison>,
     /// The CopyRule as it is stored; absent after a dry run.
     pub rule: Option<Value>,
     /// Whether the rule was `created` or `configured`, or is `unchanged`.
     pub rule_outcome: String,
     /// What the rule does. Only a dry run knows the size of a new source.
     pub rule_plan: Option<RulePlan>,
+}
+
+/// Asks for a page of a location's entries.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct ListRequest {
+    pub recursive: bool,
+    /// The `next` of the previous page.
+    pub after: Option<String>,
+}
+
+/// Entries in path order, with the fields that a dataset's `tree` has and their `path`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ListPage {
+    pub items: Vec<Value>,
+    pub next: Option<String>,
+    /// On the last page: the entries that were left out or could not be read.
+    pub skipped: Summary,
+}
+
+/// Whether a target has the files of a source. It has them all if `report.failed` is 0.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Comparison {
+    /// The number of files and links that have the same contents at both ends.
+    pub equal: u64,
+    pub report: Summary,
+    /// A path at which `PATH/report` lists the reported files, if there are any.
+    pub report_path: Option<String>,
 }

@@ -1,0 +1,82 @@
+//! ④ How an agent is given a location that no stored object names yet, and what it finds there.
+
+use std::collections::BTreeMap;
+
+use fluvial_kinds::lending;
+use fluvial_kinds::loans::{Access, GrantedLocation, IdentityGrantSpec};
+use serde::{Deserialize, Serialize};
+
+use crate::endpoint::{Endpoint, Identity, borrower};
+use crate::kinds::{Cluster, SecretKeySelector};
+use crate::meta::ObjectMeta;
+use crate::uri::Uri;
+
+/// What is tried at a target, besides listing it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Checks {
+    /// Also try a write. Folders are never written.
+    pub writes: bool,
+    /// The command may remove files, so the keys must be allowed to.
+    pub deletes: bool,
+}
+
+/// What an agent has found at one end of a command.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Probed {
+    /// The options that the cloud's own configuration adds, such as `endpoint` and `region`.
+    pub settings: BTreeMap<String, String>,
+    /// Why this end cannot be used, with the store's cause.
+    pub problem: Option<String>,
+    /// The keys may write, but not delete.
+    pub cannot_delete: bool,
+    /// The URI names one file or object.
+    pub is_file: bool,
+    /// The source has `.fluvial-versions` at its top.
+    pub has_versions_directory: bool,
+    /// The target's Storage can be its parent directory.
+    pub may_use_parent: bool,
+}
+
+/// The endpoint of a location that `asker` names. Each secret option refers to the key of its own name in a Secret
+/// without a name, because the values are sent with the request.
+pub fn endpoint<'a>(
+    asker: &ObjectMeta,
+    uri: &Uri,
+    options: &BTreeMap<String, String>,
+    secrets: impl Iterator<Item = &'a String>,
+) -> Endpoint {
+    let references = secrets.map(|key| (key.clone(), SecretKeySelector { key: key.clone(), ..Default::default() }));
+    let identity = Identity { borrower: borrower(asker, &asker.name), ..Identity::default() };
+    Endpoint {
+        options: crate::dialect::options(uri.scheme(), options),
+        secrets: crate::dialect::translate(uri.scheme(), references),
+        identity: lending::asks(uri, options).then(|| Box::new(identity)),
+        ..Endpoint::new(uri.clone())
+    }
+}
+
+/// A grant of exactly these endpoints on these clusters.
+#[must_use]
+pub fn grant(asker: &ObjectMeta, endpoints: &[Endpoint], access: Access, clusters: Vec<String>) -> IdentityGrantSpec {
+    let location = |endpoint: &Endpoint| GrantedLocation {
+        uri: endpoint.uri.to_string(),
+        options: endpoint.options.clone(),
+        write: access == Access::Write,
+        dataset: asker.name.clone(),
+    };
+    let locations = endpoints.iter().filter(|endpoint| endpoint.identity.is_some()).map(location).collect();
+    IdentityGrantSpec { clusters, namespaces: vec![asker.namespace.clone()], locations, ..IdentityGrantSpec::default() }
+}
+
+/// The grant that the API would create with a dataset: the clusters of `fluvial up` lend their identity to the sources
+/// that an administrator names.
+pub fn automatic_grant<'a>(
+    dataset: &ObjectMeta,
+    sources: &[Endpoint],
+    clusters: impl Iterator<Item = &'a Cluster>,
+) -> Option<IdentityGrantSpec> {
+    let local = clusters.filter(|cluster| cluster.has_local_identity()).map(|cluster| cluster.metadata.name.clone());
+    (dataset.trusted() == Some(true)).then(|| grant(dataset, sources, Access::Read, local.collect()))
+}

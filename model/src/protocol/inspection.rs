@@ -1,0 +1,31 @@
+//! ④ Inspections: work that a hub asks an agent for while a client waits. Unlike an assignment, an inspection is stored
+//! nowhere, and ends when the hub stops asking for its result.
+
+pub use fluvial_kinds::locations::{Comparison, ListPage, ListRequest};
+use serde::{Deserialize, Serialize};
+
+use super::desired::{Endpoint, Work};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Inspection {
+    /// Both probes are answered with `locations::probed::Probed`.
+    ProbeSource(Box<Endpoint>),
+    ProbeTarget {
+        target: Box<Endpoint>,
+        writes: bool,
+        deletes: bool,
+    },
+    /// Answered with a [`ListPage`].
+    List {
+        source: Box<Endpoint>,
+        request: ListRequest,
+    },
+    /// Answered with a [`Comparison`].
+    Compare {
+        source: Box<Endpoint>,
+        target: Box<Endpoint>,
+    },
+    /// A scan, the estimate of a pass, or the relay for an estimate. Answered with its final report.
+    Work(Box<Work>),
+}
