@@ -124,6 +124,7 @@ async fn run(
     if job.dry_run {
         let nothing_there = job.mode == Mode::Create && kept.is_none();
         job.id = kept.unwrap_or(job.id);
+        let _listings = listings::RemovedOnDrop { journal: ctx.journal.clone(), job: job.id.clone() };
         return pass::run(job, ctx, sources, target, buffered, nothing_there).await;
     }
     if job.mode == Mode::Check {

@@ -2,5 +2,8 @@
 
 pub mod check;
 pub mod compare;
+pub mod contents;
+pub mod ends;
+pub mod entries;
 pub mod health;
 pub mod inventory;

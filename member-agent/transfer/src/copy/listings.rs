@@ -19,3 +19,15 @@ pub(super) fn remove_listings(journal: &Journal, job: &str) {
         let _ = std::fs::remove_file(listing_file(journal, job, which));
     }
 }
+
+/// Removes the listings of a dry run however it ends, because its job may never run again.
+pub(super) struct RemovedOnDrop {
+    pub(super) journal: Journal,
+    pub(super) job: String,
+}
+
+impl Drop for RemovedOnDrop {
+    fn drop(&mut self) {
+        remove_listings(&self.journal, &self.job);
+    }
+}

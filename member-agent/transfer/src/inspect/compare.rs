@@ -137,7 +137,7 @@ fn is_recorded_as(recorded: &Entry, expected: &Entry) -> bool {
 }
 
 /// Whether a path may exist although the listing lacks it.
-fn is_unlisted(listing: &Listing, path: &RelativePath) -> Result<bool, TransferError> {
+pub(super) fn is_unlisted(listing: &Listing, path: &RelativePath) -> Result<bool, TransferError> {
     for path in std::iter::successors(Some(path.clone()), RelativePath::parent) {
         if listing.reported(&path)?.is_some_and(FileReason::is_failure) {
             return Ok(true);

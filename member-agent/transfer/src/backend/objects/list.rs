@@ -77,7 +77,7 @@ impl Objects {
     }
 
     /// The name of the only file, if the location is an object.
-    pub(super) async fn single_object(&self) -> Result<Option<RelativePath>, TransferError> {
+    pub(crate) async fn single_object(&self) -> Result<Option<RelativePath>, TransferError> {
         let key = self.client.prefix.trim_end_matches('/');
         let name = key.rsplit('/').next().and_then(|name| RelativePath::parse(name).ok());
         let (Some(single), Some(name)) = (&self.single, name) else { return Ok(None) };
@@ -149,7 +149,7 @@ impl Objects {
     }
 
     /// The entry for a listed object; `None` for the root, and for an object that is skipped or has vanished.
-    async fn listed(&self, object: Object, wanted: Wanted) -> Result<Option<Found>, TransferError> {
+    pub(super) async fn listed(&self, object: Object, wanted: Wanted) -> Result<Option<Found>, TransferError> {
         let below = self.client.below(&object.key);
         let has_modes = self.dialect.has_directory_modes;
         let name = if has_modes { below.strip_suffix('/').unwrap_or(below) } else { below.trim_end_matches('/') };

@@ -14,13 +14,13 @@ pub use super::dialects::MAX_SERVER_SIDE_COPY_BYTES;
 use super::s3::copy::Copying;
 use super::s3::listing;
 use super::service::CONCURRENCY;
-use super::types::Object;
+use super::types::{Object, Wanted};
 use super::{LINK_LIMIT, Objects};
 use crate::TransferError;
 use crate::backend::Reader;
 use crate::backend::attributes::Attributes;
 use crate::backend::key_ranges::KeyRange;
-use crate::backend::types::{Found, Tag};
+use crate::backend::types::{Detail, Found, Tag};
 
 /// What a write expects at its key.
 #[derive(Debug, Clone, Copy)]
@@ -101,6 +101,21 @@ impl Objects {
             stream::iter(to_stat).map(stat).buffer_unordered(CONCURRENCY).try_collect().await?;
         found.extend(stats.into_iter().flatten());
         Ok(found)
+    }
+
+    /// A page of the entries directly below the root, as [`Detail::Tags`] shows them, and the token of
+    /// the next page. The tokens before the first page and after the last are empty.
+    pub(crate) async fn top_entries(&self, token: String) -> Result<(Vec<Found>, String), TransferError> {
+        let range = KeyRange { token, ..KeyRange::all(&self.client.prefix) };
+        let page = listing::page(&self.client, &range, "/", self.dialect.page).await?;
+        if !range.token.is_empty() && page.next == range.token {
+            return Err(self.client.server_error("list", "", 200, "with the same page again"));
+        }
+        let mut found = Vec::new();
+        for object in page.objects {
+            found.extend(self.listed(object, Wanted::Only(Detail::Tags)).await?);
+        }
+        Ok((found, page.next))
     }
 
     /// Looks up a name that may well be missing. Under a policy with an `s3:prefix` condition, Ceph denies access to missing

@@ -1,0 +1,116 @@
+//! Compares the contents of two trees, which need not be a source and its copy.
+//!
+//! Invariant: a file counts as equal only after it was read at both ends. Times, modes and empty directories are ignored.
+
+use fluvial_base::causes::chain;
+use fluvial_base::file_report::{FileReason, ReportedFile, Summary};
+use fluvial_base::manifest::{Digest, Entry};
+use futures::{StreamExt as _, stream};
+
+use super::compare::is_unlisted;
+use crate::backend::Reader;
+use crate::backend::local::blocking;
+use crate::records::listing::{Listed, Listing, OpenMount, Rows};
+use crate::{BlockStore, TransferError, read_digest};
+
+const CONCURRENT_FILES: usize = 16;
+
+struct Tree<'a> {
+    backend: &'a dyn Reader,
+    listing: Listing,
+}
+
+/// Returns the number of equal files, and a report of all others. Files that only the target has are `Foreign`.
+///
+/// # Errors
+/// If a tree cannot be listed, or a read fails for a reason that concerns more than its file.
+pub async fn compare(
+    source: &OpenMount,
+    target: &OpenMount,
+    blocks: &BlockStore,
+) -> Result<(u64, Summary), TransferError> {
+    let scratch = blocks.scratch()?;
+    let files = ["source", "target"].map(|name| scratch.path().join(name));
+    let (at_source, at_target) = tokio::try_join!(
+        Listing::of_sources(&files[0], std::slice::from_ref(source)),
+        Listing::of_sources(&files[1], std::slice::from_ref(target)),
+    )?;
+    let source = Tree { backend: &*source.backend, listing: at_source.clone() };
+    let target = Tree { backend: &*target.backend, listing: at_target.clone() };
+    let mut equal = 0;
+    let mut page = at_source.page(None)?;
+    while let Some(last) = page.last() {
+        let rows = page.iter().filter(|row| !row.entry.is_directory());
+        let reads: Vec<_> = rows.map(|row| Box::pin(difference(&source, &target, row))).collect();
+        let mut results = stream::iter(reads).buffer_unordered(CONCURRENT_FILES);
+        while let Some(result) = results.next().await {
+            match result? {
+                Some(file) => at_source.report(&file)?,
+                None => equal += 1,
+            }
+        }
+        drop(results);
+        page = at_source.page(Some(&last.path))?;
+    }
+    let blocks = blocks.clone();
+    blocking(move || {
+        report_extra(&at_source, &at_target)?;
+        Ok((equal, at_source.store_report(&blocks)?))
+    })
+    .await
+}
+
+fn report_extra(source: &Listing, target: &Listing) -> Result<(), TransferError> {
+    let mut at_source = Rows::of(source);
+    let mut at_target = Rows::of(target);
+    while let Some(row) = at_target.next()? {
+        let is_extra = !row.entry.is_directory() && at_source.seek(&row.path)?.is_none_or(|it| it.entry.is_directory());
+        if is_extra && source.reported(&row.path)?.is_none() && !is_unlisted(source, &row.path)? {
+            source.report(&ReportedFile::new(&row.path, FileReason::Foreign, "only the target has it"))?;
+        }
+    }
+    Ok(())
+}
+
+/// Why the target does not have this file or link of the source, or why that is unknown.
+async fn difference(source: &Tree<'_>, target: &Tree<'_>, row: &Listed) -> Result<Option<ReportedFile>, TransferError> {
+    let reported = |reason, message: &str| Ok(Some(ReportedFile::new(&row.path, reason, message)));
+    let Some(other) = target.listing.get(&row.path)?.filter(|other| !other.entry.is_directory()) else {
+        if is_unlisted(&target.listing, &row.path)? {
+            return reported(FileReason::Unreadable, "its directory at the target cannot be listed");
+        }
+        return reported(FileReason::Missing, "the target does not have it");
+    };
+    if row.size() != other.size() {
+        let sizes = format!("it has {} bytes at the source, and {} at the target", row.size(), other.size());
+        return reported(FileReason::Different, &sizes);
+    }
+    let has_link = [row, &other].iter().any(|it| matches!(it.entry, Entry::Symlink { .. }));
+    match tokio::try_join!(source.contents(row, has_link), target.contents(&other, has_link)) {
+        Ok((one, other)) if one == other => Ok(None),
+        Ok(_) => reported(FileReason::Different, "the contents differ"),
+        Err(TransferError::Changed { .. } | TransferError::NotFound { .. }) => {
+            reported(FileReason::Changing, "it changed during the comparison")
+        }
+        Err(error) => match error.unreadable_file() {
+            Some(reason) => reported(reason, &chain(&error)),
+            None => Err(error),
+        },
+    }
+}
+
+#[derive(PartialEq)]
+enum Contents {
+    File(Digest),
+    Link(String),
+}
+
+impl Tree<'_> {
+    /// A store lists a link as a file, so it is asked for the type where a link is expected.
+    async fn contents(&self, row: &Listed, expects_link: bool) -> Result<Contents, TransferError> {
+        if expects_link && let Entry::Symlink { target } = self.backend.describe(&row.path).await?.entry {
+            return Ok(Contents::Link(target));
+        }
+        read_digest(self.backend, &row.path, &row.tag, row.size()).await.map(Contents::File)
+    }
+}

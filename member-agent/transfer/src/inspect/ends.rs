@@ -1,0 +1,136 @@
+//! Finds out with a few requests what a location is, and whether it can be the source or the target of a copy.
+//!
+//! Invariant: nothing is written. A folder may be the mount point of a disk that is not mounted.
+
+use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use fluvial_base::claim::DIRECTORY;
+use fluvial_base::manifest::RelativePath;
+use nix::errno::Errno;
+use nix::unistd::{AccessFlags, User, access, geteuid};
+
+use crate::access::protected::real_path;
+use crate::backend::local::blocking;
+use crate::backend::objects::Objects;
+use crate::backend::{Reader, if_present};
+use crate::{Access, Location, TransferError};
+
+/// A source that can be read.
+#[derive(Debug, Clone, Copy)]
+pub struct Source {
+    /// It is one file or object.
+    pub is_file: bool,
+    /// It has the directory in which a Storage keeps claims and earlier versions.
+    pub has_versions_directory: bool,
+}
+
+/// A target that can be listed, or does not exist yet.
+#[derive(Debug, Clone, Copy)]
+pub struct Target {
+    /// It is a file on this machine.
+    pub is_file: bool,
+    /// Claims and earlier versions can be kept in its parent directory.
+    pub may_use_parent: bool,
+}
+
+/// Examines a source, which is open as `backend`.
+///
+/// # Errors
+/// If it does not exist or cannot be read.
+pub async fn source(location: &Location, backend: &dyn Reader) -> Result<Source, TransferError> {
+    let ((), is_file, versions) =
+        tokio::try_join!(backend.probe(Access::Read), Box::pin(is_file(location, backend)), async {
+            Ok(has_versions_directory(location, &location.uri).await)
+        })?;
+    Ok(Source { is_file, has_versions_directory: versions.unwrap_or(false) })
+}
+
+async fn is_file(location: &Location, backend: &dyn Reader) -> Result<bool, TransferError> {
+    if let Some(bucket) = Objects::behind(backend) {
+        return Ok(bucket.single_object().await?.is_some());
+    }
+    // A single file is shown as a tree in which it has its own name, and whose top is no directory.
+    let Ok(name) = RelativePath::parse(location.uri.rsplit('/').next().unwrap_or_default()) else { return Ok(false) };
+    let has_itself = backend.stat(&name).await.is_ok_and(|found| !found.entry.is_directory());
+    Ok(has_itself && backend.directory_mode(&RelativePath::root()).await?.is_none())
+}
+
+/// Looks below `top`, with the options and keys of `location`.
+async fn has_versions_directory(location: &Location, top: &str) -> Result<bool, TransferError> {
+    let uri = format!("{}/{DIRECTORY}", top.strip_suffix('/').unwrap_or(top));
+    let backend = Location { uri, ..location.clone() }.open()?;
+    Ok(if_present(backend.probe(Access::Read).await)?.is_some())
+}
+
+/// Examines a target.
+///
+/// # Errors
+/// If its options are invalid, its bucket is missing or cannot be listed, or its folder cannot be written.
+pub async fn target(location: &Location) -> Result<Target, TransferError> {
+    let backend = location.open()?;
+    let (scheme, rest) = location.split()?;
+    if scheme == "file" {
+        let path = location.directory(rest)?;
+        return blocking(move || Ok(folder(&real_path(&path)))).await?.map_err(|why| location.bad(why));
+    }
+    let in_parent = async {
+        let (parent, _) = rest.trim_end_matches('/').rsplit_once('/')?;
+        has_versions_directory(location, &format!("{scheme}://{parent}")).await.ok()
+    };
+    let (listed, in_parent) = tokio::join!(backend.probe(Access::Read), in_parent);
+    let exists = if_present(listed)?.is_some();
+    // On a file server, a parent that can be listed is often not writable, as /home is not. But it must be writable if
+    // the target is still to be created in it.
+    let is_likely_writable = backend.as_bucket().is_some() || !exists;
+    Ok(Target { is_file: false, may_use_parent: in_parent.is_some_and(|is_used| is_used || is_likely_writable) })
+}
+
+fn writable(directory: &Path) -> Result<(), Errno> {
+    access(directory, AccessFlags::W_OK | AccessFlags::X_OK)
+}
+
+fn is_home(path: &Path) -> bool {
+    let of_account = User::from_uid(geteuid()).ok().flatten().map(|user| user.dir);
+    std::env::var_os("HOME").map(PathBuf::from).into_iter().chain(of_account).any(|home| real_path(&home) == path)
+}
+
+fn folder(path: &Path) -> Result<Target, String> {
+    let is_missing = |path: &Path| path.metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound);
+    let is_file = path.is_file();
+    let nearest = path.ancestors().skip(usize::from(is_file)).find(|path| !is_missing(path)).unwrap_or(path);
+    let found = nearest.metadata().map_err(|error| format!("{}: {error}", nearest.display()))?;
+    match writable(nearest) {
+        _ if !found.is_dir() => return Err(format!("{} is not a directory", nearest.display())),
+        Ok(()) => {}
+        // The copy of a read-only directory is read-only too. A pass makes it writable while it works.
+        Err(Errno::EACCES) if nearest == path && found.uid() == geteuid().as_raw() => {}
+        Err(error) => return Err(format!("{} is not writable: {}", nearest.display(), error.desc())),
+    }
+    let has_room =
+        |parent: &Path| writable(parent).is_ok() && parent.metadata().is_ok_and(|above| above.dev() == found.dev());
+    let parent = path.parent().filter(|parent| parent.parent().is_some() && !is_home(path));
+    Ok(Target { is_file, may_use_parent: parent.is_some_and(|parent| nearest != path || has_room(parent)) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn folders_are_examined_without_creating_anything() {
+        let directory = tempfile::tempdir().unwrap();
+        let at = |path: &str| Location::new(format!("file://{}/{path}", directory.path().display()));
+        std::fs::create_dir_all(directory.path().join("x").join(DIRECTORY)).unwrap();
+        std::fs::write(directory.path().join("x/x"), "1").unwrap();
+        for (path, expected) in [("x", Some((false, true))), ("x/x", Some((true, false))), ("absent", None)] {
+            let found = source(&at(path), &*at(path).open_reader().unwrap()).await;
+            assert_eq!(found.ok().map(|it| (it.is_file, it.has_versions_directory)), expected, "{path}");
+        }
+        assert!(target(&at("new/copy")).await.unwrap().may_use_parent);
+        assert!(target(&at("x/x")).await.unwrap().is_file);
+        target(&at("x/x/below")).await.unwrap_err();
+        assert!(!directory.path().join("new").exists());
+    }
+}

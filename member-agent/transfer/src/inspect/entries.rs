@@ -1,0 +1,82 @@
+//! Lists a location for a user: in path order, and a page at a time.
+
+use fluvial_base::file_report::Summary;
+use fluvial_base::manifest::RelativePath;
+use tempfile::TempDir;
+
+use crate::backend::local::blocking;
+use crate::backend::objects::Objects;
+use crate::backend::{Detail, Found};
+use crate::records::listing::{Listed, Listing, OpenMount};
+use crate::{BlockStore, TransferError};
+
+/// The entries of a location at one time. They are on disk until this is dropped.
+pub struct Entries {
+    listing: Listing,
+    is_recursive: bool,
+    /// Whether the modes are real. A store's listing has none, and its times are those of the uploads.
+    pub has_modes: bool,
+    /// The entries that were left out or could not be read.
+    pub skipped: Summary,
+    _scratch: TempDir,
+}
+
+impl Entries {
+    /// Lists the whole tree, or only its top directory.
+    ///
+    /// # Errors
+    /// Backend errors.
+    pub async fn of(mount: &OpenMount, is_recursive: bool, blocks: &BlockStore) -> Result<Self, TransferError> {
+        let scratch = blocks.scratch()?;
+        let file = scratch.path().join("entries");
+        let listing = match Objects::if_s3(&*mount.backend) {
+            Some(bucket) if !is_recursive && bucket.single_object().await?.is_none() => {
+                let listing = Listing::create(&file)?;
+                Box::pin(list_top(bucket, &listing)).await?;
+                mount.backend.take_skipped().iter().try_for_each(|file| listing.report(file))?;
+                listing
+            }
+            _ => Listing::of_sources(&file, std::slice::from_ref(mount)).await?,
+        };
+        let has_modes = mount.backend.source_detail() == Detail::Full;
+        blocking(move || {
+            let skipped = listing.store_report(&BlockStore::open(scratch.path().join("report"))?)?;
+            let skipped = Summary { rows_root: String::new(), ..skipped };
+            Ok(Self { listing, is_recursive, has_modes, skipped, _scratch: scratch })
+        })
+        .await
+    }
+
+    /// Some of the entries after `after`; none at the end.
+    ///
+    /// # Errors
+    /// When the listing cannot be read.
+    pub async fn page(&self, mut after: Option<RelativePath>) -> Result<Vec<Listed>, TransferError> {
+        let listing = self.listing.clone();
+        let is_recursive = self.is_recursive;
+        blocking(move || {
+            loop {
+                let mut page = listing.page(after.as_ref())?;
+                after = page.last().map(|row| row.path.clone());
+                page.retain(|row| is_recursive || row.path.depth() == 1);
+                if after.is_none() || !page.is_empty() {
+                    return Ok(page);
+                }
+            }
+        })
+        .await
+    }
+}
+
+async fn list_top(bucket: &Objects, listing: &Listing) -> Result<(), TransferError> {
+    let mut token = String::new();
+    loop {
+        let (found, next) = bucket.top_entries(token).await?;
+        let rows = found.into_iter().map(|Found { path, entry, tag }| Listed { path, entry, tag, mount: 0 });
+        listing.put(&rows.collect::<Vec<_>>())?;
+        if next.is_empty() {
+            return Ok(());
+        }
+        token = next;
+    }
+}
