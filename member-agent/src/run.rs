@@ -138,7 +138,9 @@ async fn serve(
         None => None,
     };
     let core = Arc::new(parts.core());
-    let files = Arc::new(parts.files(core.clone(), read_server.as_ref().map(|server| server.endpoint.clone())));
+    let dispatcher = Arc::new(parts.dispatcher(core.clone()));
+    let files =
+        Arc::new(parts.files(core, dispatcher.clone(), read_server.as_ref().map(|server| server.endpoint.clone())));
 
     let mut tasks = JoinSet::new();
     if let Some(server) = read_server {
@@ -150,7 +152,7 @@ async fn serve(
         tasks.spawn(endpoint.run(cancel.clone()).boxed());
     }
     let uplink = parts.uplink(senders, reported.subscribe(), files);
-    let runner = Runner::new(Arc::new(parts.dispatcher(core)));
+    let runner = Runner::new(dispatcher);
     tasks.spawn(uplink.run().boxed());
     tasks.spawn(profile.keep(reported, cancel.clone()).boxed());
     spawn_machine_tasks(&mut tasks, &parts, sockets);

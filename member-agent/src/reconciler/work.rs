@@ -20,8 +20,10 @@ mod engine_mount;
 mod failover;
 mod fluid;
 mod gates;
+mod inspections;
 mod inventory;
 mod kept;
+mod locations;
 mod migrate;
 mod mount;
 mod old_place;
@@ -57,6 +59,7 @@ use crate::state::locate::is_on_machines;
 
 pub(super) use self::context::ticker;
 pub(crate) use self::context::{Core, TaskEnvironment};
+pub(crate) use self::inspections::Inspections;
 pub(crate) use self::reads::CachedAt;
 pub(super) use self::tasks::CacheTasks;
 pub use self::tasks::Dispatcher;
@@ -248,7 +251,7 @@ impl Dispatcher {
             Work::Scan(scan) if !self.core.env.caches && is_on_machines(scan) => {
                 self.scans.scan_elsewhere(id, generation, scan).await
             }
-            Work::Scan(scan) => self.scans.scan(id, scan, &secrets, cancel).await,
+            Work::Scan(scan) => self.scans.scan(Some(id), scan, &secrets, cancel).await,
             Work::Cache(cache) => self.caches.cache(id, generation, cache, &secrets).await,
             Work::Engine(engine) => Box::pin(self.engines.run_engine(id, generation, engine, &secrets)).await,
             Work::Migrate(migrate) if migrate.cancel => {

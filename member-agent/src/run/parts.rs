@@ -251,10 +251,10 @@ impl Parts {
         Dispatcher::new(core, components)
     }
 
-    pub(super) fn files(&self, core: Arc<Core>, endpoint: Option<ReadEndpoint>) -> Files {
+    pub(super) fn files(&self, core: Arc<Core>, dispatcher: Arc<Dispatcher>, endpoint: Option<ReadEndpoint>) -> Files {
         let Stores { link, blocks, meter, .. } = self.machine.stores.clone();
         let requests = Arc::new(Requests::new(core, self.machine.engine.clone()));
-        Files::new(requests, link, blocks, endpoint, meter)
+        Files::new(requests, dispatcher, link, blocks, endpoint, meter)
     }
 
     pub(super) fn metrics_sources(&self, state: watch::Receiver<UplinkState>, files: Arc<Files>) -> metrics::Sources {

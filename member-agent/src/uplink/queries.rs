@@ -60,6 +60,7 @@ pub(super) async fn answer(
         (Some(Question::TakeInventory(question)), Some(files)) => Box::pin(files.requests.inventory_page(question))
             .await
             .map(|page| serde_json::json!(page).to_string().into()),
+        (Some(Question::Inspect(request)), Some(files)) => files.inspections.answer(request).await,
         (Some(Question::SourceCall(call)), Some(files)) => files.writes.answer(call).await,
         (Some(Question::DescribeEndpoint(_)), Some(files)) => Ok(serde_json::json!(files.endpoint).to_string().into()),
         (Some(Question::DescribeMachine(_)), _) if let Some((inspector, agent)) = &machine => {

@@ -33,7 +33,7 @@ use super::source::Sources;
 use super::tree::Trees;
 use crate::files::writes::Writes;
 use crate::peers::peer_cache::Sharing;
-use crate::reconciler::work::{CachedAt, Requests};
+use crate::reconciler::work::{CachedAt, Dispatcher, Inspections, Requests};
 use crate::state::blocks::HubLink;
 use crate::state::ledger::Secrets;
 use crate::state::locate;
@@ -52,6 +52,7 @@ pub struct Files {
     pub(crate) endpoint: Option<ReadEndpoint>,
     pub(crate) writes: Writes,
     pub(crate) requests: Arc<Requests>,
+    pub(crate) inspections: Arc<Inspections>,
     trees: Trees,
     meter: Arc<Meter>,
     locations: LocationTables,
@@ -103,6 +104,7 @@ fn parse<T: DeserializeOwned>(what: &str, json: &[u8]) -> Result<T, ReadError> {
 impl Files {
     pub(crate) fn new(
         requests: Arc<Requests>,
+        dispatcher: Arc<Dispatcher>,
         link: HubLink,
         blocks: BlockStore,
         endpoint: Option<ReadEndpoint>,
@@ -112,6 +114,7 @@ impl Files {
         let (cache_bytes, peer_bytes, source_bytes) = Default::default();
         Self {
             endpoint,
+            inspections: Arc::new(Inspections::new(dispatcher, requests.clone())),
             writes: Writes::new(requests.clone()),
             requests,
             trees,

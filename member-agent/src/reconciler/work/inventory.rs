@@ -41,11 +41,11 @@ const IDLE_TIMEOUT: Duration = Duration::from_mins(2);
 const MAX_SERIES: usize = 3;
 const MAX_TAGS: usize = 1000;
 
-fn problem(reason: Reason, message: &str) -> Problem {
+pub(super) fn problem(reason: Reason, message: &str) -> Problem {
     Problem { reason, message: message.to_owned(), retrying: false }
 }
 
-fn into_problem(error: impl Into<WorkError>) -> Problem {
+pub(super) fn into_problem(error: impl Into<WorkError>) -> Problem {
     match error.into() {
         WorkError::Problem(problem) => problem,
         WorkError::Cancelled => problem(Reason::Unreachable, "the agent is shutting down"),

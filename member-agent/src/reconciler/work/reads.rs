@@ -27,7 +27,7 @@ pub(crate) enum CachedAt {
 
 impl Requests {
     /// Checks that the work's host directories are allowed, and adds the cluster's own Secrets.
-    async fn admit_request(&self, work: &Work, secrets: &mut Secrets) -> Result<(), WorkError> {
+    pub(super) async fn admit_request(&self, work: &Work, secrets: &mut Secrets) -> Result<(), WorkError> {
         if let Some(problem) = folders::refused(work, self.core.env.folder.as_deref(), self.core.env.caches) {
             return Err(WorkError::Problem(problem));
         }

@@ -15,14 +15,15 @@ use crate::state::ledger::Secrets;
 use crate::state::{blocks, locate};
 
 impl ScanTasks {
+    /// Without an `assignment`, no listing is saved: the dataset may never exist, or its own scan may be using the file.
     pub(super) async fn scan(
         &self,
-        id: &str,
+        assignment: Option<&str>,
         work: &ScanWork,
         secrets: &Secrets,
         cancel: &CancellationToken,
     ) -> Result<Report, WorkError> {
-        let last = self.core.ledger.last_report(id).map(|last| last.report);
+        let last = assignment.and_then(|id| self.core.ledger.last_report(id)).map(|last| last.report);
         let has_failed =
             matches!(last, Some(Report::Scan(ScanReport { problem: Some(problem), .. })) if problem.retrying);
         let mut mounts =
@@ -46,7 +47,8 @@ impl ScanTasks {
         let changes = changes.and_then(|(root, prefixes)| Some((root.parse().ok()?, prefixes)));
         let jobs = self.journal.jobs_beginning_with(&migrate::mirror_jobs(&work.dataset))?;
         let copied = Some(Copied { journal: self.journal.clone(), jobs });
-        let history = ScanHistory { listing: has_stable_tags.then_some(listing), current, changes, copied };
+        let listing = (has_stable_tags && assignment.is_some()).then_some(listing);
+        let history = ScanHistory { listing, current, changes, copied };
         // After a failure, check that the sources answer before taking a permit. A scan of an unreachable source would
         // hold the permit for as long as its store retries, and delay other scans.
         if has_failed {

@@ -42,7 +42,7 @@ impl Core {
         Ok(Some(version.of_damaged_copy(home.location.selection.is_damaged)))
     }
 
-    fn open_files(&self, dataset: &DatasetKey, mount: &SourceMount) -> Result<OpenMount, WorkError> {
+    pub(super) fn open_files(&self, dataset: &DatasetKey, mount: &SourceMount) -> Result<OpenMount, WorkError> {
         let share = || self.env.share.clone();
         let is_engine = mount.location.uri == ENGINE_URI;
         if is_engine && self.env.caches {

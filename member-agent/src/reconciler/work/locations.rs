@@ -1,0 +1,187 @@
+//! The inspections of locations that no dataset or Storage names: probes, listings and comparisons.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use fluvial_model::locations::probed::{Checks, Probed};
+use fluvial_model::manifest::{Entry, RelativePath};
+use fluvial_model::protocol::desired::{DatasetKey, Endpoint};
+use fluvial_model::protocol::inspection::{Comparison, ListPage, ListRequest};
+use fluvial_model::reason::Reason;
+use fluvial_model::tenancy::lending;
+use fluvial_transfer::inspect::entries::Entries;
+use fluvial_transfer::inspect::{contents, ends};
+use fluvial_transfer::records::listing::{Listed, OpenMount};
+use fluvial_transfer::{Access, Location, SourceMount, TransferError};
+use quick_cache::sync::Cache;
+use serde_json::{Value, json};
+use tokio::sync::Semaphore;
+
+use super::super::report::WorkError;
+use super::inventory::{into_problem, problem};
+use super::tasks::Requests;
+use crate::state::ledger::Secrets;
+use crate::state::{blocks, locate};
+
+/// Longer than a backend retries a refused connection, so that its error names the cause.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
+/// A page ends once its entries have this many bytes.
+const PAGE_BYTES: usize = 768 << 10;
+/// How many listings wait for the request for their next page, and for how long. After that they are made again.
+const KEPT_LISTINGS: usize = 16;
+const LISTING_LIFETIME: Duration = Duration::from_mins(5);
+/// Maximum concurrent comparisons; each holds up to 64 MiB.
+const COMPARISONS: usize = 2;
+
+pub(super) struct Locations {
+    requests: Arc<Requests>,
+    /// By the hash of the whole request for the next page, so that a page's token gives no access by itself.
+    listings: Arc<Cache<blake3::Hash, Arc<Entries>>>,
+    comparisons: Semaphore,
+}
+
+impl Locations {
+    pub(super) fn new(requests: Arc<Requests>) -> Self {
+        Self { requests, listings: Arc::new(Cache::new(KEPT_LISTINGS)), comparisons: Semaphore::new(COMPARISONS) }
+    }
+
+    /// Probes a target with these `checks`, or a source if there are none.
+    pub(super) async fn probe(&self, end: Endpoint, checks: Option<Checks>, secrets: Secrets) -> Probed {
+        let mut probed = Probed::default();
+        let ended =
+            tokio::time::timeout(PROBE_TIMEOUT, Box::pin(self.examine(&end, checks, secrets, &mut probed))).await;
+        let problem = match ended {
+            Ok(result) => result.err().map(|error| into_problem(error).message),
+            Err(_) => Some(format!("it did not answer within {PROBE_TIMEOUT:?}")),
+        };
+        Probed { problem, ..probed }
+    }
+
+    async fn examine(
+        &self,
+        end: &Endpoint,
+        checks: Option<Checks>,
+        mut secrets: Secrets,
+        probed: &mut Probed,
+    ) -> Result<(), WorkError> {
+        let mut location = if checks.is_some() {
+            self.requests.admit_target(DatasetKey::default(), end, &mut secrets).await?;
+            locate::location(end, &secrets, self.requests.transfer())?
+        } else {
+            self.readable(end, secrets).await?
+        };
+        probed.settings = location.settings().await?;
+        location.options.extend(probed.settings.clone());
+        let Some(checks) = checks else {
+            let found = ends::source(&location, &*self.open(location.clone())?.backend).await?;
+            probed.is_file = found.is_file;
+            probed.has_versions_directory = found.has_versions_directory;
+            return Ok(());
+        };
+        let found = ends::target(&location).await?;
+        probed.is_file = found.is_file;
+        probed.may_use_parent = found.may_use_parent;
+        if !checks.writes || end.uri.is_folder() {
+            return Ok(());
+        }
+        let written = fluvial_transfer::probe(&location, Access::Write).await;
+        probed.cannot_delete = matches!(
+            written,
+            Err(TransferError::Denied { op: "remove", .. } | TransferError::Refused { op: "remove", .. })
+        );
+        if probed.cannot_delete && !checks.deletes { Ok(()) } else { Ok(written?) }
+    }
+
+    async fn readable(&self, source: &Endpoint, mut secrets: Secrets) -> Result<Location, WorkError> {
+        self.requests.admit_sources(&DatasetKey::default(), std::slice::from_ref(source), &mut secrets).await?;
+        Ok(locate::location_for(lending::Access::Read, source, &secrets, self.requests.transfer())?)
+    }
+
+    fn open(&self, location: Location) -> Result<OpenMount, WorkError> {
+        self.requests.core.open_files(&DatasetKey::default(), &SourceMount { path: RelativePath::root(), location })
+    }
+
+    /// One page of a listing. Its token has a random part, so that no two callers share a listing, and the last path.
+    pub(super) async fn list(
+        &self,
+        mut source: Endpoint,
+        ListRequest { recursive, after: token }: ListRequest,
+        secrets: Secrets,
+    ) -> Result<ListPage, WorkError> {
+        if !recursive && (source.uri.is_folder() || source.uri.scheme() == "sftp") {
+            source.filter.exclude.push("/*/*".to_owned());
+        }
+        let key =
+            |token: &Option<String>| blake3::hash(json!([source, secrets, recursive, token]).to_string().as_bytes());
+        let invalid = || WorkError::Problem(problem(Reason::Invalid, "list.after must be the `next` of a page"));
+        let last_path = |token: &String| RelativePath::parse(token.split_once('/')?.1).ok();
+        let mut after = token.as_ref().map(|token| last_path(token).ok_or_else(invalid)).transpose()?;
+        let entries = match self.listings.remove(&key(&token)) {
+            Some((_, entries)) => entries,
+            None => {
+                let mount = self.open(self.readable(&source, secrets.clone()).await?)?;
+                Arc::new(Entries::of(&mount, recursive, &self.requests.core.blocks).await?)
+            }
+        };
+        let mut page = ListPage::default();
+        let mut bytes = 0;
+        while bytes < PAGE_BYTES {
+            let rows = entries.page(after.clone()).await?;
+            if rows.is_empty() {
+                return Ok(ListPage { skipped: entries.skipped.clone(), ..page });
+            }
+            for row in rows {
+                let item = item(&row, entries.has_modes);
+                bytes += item.to_string().len();
+                page.items.push(item);
+                after = Some(row.path);
+                if bytes >= PAGE_BYTES {
+                    break;
+                }
+            }
+        }
+        page.next = after.map(|path| format!("{:016x}/{path}", rand::random::<u64>()));
+        self.keep(key(&page.next), entries);
+        Ok(page)
+    }
+
+    fn keep(&self, key: blake3::Hash, entries: Arc<Entries>) {
+        self.listings.insert(key, entries);
+        let listings = self.listings.clone();
+        fluvial_runtime::spawn(async move {
+            tokio::time::sleep(LISTING_LIFETIME).await;
+            listings.remove(&key);
+        });
+    }
+
+    pub(super) async fn compare(
+        &self,
+        source: Endpoint,
+        target: Endpoint,
+        secrets: Secrets,
+    ) -> Result<Comparison, WorkError> {
+        let core = &self.requests.core;
+        let source = self.open(self.readable(&source, secrets.clone()).await?)?;
+        let target = self.open(self.readable(&target, secrets).await?)?;
+        let _permit = self.comparisons.acquire().await.map_err(|_| WorkError::Cancelled)?;
+        let (equal, report) = Box::pin(contents::compare(&source, &target, &core.blocks)).await?;
+        blocks::push_report(&core.link, &core.blocks, &report).await?;
+        Ok(Comparison { equal, report, report_path: None })
+    }
+}
+
+/// An entry as the API shows it.
+fn item(Listed { path, entry, .. }: &Listed, has_modes: bool) -> Value {
+    let mode = |mode: u32| has_modes.then(|| format!("{mode:04o}"));
+    let mut item = match entry {
+        Entry::File(file) => {
+            let mtime = jiff::Timestamp::from_nanosecond(file.mtime_ns.into()).ok();
+            json!({ "type": "file", "size": file.size, "mtime": mtime, "mode": mode(file.mode) })
+        }
+        Entry::Directory { mode: bits } => json!({ "type": "directory", "mode": mode(*bits) }),
+        Entry::Symlink { target } => json!({ "type": "symlink", "target": target }),
+    };
+    item["name"] = json!(path.name());
+    item["path"] = json!(path.as_str());
+    item
+}
