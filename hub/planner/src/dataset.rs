@@ -230,7 +230,7 @@ async fn write_statuses(
     Ok(is_all)
 }
 
-fn decide(
+pub(super) fn decide(
     context: &PlannerContext,
     informer: &InformerCache,
     registry: &Registry,

@@ -3,7 +3,8 @@
 //! Every hub keeps an informer cache ([`informer`]); a follower does so only to be ready to take over ([`standby`]).
 //! The leader reconciles what changed: it gathers inputs from the cache and the catalog, decides with `fluvial-model`,
 //! and commits one transaction conditional on the revisions read. After a conflict, the conflicting write's watch event
-//! triggers a new plan. [`check_runtimes`] is the exception: every hub calls it while admitting a write.
+//! triggers a new plan. Every hub also calls [`check_runtimes`] while admitting a write, and runs a [`Preview`] for a
+//! dry run that must store nothing.
 //!
 //! Invariants: all decisions are made by the model; leadership can be lost at any point because all state is in the
 //! store; a stale leader can write only what its preconditions allow; one object cannot stop the others ([`failures`]).
@@ -19,9 +20,11 @@ mod gather;
 mod informer;
 mod openlineage;
 mod operations;
+mod overlay;
 mod parts;
 mod placement;
 mod placement_health;
+mod preview;
 mod protection;
 mod quotas;
 mod registry;
@@ -45,6 +48,7 @@ use tracing::{debug, info, warn};
 pub use self::context::PlannerContext;
 use self::failures::Failures;
 use self::informer::{InformerCache, QueueItem};
+pub use self::preview::Preview;
 pub use self::runtime_check::check_runtimes;
 use self::standby::watching;
 

@@ -51,6 +51,25 @@ impl InformerCache {
         Ok((informer, watch))
     }
 
+    /// A cache with only those keys under `prefixes` that `keeps` accepts. It follows no watch.
+    pub(crate) async fn partial(
+        objects: &Objects,
+        decoders: Vec<Decoder>,
+        prefixes: &[String],
+        keeps: &(dyn Fn(&KeyValue) -> bool + Sync),
+    ) -> Result<Self, ObjectError> {
+        let mut informer = Self { operations: Operations::new(decoders), ..Self::default() };
+        for prefix in prefixes {
+            let visit = |mut page: Vec<KeyValue>| {
+                page.retain(keeps);
+                informer.ingest(objects, &page);
+            };
+            let listed = list(objects, prefix, &[], visit).await;
+            listed.map_err(|source| ObjectError::Store { key: prefix.clone(), source })?;
+        }
+        Ok(informer)
+    }
+
     fn ingest(&mut self, objects: &Objects, page: &[KeyValue]) {
         page.iter().for_each(|kv| self.put(objects, kv));
         // Discard what was enqueued: a new leader enqueues everything anyway.

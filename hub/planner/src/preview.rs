@@ -1,0 +1,196 @@
+//! ③ Runs the planner's controllers on objects that are not stored, on any hub. The caller has agents do the work that
+//! the controllers assign, and hands their reports back.
+//!
+//! Invariant: every write ends in an [`Overlay`]. Other operations are not loaded, so a preview never waits for them.
+
+use std::sync::Arc;
+
+use fluvial_hub_core::clock::SharedClock;
+use fluvial_hub_core::objects::{ObjectError, Objects};
+use fluvial_hub_core::quota;
+use fluvial_model::grants::SEEDED_KEY;
+use fluvial_model::incarnation::DELETED_NAMESPACES;
+use fluvial_model::kinds::{
+    AccessGrant, BackupRepository, Cluster, ClusterState, Dataset, IdentityGrant, Link, Namespace, Quota, Storage,
+};
+use fluvial_model::locations::probed;
+use fluvial_model::place::Place;
+use fluvial_model::protocol::desired::Work;
+use fluvial_model::protocol::report::{Report, StoredReport, report_key};
+use fluvial_model::resource::Resource;
+use fluvial_model::routing::route;
+use fluvial_model::store::{EPOCH_KEY, KeyValue};
+use fluvial_model::tenancy::lending;
+use fluvial_raft::Consistency;
+use futures::future::BoxFuture;
+
+use super::context::PlannerContext;
+use super::failures::Failures;
+use super::informer::{DatasetName, InformerCache};
+use super::overlay::Overlay;
+use super::{dataset, operations};
+
+/// More steps than the controllers take between two reports.
+const MAX_STEPS: usize = 64;
+
+/// The fleet as it would be with some more objects.
+pub struct Preview {
+    context: PlannerContext,
+    overlay: Arc<Overlay>,
+    informer: Box<InformerCache>,
+}
+
+impl Preview {
+    /// Reads what is needed to plan copies of a namespace to the Storages at `targets`.
+    ///
+    /// # Errors
+    /// A store error.
+    pub fn load<'a>(
+        objects: &'a Objects,
+        clock: SharedClock,
+        namespace: &'a str,
+        targets: &'a [Place],
+    ) -> BoxFuture<'a, Result<Self, ObjectError>> {
+        Box::pin(async move {
+            let has_quota = !quota::in_namespace(objects, namespace, Consistency::Linearizable).await?.is_empty();
+            let kinds = [
+                Namespace::INFO,
+                AccessGrant::INFO,
+                IdentityGrant::INFO,
+                BackupRepository::INFO,
+                Storage::INFO,
+                Cluster::INFO,
+                Link::INFO,
+                Quota::INFO,
+            ];
+            let datasets = Dataset::INFO.prefix();
+            let mut prefixes = Vec::from([EPOCH_KEY, SEEDED_KEY, DELETED_NAMESPACES].map(str::to_owned));
+            prefixes.extend(kinds.map(|kind| kind.prefix()));
+            prefixes.extend((!targets.is_empty()).then(|| datasets.clone()));
+            // Of up to a million datasets, only those are decoded that count for the quota, or may lie near a target.
+            let own = Dataset::INFO.namespace_prefix(namespace);
+            let keeps = |kv: &KeyValue| {
+                !kv.key.starts_with(&datasets)
+                    || (has_quota && kv.key.starts_with(&own))
+                    || targets.iter().any(|target| String::from_utf8_lossy(&kv.value).contains(&target.bucket))
+            };
+            let decoders = operations::decoders(operations::KINDS);
+            let informer = Box::new(InformerCache::partial(objects, decoders, &prefixes, &keeps).await?);
+            let overlay = Arc::new(Overlay::new(objects.store.clone()));
+            let context = PlannerContext {
+                objects: Objects { store: overlay.clone(), vault: objects.vault.clone() },
+                clock,
+                liveness: Arc::default(),
+                lineage_server: None,
+                needs_resync: Arc::default(),
+            };
+            Ok(Self { context, overlay, informer })
+        })
+    }
+
+    /// The objects as the preview has left them.
+    #[must_use]
+    pub const fn objects(&self) -> &Objects {
+        &self.context.objects
+    }
+
+    /// Counts the clusters with a session as Ready, which nothing records while the planner is switched off.
+    pub fn set_connected(&mut self, clusters: &[String]) {
+        for name in clusters {
+            if let Some(status) = self.informer.clusters.get_mut(name).and_then(|cluster| cluster.status.as_mut()) {
+                status.state = ClusterState::Ready;
+            }
+        }
+    }
+
+    /// Adds or replaces an object.
+    ///
+    /// # Errors
+    /// If it cannot be encoded.
+    pub fn put<R: Resource>(&self, object: &R) -> Result<(), ObjectError> {
+        self.overlay.set(object.key(), Some(self.objects().encode(object)?));
+        Ok(())
+    }
+
+    /// Adds or replaces a dataset, with the grant that the API would create for new sources.
+    ///
+    /// # Errors
+    /// A store error.
+    pub async fn put_dataset(&self, dataset: &Dataset) -> Result<(), ObjectError> {
+        let meta = &dataset.metadata;
+        let stored = self.objects().get::<Dataset>(&meta.namespace, &meta.name, Consistency::Stale).await?;
+        let sources = route::mount_endpoints(dataset);
+        if stored.is_none_or(|stored| stored.object.spec != dataset.spec)
+            && let Some(grant) = probed::automatic_grant(meta, &sources, self.informer.clusters.values())
+        {
+            self.put(&IdentityGrant::new("", &format!("preview-{}", meta.uid), grant))?;
+        }
+        self.put(&without_maintenance(dataset.clone()))
+    }
+
+    /// Records the final report on work that [`Self::plan_operations`] or [`Self::plan_scan`] has returned.
+    ///
+    /// # Errors
+    /// If it cannot be encoded.
+    pub fn report(&self, cluster: &str, work: &Work, report: Report) -> Result<(), ObjectError> {
+        let key = report_key(cluster, &work.id());
+        let json = StoredReport { generation: 0, sequence: 0, report }.to_json();
+        let json = json.map_err(|source| ObjectError::Encode { key: key.clone(), source })?;
+        self.overlay.set(key, Some(json.into_bytes()));
+        Ok(())
+    }
+
+    /// Applies the writes to the informer cache, and returns whether there were any.
+    fn catch_up(&mut self) -> bool {
+        let events = self.overlay.take_events();
+        events.iter().for_each(|event| self.informer.apply(&self.context.objects, event));
+        !events.is_empty()
+    }
+
+    /// Reconciles the operations until they have ended or wait. Returns their work, by cluster.
+    ///
+    /// # Errors
+    /// A store error.
+    pub fn plan_operations(&mut self) -> BoxFuture<'_, Result<Vec<(String, Work)>, ObjectError>> {
+        Box::pin(async move {
+            let mut failures = Failures::default();
+            for _ in 0..MAX_STEPS {
+                if !self.catch_up() {
+                    break;
+                }
+                self.informer.enqueue_unfinished();
+                operations::reconcile(&self.context, &mut self.informer, &mut failures, operations::KINDS).await?;
+            }
+            self.catch_up();
+            Ok(self.informer.assignments.iter().map(|((cluster, _), at)| (cluster.clone(), at.value.clone())).collect())
+        })
+    }
+
+    /// Updates the status of a dataset. Returns the scan that is due and has no report yet, with its cluster.
+    ///
+    /// # Errors
+    /// If the dataset cannot be encoded.
+    pub fn plan_scan(&mut self, dataset: &mut Dataset) -> Result<Option<(String, Work)>, ObjectError> {
+        self.catch_up();
+        let informer = &*self.informer;
+        let name = DatasetName::new(&dataset.metadata.namespace, &dataset.metadata.name);
+        let next = dataset::decide(&self.context, informer, &informer.registry, &name, dataset);
+        dataset.status = Some(next.status);
+        self.put(&without_maintenance(dataset.clone()))?;
+        let mut scans = next.assignments.iter().filter(|(_, work)| matches!(work.0, Work::Scan(_)));
+        let Some((cluster, work)) = scans.find(|(cluster, work)| !informer.has_report(cluster, &work.0.id())) else {
+            // A later scan has the same id, and must not seem to be answered.
+            for (cluster, id, _) in informer.dataset_work.of(name.as_str()) {
+                self.overlay.set(report_key(cluster, id), None);
+            }
+            return Ok(None);
+        };
+        Ok(Some((cluster.clone(), lending::for_cluster(&informer.loans, cluster, &work.0).into_owned())))
+    }
+}
+
+/// A real pass waits while unneeded files of earlier versions are removed, and then does the same as without that.
+fn without_maintenance(mut dataset: Dataset) -> Dataset {
+    dataset.status.iter_mut().flat_map(|status| &mut status.homes).for_each(|home| home.keeping.maintenance = None);
+    dataset
+}
