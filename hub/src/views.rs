@@ -32,7 +32,7 @@
 //! | `POST /apis/fluvial.io/v1alpha1/storages/NAME/check` | whether an agent can write to the Storage ([`storage`]) |
 //! | `POST /apis/fluvial.io/v1alpha1/storages/NAME/export` | exports the catalog as Parquet ([`export`]) |
 //! | `GET …/namespaces/NS/dataprocesses/NAME/log?follow=` | what a process has written ([`log`]) |
-//! | `GET …/namespaces/NS/{datasets,datamigrates,databackups,datarestores}/NAME/report` | a file report ([`report`]) |
+//! | `GET …/namespaces/NS/{datasets,datamigrates,databackups,datarestores,locations}/NAME/report` | a file report ([`report`]) |
 //!
 //! Invariants: each call needs the permission listed in [`rights`]; a file's bytes belong to the requested version, or
 //! the response is aborted.
@@ -153,5 +153,6 @@ pub(crate) fn routes() -> Vec<(&'static str, MethodRouter<ViewsState>)> {
             "/apis/fluvial.io/v1alpha1/namespaces/{namespace}/datarestores/{name}/report",
             get(boxed(report::of_operation::<DataRestore>)),
         ),
+        ("/apis/fluvial.io/v1alpha1/namespaces/{namespace}/locations/{name}/report", get(boxed(report::of_locations))),
     ]
 }

@@ -316,7 +316,9 @@ impl Peers {
         // at a time, because they may be large and must not be carried out twice.
         let is_read = matches!(
             ask.question,
-            Some(Question::ReadFile(_) | Question::DescribeEndpoint(_) | Question::JoinSplice(_))
+            Some(
+                Question::ReadFile(_) | Question::DescribeEndpoint(_) | Question::JoinSplice(_) | Question::Inspect(_)
+            )
         );
         let (at_once, mut hubs, mut calls) =
             (if is_read { hubs.len() } else { 1 }, hubs.into_iter(), FuturesUnordered::new());

@@ -2,6 +2,8 @@
 
 use axum::extract::{Path, State};
 use axum::response::Response;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use fluvial_model::copies::cutover::RESERVED;
 use fluvial_model::file_report::{self, FileReason, ReportedFile, Summary};
 use fluvial_model::kinds::{DataMigrate, Dataset, Operation};
@@ -33,6 +35,34 @@ pub(super) async fn of_migration(State(state): State<ViewsState>, name: Name) ->
     let status = read::<DataMigrate>(&state, name).await?.status.unwrap_or_default();
     let checked = status.copies.into_iter().map(|copy| (Some(copy.uri), copy.report));
     respond(&state, checked.chain([(None, status.operation.report)]).collect(), status.excluded).await
+}
+
+/// The path at which `PATH/report` serves a report that no stored object names, until its blocks are collected. The
+/// report's root is encrypted for this namespace, so that no other report can be read through the route.
+pub(super) fn path_of(state: &ViewsState, namespace: &str, report: &Summary) -> Result<Option<String>, ApiError> {
+    if report.rows_root.is_empty() {
+        return Ok(None);
+    }
+    let route = locations_route(namespace);
+    let sealed = state.objects.vault.seal(&route, report.rows_root.as_bytes());
+    let sealed = sealed.map_err(|error| ApiError::Internal { message: error.to_string() })?;
+    Ok(Some(format!("{route}/{}", URL_SAFE_NO_PAD.encode(sealed))))
+}
+
+fn locations_route(namespace: &str) -> String {
+    format!("/apis/fluvial.io/v1alpha1/namespaces/{namespace}/locations")
+}
+
+/// Serves the report at a path from [`path_of`].
+pub(super) async fn of_locations(
+    State(state): State<ViewsState>,
+    Path((namespace, token)): Name,
+) -> Result<Response, ApiError> {
+    let route = locations_route(&namespace);
+    let root = URL_SAFE_NO_PAD.decode(&token).ok().and_then(|sealed| state.objects.vault.open(&route, &sealed).ok());
+    let root = root.ok_or_else(|| ApiError::NoSuchPath { path: format!("{route}/{token}/report") })?;
+    let report = Summary { rows_root: String::from_utf8_lossy(&root).into_owned(), ..Summary::default() };
+    respond(&state, vec![(None, Some(report))], None).await
 }
 
 async fn read<R: Resource>(state: &ViewsState, Path((namespace, name)): Name) -> Result<R, ApiError> {

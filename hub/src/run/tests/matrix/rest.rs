@@ -98,6 +98,13 @@ const LINES: &[Line] = &[
     ("PUT", "{dataset}/rollback?version=1", "{dataset}/rollback", Open::Authorized, 404),
     ("DELETE", "{dataset}/rollback", "{dataset}/rollback", Open::Authorized, 404),
     ("GET", "{dataset}/tree", "{dataset}/tree", Open::Authorized, 404),
+    (
+        "GET",
+        "{fleet}/namespaces/default/locations/none/report",
+        "{fleet}/namespaces/{namespace}/locations/{name}/report",
+        Open::Authorized,
+        404,
+    ),
     ("GET", "{dataset}/report", "{dataset}/report", Open::Authorized, 404),
     (
         "GET",

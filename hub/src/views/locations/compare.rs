@@ -1,0 +1,44 @@
+//! Compares the contents of two locations. Both are only read, so both are opened as sources.
+
+use fluvial_model::claim::DIRECTORY;
+use fluvial_model::locations::access::End;
+use fluvial_model::locations::{LocationAnswer, LocationRequest};
+use fluvial_model::meta::ObjectMeta;
+use fluvial_model::protocol::desired::Endpoint;
+use fluvial_model::protocol::inspection::{Comparison, Inspection};
+
+use super::inspect::inspect;
+use super::probe::as_source;
+use crate::status::ApiError;
+use crate::views::report;
+use crate::views::state::ViewsState;
+
+pub(super) async fn run(
+    state: &ViewsState,
+    cluster: &str,
+    asker: &ObjectMeta,
+    [source, target]: [&End; 2],
+    request: &LocationRequest,
+    answer: &mut LocationAnswer,
+) -> Result<(), ApiError> {
+    let mut source = Box::pin(as_source(state, cluster, asker, source)).await?;
+    let mut target = Box::pin(as_source(state, cluster, asker, target)).await?;
+    for filter in [&mut source.endpoint.filter, &mut target.endpoint.filter] {
+        filter.include.clone_from(&request.include);
+        filter.exclude.clone_from(&request.exclude);
+        filter.exclude.push(format!("/{DIRECTORY}/"));
+    }
+    source.endpoint.filter.follow_links = request.follow_links;
+    // The ends have different values for the same keys.
+    let mut secrets = source.secrets;
+    for reference in target.endpoint.secrets.values_mut() {
+        let value = target.secrets.remove(&Endpoint::secret_id(reference));
+        "target".clone_into(&mut reference.name);
+        secrets.extend(value.map(|value| (Endpoint::secret_id(reference), value)));
+    }
+    let inspection = Inspection::Compare { source: source.endpoint, target: target.endpoint };
+    let found: Comparison = inspect(state, cluster, inspection, secrets).await?;
+    let report_path = report::path_of(state, &asker.namespace, &found.report)?;
+    answer.comparison = Some(Comparison { report_path, ..found });
+    Ok(())
+}

@@ -1,0 +1,51 @@
+//! Keeps a request open while agents list or read for minutes. No hub holds any state for it beyond the connection, and
+//! the work stops when the client goes away.
+
+use std::time::Duration;
+
+use axum::body::{Body, Bytes};
+use axum::http::header::CONTENT_TYPE;
+use axum::response::{IntoResponse as _, Response};
+use futures::future::BoxFuture;
+use tokio::time::timeout;
+
+/// Longer than a probe may take, and shorter than clients and proxies wait for a response.
+const FIRST_BYTE: Duration = Duration::from_secs(20);
+const INTERVAL: Duration = Duration::from_secs(5);
+
+/// The response of `work`. If that takes long, the status is 200 whatever the outcome, and newlines precede the JSON. A
+/// failure is then recognised by its `kind`, which is `Status`.
+pub(super) async fn respond(mut work: BoxFuture<'static, Response>) -> Response {
+    if let Ok(response) = timeout(FIRST_BYTE, &mut work).await {
+        return response;
+    }
+    let chunks = futures::stream::unfold(Some(work), |work| async move {
+        let mut work = work?;
+        Some(match timeout(INTERVAL, &mut work).await {
+            Ok(response) => (axum::body::to_bytes(response.into_body(), usize::MAX).await, None),
+            Err(_) => (Ok(Bytes::from_static(b"\n")), Some(work)),
+        })
+    });
+    ([(CONTENT_TYPE, "application/json")], Body::from_stream(chunks)).into_response()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::status::ApiError;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_late_failure_follows_newlines_and_an_early_one_keeps_its_status() {
+        for (seconds, status) in [(1, 400), (600, 200)] {
+            let response = respond(Box::pin(async move {
+                tokio::time::sleep(Duration::from_secs(seconds)).await;
+                ApiError::BadRequest("no".to_owned()).into_response()
+            }))
+            .await;
+            assert_eq!(response.status(), status);
+            let body = axum::body::to_bytes(response.into_body(), usize::MAX).await.unwrap();
+            assert_eq!(body.starts_with(b"\n\n"), status == 200);
+            assert_eq!(serde_json::from_slice::<serde_json::Value>(&body).unwrap()["kind"], "Status");
+        }
+    }
+}
