@@ -1,11 +1,13 @@
-//! Responses that are printed as they arrive.
+//! Responses that are read or printed as they arrive.
 
 use anyhow::{Context as _, Result, bail};
+use http::Method;
 use http_body_util::BodyExt as _;
+use kube::Client;
 use kube::client::Body;
 use serde_json::Value;
 
-use crate::client::{self, Failure};
+use crate::client::{self, Call, Failure, JSON};
 use crate::output;
 
 /// Reads the next chunk of a response body; `None` at its end.
@@ -18,6 +20,25 @@ pub(crate) async fn chunk(body: &mut Body, url: &str) -> Result<Option<Vec<u8>>,
             return Ok(Some(data.into()));
         }
     }
+}
+
+/// Makes a POST whose answer may take long. The hub then sends the status 200 early, and newlines until it has the
+/// answer or a failure.
+pub(crate) async fn post_and_wait(client: &Client, path: &str, request: &Value) -> Result<Value, Failure> {
+    let content = Some((JSON, request.to_string().into_bytes()));
+    let response = client::open(client, Call { method: Method::POST, path, content, accept: JSON }).await?;
+    client::print_warnings(response.headers());
+    let mut body = response.into_body();
+    let mut text = Vec::new();
+    while let Some(data) = chunk(&mut body, path).await? {
+        text.extend(data);
+    }
+    let unreadable = |error: serde_json::Error| Failure::Answer { path: path.to_owned(), source: error.into() };
+    let answer: Value = serde_json::from_slice(&text).map_err(unreadable)?;
+    if answer["kind"] == "Status" {
+        return Err(Failure::Refused(serde_json::from_value(answer).map_err(unreadable)?));
+    }
+    Ok(answer)
 }
 
 /// Reads a response of JSON lines, and prints the text that `show` returns for each. If the hub cannot finish the

@@ -13,6 +13,7 @@ use fluvial_kinds::kinds::{
     CommonSpec, DataEnd, DataMigrate, DataMigrateSpec, DataMigrateStatus, DatasetRef, MigrateMode, MigrateVerify,
     OperationStatus, StorageRef,
 };
+use fluvial_kinds::locations::LocationAnswer;
 use fluvial_kinds::resource::Resource as _;
 use http::Method;
 use kube::Client;
@@ -262,7 +263,7 @@ pub(super) async fn report(client: &Client, created: &Created, start: &operation
         let shown = async {
             let within = start.timeout.unwrap_or(DRY_RUN_TIMEOUT);
             let planned = follow(client, namespace, name, within, &mut Progress::silent()).await?;
-            plan::show(client, path, request, &planned, start.output).await
+            plan::show(client, plan::Origin::Stored(namespace), name, request, &planned, start.output).await
         };
         let shown = Box::pin(shown).await;
         let _ = client::write(client, Method::DELETE, path, None).await;
@@ -279,6 +280,15 @@ pub(super) async fn report(client: &Client, created: &Created, start: &operation
         output::write(plan::tables(&ended.status.unwrap_or_default()).as_bytes())?;
     }
     outcome
+}
+
+/// Shows the plan of a dry run between locations.
+pub(super) async fn show_preview(client: &Client, answer: &LocationAnswer, start: &operation::StartArgs) -> Result<()> {
+    let Some(sync) = &answer.sync else { anyhow::bail!("the hub's response has no plan") };
+    let mut planned = Box::new(objects::decode::<DataMigrate>(sync)?);
+    let status = planned.status.take().unwrap_or_default();
+    Box::pin(plan::show(client, plan::Origin::Answer(answer), &planned.metadata.name, &planned, &status, start.output))
+        .await
 }
 
 /// Waits until a migration reaches a final phase.

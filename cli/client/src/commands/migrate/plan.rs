@@ -7,6 +7,7 @@ use fluvial_kinds::kinds::datamigrate::{
     ArchivedObjects, IdleMonth, Leg, LegKind, MigratePlan, RelocatedTable, Requests,
 };
 use fluvial_kinds::kinds::{DataMigrate, DataMigrateStatus, OperationPhase, Site};
+use fluvial_kinds::locations::LocationAnswer;
 use fluvial_kinds::resource::Resource as _;
 use kube::Client;
 use serde_json::json;
@@ -15,9 +16,37 @@ use crate::commands::{operation, report};
 use crate::objects;
 use crate::{client, output};
 
+/// Where the parts of a dry run and the reports of its files are.
+#[derive(Clone, Copy)]
+pub(super) enum Origin<'a> {
+    /// The dry run is a DataMigrate in this namespace.
+    Stored(&'a str),
+    /// The dry run has stored nothing.
+    Answer(&'a LocationAnswer),
+}
+
+impl Origin<'_> {
+    /// The API path below which an operation has its report.
+    fn path(self, name: &str) -> Result<String> {
+        match self {
+            Self::Stored(namespace) => operation::path(&DataMigrate::INFO, namespace, name),
+            Self::Answer(answer) => answer.reports.get(name).cloned().context("the hub's response has no report"),
+        }
+    }
+
+    async fn part(self, client: &Client, name: &str) -> Result<DataMigrate> {
+        let Self::Answer(answer) = self else {
+            return objects::decode(&client::get(client, &self.path(name)?, client::JSON).await?);
+        };
+        let part = answer.parts.iter().find(|part| part["metadata"]["name"] == name);
+        objects::decode(part.context("the hub's response lacks a target")?)
+    }
+}
+
 pub(super) async fn show(
     client: &Client,
-    path: &str,
+    origin: Origin<'_>,
+    name: &str,
     request: &DataMigrate,
     status: &DataMigrateStatus,
     form: output::Form,
@@ -55,15 +84,14 @@ pub(super) async fn show(
         return output::value(&shown, form);
     }
     if !request.fans_out() {
-        return show_one(client, path, request, status).await;
+        return show_one(client, origin, name, request, status).await;
     }
     for target in &status.targets {
         let after = target.after.as_ref().map(|after| format!(", after {after}")).unwrap_or_default();
         output::print(&line("Target", &format!("{}{after}", target.storage)))?;
         if let Some(name) = &target.operation {
-            let path = operation::path(&DataMigrate::INFO, &request.metadata.namespace, name)?;
-            let part = objects::decode::<DataMigrate>(&client::get(client, &path, client::JSON).await?)?;
-            show_one(client, &path, request, &part.status.unwrap_or_default()).await?;
+            let part = origin.part(client, name).await?;
+            show_one(client, origin, name, request, &part.status.unwrap_or_default()).await?;
         } else if let Some(plan) = &target.plan {
             output::print(&(route(plan, target.changes) + &details(plan)))?;
         }
@@ -72,14 +100,20 @@ pub(super) async fn show(
     output::print(&format!("All targets:\n{}{}", totals(plan), line("Result", &status.operation.message)))
 }
 
-async fn show_one(client: &Client, path: &str, request: &DataMigrate, status: &DataMigrateStatus) -> Result<()> {
+async fn show_one(
+    client: &Client,
+    origin: Origin<'_>,
+    name: &str,
+    request: &DataMigrate,
+    status: &DataMigrateStatus,
+) -> Result<()> {
     let plan = status.plan.as_ref().context("the hub's response has no plan")?;
     // A first migration adds every file, so the added files are not listed one by one.
     let is_first =
         request.spec.mode.makes_new_copy() && status.changes.is_none_or(|changes| changes.previous_files == 0);
     let mut text = route(plan, status.changes);
     if let Some(files) = &status.operation.report {
-        report::print_lines(client, path, |reason| !(is_first && reason == "Added")).await?;
+        report::print_lines(client, &origin.path(name)?, |reason| !(is_first && reason == "Added")).await?;
         if files.failed + files.left_out > 0 {
             text += &line("Skipped", &format!("{} left out, {} cannot be copied", files.left_out, files.failed));
         }
