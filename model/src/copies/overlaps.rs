@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use fluvial_kinds::locations::is_registered;
 use jiff::Timestamp;
 
 use crate::claim::Fleet;
@@ -44,6 +45,9 @@ pub struct Occupant {
     pub cluster: String,
     /// The folder's location in its file system, if an agent has reported it.
     pub found_at: Option<Place>,
+    /// The place is known only because a command has synced from or to it, and it keeps no versions. Another such command
+    /// in its namespace may write there.
+    pub gives_way: bool,
 }
 
 /// What a decision about one dataset needs to know about the rest of the fleet.
@@ -62,13 +66,16 @@ pub struct Registry {
 #[must_use]
 pub fn sources(dataset: &Dataset) -> Vec<Occupant> {
     let (meta, status) = (&dataset.metadata, dataset.status.as_ref());
-    let is_shared = annotations::source_clusters(meta).next().is_some();
+    let named: Vec<&str> = annotations::source_clusters(meta).collect();
+    // A folder that a command has registered is on the machine of that command.
+    let only_cluster = if let ([only], true) = (&named[..], is_registered(meta)) { Some(*only) } else { None };
     let occupant = |endpoint: Endpoint| {
         let uri = endpoint.uri.to_string();
         let folder = status.iter().flat_map(|status| &status.source_folders).find(|folder| folder.uri == uri);
         let (cluster, folder) = match dataset.cutover() {
             Some(_) => (status.and_then(|status| status.source_cluster.as_deref()), None),
-            None if is_shared || folder.is_some_and(|folder| folder.is_network) => (None, folder),
+            None if folder.is_some_and(|folder| folder.is_network) => (None, folder),
+            None if !named.is_empty() => (only_cluster, folder),
             None => (folder.map(|folder| &*folder.cluster).or(registration::cluster_of(dataset)), folder),
         };
         Occupant {
@@ -78,10 +85,15 @@ pub fn sources(dataset: &Dataset) -> Vec<Occupant> {
             copy: String::new(),
             cluster: cluster.unwrap_or_default().to_owned(),
             found_at: folder.and_then(|folder| folder.place.clone()),
+            gives_way: gives_way(dataset),
             endpoint,
         }
     };
     mount_endpoints(dataset).into_iter().filter(|source| !source.uri.is_read_only()).map(occupant).collect()
+}
+
+fn gives_way(dataset: &Dataset) -> bool {
+    is_registered(&dataset.metadata) && dataset.cutover().is_none()
 }
 
 /// A dataset's sources and copies.
@@ -96,6 +108,7 @@ pub fn of_dataset(dataset: &Dataset, storages: &BTreeMap<String, Storage>) -> Ve
             endpoint: home_endpoint(home, storages.get(&home.storage)?)?,
             cluster: home.cluster.clone(),
             found_at: None,
+            gives_way: gives_way(dataset) && home.mirror && home.kept.is_empty() && home.rule.is_empty(),
         })
     };
     let homes = dataset.status.iter().flat_map(|status| &status.homes);
@@ -256,7 +269,7 @@ mod tests {
 
     fn occupant(role: Role, namespace: &str, text: &str, cluster: &str) -> Occupant {
         let (namespace, name, copy, cluster) = (namespace.into(), "other".into(), String::new(), cluster.into());
-        Occupant { role, namespace, name, copy, endpoint: endpoint(text), cluster, found_at: None }
+        Occupant { role, namespace, name, copy, endpoint: endpoint(text), cluster, found_at: None, gives_way: false }
     }
 
     fn judge(text: &str, occupant: &Occupant) -> Result<Preconditions, String> {

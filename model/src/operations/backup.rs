@@ -62,6 +62,7 @@ pub fn occupant(repository: &BackupRepository) -> Option<Occupant> {
         endpoint,
         cluster: repository.spec.cluster.clone(),
         found_at: None,
+        gives_way: false,
     })
 }
 

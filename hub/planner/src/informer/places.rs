@@ -105,6 +105,7 @@ impl Places {
                 endpoint: Endpoint::new(uri),
                 cluster: cluster.clone(),
                 found_at,
+                gives_way: false,
             })
         })
     }

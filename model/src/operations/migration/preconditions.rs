@@ -1,12 +1,15 @@
 //! ③ The checks before a pass may write to its target: the target must not overlap other places, and the dataset must
 //! hold the claim of the copy there.
 
+use fluvial_kinds::locations::is_registered;
+
 use super::context::{Next, State};
 use super::follow;
 use crate::claim::{Claim, DIRECTORY};
 use crate::copies::claims::{self, Hold};
 use crate::copies::cutover::CATALOG_DIRECTORY;
 use crate::copies::overlaps::{self, Occupant, Target};
+use crate::kinds::copyrule::FOR_RULE;
 use crate::kinds::{Dataset, Home, MigrateMode, OperationPhase, Storage};
 use crate::protocol::desired::{Endpoint, MigrateWork, Task};
 use crate::protocol::preconditions::Preconditions;
@@ -30,6 +33,7 @@ fn preconditions(
     };
     let advice = match spec.mode {
         _ if spec.to.external_storage.is_some() => "choose another location",
+        MigrateMode::Sync if names_location(state) => "choose another target",
         MigrateMode::Sync | MigrateMode::Cutover if state.storage().is_some_and(is_in_source) => {
             "choose another Storage, or exclude this one from the source"
         }
@@ -50,8 +54,21 @@ fn preconditions(
     let target = Target { endpoint, cluster, dataset: (&meta.namespace, &meta.name), advice };
     let came_first = home.is_some_and(overlaps::is_established_mirror);
     let others = others.filter(|it| !(came_first && it.is_source_on(target, inputs.clusters)));
-    let occupants = own.iter().filter(|it: &&Occupant| Some(&it.copy) != itself.as_ref()).chain(others);
-    overlaps::preconditions(target, occupants, inputs.clusters)
+    let may_share = came_first || names_location(state);
+    let gives_way = |other: &Occupant| may_share && other.gives_way && other.namespace == meta.namespace;
+    // The dataset's own source never gives way, and neither does what may be the target under another address.
+    let is_nested_copy = |own: &Occupant| own.role == overlaps::Role::Copy && own.endpoint.uri != endpoint.uri;
+    let own = own.iter().filter(|own| Some(&own.copy) != itself.as_ref() && !(is_nested_copy(own) && gives_way(own)));
+    overlaps::preconditions(target, own.chain(others.filter(|other| !gives_way(other))), inputs.clusters)
+}
+
+/// Whether a user has spelt out the target of a sync, or of its rule, as a folder or a URI.
+fn names_location(state: &State<'_>) -> bool {
+    let operation = state.inputs.operation;
+    let is_rules_location = operation.metadata.annotations.contains_key(FOR_RULE)
+        && operation.storage_fields().all(|(storage, _)| !storage.path.is_empty())
+        && state.storage().is_some_and(|storage| is_registered(&storage.metadata));
+    operation.spec.mode == MigrateMode::Sync && (is_registered(&operation.metadata) || is_rules_location)
 }
 
 /// The Storage of the copy that a verification is currently checking, or else the Storage that the operation names.
