@@ -1,5 +1,35 @@
-//! ① What the folders and URIs of a command mean.
+//! ① What the folders and URIs of a command mean: which datasets and Storages it uses, registers or changes.
+//!
+//! [`access`] gives each location the command's options and identity, and an agent tries them ([`probed`]). [`plan`]
+//! then compares the command with what is [`stored`]. A registered dataset stands for a source with its filter, options
+//! and keys ([`source`]), and a registered Storage for a directory with its options and keys ([`target`]). If the
+//! command differs, the object is changed when no [`other_work`] depends on it. Otherwise another object is registered,
+//! and the record of the command's copy is handed over to it, so that no file is transferred again. [`conflicts`] has
+//! the cases in which neither is possible.
+//!
+//! Invariants: an object that a user has created is never changed; no option is stored that an agent has not just
+//! used; the plan does not depend on whether the command is a dry run.
 
+pub mod access;
+mod conflicts;
+mod context;
+mod notes;
+mod other_work;
+mod paths;
+mod planning;
 pub mod probed;
+mod source;
+mod stored;
+mod target;
 
-pub use fluvial_kinds::locations::{LocationAnswer, LocationRequest, REGISTERED, SecretValues, is_registered};
+pub use fluvial_kinds::locations::*;
+
+pub use self::context::{Argument, Handover, Inputs, Known, Location, Plan, PlannedSecret, Refusal, Resolved};
+pub use self::notes::require_usable;
+pub use self::paths::first_name;
+pub use self::planning::{complete_end, hand_over, needs_probe, operation, plan, running_twin, storage_references};
+pub use self::source::new_dataset;
+pub use self::target::new_storage;
+
+#[cfg(test)]
+mod tests;

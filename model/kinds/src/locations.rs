@@ -20,6 +20,9 @@ pub const REGISTERED: &str = "fluvial.io/registered";
 /// that another source or fleet has made there.
 pub const CONTINUES: &str = "fluvial.io/continues";
 
+/// The label that names the owner of a Secret with options: `dataset.NAME` or `storage.NAME`.
+pub const OPTIONS_OF: &str = "fluvial.io/options-of";
+
 /// Whether the hub has created an object for a location, so that later requests for that location may change it.
 #[must_use]
 pub fn is_registered(meta: &ObjectMeta) -> bool {

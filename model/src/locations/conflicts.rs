@@ -1,0 +1,184 @@
+//! What stands in the way of writing to a target: the copy of another source, or work that uses the same places.
+
+use fluvial_kinds::locations::is_registered;
+
+use super::context::{Argument, Inputs, Location, Refusal, is_changeable};
+use super::other_work::{self, OtherWork};
+use super::paths::{are_nested, argument};
+use super::source;
+use super::stored::{Stored, mirror_at, mirrors_beside, source_at};
+use crate::copies::overlaps::{self, Target};
+use crate::kinds::{DataMigrate, Dataset, Home, Storage};
+use crate::routing::route;
+
+fn others<'a>(inputs: &Inputs<'a>, dataset: &Dataset) -> Vec<&'a Dataset> {
+    inputs.known.datasets.values().filter(|other| other.metadata.name != dataset.metadata.name).collect()
+}
+
+fn source_location<'a>(inputs: &Inputs<'a>) -> Option<&'a Location> {
+    inputs.sources.first().and_then(Argument::location)
+}
+
+/// The copy at a target that the command goes on with, and the dataset that has it now.
+pub(super) fn copy_to_continue<'a>(
+    inputs: &Inputs<'a>,
+    dataset: &Dataset,
+    target: &Location,
+) -> Result<Option<(&'a Dataset, &'a Home)>, Refusal> {
+    let with_copy = |owner: &'a Dataset| Some((owner, mirror_at(inputs, owner, target)?));
+    if let Some(own) = inputs.known.datasets.get(&dataset.metadata.name).and_then(with_copy) {
+        return Ok(Some(own));
+    }
+    let differences = |owner: &'a Dataset| {
+        let location = source_location(inputs)?;
+        let difference = source::difference(inputs, owner, &source_at(inputs, owner, location)?, location);
+        Some(if difference.behaviour.is_empty() { difference.access } else { difference.behaviour }.join(", "))
+    };
+    let found = others(inputs, dataset).into_iter().filter_map(with_copy);
+    let Some((owner, home)) = found.max_by_key(|(owner, home)| (differences(owner).is_some(), home.verified_time))
+    else {
+        return Ok(None);
+    };
+    let uri = &target.end.uri;
+    let name = &owner.metadata.name;
+    let differences = differences(owner);
+    let what = match &differences {
+        Some(differences) => format!("dataset {name}, which has other settings than this command ({differences})"),
+        None if inputs.only_adds() && !inputs.takes_over() => return Ok(None),
+        None => {
+            Stored::source(inputs, owner).map_or_else(|| format!("dataset {name}"), |source| source.uri.to_string())
+        }
+    };
+    let instead = match &differences {
+        Some(_) => {
+            format!("to sync with those, run {}", inputs.command(&format!("sync {name} --to {}", argument(uri))))
+        }
+        None => {
+            let moved = source_location(inputs).map(|source| {
+                let command =
+                    inputs.command(&format!("dataset set-source {name} --source {}", argument(&source.end.uri)));
+                format!(", or if the source of dataset {name} has moved, run {command}")
+            });
+            format!("choose another target{}", moved.unwrap_or_default())
+        }
+    };
+    if !is_changeable(owner) {
+        return Err(format!("{uri} overlaps the copy of {what}; {instead}").into());
+    }
+    if let Some(work) = other_work::on_copy(inputs, owner, home) {
+        return Err(work.refuse(inputs, &format!("keeps {uri} a copy of {what}"), &instead));
+    }
+    let take_over = if inputs.sync.is_some() { "add --take-over" } else { "first sync to it with --take-over" };
+    let is_empty =
+        (home.files == 0 && !home.root.is_empty()) || home.outage.as_ref().is_some_and(|outage| outage.is_missing());
+    if inputs.takes_over() {
+        Ok(Some((owner, home)))
+    } else if !home.kept.is_empty() && (source_location(inputs).is_none() || !source::is_exclusive(inputs, owner)) {
+        Err(format!("{uri} keeps tagged versions of {what}; to give them up there, {take_over}").into())
+    } else if home.kept.is_empty() && (differences.is_some() || is_empty) {
+        Ok(Some((owner, home)))
+    } else {
+        let can_share = inputs.sync.is_some() && home.kept.is_empty();
+        let or_add = if can_share { "; to put this source's files beside them, add --no-delete" } else { "" };
+        Err(format!("{uri} is the copy of {what}; to replace that source and remove its files, {take_over}{or_add}")
+            .into())
+    }
+}
+
+/// The work of a dataset that writes at, above or below a location.
+fn writer_near<'a>(inputs: &Inputs<'a>, dataset: &'a Dataset, location: &Location) -> Option<OtherWork<'a>> {
+    let mut copies =
+        mirrors_beside(inputs, dataset, location).into_iter().filter(|(_, uri)| are_nested(uri, &location.end.uri));
+    copies.find_map(|(home, _)| other_work::on_copy(inputs, dataset, home)).or_else(|| {
+        // A sync records its copy only when its first pass begins.
+        let will_write = |operation: &&DataMigrate| {
+            other_work::targets_of(inputs, operation).into_iter().any(|(storage, uri)| {
+                uri.is_some_and(|uri| are_nested(&uri, &location.end.uri))
+                    && Stored::storage(inputs, storage).is_some_and(|stored| stored.is_on_server_of(inputs, location))
+            })
+        };
+        other_work::operations_of(inputs, dataset).into_iter().find(will_write).map(OtherWork::Operation)
+    })
+}
+
+/// Refuses to write to a target while other work writes there, or copies from there into the command's source. In the
+/// second case each would take the other's unfinished copy for its source, and remove files.
+pub(super) fn check_other_work(
+    inputs: &Inputs<'_>,
+    dataset: &Dataset,
+    target: &Location,
+    is_new: bool,
+) -> Result<(), Refusal> {
+    let uri = &target.end.uri;
+    for other in others(inputs, dataset) {
+        let reads_target = Stored::source(inputs, other)
+            .is_some_and(|source| are_nested(&source.uri, uri) && source.is_on_server_of(inputs, target));
+        if reads_target
+            && let Some(source) = source_location(inputs)
+            && let Some(work) = writer_near(inputs, other, source)
+        {
+            let beside = format!("sync {} --to {}-restored", argument(&source.end.uri), argument(uri));
+            let instead = format!("fetch the files with {}, and then move them into place", inputs.command(&beside));
+            return Err(work.refuse(inputs, &format!("copies {uri} the other way, to {}", source.end.uri), &instead));
+        }
+        let Some(work) = writer_near(inputs, other, target) else { continue };
+        let both_add =
+            inputs.only_adds() && matches!(work, OtherWork::Operation(operation) if operation.spec.no_delete);
+        if !work.is_standing() || (is_new && !both_add) {
+            let does = format!("writes a copy of dataset {} that overlaps {uri}", other.metadata.name);
+            return Err(work.refuse(inputs, &does, "choose another target"));
+        }
+    }
+    // The same pair is just beginning, in a Storage that this command might not choose.
+    let beginning = inputs.known.datasets.get(&dataset.metadata.name).filter(|_| is_new).and_then(|known| {
+        let writes_there = |operation: &&DataMigrate| {
+            other_work::targets_of(inputs, operation).into_iter().any(|(storage, copy)| {
+                copy.as_ref() == Some(uri)
+                    && Stored::storage(inputs, storage).is_some_and(|stored| {
+                        is_registered(&storage.metadata)
+                            && stored.is_on_server_of(inputs, target)
+                            && !stored.serves(inputs, target, inputs.may_register_storages)
+                            && !stored.difference(&target.end).is_empty()
+                    })
+            })
+        };
+        other_work::operations_of(inputs, known).into_iter().find(writes_there)
+    });
+    beginning.map_or(Ok(()), |operation| {
+        Err(OtherWork::Operation(operation).refuse(inputs, &format!("writes to {uri} with other settings"), ""))
+    })
+}
+
+/// Refuses a new copy that overlaps its own source, or a place that does not give way. Each pass checks this again,
+/// for all namespaces; here it keeps a mistake from registering anything.
+pub(super) fn check_overlaps(
+    inputs: &Inputs<'_>,
+    dataset: &Dataset,
+    storage: &Storage,
+    target: &Location,
+) -> Result<(), Refusal> {
+    let meta = &dataset.metadata;
+    let known = inputs.known;
+    let endpoint = &route::storage_endpoint(storage, target.end.uri.clone());
+    let place =
+        |advice| Target { endpoint, cluster: &storage.spec.cluster, dataset: (&meta.namespace, &meta.name), advice };
+    let advice = "choose another target, or leave this one out of the source with --exclude";
+    overlaps::preconditions(place(advice), &overlaps::sources(dataset), &known.clusters)?;
+    let occupants = others(inputs, dataset).into_iter().flat_map(|other| overlaps::of_dataset(other, &known.storages));
+    let occupants: Vec<_> = occupants.filter(|occupant| !occupant.gives_way).collect();
+    overlaps::preconditions(place("choose another target"), &occupants, &known.clusters)?;
+    Ok(())
+}
+
+/// Whether this fleet has synced each target into the command's source, so that the command is the way back.
+pub(super) fn is_reversed(inputs: &Inputs<'_>) -> bool {
+    let was_fetched = |source: &Location, target: &Location| {
+        inputs.known.datasets.values().any(|other| {
+            source_at(inputs, other, target).is_some()
+                && mirror_at(inputs, other, source).is_some_and(overlaps::is_established_mirror)
+        })
+    };
+    source_location(inputs).is_some_and(|source| {
+        inputs.targets.iter().all(|target| target.location().is_some_and(|target| was_fetched(source, target)))
+    })
+}

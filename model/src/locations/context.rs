@@ -1,0 +1,162 @@
+//! The inputs and the result of planning a command on locations.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use fluvial_kinds::locations::{LocationRequest, SecretValues, is_registered};
+
+use super::access::End;
+use super::probed::Probed;
+use crate::kinds::{Cluster, CopyRule, DataMigrate, DataMigrateSpec, Dataset, Storage};
+use crate::meta::ObjectMeta;
+
+/// A folder or URI of the command, with what an agent has found there.
+#[derive(Debug, Clone)]
+pub struct Location {
+    pub end: End,
+    /// The cluster whose agent opens it.
+    pub cluster: String,
+    pub probed: Probed,
+}
+
+/// A source or a target.
+#[derive(Debug, Clone)]
+pub enum Argument {
+    /// The name of a dataset or a Storage.
+    Name(String),
+    Location(Box<Location>),
+}
+
+impl Argument {
+    #[must_use]
+    pub fn location(&self) -> Option<&Location> {
+        match self {
+            Self::Name(_) => None,
+            Self::Location(location) => Some(location),
+        }
+    }
+}
+
+/// What the hub has stored, as far as it concerns the command.
+#[derive(Debug, Clone, Default)]
+pub struct Known {
+    pub clusters: BTreeMap<String, Cluster>,
+    /// The Storages that the caller may use.
+    pub storages: BTreeMap<String, Storage>,
+    /// The namespace's datasets that the command names, that lie near its locations, or whose names it might choose.
+    pub datasets: BTreeMap<String, Dataset>,
+    /// The number of copies in each Storage, of all namespaces.
+    pub copies: BTreeMap<String, u64>,
+    /// The unfinished DataMigrates of all namespaces.
+    pub operations: Vec<DataMigrate>,
+    pub rules: Vec<CopyRule>,
+    /// The datasets that are placed or mounted.
+    pub in_use: BTreeSet<String>,
+    /// The secret options of datasets and Storages by the object's uid, if the caller may read them.
+    pub secrets: BTreeMap<String, SecretValues>,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub struct Inputs<'a> {
+    pub request: &'a LocationRequest,
+    pub sources: &'a [Argument],
+    pub targets: &'a [Argument],
+    /// The options of the sync or verification, if the command is one.
+    pub sync: Option<&'a DataMigrateSpec>,
+    /// The namespace and the annotations of the caller's objects.
+    pub caller: &'a ObjectMeta,
+    /// Whether `fluvial up` runs the fleet on the caller's machine, and the caller is its administrator.
+    pub is_own_fleet: bool,
+    pub may_register_storages: bool,
+    pub known: &'a Known,
+}
+
+impl<'a> Inputs<'a> {
+    pub(super) fn target_locations(&self) -> impl Iterator<Item = &'a Location> + use<'a> {
+        self.targets.iter().filter_map(Argument::location)
+    }
+
+    /// Whether the command has one dataset. Each target is then the exact place of its copy, and otherwise a Storage.
+    pub(super) fn is_single(&self) -> bool {
+        let selects = self.request.rule.as_ref().is_some_and(|rule| rule["spec"]["datasets"]["selector"].is_object());
+        self.sources.len() == 1 && !selects
+    }
+
+    pub(super) fn takes_over(&self) -> bool {
+        self.sync.is_some_and(|spec| spec.take_over)
+    }
+
+    /// Whether the command only adds files to its targets, which other sources may then share.
+    pub(super) fn only_adds(&self) -> bool {
+        let is_file = self.sources.first().and_then(Argument::location).is_some_and(|source| source.probed.is_file);
+        is_file || self.sync.is_some_and(|spec| spec.no_delete)
+    }
+
+    /// A `fluvial` command in the caller's namespace, for advice.
+    pub(super) fn command(&self, arguments: &str) -> String {
+        match self.caller.namespace.as_str() {
+            "default" => format!("`fluvial {arguments}`"),
+            namespace => format!("`fluvial {arguments} -n {namespace}`"),
+        }
+    }
+}
+
+/// Whether a dataset is still no more than the record of a location, so that commands may change it.
+pub(super) fn is_changeable(dataset: &Dataset) -> bool {
+    is_registered(&dataset.metadata)
+        && dataset.metadata.deletion_timestamp.is_none()
+        && dataset.spec.mounts.len() == 1
+        && dataset.status.as_ref().is_none_or(|status| status.cutover.is_none() && status.rollback.is_none())
+}
+
+/// The Secret with the secret options of a dataset or a Storage. Without values, it is to be deleted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PlannedSecret {
+    pub namespace: String,
+    pub name: String,
+    /// `dataset.NAME` or `storage.NAME`.
+    pub owner: String,
+    pub values: SecretValues,
+}
+
+/// The objects of a command, as they are once its plan is carried out.
+#[derive(Debug, Clone, Default)]
+pub struct Resolved {
+    pub datasets: Vec<Dataset>,
+    /// Each Storage with the path of the copy: `/` for all of the Storage, and empty for the default.
+    pub storages: Vec<(Storage, String)>,
+    /// The Secrets that differ from the stored ones.
+    pub secrets: Vec<PlannedSecret>,
+}
+
+/// The record of a copy passes to the command's dataset, in the command's Storage. No file is touched.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Handover {
+    /// The dataset that has the copy now, which may be the command's own.
+    pub from: String,
+    /// The copy's [id](crate::kinds::Home::id).
+    pub copy: String,
+    pub storage: String,
+}
+
+/// What the hub is to do. It stores the objects in `resolved` that differ from the known ones.
+#[derive(Debug, Clone, Default)]
+pub struct Plan {
+    pub resolved: Resolved,
+    pub handovers: Vec<Handover>,
+    pub notes: Vec<String>,
+    pub warnings: Vec<String>,
+}
+
+/// Why a command cannot be carried out.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Refusal {
+    pub message: String,
+    /// An operation that will end by itself is in the way.
+    pub is_temporary: bool,
+}
+
+impl From<String> for Refusal {
+    fn from(message: String) -> Self {
+        Self { message, is_temporary: false }
+    }
+}

@@ -1,0 +1,96 @@
+//! The lines that tell the user what a command's locations mean.
+
+use std::collections::BTreeMap;
+
+use super::access::Side;
+use super::context::{Inputs, Location, Plan, Refusal};
+use super::other_work::OtherWork;
+use super::stored::server;
+use crate::kinds::DataMigrateSpec;
+use crate::uri::{Uri, redacted};
+
+fn address(uri: &Uri, options: &BTreeMap<String, String>) -> String {
+    options.get("endpoint").map_or_else(|| server(uri, options), |endpoint| redacted(endpoint))
+}
+
+/// Refuses a location that an agent could not use with the command's own options.
+///
+/// # Errors
+/// The agent's reason, with the server and the identity that it tried.
+pub fn require_usable(location: &Location) -> Result<(), Refusal> {
+    let end = &location.end;
+    let verb = if end.side == Side::Source { "read" } else { "written" };
+    let how = if fluvial_kinds::lending::is_agent(&end.options) && !end.options.contains_key("endpoint") {
+        // The profile could not be read, or is the agent's own, so the server is not known.
+        format!(" with {}", end.identity())
+    } else if end.uri.is_object_store() {
+        format!(" at {} with {}", address(&end.uri, &end.options), end.identity())
+    } else {
+        String::new()
+    };
+    let advice = if location.probed.cannot_delete { "; to copy without removing files, add --no-delete" } else { "" };
+    match &location.probed.problem {
+        Some(problem) => Err(format!("{} cannot be {verb}{how}: {problem}{advice}", end.uri).into()),
+        None => Ok(()),
+    }
+}
+
+impl Plan {
+    /// Names the server of a bucket, and who signs the requests.
+    pub(super) fn note_server(&mut self, uri: &Uri, options: &BTreeMap<String, String>, identity: &str) {
+        let address = address(uri, options);
+        if uri.is_object_store() && !address.is_empty() {
+            self.notes.push(format!("{uri} is at {address}, with {identity}"));
+        }
+    }
+
+    /// Accepts a location with the command's own identity, if that works.
+    pub(super) fn use_identity(&mut self, inputs: &Inputs<'_>, location: &Location) -> Result<(), Refusal> {
+        require_usable(location)?;
+        let end = &location.end;
+        self.note_server(&end.uri, &end.options, &end.identity());
+        let goes_on = inputs.sync.is_none_or(|spec| spec.follow.is_some() || !spec.common.schedule.is_empty());
+        if goes_on && end.has_expiring_keys() {
+            self.warnings.push(format!(
+                "the keys for {} are temporary, and copying stops when they expire: repeat this command with new keys \
+                 before then, or use a profile that renews them",
+                end.uri
+            ));
+        }
+        Ok(())
+    }
+
+    /// Warns if other work goes on syncing to a copy without the limits of the command, or beside its new follower or
+    /// schedule.
+    pub(super) fn warn_of_other_work(&mut self, inputs: &Inputs<'_>, work: Option<OtherWork<'_>>, uri: &Uri) {
+        let Some((spec, work)) = inputs.sync.zip(work.filter(|work| work.is_standing())) else { return };
+        let goes_on = spec.follow.is_some() || !spec.common.schedule.is_empty();
+        match work {
+            OtherWork::Rule(name) if spec.no_delete || goes_on => {
+                self.warnings.push(format!("rule {name} also syncs to {uri}, without the flags of this command"));
+            }
+            OtherWork::Operation(other) => {
+                let ends = DataMigrateSpec { from: other.spec.from.clone(), to: other.spec.to.clone(), ..spec.clone() };
+                let differs = DataMigrateSpec { take_over: other.spec.take_over, ..ends } != other.spec;
+                if (goes_on && differs && !inputs.request.dry_run) || (spec.no_delete && !other.spec.no_delete) {
+                    let name = &other.metadata.name;
+                    let cancel = inputs.command(&format!("op cancel {name}"));
+                    self.warnings.push(format!(
+                        "operation {name} also syncs to {uri}, without the flags of this command; {cancel} stops it"
+                    ));
+                }
+            }
+            OtherWork::Rule(_) => {}
+        }
+    }
+
+    pub(super) fn note_registered(&mut self, inputs: &Inputs<'_>, what: &str) {
+        let verb = if inputs.request.dry_run { "would register" } else { "registered" };
+        self.notes.push(format!("{verb} {what}"));
+    }
+
+    pub(super) fn note_changed(&mut self, inputs: &Inputs<'_>, object: &str, what: &str) {
+        let verb = if inputs.request.dry_run { "would give" } else { "gave" };
+        self.notes.push(format!("{verb} {object} the new {what}"));
+    }
+}

@@ -1,0 +1,108 @@
+//! The operations and rules that depend on a dataset, a Storage or a copy. A command must not change what they do.
+
+use super::context::{Inputs, Refusal};
+use crate::kinds::copyrule::FOR_RULE;
+use crate::kinds::datamigrate::TARGET_OF;
+use crate::kinds::{DataMigrate, Dataset, Home, Operation as _, Storage, StorageRef};
+use crate::uri::Uri;
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum OtherWork<'a> {
+    Operation(&'a DataMigrate),
+    Rule(&'a str),
+}
+
+impl OtherWork<'_> {
+    /// Whether it goes on until somebody stops it.
+    pub(super) fn is_standing(self) -> bool {
+        match self {
+            Self::Operation(operation) => {
+                let is_stopping = operation.is_cancelled() || operation.metadata.deletion_timestamp.is_some();
+                (operation.follows() || operation.repetition().is_some()) && !is_stopping
+            }
+            Self::Rule(_) => true,
+        }
+    }
+
+    /// Refuses a command. `does` says what this work does that is in the way. A rule is not simply stopped, because it
+    /// keeps restore points, so `instead` says what to do then.
+    pub(super) fn refuse(self, inputs: &Inputs<'_>, does: &str, instead: &str) -> Refusal {
+        let message = match self {
+            Self::Rule(name) => format!("rule {name} {does}; {instead}"),
+            Self::Operation(operation) => {
+                let name = &operation.metadata.name;
+                let advice = if self.is_standing() || operation.is_pause_requested() {
+                    format!("stop it first with {}", inputs.command(&format!("op cancel {name}")))
+                } else {
+                    format!("let it end first, with {}", inputs.command(&format!("op wait {name}")))
+                };
+                format!("operation {name} {does}; {advice}")
+            }
+        };
+        Refusal { message, is_temporary: !self.is_standing() }
+    }
+}
+
+/// A dataset's unfinished DataMigrates. Those that users have started come first.
+pub(super) fn operations_of<'a>(inputs: &Inputs<'a>, dataset: &Dataset) -> Vec<&'a DataMigrate> {
+    let own = Some((dataset.metadata.namespace.as_str(), dataset.metadata.name.as_str()));
+    let mut found: Vec<_> = inputs.known.operations.iter().filter(|operation| operation.dataset() == own).collect();
+    found.sort_by_key(|operation| (is_derived(operation), !OtherWork::Operation(operation).is_standing()));
+    found
+}
+
+/// The Storages that an operation writes to, each with the copy's URI if the operation names a path.
+pub(super) fn targets_of<'a>(inputs: &Inputs<'a>, operation: &DataMigrate) -> Vec<(&'a Storage, Option<Uri>)> {
+    let target = |named: &StorageRef| {
+        let storage = inputs.known.storages.get(&named.name)?;
+        let root = Uri::parse(&storage.spec.uri).ok()?;
+        Some((storage, root.join(named.path.trim_matches('/')).ok().filter(|_| !named.path.is_empty())))
+    };
+    operation.storage_fields().filter_map(|(named, _)| target(named)).collect()
+}
+
+/// The work that keeps a copy up to date, or checks it.
+pub(super) fn on_copy<'a>(inputs: &Inputs<'a>, dataset: &'a Dataset, home: &Home) -> Option<OtherWork<'a>> {
+    let mut rules =
+        dataset.status.iter().flat_map(|status| &status.protection).flat_map(|protection| &protection.rules);
+    let exists = |name: &str| inputs.known.rules.iter().any(|rule| rule.metadata.name == name);
+    if let Some(rule) = rules.find(|rule| rule.storages.contains(&home.storage) && exists(&rule.rule)) {
+        return Some(OtherWork::Rule(&rule.rule));
+    }
+    let is_copy = |(storage, uri): &(&Storage, Option<Uri>)| {
+        home.is_in(storage) && uri.as_ref().is_none_or(|uri| uri.to_string() == home.uri)
+    };
+    let operations = operations_of(inputs, dataset);
+    operations.into_iter().find(|operation| targets_of(inputs, operation).iter().any(is_copy)).map(OtherWork::Operation)
+}
+
+/// Whether any operation, rule, Placement or mount reads a dataset.
+pub(super) fn reads(inputs: &Inputs<'_>, dataset: &Dataset) -> bool {
+    let meta = &dataset.metadata;
+    let mut rules = inputs.known.rules.iter().filter(|rule| rule.metadata.namespace == meta.namespace);
+    let mut kinds = dataset.status.iter().flat_map(|status| status.operation_ref.keys());
+    !operations_of(inputs, dataset).is_empty()
+        || inputs.known.in_use.contains(&meta.name)
+        || rules.any(|rule| rule.spec.datasets.includes(meta))
+        || kinds.any(|kind| kind != "DataMigrate")
+}
+
+/// Whether anything but `own_copies` copies of the command depends on a Storage.
+pub(super) fn uses(inputs: &Inputs<'_>, storage: &Storage, own_copies: u64) -> bool {
+    let name = &storage.metadata.name;
+    let known = inputs.known;
+    known.copies.get(name).is_some_and(|copies| *copies > own_copies)
+        || known.operations.iter().any(|operation| operation.targets().any(|target| target == name))
+        || known.rules.iter().any(|rule| rule.spec.storages.names.contains(name))
+}
+
+/// Whether a one-time sync reads a dataset, which would not try again if new keys interrupted it.
+pub(super) fn is_being_copied_once(inputs: &Inputs<'_>, dataset: &Dataset) -> bool {
+    let runs_once = |operation: &DataMigrate| !OtherWork::Operation(operation).is_standing() && !is_derived(operation);
+    operations_of(inputs, dataset).into_iter().any(runs_once)
+}
+
+/// Whether a rule or another operation has started this one.
+fn is_derived(operation: &DataMigrate) -> bool {
+    operation.metadata.labels.contains_key(TARGET_OF) || operation.metadata.annotations.contains_key(FOR_RULE)
+}

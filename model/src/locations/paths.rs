@@ -1,0 +1,87 @@
+//! Paths within locations, and the names that locations are registered under.
+
+use crate::manifest::short_hash;
+use crate::names::NameRule;
+use crate::uri::Uri;
+
+/// The path from `outer` to `inner`, if `inner` is the same location or lies inside it. Servers are not compared.
+pub(super) fn path_within(outer: &Uri, inner: &Uri) -> Option<String> {
+    outer.contains(inner).then(|| inner.path()[outer.path().len()..].trim_start_matches('/').to_owned())
+}
+
+pub(super) fn are_nested(one: &Uri, other: &Uri) -> bool {
+    one.contains(other) || other.contains(one)
+}
+
+pub(super) fn last_part(uri: &Uri) -> &str {
+    uri.path().rsplit('/').next().unwrap_or_default()
+}
+
+/// The directory above a location. `None` for a bucket, and for a folder directly below `/`.
+pub(super) fn parent(uri: &Uri) -> Option<Uri> {
+    let (above, _) = uri.path().rsplit_once('/')?;
+    let above = Uri::parse(&format!("{}://{}{above}", uri.scheme(), uri.authority())).ok()?;
+    (!(uri.is_folder() && above.path().is_empty())).then_some(above)
+}
+
+/// The best name for a dataset or Storage at a location. All other candidates begin with it.
+#[must_use]
+pub fn first_name(uri: &Uri) -> String {
+    const LONGEST: usize = 40;
+    // A dataset's name is written to its copies, which may be public, so it must not be the name of a user.
+    if uri.is_folder() && matches!(uri.path().rsplit_once('/'), Some(("/home" | "/Users", _) | ("", "root"))) {
+        return "home".to_owned();
+    }
+    let last = uri.path().rsplit('/').chain([uri.authority()]).find_map(|part| NameRule::Dns1035Label.closest(part));
+    format!("{:.LONGEST$}", last.unwrap_or_else(|| "data".to_owned())).trim_end_matches('-').to_owned()
+}
+
+/// The best name that is not taken. Two hubs that register a location at once choose the same one, so one of them fails.
+pub(super) fn free_name(uri: &Uri, is_taken: impl Fn(&str) -> bool) -> String {
+    let first = first_name(uri);
+    let hashed = format!("{first}-{}", short_hash(&uri.to_string(), 5));
+    let numbered = (2..u32::MAX).map(|number| format!("{hashed}-{number}"));
+    [first, hashed.clone()].into_iter().chain(numbered).find(|name| !is_taken(name)).unwrap_or_default()
+}
+
+/// A location as one word of a shell command.
+pub(super) fn argument(uri: &Uri) -> String {
+    let text = if uri.is_folder() { uri.path().to_owned() } else { uri.to_string() };
+    if text.chars().all(|c| c.is_alphanumeric() || "/:@._-+=".contains(c)) {
+        text
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn locations_contain_each_other_by_whole_parts() {
+        let inner = Uri::parse("s3://bucket/a/bc/").unwrap();
+        for (outer, path) in [
+            ("minio://bucket", Some("a/bc")),
+            ("s3://bucket/a/", Some("bc")),
+            ("s3://bucket/a/bc", Some("")),
+            ("s3://bucket/a/b", None),
+            ("gs://bucket/a", None),
+            ("s3://other/a", None),
+        ] {
+            assert_eq!(path_within(&Uri::parse(outer).unwrap(), &inner).as_deref(), path, "{outer}");
+        }
+    }
+
+    #[test]
+    fn any_location_has_valid_names() {
+        for (text, first) in
+            [("s3://b-1/My Photos_2", "my-photos-2"), ("s3://b-1/写真", "b-1"), ("s3://123/2024", "n2024")]
+        {
+            let uri = Uri::parse(text).unwrap();
+            assert_eq!(free_name(&uri, |_| false), first);
+            let later = free_name(&uri, |name| !name.ends_with("-12"));
+            assert_eq!(NameRule::Dns1035Label.problem(&later), None, "{later}");
+        }
+    }
+}

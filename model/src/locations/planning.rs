@@ -1,0 +1,264 @@
+//! Puts the decisions for a command's sources and targets together.
+
+use std::collections::BTreeMap;
+
+use fluvial_kinds::locations::{CONTINUES, REGISTERED};
+
+use super::access::{End, Side};
+use super::context::{Argument, Handover, Inputs, Known, Location, Plan, Refusal};
+use super::other_work::{self, OtherWork};
+use super::stored::{SKIP_UNSUPPORTED, Stored, mirror_at, source_at};
+use super::{conflicts, paths, source, target};
+use crate::copies::home_state;
+use crate::kinds::dataset::reference::split_reference;
+use crate::kinds::{DataMigrate, Dataset, DatasetRef, Home, MigrateMode, Storage, StorageRef};
+use crate::names::printable;
+use crate::uri::Uri;
+
+/// Completes an end before it is probed. `source` is the command's source, once that has been probed.
+///
+/// A source leaves out the entries that a dataset cannot hold. A single file keeps its name, so a target that ends in
+/// that name means the directory above, unless an earlier release has made a copy in a directory of that name.
+pub fn complete_end(end: &mut End, source: Option<&Location>, known: &Known) {
+    if end.side == Side::Source && (end.uri.is_folder() || end.uri.scheme() == "sftp") {
+        end.options.entry(SKIP_UNSUPPORTED.to_owned()).or_insert_with(|| "true".to_owned());
+    }
+    let is_named_file =
+        |source: &Location| source.probed.is_file && paths::last_part(&source.end.uri) == paths::last_part(&end.uri);
+    let mut copies = known.datasets.values().flat_map(|dataset| &dataset.status).flat_map(|status| &status.homes);
+    if end.side == Side::Target
+        && source.is_some_and(is_named_file)
+        && !copies.any(|home| home.uri == end.uri.to_string())
+        && let Some(parent) = paths::parent(&end.uri)
+    {
+        end.uri = parent;
+    }
+}
+
+/// Whether an agent must try a location with the command's options. On a shared fleet it need not, if a dataset or a
+/// Storage with its own keys stands for the location. On one's own fleet, only the agent can tell the profile's server.
+#[must_use]
+pub fn needs_probe(inputs: &Inputs<'_>, location: &Location) -> bool {
+    inputs.is_own_fleet
+        || match location.end.side {
+            Side::Source => !is_verification(inputs) && !source::is_served(inputs, location),
+            Side::Target => !target::is_served(inputs, location),
+        }
+}
+
+fn is_verification(inputs: &Inputs<'_>) -> bool {
+    inputs.sync.is_some_and(|spec| spec.mode == MigrateMode::Verify)
+}
+
+/// Decides which datasets and Storages a command uses. A dry run gets the same plan.
+///
+/// # Errors
+/// Why the command cannot be carried out, with what to do instead.
+pub fn plan(inputs: &Inputs<'_>) -> Result<Plan, Refusal> {
+    let request = inputs.request;
+    let has_filter = !request.include.is_empty() || !request.exclude.is_empty() || request.follow_links;
+    if let ([Argument::Location(location)], true) = (inputs.sources, is_verification(inputs)) {
+        return verification(inputs, location);
+    }
+    if !request.path.is_empty() && inputs.target_locations().next().is_some() {
+        let why = "--path is for a Storage that is given by name: add the directory to the folder or URI after --to";
+        return Err(why.to_owned().into());
+    }
+    let mut plan = Plan::default();
+    for argument in inputs.sources {
+        let dataset = match argument {
+            Argument::Location(location) => source::resolve(inputs, location, &mut plan)?,
+            Argument::Name(name) if has_filter => {
+                let change = inputs.command(&format!("dataset set-source {} --help", split_reference(name).0));
+                return Err(
+                    format!("a dataset has its own filter: give its folder or URI instead, or see {change}").into()
+                );
+            }
+            Argument::Name(name) => named(&inputs.known.datasets, "dataset", split_reference(name).0)?,
+        };
+        plan.resolved.datasets.push(dataset);
+    }
+    add_named_storages(inputs, &mut plan)?;
+    // A target that is a copy already has the first choice of its Storage.
+    let mut targets: Vec<&Location> = inputs.target_locations().collect();
+    targets.sort_by_key(|target| {
+        plan.resolved.datasets.iter().all(|dataset| mirror_at(inputs, dataset, target).is_none())
+    });
+    for location in targets {
+        if inputs.is_single() {
+            add_copy(inputs, location, &mut plan)?;
+        } else {
+            let storage = target::for_new_copy(inputs, location, &mut plan)?;
+            plan.resolved.storages.push((storage, String::new()));
+        }
+    }
+    Ok(plan)
+}
+
+fn named<R: Clone>(known: &BTreeMap<String, R>, kind: &str, name: &str) -> Result<R, Refusal> {
+    known
+        .get(name)
+        .cloned()
+        .ok_or_else(|| format!("there is no {kind} \"{}\" that you may use", printable(name)).into())
+}
+
+fn add_named_storages(inputs: &Inputs<'_>, plan: &mut Plan) -> Result<(), Refusal> {
+    for argument in inputs.targets {
+        if let Argument::Name(name) = argument {
+            let storage = named(&inputs.known.storages, "Storage", name)?;
+            plan.resolved.storages.push((storage, inputs.request.path.clone()));
+        }
+    }
+    Ok(())
+}
+
+/// Adds a target that is the exact place of the only dataset's copy.
+fn add_copy(inputs: &Inputs<'_>, location: &Location, plan: &mut Plan) -> Result<(), Refusal> {
+    let uri = &location.end.uri;
+    let dataset = plan.resolved.datasets[0].clone();
+    let continued = conflicts::copy_to_continue(inputs, &dataset, location)?;
+    conflicts::check_other_work(inputs, &dataset, location, continued.is_none())?;
+    let storage = match continued {
+        Some((owner, home)) => target::for_copy(inputs, owner, home, location, plan)?,
+        None => target::for_new_copy(inputs, location, plan)?,
+    };
+    let path = Uri::parse(&storage.spec.uri).ok().and_then(|root| paths::path_within(&root, uri)).unwrap_or_default();
+    if let Some((owner, home)) = continued {
+        add_handover(owner, home, &storage, plan);
+        plan.warn_of_removals(inputs, other_work::on_copy(inputs, owner, home), uri);
+    } else {
+        conflicts::check_overlaps(inputs, &dataset, &storage, location)?;
+        if let Some(file) = inputs.sources[0].location().filter(|source| source.probed.is_file) {
+            plan.notes
+                .push(format!("a single file keeps its name: its copy is {uri}/{}", paths::last_part(&file.end.uri)));
+        }
+        if inputs.sync.is_some_and(|spec| spec.version.is_empty()) && !inputs.only_adds() {
+            let kept = if path.is_empty() { "no earlier versions" } else { "only tagged versions" };
+            plan.notes.push(format!(
+                "each sync removes from {uri} the files that have left the source, and keeps {kept}; \
+                 `fluvial protect` keeps restore points"
+            ));
+        }
+    }
+    plan.resolved.storages.push((storage, if path.is_empty() { "/".to_owned() } else { path }));
+    Ok(())
+}
+
+fn add_handover(owner: &Dataset, home: &Home, storage: &Storage, plan: &mut Plan) {
+    let dataset = &mut plan.resolved.datasets[0];
+    let is_own = owner.metadata.name == dataset.metadata.name;
+    if is_own && home.is_in(storage) {
+        return;
+    }
+    let handover =
+        Handover { from: owner.metadata.name.clone(), copy: home.id(), storage: storage.metadata.name.clone() };
+    hand_over(&handover, (!is_own).then(|| owner.clone()).as_mut(), dataset, storage);
+    plan.handovers.push(handover);
+}
+
+/// Moves the record of a copy into `storage`, and from the dataset `from` if that is not `to` itself. Returns false if
+/// the copy is gone, or a pass is writing it.
+pub fn hand_over(handover: &Handover, from: Option<&mut Dataset>, to: &mut Dataset, storage: &Storage) -> bool {
+    let changes_dataset = from.is_some();
+    let homes = &mut from.unwrap_or(&mut *to).status.get_or_insert_default().homes;
+    let Some(at) = homes.iter().position(|home| home.id() == handover.copy && home.keeping.pass.is_none()) else {
+        return false;
+    };
+    let mut home = homes.remove(at);
+    home.storage.clone_from(&storage.metadata.name);
+    home.storage_uid.clone_from(&storage.metadata.uid);
+    home.cluster.clone_from(&storage.spec.cluster);
+    home.server = storage.server();
+    if changes_dataset {
+        // The root still says which files are the copy's own, but is no version of its new dataset.
+        home_state::may_have_changed(&mut home);
+        home.kept.clear();
+        home.rule.clear();
+        home.claim.description = None;
+        home.claim.writing = None;
+    }
+    to.status.get_or_insert_default().homes.push(home);
+    true
+}
+
+/// Finds what `verify LOCATION` means: the copies of that source, or the copy there. After the way back a location is
+/// both, and the latest sync decides.
+fn verification(inputs: &Inputs<'_>, location: &Location) -> Result<Plan, Refusal> {
+    let mut found = Vec::new();
+    for dataset in inputs.known.datasets.values() {
+        let homes = dataset.status.iter().flat_map(|status| &status.homes);
+        let synced = source_at(inputs, dataset, location).and_then(|_| homes.map(|home| home.verified_time).max());
+        found.extend(synced.map(|time| (time, dataset, None)));
+        found.extend(mirror_at(inputs, dataset, location).map(|home| (home.verified_time, dataset, Some(home))));
+    }
+    found.sort_by_key(|(time, ..)| *time);
+    let uri = &location.end.uri;
+    let Some((_, dataset, copy)) = found.pop() else {
+        return Err(Refusal::from(format!(
+            "nothing has been synced from or to {uri}; to compare two locations, name both: fluvial verify SOURCE TARGET"
+        )));
+    };
+    let mut plan = Plan::default();
+    for (_, other, _) in found.iter().filter(|(_, _, other)| other.is_some() == copy.is_some()) {
+        let command = inputs.command(&format!("verify {}", other.metadata.name));
+        plan.warnings.push(format!("{uri} also belongs to dataset {}, which {command} checks", other.metadata.name));
+    }
+    plan.resolved.datasets.push(dataset.clone());
+    match copy.and_then(|home| Some((home, inputs.known.storages.get(&home.storage)?))) {
+        Some((home, storage)) => {
+            // The command brings its keys, but has no say in how the copy is written.
+            let mut location = location.clone();
+            if let Some(stored) = Stored::storage(inputs, storage) {
+                stored.keep_behaviour(&mut location.end);
+            }
+            let storage = target::for_copy(inputs, dataset, home, &location, &mut plan)?;
+            add_handover(dataset, home, &storage, &mut plan);
+            plan.resolved.storages.push((storage, String::new()));
+        }
+        None => add_named_storages(inputs, &mut plan)?,
+    }
+    Ok(plan)
+}
+
+/// Completes the command's DataMigrate with its dataset and Storages.
+#[must_use]
+pub fn operation(inputs: &Inputs<'_>, plan: &Plan, mut operation: DataMigrate) -> DataMigrate {
+    let dataset = plan.resolved.datasets.first().map(|dataset| dataset.metadata.name.clone()).unwrap_or_default();
+    let meta = &mut operation.metadata;
+    meta.namespace.clone_from(&inputs.caller.namespace);
+    meta.inherit_creator(inputs.caller);
+    meta.labels.insert(REGISTERED.to_owned(), "true".to_owned());
+    if meta.name.is_empty() {
+        meta.generate_name = format!("{dataset}-");
+    }
+    if !is_verification(inputs) && conflicts::is_reversed(inputs) {
+        meta.annotations.insert(CONTINUES.to_owned(), "true".to_owned());
+    }
+    let spec = &mut operation.spec;
+    spec.common.dry_run = inputs.request.dry_run;
+    spec.from.dataset = Some(DatasetRef { name: dataset, ..DatasetRef::default() });
+    spec.to.storages = storage_references(plan);
+    spec.to.storage = if spec.to.storages.len() == 1 { spec.to.storages.pop() } else { None };
+    operation
+}
+
+#[must_use]
+pub fn storage_references(plan: &Plan) -> Vec<StorageRef> {
+    let storages = plan.resolved.storages.iter();
+    storages.map(|(storage, path)| StorageRef { name: storage.metadata.name.clone(), path: path.clone() }).collect()
+}
+
+/// The follower or schedule that already does what `operation` would do.
+#[must_use]
+pub fn running_twin<'a>(inputs: &Inputs<'a>, plan: &Plan, operation: &DataMigrate) -> Option<&'a DataMigrate> {
+    let name = &operation.metadata.name;
+    let is_twin = |other: &&DataMigrate| {
+        let mut spec = other.spec.clone();
+        // It was consent for the first pass only.
+        spec.take_over = false;
+        OtherWork::Operation(other).is_standing()
+            && spec == operation.spec
+            && (name.is_empty() || *name == other.metadata.name)
+    };
+    other_work::operations_of(inputs, plan.resolved.datasets.first()?).into_iter().find(is_twin)
+}

@@ -1,0 +1,239 @@
+//! Chooses, changes or registers the dataset for a source location.
+
+use fluvial_kinds::locations::{LocationRequest, REGISTERED};
+
+use super::access::is_identity_option;
+use super::context::{Inputs, Location, Plan, PlannedSecret, Refusal, is_changeable};
+use super::stored::{Difference, Stored, mirror_at, references, source_at};
+use super::{other_work, paths};
+use crate::claim::DIRECTORY;
+use crate::kinds::dataset::annotations;
+use crate::kinds::{Dataset, DatasetSpec, Mount};
+use crate::meta::ObjectMeta;
+use crate::source_filter::SourceFilter;
+
+/// The pattern that leaves out the claims and kept versions of the copies inside a source.
+fn own_files() -> String {
+    format!("{DIRECTORY}/")
+}
+
+fn asked_filter(request: &LocationRequest) -> SourceFilter {
+    // The AWS CLI needs `--exclude '*'` before an `--include`. Here an include leaves out all else by itself.
+    let is_needless = |pattern: &str| pattern == own_files() || (pattern == "*" && !request.include.is_empty());
+    let exclude = request.exclude.iter().filter(|pattern| !is_needless(pattern)).cloned().collect();
+    SourceFilter { include: request.include.clone(), exclude, follow_links: request.follow_links }
+}
+
+/// The filter that a user has given a dataset.
+fn filter_of(dataset: &Dataset) -> SourceFilter {
+    let mut filter = dataset.sources().first().map(Mount::filter).unwrap_or_default();
+    filter.exclude.retain(|pattern| *pattern != own_files());
+    filter
+}
+
+/// The dataset that would be registered for a location.
+#[must_use]
+pub fn new_dataset(request: &LocationRequest, caller: &ObjectMeta, name: &str, location: &Location) -> Dataset {
+    let end = &location.end;
+    let mount = Mount {
+        mount_point: end.uri.to_string(),
+        path: "/".to_owned(),
+        options: end.options.clone(),
+        encrypt_options: references(end, "", &format!("{name}-options")),
+        include: request.include.clone(),
+        exclude: asked_filter(request).exclude,
+        follow_links: request.follow_links,
+        ..Mount::default()
+    };
+    let mut dataset = Dataset::new(&caller.namespace, name, DatasetSpec { mounts: vec![mount], ..Default::default() });
+    let meta = &mut dataset.metadata;
+    meta.inherit_creator(caller);
+    meta.labels.insert(REGISTERED.to_owned(), "true".to_owned());
+    if end.uri.is_folder() {
+        meta.annotations.insert(annotations::SOURCE_CLUSTERS.to_owned(), location.cluster.clone());
+    }
+    dataset
+}
+
+/// How a command differs from a dataset with the same source. Temporary keys count as another behaviour if they would
+/// end other work.
+pub(super) fn difference(
+    inputs: &Inputs<'_>,
+    dataset: &Dataset,
+    source: &Stored<'_>,
+    location: &Location,
+) -> Difference {
+    let mut difference = source.difference(&location.end);
+    if filter_of(dataset) != asked_filter(inputs.request) {
+        difference.behaviour.push("--include, --exclude or --follow-links".to_owned());
+    }
+    if !difference.access.is_empty() && source.outlasts(&location.end) && other_work::reads(inputs, dataset) {
+        difference.behaviour.push("keys that do not expire".to_owned());
+    }
+    difference
+}
+
+fn copies_at_targets(inputs: &Inputs<'_>, dataset: &Dataset) -> usize {
+    let located = inputs.target_locations().filter(|target| mirror_at(inputs, dataset, target).is_some());
+    let homes = dataset.status.iter().flat_map(|status| &status.homes);
+    located.count() + homes.filter(|home| home.mirror && inputs.request.targets.contains(&home.storage)).count()
+}
+
+/// Whether nothing but the command's own copies depends on a dataset.
+fn is_exclusive(inputs: &Inputs<'_>, dataset: &Dataset) -> bool {
+    let copies = dataset.status.as_ref().map_or(0, |status| status.homes.len());
+    is_changeable(dataset) && !other_work::reads(inputs, dataset) && copies_at_targets(inputs, dataset) >= copies
+}
+
+/// The datasets with this source. Those that have copies at the command's targets come first.
+fn candidates<'a>(inputs: &Inputs<'a>, location: &Location) -> Vec<(&'a Dataset, Stored<'a>)> {
+    let is_current = |dataset: &&Dataset| {
+        dataset.metadata.deletion_timestamp.is_none()
+            && dataset.status.as_ref().is_none_or(|status| status.rollback.is_none())
+    };
+    let current = inputs.known.datasets.values().filter(is_current);
+    let mut found: Vec<_> =
+        current.filter_map(|dataset| Some((dataset, source_at(inputs, dataset, location)?))).collect();
+    found.sort_by_key(|(dataset, source)| {
+        (copies_at_targets(inputs, dataset) == 0, !difference(inputs, dataset, source, location).is_empty())
+    });
+    found
+}
+
+fn serves(inputs: &Inputs<'_>, dataset: &Dataset, source: &Stored<'_>, location: &Location) -> bool {
+    filter_of(dataset) == asked_filter(inputs.request) && source.serves(inputs, location, is_changeable(dataset))
+}
+
+/// Whether the location is read as a dataset that has its own keys.
+pub(super) fn is_served(inputs: &Inputs<'_>, location: &Location) -> bool {
+    candidates(inputs, location).first().is_some_and(|(dataset, source)| serves(inputs, dataset, source, location))
+}
+
+pub(super) fn resolve(inputs: &Inputs<'_>, location: &Location, plan: &mut Plan) -> Result<Dataset, Refusal> {
+    let candidates = candidates(inputs, location);
+    if let Some((filtered, _)) = candidates.iter().find(|(dataset, _)| bypasses_filter(inputs, dataset)) {
+        let SourceFilter { include, exclude, .. } = filter_of(filtered);
+        let flag = |name: &'static str| move |pattern: &String| format!("--{name} '{pattern}'");
+        let flags: Vec<_> = include.iter().map(flag("include")).chain(exclude.iter().map(flag("exclude"))).collect();
+        plan.warnings.push(format!(
+            "dataset {} has this source with {}, but this command has no filter and copies every file",
+            filtered.metadata.name,
+            flags.join(" ")
+        ));
+    }
+    let mut chosen = None;
+    for (dataset, source) in &candidates {
+        if serves(inputs, dataset, source, location) {
+            let identity = format!("the keys of dataset {}", dataset.metadata.name);
+            plan.note_server(&source.uri, source.options(), &identity);
+            return Ok((*dataset).clone());
+        }
+        let difference = difference(inputs, dataset, source, location);
+        // The source's files stay the same with other keys, so idle copies do not stand in the way of new ones.
+        let is_repeated = copies_at_targets(inputs, dataset) > 0 || inputs.targets.is_empty();
+        let may_get_keys = !difference.access.iter().any(|name| is_identity_option(name))
+            || (is_repeated && !other_work::is_being_copied_once(inputs, dataset))
+            || (!other_work::reads(inputs, dataset) && source.is_on_server_of(inputs, location));
+        let fits = is_changeable(dataset) && difference.behaviour.is_empty() && may_get_keys;
+        if fits || is_exclusive(inputs, dataset) {
+            chosen = Some(*dataset);
+            break;
+        }
+    }
+    plan.use_identity(inputs, location)?;
+    // After a folder was renamed, its dataset goes on with its name, versions and tags.
+    let is_renamed = |dataset: &&Dataset| {
+        inputs.takes_over()
+            && inputs.target_locations().any(|target| mirror_at(inputs, dataset, target).is_some())
+            && is_exclusive(inputs, dataset)
+    };
+    Ok(match chosen.or_else(|| inputs.known.datasets.values().find(is_renamed)) {
+        Some(dataset) => change(inputs, dataset, location, plan),
+        None => register(inputs, location, plan),
+    })
+}
+
+fn bypasses_filter(inputs: &Inputs<'_>, dataset: &Dataset) -> bool {
+    let has_patterns = |filter: SourceFilter| !filter.include.is_empty() || !filter.exclude.is_empty();
+    has_patterns(filter_of(dataset)) && !has_patterns(asked_filter(inputs.request))
+}
+
+/// Whether a source contains, or is about to contain, the directory of a Storage with Fluvial's own files.
+fn contains_storage(inputs: &Inputs<'_>, location: &Location) -> bool {
+    let uri = &location.end.uri;
+    let mut storages = inputs.known.storages.values().filter_map(|storage| Stored::storage(inputs, storage));
+    location.probed.has_versions_directory
+        || inputs.request.exclude.contains(&own_files())
+        || inputs.target_locations().any(|target| uri.contains(&target.end.uri))
+        || storages.any(|storage| uri.contains(&storage.uri) && storage.is_on_server_of(inputs, location))
+}
+
+fn leave_out_own_files(mount: &mut Mount) {
+    if !mount.exclude.contains(&own_files()) {
+        mount.exclude.push(own_files());
+    }
+}
+
+fn secret(dataset: &Dataset, location: &Location) -> PlannedSecret {
+    let ObjectMeta { namespace, name, .. } = &dataset.metadata;
+    PlannedSecret {
+        namespace: namespace.clone(),
+        name: format!("{name}-options"),
+        owner: format!("dataset.{name}"),
+        values: location.end.secrets.clone(),
+    }
+}
+
+fn register(inputs: &Inputs<'_>, location: &Location, plan: &mut Plan) -> Dataset {
+    let is_taken = |name: &str| {
+        inputs.known.datasets.contains_key(name)
+            || plan.resolved.datasets.iter().any(|other| other.metadata.name == name)
+    };
+    let name = paths::free_name(&location.end.uri, is_taken);
+    let mut dataset = new_dataset(inputs.request, inputs.caller, &name, location);
+    dataset.metadata.uid = format!("planned-dataset-{name}");
+    dataset.metadata.generation = 1;
+    if contains_storage(inputs, location) {
+        leave_out_own_files(&mut dataset.spec.mounts[0]);
+    }
+    plan.resolved.secrets.extend(Some(secret(&dataset, location)).filter(|secret| !secret.values.0.is_empty()));
+    plan.note_registered(inputs, &format!("dataset {name} for {}", location.end.uri));
+    dataset
+}
+
+fn change(inputs: &Inputs<'_>, known: &Dataset, location: &Location, plan: &mut Plan) -> Dataset {
+    let name = &known.metadata.name;
+    let mut wanted = new_dataset(inputs.request, inputs.caller, name, location);
+    let Mount { mount_point, options, encrypt_options, include, exclude, follow_links, .. } =
+        wanted.spec.mounts.remove(0);
+    let old = &known.spec.mounts[0];
+    let mut mount = Mount { mount_point, options, encrypt_options, include, exclude, follow_links, ..old.clone() };
+    if old.exclude.contains(&own_files()) || (contains_storage(inputs, location) && !other_work::reads(inputs, known)) {
+        leave_out_own_files(&mut mount);
+    }
+    let mut dataset = known.clone();
+    dataset.metadata.generation += i64::from(mount != *old);
+    dataset.spec.mounts = vec![mount];
+    let object = format!("dataset {name}");
+    let difference = source_at(inputs, known, location).map(|source| difference(inputs, known, &source, location));
+    match &difference {
+        None => {
+            let clusters = wanted.metadata.annotations.remove_entry(annotations::SOURCE_CLUSTERS);
+            dataset.metadata.annotations.remove(annotations::SOURCE_CLUSTERS);
+            dataset.metadata.annotations.extend(clusters);
+            plan.note_changed(inputs, &object, &format!("source {}", location.end.uri));
+        }
+        Some(difference) if !difference.behaviour.is_empty() => {
+            plan.note_changed(inputs, &object, "filter and options")
+        }
+        Some(difference) if difference.access.iter().any(|name| is_identity_option(name)) => {
+            plan.note_changed(inputs, &object, "keys");
+        }
+        Some(_) => {}
+    }
+    let has_other_secret = dataset.spec.mounts[0].encrypt_options != old.encrypt_options;
+    if has_other_secret || difference.is_none_or(|difference| !difference.is_empty()) {
+        plan.resolved.secrets.push(secret(&dataset, location));
+    }
+    dataset
+}

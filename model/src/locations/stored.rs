@@ -1,0 +1,221 @@
+//! Compares the place and the options of a stored source or Storage with those of a command.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use fluvial_kinds::lending;
+use fluvial_kinds::locations::is_registered;
+
+use super::access::{End, is_explicit, is_identity_option};
+use super::context::{Inputs, Location};
+use crate::kinds::dataset::annotations;
+use crate::kinds::source::EncryptOptionSource;
+use crate::kinds::{Dataset, EncryptOption, Home, HomeState, SecretKeySelector, Storage};
+use crate::meta::ObjectMeta;
+use crate::tenancy::folders;
+use crate::uri::Uri;
+use crate::{dialect, place};
+
+pub(super) const SKIP_UNSUPPORTED: &str = "skip_unsupported";
+/// The options that only say where the server is.
+const ADDRESS: [&str; 3] = ["endpoint", "region", "account_name"];
+
+/// A dataset's only source, or a Storage.
+pub(super) struct Stored<'a> {
+    meta: &'a ObjectMeta,
+    pub uri: Uri,
+    /// The cluster of a folder.
+    cluster: &'a str,
+    options: BTreeMap<String, String>,
+    /// The value is `None` if the caller may not read it.
+    secrets: BTreeMap<String, Option<&'a String>>,
+}
+
+/// The names of the options in which a command differs from what is stored.
+#[derive(Debug, Default)]
+pub(super) struct Difference {
+    /// The options that say how to reach the same files.
+    pub access: Vec<String>,
+    /// The options that change what is read or written.
+    pub behaviour: Vec<String>,
+}
+
+impl Difference {
+    pub(super) const fn is_empty(&self) -> bool {
+        self.access.is_empty() && self.behaviour.is_empty()
+    }
+}
+
+/// The server that options select, in one spelling.
+pub(super) fn server(uri: &Uri, options: &BTreeMap<String, String>) -> String {
+    place::server(&uri.to_string(), options, |_| false).replace("localhost", "127.0.0.1")
+}
+
+/// The references to an end's secret options in the Secret `name`.
+pub(super) fn references(end: &End, namespace: &str, name: &str) -> Vec<EncryptOption> {
+    let reference = |key: &String| {
+        let secret_key_ref = SecretKeySelector {
+            name: name.to_owned(),
+            key: key.clone(),
+            namespace: namespace.to_owned(),
+            ..SecretKeySelector::default()
+        };
+        EncryptOption { name: key.clone(), value_from: EncryptOptionSource { secret_key_ref } }
+    };
+    end.secrets.0.keys().map(reference).collect()
+}
+
+/// A dataset's synced copies on the server of `location`, each with its URI.
+pub(super) fn mirrors_beside<'a>(
+    inputs: &Inputs<'_>,
+    dataset: &'a Dataset,
+    location: &Location,
+) -> Vec<(&'a Home, Uri)> {
+    let is_beside = |home: &&Home| {
+        let storage = inputs.known.storages.get(&home.storage).and_then(|storage| Stored::storage(inputs, storage));
+        storage.is_some_and(|storage| storage.may_be_on_server_of(inputs, location))
+    };
+    let homes = dataset.status.iter().flat_map(|status| &status.homes);
+    let mirrors = homes.filter(|home| home.mirror && home.state != HomeState::Removing).filter(is_beside);
+    mirrors.filter_map(|home| Some((home, Uri::parse(&home.uri).ok()?))).collect()
+}
+
+/// A dataset's synced copy at exactly this location.
+pub(super) fn mirror_at<'a>(inputs: &Inputs<'_>, dataset: &'a Dataset, location: &Location) -> Option<&'a Home> {
+    mirrors_beside(inputs, dataset, location)
+        .into_iter()
+        .find(|(_, uri)| *uri == location.end.uri)
+        .map(|(home, _)| home)
+}
+
+/// A dataset's only source, if that is this location.
+pub(super) fn source_at<'a>(inputs: &Inputs<'a>, dataset: &'a Dataset, location: &Location) -> Option<Stored<'a>> {
+    Stored::source(inputs, dataset)
+        .filter(|source| source.uri == location.end.uri && source.may_be_on_server_of(inputs, location))
+}
+
+impl<'a> Stored<'a> {
+    fn new(
+        inputs: &Inputs<'a>,
+        meta: &'a ObjectMeta,
+        uri: &str,
+        cluster: &'a str,
+        options: &BTreeMap<String, String>,
+        secrets: &[EncryptOption],
+    ) -> Option<Self> {
+        let uri = Uri::parse(uri).ok()?;
+        let values = inputs.known.secrets.get(&meta.uid);
+        let secrets =
+            secrets.iter().map(|option| (option.name.clone(), values.and_then(|all| all.0.get(&option.name))));
+        let secrets = dialect::translate(uri.scheme(), secrets);
+        Some(Self { meta, cluster, options: dialect::options(uri.scheme(), options), secrets, uri })
+    }
+
+    /// `None` unless the dataset consists of one source.
+    pub(super) fn source(inputs: &Inputs<'a>, dataset: &'a Dataset) -> Option<Self> {
+        let [mount] = dataset.sources() else { return None };
+        if mount.path != "/" {
+            return None;
+        }
+        let scanner = dataset.status.as_ref().and_then(|status| status.source_cluster.as_deref());
+        let cluster = scanner.or_else(|| annotations::source_clusters(&dataset.metadata).next()).unwrap_or_default();
+        Self::new(inputs, &dataset.metadata, &mount.mount_point, cluster, &mount.options, &mount.encrypt_options)
+    }
+
+    pub(super) fn storage(inputs: &Inputs<'a>, storage: &'a Storage) -> Option<Self> {
+        let spec = &storage.spec;
+        Self::new(inputs, &storage.metadata, &spec.uri, &spec.cluster, &spec.options, &spec.encrypt_options)
+    }
+
+    pub(super) fn options(&self) -> &BTreeMap<String, String> {
+        &self.options
+    }
+
+    pub(super) fn is_on_server_of(&self, inputs: &Inputs<'_>, location: &Location) -> bool {
+        let end = &location.end;
+        if end.uri.is_folder() {
+            return folders::share_machine(self.cluster, &location.cluster, &inputs.known.clusters);
+        }
+        // On a shared fleet, users need not know the endpoints of their Storages.
+        if !inputs.is_own_fleet && self.meta.namespace.is_empty() && !end.options.contains_key("endpoint") {
+            return true;
+        }
+        match ["endpoint", "connection_string"].into_iter().find_map(|name| self.secrets.get_key_value(name)) {
+            Some((name, value)) if !self.options.contains_key("endpoint") => {
+                value.is_some() && *value == end.secrets.0.get(name)
+            }
+            _ => server(&self.uri, &self.options) == server(&end.uri, &end.options),
+        }
+    }
+
+    /// Whether the object uses the identity in the agent's own environment, with the profile of `end`. Earlier
+    /// releases registered locations in this way.
+    pub(super) fn has_agents_profile(&self, inputs: &Inputs<'_>, end: &End) -> bool {
+        let profile = end.options.get("profile").or_else(|| inputs.request.environment.0.get("AWS_PROFILE"));
+        lending::is_agent(&self.options)
+            && lending::is_agent(&end.options)
+            && !self.secrets.keys().any(|name| is_identity_option(name))
+            && self.options.get("profile") == profile
+    }
+
+    /// Like [`Self::is_on_server_of`], but also true if the same profile selects a server that is not recorded.
+    fn may_be_on_server_of(&self, inputs: &Inputs<'_>, location: &Location) -> bool {
+        let is_unrecorded = is_registered(self.meta)
+            && !self.options.contains_key("endpoint")
+            && location.probed.settings.contains_key("endpoint")
+            && !is_explicit(inputs.request, location.end.side, "endpoint");
+        self.is_on_server_of(inputs, location) || (is_unrecorded && self.has_agents_profile(inputs, &location.end))
+    }
+
+    /// Whether work that uses this object would lose its keys if it had those of `end`.
+    pub(super) fn outlasts(&self, end: &End) -> bool {
+        end.has_expiring_keys() && !["session_token", "sas_token"].iter().any(|name| self.secrets.contains_key(*name))
+    }
+
+    pub(super) fn difference(&self, end: &End) -> Difference {
+        let stored = self.options.keys().chain(self.secrets.keys());
+        let names: BTreeSet<&String> = stored.chain(end.options.keys()).chain(end.secrets.0.keys()).collect();
+        let differs = |name: &&String| {
+            self.options.get(*name) != end.options.get(*name)
+                || self.secrets.get(*name).copied() != end.secrets.0.get(*name).map(Some)
+        };
+        // Without this option, a source that has unsupported entries cannot be read at all.
+        let only_tolerates = |name: &str| name == SKIP_UNSUPPORTED && !self.options.contains_key(name);
+        let is_access =
+            |name: &String| is_identity_option(name) || ADDRESS.contains(&name.as_str()) || only_tolerates(name);
+        let (access, behaviour) = names.into_iter().filter(differs).cloned().partition(is_access);
+        Difference { access, behaviour }
+    }
+
+    /// Gives `end` this object's value of each option that changes what is read or written.
+    pub(super) fn keep_behaviour(&self, end: &mut End) {
+        for name in self.difference(end).behaviour.into_iter().chain([SKIP_UNSUPPORTED.to_owned()]) {
+            end.options.remove(&name);
+            end.secrets.0.remove(&name);
+            end.options.extend(self.options.get(&name).map(|value| (name.clone(), value.clone())));
+            end.secrets.0.extend(self.secrets.get(&name).copied().flatten().map(|value| (name, value.clone())));
+        }
+    }
+
+    /// The part of the difference that the user has asked for with options, apart from the address.
+    pub(super) fn explicit_difference(&self, inputs: &Inputs<'_>, end: &End) -> Difference {
+        let mut difference = self.difference(end);
+        let is_asked = |name: &String| {
+            (end.options.contains_key(name) || end.secrets.0.contains_key(name))
+                && is_explicit(inputs.request, end.side, name)
+                && !ADDRESS.contains(&name.as_str())
+        };
+        difference.access.retain(is_asked);
+        difference.behaviour.retain(is_asked);
+        difference
+    }
+
+    /// Whether a command can use the object with the object's own keys. That is what somebody created it for. On a
+    /// shared fleet it holds for registered objects too, since a command does not bring the keys of its environment.
+    pub(super) fn serves(&self, inputs: &Inputs<'_>, location: &Location, is_changeable: bool) -> bool {
+        let end = &location.end;
+        let is_shared = !inputs.is_own_fleet && !end.uri.is_folder() && self.difference(end).behaviour.is_empty();
+        (!is_changeable || is_shared)
+            && self.is_on_server_of(inputs, location)
+            && self.explicit_difference(inputs, end).is_empty()
+    }
+}

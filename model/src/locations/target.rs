@@ -1,0 +1,223 @@
+//! Chooses, changes or registers the Storage for a target location.
+//!
+//! A new Storage is placed at the parent directory of the target, if that can be used. If the copy filled the whole
+//! Storage, there would be no room beside it for its claim and its earlier versions. A registered Storage further up is
+//! not used, because another fleet would look for the claim in the parent directory.
+
+use fluvial_kinds::locations::{REGISTERED, is_registered};
+
+use super::access::is_identity_option;
+use super::context::{Inputs, Location, Plan, PlannedSecret, Refusal};
+use super::stored::{Stored, references};
+use super::{other_work, paths};
+use crate::kinds::core::SYSTEM_NAMESPACE;
+use crate::kinds::{Dataset, Home, Storage, StorageSpec};
+use crate::uri::Uri;
+
+/// The Storage that would be registered at `root` for a location.
+#[must_use]
+pub fn new_storage(name: &str, root: &Uri, location: &Location) -> Storage {
+    let spec = StorageSpec {
+        uri: root.to_string(),
+        cluster: location.cluster.clone(),
+        options: location.end.options.clone(),
+        encrypt_options: references(&location.end, SYSTEM_NAMESPACE, &secret(name, location).name),
+        ..StorageSpec::default()
+    };
+    let mut storage = Storage::new("", name, spec);
+    storage.metadata.labels.insert(REGISTERED.to_owned(), "true".to_owned());
+    storage
+}
+
+fn secret(storage: &str, location: &Location) -> PlannedSecret {
+    PlannedSecret {
+        namespace: SYSTEM_NAMESPACE.to_owned(),
+        name: format!("{storage}-storage-options"),
+        owner: format!("storage.{storage}"),
+        values: location.end.secrets.clone(),
+    }
+}
+
+fn is_changeable(inputs: &Inputs<'_>, storage: &Storage) -> bool {
+    is_registered(&storage.metadata) && inputs.may_register_storages
+}
+
+/// An operation makes only one copy in each Storage.
+fn is_free(plan: &Plan, name: &str) -> bool {
+    plan.resolved.storages.iter().all(|(taken, _)| taken.metadata.name != name)
+}
+
+/// The Storages that contain a location, the nearest first, but one that the copy would fill last.
+fn around<'a>(inputs: &Inputs<'a>, location: &Location, plan: &Plan) -> Vec<(&'a Storage, Stored<'a>)> {
+    let uri = &location.end.uri;
+    let all = inputs.known.storages.values();
+    let free =
+        all.filter(|storage| storage.metadata.deletion_timestamp.is_none() && is_free(plan, &storage.metadata.name));
+    let mut found: Vec<_> = free
+        .filter_map(|storage| Some((storage, Stored::storage(inputs, storage)?)))
+        .filter(|(_, stored)| if inputs.is_single() { stored.uri.contains(uri) } else { stored.uri == *uri })
+        .filter(|(_, stored)| stored.is_on_server_of(inputs, location))
+        .collect();
+    found.sort_by_key(|(_, stored)| (stored.uri == *uri, std::cmp::Reverse(stored.uri.path().len())));
+    found
+}
+
+/// Whether the location is written through a Storage that has its own keys.
+pub(super) fn is_served(inputs: &Inputs<'_>, location: &Location) -> bool {
+    let found = around(inputs, location, &Plan::default());
+    let serves =
+        |(storage, stored): &(&Storage, Stored<'_>)| stored.serves(inputs, location, is_changeable(inputs, storage));
+    !inputs.may_register_storages || (!found.is_empty() && found.iter().all(serves))
+}
+
+/// The Storage for a target at which the dataset has no copy yet.
+pub(super) fn for_new_copy(inputs: &Inputs<'_>, location: &Location, plan: &mut Plan) -> Result<Storage, Refusal> {
+    let uri = &location.end.uri;
+    let root = paths::parent(uri).filter(|_| inputs.is_single() && location.probed.may_use_parent);
+    let root = root.unwrap_or_else(|| uri.clone());
+    let candidates = around(inputs, location, plan);
+    for (storage, stored) in &candidates {
+        if stored.serves(inputs, location, is_changeable(inputs, storage)) {
+            return use_as_it_is(inputs, storage, stored, location, plan);
+        }
+    }
+    match candidates.first() {
+        _ if inputs.may_register_storages => at_root(inputs, &root, location, plan),
+        Some((storage, stored)) => use_as_it_is(inputs, storage, stored, location, plan),
+        None => {
+            let storages = inputs.known.storages.iter().map(|(name, storage)| format!("{name} ({})", storage.spec.uri));
+            let own = storages.collect::<Vec<_>>().join(", ");
+            let own = if own.is_empty() { "you have none".to_owned() } else { format!("choose one of {own}") };
+            Err(Refusal::from(format!(
+                "{uri} lies in no Storage that you may use: {own}. An administrator adds one with `fluvial storage \
+                 create NAME --uri {uri}` and `fluvial namespace allow {} --storage NAME`",
+                inputs.caller.namespace
+            )))
+        }
+    }
+}
+
+/// The Storage for a target that is the copy `home` of `owner`. Another Storage than the copy's has the same root, so
+/// that the copy's claim and kept versions stay where they are.
+pub(super) fn for_copy<'a>(
+    inputs: &Inputs<'a>,
+    owner: &'a Dataset,
+    home: &Home,
+    location: &Location,
+    plan: &mut Plan,
+) -> Result<Storage, Refusal> {
+    let storage = inputs.known.storages.get(&home.storage);
+    let Some((storage, stored)) = storage.and_then(|storage| Some((storage, Stored::storage(inputs, storage)?))) else {
+        return for_new_copy(inputs, location, plan);
+    };
+    if !is_changeable(inputs, storage) || stored.serves(inputs, location, true) {
+        return use_as_it_is(inputs, storage, &stored, location, plan);
+    }
+    let end = &location.end;
+    let difference = stored.difference(end);
+    let work = other_work::on_copy(inputs, owner, home);
+    let is_exclusive = !other_work::uses(inputs, storage, 1);
+    // Repeating a command is how a follower or a rule gets new keys. They must not be worse for the other copies.
+    let reaches_all = location.probed.may_use_parent || inputs.known.copies.get(&home.storage).is_none_or(|n| *n <= 1);
+    let renews = (work.is_some_and(other_work::OtherWork::is_standing)
+        || (stored.has_agents_profile(inputs, end) && stored.is_on_server_of(inputs, location))
+        || !difference.access.iter().any(|name| is_identity_option(name)))
+        && difference.behaviour.is_empty()
+        && !stored.outlasts(end)
+        && reaches_all;
+    if !difference.behaviour.is_empty() {
+        plan.warnings.push(format!(
+            "the last sync to {} differed in {}; files that are up to date are not written again",
+            end.uri,
+            difference.behaviour.join(", ")
+        ));
+    }
+    if is_free(plan, &home.storage) && (difference.is_empty() || is_exclusive || renews) {
+        plan.use_identity(inputs, location)?;
+        return Ok(change(inputs, storage, &stored, location, plan));
+    }
+    if let Some(work) = work {
+        let differing =
+            if difference.behaviour.is_empty() { "keys".to_owned() } else { difference.behaviour.join(", ") };
+        let does = format!("writes to {} with other settings than this command ({differing})", end.uri);
+        let named = inputs.command(&format!("sync {} --to {} --wait", owner.metadata.name, home.storage));
+        return Err(work.refuse(inputs, &does, &format!("to sync with its settings, run {named}")));
+    }
+    at_root(inputs, &stored.uri, location, plan)
+}
+
+/// Uses a Storage that the command may not change, unless that would drop an option which matters to the copy.
+fn use_as_it_is(
+    inputs: &Inputs<'_>,
+    storage: &Storage,
+    stored: &Stored<'_>,
+    location: &Location,
+    plan: &mut Plan,
+) -> Result<Storage, Refusal> {
+    let name = &storage.metadata.name;
+    let end = &location.end;
+    let difference = stored.explicit_difference(inputs, end);
+    if !difference.behaviour.is_empty() {
+        let flag = |option: &String| match end.options.get(option) {
+            Some(value) => format!("--option {option}={value}"),
+            None => format!("--secret-option {option}=VALUE"),
+        };
+        let flags = difference.behaviour.iter().map(flag).collect::<Vec<_>>().join(" ");
+        return Err(Refusal::from(format!(
+            "{} lies in Storage {name}, which has its own options: leave out {flags}, or have an administrator run \
+             `fluvial storage set {name} {flags}`, which applies to all copies there",
+            end.uri
+        )));
+    }
+    if !difference.access.is_empty() {
+        let unused = difference.access.join(", ");
+        plan.warnings.push(format!("{} is written with the keys of Storage {name}, and not with {unused}", end.uri));
+    }
+    plan.note_server(&end.uri, stored.options(), &format!("the keys of Storage {name}"));
+    Ok(storage.clone())
+}
+
+/// A Storage at exactly `root` with the command's options: an equal one, else an unused one, else a new one.
+fn at_root(inputs: &Inputs<'_>, root: &Uri, location: &Location, plan: &mut Plan) -> Result<Storage, Refusal> {
+    plan.use_identity(inputs, location)?;
+    let mut candidates = around(inputs, location, plan);
+    candidates
+        .retain(|(storage, stored)| stored.uri == *root && is_changeable(inputs, storage) && !storage.spec.draining);
+    let equal = candidates.iter().find(|(_, stored)| stored.difference(&location.end).is_empty());
+    // A rule for several datasets names the Storage itself, and gets new keys in this way.
+    let is_renewed = |stored: &Stored<'_>| {
+        !inputs.is_single() && stored.difference(&location.end).behaviour.is_empty() && !stored.outlasts(&location.end)
+    };
+    let spare =
+        || candidates.iter().find(|(storage, stored)| !other_work::uses(inputs, storage, 0) || is_renewed(stored));
+    if let Some((storage, stored)) = equal.or_else(spare) {
+        return Ok(change(inputs, storage, stored, location, plan));
+    }
+    let name = paths::free_name(root, |name| inputs.known.storages.contains_key(name) || !is_free(plan, name));
+    let mut storage = new_storage(&name, root, location);
+    storage.metadata.uid = format!("planned-storage-{name}");
+    storage.metadata.generation = 1;
+    plan.resolved.secrets.extend(Some(secret(&name, location)).filter(|secret| !secret.values.0.is_empty()));
+    plan.note_registered(inputs, &format!("Storage {name} at {root}"));
+    Ok(storage)
+}
+
+fn change(inputs: &Inputs<'_>, known: &Storage, stored: &Stored<'_>, location: &Location, plan: &mut Plan) -> Storage {
+    let name = &known.metadata.name;
+    let mut storage = known.clone();
+    let difference = stored.difference(&location.end);
+    if difference.is_empty() {
+        return storage;
+    }
+    let wanted = new_storage(name, &stored.uri, location).spec;
+    storage.spec.options = wanted.options;
+    storage.spec.encrypt_options = wanted.encrypt_options;
+    storage.metadata.generation += i64::from(storage.spec != known.spec);
+    plan.resolved.secrets.push(secret(name, location));
+    if !difference.behaviour.is_empty() {
+        plan.note_changed(inputs, &format!("Storage {name}"), "options");
+    } else if difference.access.iter().any(|name| is_identity_option(name)) {
+        plan.note_changed(inputs, &format!("Storage {name}"), "keys");
+    }
+    storage
+}

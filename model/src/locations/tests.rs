@@ -1,0 +1,168 @@
+//! Plans commands one after another, and checks what the last one does.
+
+use jiff::Timestamp;
+
+use super::access::{End, Side};
+use super::probed::Probed;
+use super::*;
+use crate::kinds::datamigrate::Follow;
+use crate::kinds::{DataMigrate, DataMigrateSpec, Home, HomeState, MigrateMode};
+use crate::meta::ObjectMeta;
+use crate::uri::Uri;
+
+/// Plans `SOURCE TARGET [WORD…]`, and carries it out. The word `key=…` is the target's key, and any other `NAME=VALUE`
+/// is one of its options. Returns `DATASET STORAGE/PATH`, followed by what was changed or handed over.
+fn run(known: &mut Known, command: &str) -> Result<String, String> {
+    let words: Vec<&str> = command.split(' ').collect();
+    let has = |word: &str| words.contains(&word);
+    let location = |text: &str, side| {
+        let uri = Uri::parse(&if text.starts_with('/') { format!("file://{text}") } else { text.to_owned() }).unwrap();
+        let end = End { uri, side, options: Default::default(), secrets: SecretValues::default() };
+        Box::new(Location {
+            end,
+            cluster: "local".into(),
+            probed: Probed { may_use_parent: true, ..Probed::default() },
+        })
+    };
+    let mut request = LocationRequest::default();
+    let mut target = location(words[1], Side::Target);
+    for (name, value) in words.iter().filter_map(|word| word.split_once('=')) {
+        match name {
+            "key" | "session_token" => {
+                target.end.secrets.0.insert(name.replace("key", "secret_access_key"), value.into());
+                target.probed.problem = (value == "wrong").then(|| "refused".into());
+            }
+            "exclude" => request.exclude.push(value.into()),
+            _ => {
+                request.options.insert(name.into(), value.into());
+                target.end.options.insert(name.into(), value.into());
+            }
+        }
+    }
+    let uri = target.end.uri.clone();
+    let spec = DataMigrateSpec {
+        mode: MigrateMode::Sync,
+        no_delete: has("no-delete"),
+        take_over: has("take-over"),
+        follow: has("follow").then_some(Follow { interval_seconds: None }),
+        ..DataMigrateSpec::default()
+    };
+    let inputs = Inputs {
+        request: &request,
+        sources: &[Argument::Location(location(words[0], Side::Source))],
+        targets: &[Argument::Location(target)],
+        sync: Some(&spec),
+        caller: &ObjectMeta { namespace: "default".into(), ..ObjectMeta::default() },
+        is_own_fleet: true,
+        may_register_storages: true,
+        known: &known.clone(),
+    };
+    let planned = plan(&inputs).map_err(|refusal| refusal.message)?;
+    let dry = plan(&Inputs { request: &LocationRequest { dry_run: true, ..request.clone() }, ..inputs }).unwrap();
+    assert_eq!(format!("{:?}", dry.resolved), format!("{:?}", planned.resolved));
+
+    let sync = operation(&inputs, &planned, DataMigrate::new("", "follower", spec.clone()));
+    let mut dataset = planned.resolved.datasets[0].clone();
+    let (mut storage, path) = planned.resolved.storages[0].clone();
+    let mut outcome = format!("{} {}/{path}", dataset.metadata.name, storage.metadata.name);
+    for (word, holds) in [
+        (" changed", planned.notes.iter().any(|note| note.starts_with("gave"))),
+        (" handed-over", !planned.handovers.is_empty()),
+        (" reversed", sync.metadata.annotations.contains_key(CONTINUES)),
+        (" running", running_twin(&inputs, &planned, &sync).is_some()),
+        (" warned", !planned.warnings.is_empty()),
+    ] {
+        outcome.extend(holds.then_some(word));
+    }
+    for handover in &planned.handovers {
+        let status = known.datasets.get_mut(&handover.from).unwrap().status.as_mut().unwrap();
+        status.homes.retain(|home| home.id() != handover.copy);
+    }
+    if has("by-hand") {
+        dataset.metadata.labels.clear();
+        storage.metadata.labels.clear();
+    }
+    let home = Home::new(&storage, &uri, "", true, Timestamp::UNIX_EPOCH);
+    let kept = has("tagged").then(|| "root".to_owned()).into_iter().collect();
+    let homes = &mut dataset.status.get_or_insert_default().homes;
+    homes.retain(|other| other.id() != home.id());
+    homes.push(Home { root: "root".into(), files: 1, state: HomeState::Ready, kept, ..home });
+    for secret in planned.resolved.secrets.iter().filter(|secret| secret.owner.starts_with("storage.")) {
+        known.secrets.insert(storage.metadata.uid.clone(), secret.values.clone());
+    }
+    known.datasets.insert(dataset.metadata.name.clone(), dataset);
+    known.storages.insert(storage.metadata.name.clone(), storage);
+    known.operations.extend(has("follow").then_some(sync));
+    known.copies.clear();
+    for home in known.datasets.values().flat_map(|dataset| &dataset.status).flat_map(|status| &status.homes) {
+        *known.copies.entry(home.storage.clone()).or_default() += 1;
+    }
+    Ok(outcome)
+}
+
+/// The outcome of the last of some commands. The hash in a second name reads `2`.
+fn last(commands: &str) -> Result<String, String> {
+    let mut known = Known::default();
+    let (earlier, command) = commands.rsplit_once("; ").unwrap_or(("", commands));
+    for earlier in earlier.split_terminator("; ") {
+        run(&mut known, earlier).unwrap();
+    }
+    let hashes = ["file:///d/a", "s3://bin"].map(|uri| format!("-{}", crate::manifest::short_hash(uri, 5)));
+    run(&mut known, command).map(|outcome| hashes.iter().fold(outcome, |outcome, hash| outcome.replace(hash, "2")))
+}
+
+#[test]
+fn a_command_gets_its_own_options_and_changes_no_other_work() {
+    for (commands, expected) in [
+        ("/d/a s3://bin/a", "a bin/a"),
+        ("/d/a s3://bin", "a bin//"),
+        ("/d/a s3://bin/a key=1; /d/a s3://bin/a key=1", "a bin/a"),
+        ("/d/a s3://bin/a key=1; /d/b s3://bin/b key=1", "b bin/b"),
+        ("/d/a s3://bin/a key=1; /d/b s3://bin/b key=2", "b bin2/b"),
+        ("/d/a s3://bin/a; /d/b s3://bin/b storage_class=COLD", "b bin2/b"),
+        ("/d/a s3://bin/a storage_class=COLD; /d/b s3://bin/b", "b bin2/b"),
+        ("/d/a s3://bin/a endpoint=http://one; /d/a s3://bin/a endpoint=http://two", "a bin2/a"),
+        ("/d/a s3://bin/a endpoint=http://localhost; /d/a s3://bin/a endpoint=http://127.0.0.1", "a bin/a"),
+        ("/d/a s3://bin/a key=1; /d/a s3://bin/a key=2", "a bin/a changed"),
+        ("/d/a s3://bin/a; /d/a s3://bin/a storage_class=COLD", "a bin/a changed warned"),
+        ("/d/a s3://bin/a key=1; /d/b s3://bin/b key=1 follow; /d/a s3://bin/a key=2", "a bin2/a handed-over"),
+        ("/d/a s3://bin/a key=1 follow; /d/a s3://bin/a key=2 follow", "a bin/a changed running"),
+        ("/d/a s3://bin/a follow; /d/a s3://bin/a no-delete", "a bin/a warned"),
+        ("/d/a s3://bin/a key=1 session_token=t follow", "a bin/a warned"),
+        ("/d/a s3://bin/a; /d/a s3://bin/a exclude=x", "a bin/a changed"),
+        ("/d/a s3://bin/a exclude=x; /d/a s3://bin/b", "a2 bin/b warned"),
+        ("/d/a s3://bin/a; /d/a s3://bin/b follow; /d/a s3://bin/a exclude=x", "a2 bin/a handed-over"),
+        ("/d/a s3://bin/a key=1 by-hand; /d/a s3://bin/b key=wrong", "a bin/b"),
+        ("/d/a s3://bin/a by-hand; /d/a s3://bin/b storage_class=COLD", "a bin2/b"),
+        ("/d/a s3://bin/b; s3://bin/b /d/a", "b d/a reversed"),
+        ("/d/a /e/disk/a; /e/disk s3://bin/disk; /d/a /e/disk/a", "a disk/a"),
+        ("/d/a s3://bin/a; /d/b s3://bin/a/b", "b a/b"),
+        ("/d/a s3://bin/a; /d/b s3://bin/a no-delete", "b bin/a"),
+        ("/d/a s3://bin/a tagged; /d/b s3://bin/a take-over", "a bin/a changed"),
+        ("/d/a s3://bin/a; /d/a s3://bin/c; /d/b s3://bin/a take-over", "b bin/a handed-over"),
+        ("/d/a /d/a/copy exclude=/copy/", "a a/copy"),
+    ] {
+        assert_eq!(last(commands).as_deref(), Ok(expected), "{commands}");
+    }
+}
+
+#[test]
+fn a_refusal_says_what_to_do() {
+    for (commands, advice) in [
+        ("/d/a s3://bin/a key=1; /d/a s3://bin/a key=wrong", "cannot be written"),
+        ("/d/a s3://bin/a; /d/b s3://bin/a", "add --take-over"),
+        ("/d/a s3://bin/a tagged; /d/a s3://bin/b; /d/a s3://bin/a exclude=x", "keeps tagged versions"),
+        ("/d/a s3://bin/a follow; s3://bin/a /d/a", "`fluvial op cancel follower`"),
+        ("/d/a s3://bin/a follow; /d/a s3://bin/a exclude=x", "`fluvial op cancel follower`"),
+        ("/d/a s3://bin/a follow; /d/a s3://bin/a storage_class=COLD", "`fluvial op cancel follower`"),
+        ("/d/a s3://bin/a key=1 follow; /d/a s3://bin/a key=2 session_token=t", "`fluvial op cancel follower`"),
+        ("/d/a s3://bin/a follow; /d/b s3://bin/a take-over", "`fluvial op cancel follower`"),
+        ("/d/a s3://bin/a by-hand; /d/a s3://bin/a storage_class=COLD", "storage set bin --option storage_class=COLD`"),
+        ("/d/a s3://bin/a exclude=x by-hand; /d/a s3://bin/a", "`fluvial sync a --to s3://bin/a`"),
+        ("s3://raw/a s3://bin/a by-hand; /d/b s3://raw/a", "overlaps the source of dataset a"),
+        ("/d/a /d/a/copy", "--exclude"),
+    ] {
+        let outcome = last(commands);
+        assert!(outcome.as_ref().is_err_and(|message| message.contains(advice)), "{commands}: {outcome:?}");
+    }
+}
