@@ -28,6 +28,7 @@
 //! | `GET /apis/fluvial.io/v1alpha1/accessgrants/NAME/impact` | what would stop without the grant ([`grant_impact`]) |
 //! | `GET /apis/fluvial.io/v1alpha1/clusters/NAME/health` | the state of the cluster's machines ([`health`]) |
 //! | `POST /apis/fluvial.io/v1alpha1/storages/NAME/adopt?dryRun=&continue=` | adopts the Storage's copies ([`adopt`]) |
+//! | `POST …/namespaces/NS/locations` | a sync, rule or listing for folders and URIs ([`locations`]) |
 //! | `POST …/namespaces/NS/copyrules/NAME/plan` | what the rule in the body would do ([`rule_plan`]) |
 //! | `POST /apis/fluvial.io/v1alpha1/storages/NAME/check` | whether an agent can write to the Storage ([`storage`]) |
 //! | `POST /apis/fluvial.io/v1alpha1/storages/NAME/export` | exports the catalog as Parquet ([`export`]) |
@@ -52,6 +53,7 @@ mod health;
 mod hubs;
 mod keys;
 mod lineage;
+mod locations;
 mod log;
 mod lookup;
 mod machine;
@@ -78,6 +80,7 @@ pub use self::state::{MetricSources, ViewsState};
 /// The router for these endpoints, with `rest` as its fallback.
 pub fn router(state: ViewsState, rest: Router) -> Router {
     let routed = routes().into_iter().fold(Router::new(), |router, (path, handler)| router.route(path, handler));
+    let routed = routed.route_layer(axum::Extension(rest.clone()));
     routed.route_layer(axum::middleware::from_fn(rights::check)).with_state(state).fallback_service(rest)
 }
 
@@ -133,6 +136,7 @@ pub(crate) fn routes() -> Vec<(&'static str, MethodRouter<ViewsState>)> {
         ("/apis/fluvial.io/v1alpha1/clusters/{name}/health", get(boxed(health::show))),
         ("/apis/fluvial.io/v1alpha1/storages/{name}/adopt", post(boxed(adopt::adopt))),
         ("/apis/fluvial.io/v1alpha1/namespaces/{namespace}/copyrules/{name}/plan", post(boxed(rule_plan::create))),
+        ("/apis/fluvial.io/v1alpha1/namespaces/{namespace}/locations", post(boxed(locations::create))),
         ("/apis/fluvial.io/v1alpha1/storages/{name}/check", post(boxed(storage::check))),
         ("/apis/fluvial.io/v1alpha1/storages/{name}/export", post(boxed(export::create))),
         (

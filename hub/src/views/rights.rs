@@ -175,6 +175,11 @@ fn namespaced_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(V
             Verb::Get,
             ActionTarget::Resource { group: DATA_GROUP, resource: "datasets", subresource: "file", namespace, name },
         )),
+        // The answer names the namespace's datasets. Each object that the route writes is authorized by itself.
+        (&Method::POST, ["apis", FLUVIAL_GROUP, _, "namespaces", namespace, "locations"]) => Some((
+            Verb::List,
+            ActionTarget::Resource { group: DATA_GROUP, resource: "datasets", subresource: "", namespace, name: "" },
+        )),
         (&Method::POST, ["apis", FLUVIAL_GROUP, _, "namespaces", namespace, resource @ "copyrules", _, "plan"]) => {
             Some((
                 Verb::Create,

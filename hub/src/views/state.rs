@@ -40,6 +40,8 @@ pub struct ViewsState {
     pub(super) audit: AuditBuffer,
     /// Allows only one export of the catalog at a time.
     pub(super) exports: Arc<Semaphore>,
+    /// Held while a command on locations is planned and stored.
+    pub(super) locations: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl ViewsState {
@@ -67,6 +69,7 @@ impl ViewsState {
             audit,
             permits: Arc::new(Semaphore::new(MAX_TREES)),
             exports: Arc::new(Semaphore::new(1)),
+            locations: Arc::default(),
         }
     }
 }

@@ -138,6 +138,7 @@ const LINES: &[Line] = &[
         Open::Authorized,
         422,
     ),
+    ("POST", "/apis/fluvial.io/v1alpha1/namespaces/default/locations", "{fleet}/namespaces/{namespace}/locations", Open::Authorized, 400),
     ("POST", "/apis/fluvial.io/v1alpha1/storages/none/check", "{fleet}/storages/{name}/check", Open::Authorized, 404),
     ("POST", "/apis/fluvial.io/v1alpha1/storages/none/export", "{fleet}/storages/{name}/export", Open::Authorized, 404),
     ("GET", "{dataset}/source/file?path=x&tag=t&offset=0&length=1", "{dataset}/source/file", Open::Authorized, 404),

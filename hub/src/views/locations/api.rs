@@ -1,0 +1,79 @@
+//! Calls the REST API in the name of a request's caller, so that each write is authorized, admitted and audited like the
+//! caller's own.
+
+use std::sync::{Mutex, PoisonError};
+
+use axum::Router;
+use axum::body::Body;
+use axum::http::header::{CONTENT_TYPE, WARNING};
+use axum::http::{Extensions, Method, Request};
+use fluvial_model::access::ActionTarget;
+use fluvial_model::resource::KindInfo;
+use serde_json::Value;
+use tower::ServiceExt as _;
+
+use crate::access::Verb;
+use crate::api::allowed;
+use crate::status::ApiError;
+
+/// Far more than a single object may have.
+const MAX_ANSWER_BYTES: usize = 16 << 20;
+
+pub(super) struct Api {
+    router: Router,
+    pub extensions: Extensions,
+    warnings: Mutex<Vec<String>>,
+}
+
+pub(super) fn internal(error: impl std::fmt::Display) -> ApiError {
+    ApiError::Internal { message: error.to_string() }
+}
+
+/// The path of a kind's objects. `namespace` is empty for a kind without namespaces.
+pub(super) fn collection(info: &KindInfo, namespace: &str) -> String {
+    let root = if info.group.is_empty() { "api" } else { "apis" };
+    let scope = if namespace.is_empty() { String::new() } else { format!("/namespaces/{namespace}") };
+    format!("/{root}/{}{scope}/{}", info.api_version(), info.plural)
+}
+
+impl Api {
+    pub(super) fn new(router: Router, extensions: Extensions) -> Self {
+        Self { router, extensions, warnings: Mutex::default() }
+    }
+
+    pub(super) fn authorize(&self, verb: Verb, info: &KindInfo, namespace: &str, name: &str) -> Result<(), ApiError> {
+        let on = ActionTarget::Resource { group: info.group, resource: info.plural, subresource: "", namespace, name };
+        allowed(&self.extensions, verb, on, None)
+    }
+
+    /// A `PATCH` is a merge patch.
+    pub(super) async fn call(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Value, ApiError> {
+        let media_type = if method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
+        let request = Request::builder().method(method).uri(path).header(CONTENT_TYPE, media_type);
+        let request = request.body(Body::from(body.map(Value::to_string).unwrap_or_default()));
+        let mut request = request.map_err(|error| ApiError::BadRequest(format!("invalid name: {error}")))?;
+        *request.extensions_mut() = self.extensions.clone();
+        let Ok(response) = self.router.clone().oneshot(request).await;
+        let (head, body) = response.into_parts();
+        let bytes = axum::body::to_bytes(body, MAX_ANSWER_BYTES).await.map_err(internal)?;
+        let answer: Value = serde_json::from_slice(&bytes).map_err(internal)?;
+        if !head.status.is_success() {
+            let [reason, message] =
+                ["reason", "message"].map(|field| answer[field].as_str().unwrap_or_default().to_owned());
+            return Err(ApiError::Refused { code: head.status, reason, message });
+        }
+        let quoted = head.headers.get_all(WARNING).iter().filter_map(|value| value.as_bytes().strip_prefix(b"299 - "));
+        let mut warnings = self.warnings.lock().unwrap_or_else(PoisonError::into_inner);
+        for warning in quoted.filter_map(|text| serde_json::from_slice::<String>(text).ok()) {
+            if !warnings.contains(&warning) {
+                warnings.push(warning);
+            }
+        }
+        Ok(answer)
+    }
+
+    /// The warnings of the calls since the last time, each once.
+    pub(super) fn take_warnings(&self) -> Vec<String> {
+        std::mem::take(&mut *self.warnings.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
