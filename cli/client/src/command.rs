@@ -51,6 +51,9 @@ pub enum Command {
     /// Copy or move one version of a dataset into a Storage.
     Migrate(migrate::Arguments),
     /// Make or update a verified copy of a folder, bucket or dataset.
+    ///
+    /// Files that have left the source are removed from the copy, unless you pass --no-delete. Of earlier versions, only
+    /// tagged ones are kept; `fluvial protect` keeps restore points. The way back is the same command reversed.
     Sync(sync::Sync),
     /// Read a dataset's copies again, and find or repair damage.
     Verify(verify::Verify),

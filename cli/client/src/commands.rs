@@ -23,6 +23,7 @@ pub mod hubs;
 pub mod kubeconfig;
 pub(crate) mod load;
 mod logs;
+mod location_sync;
 mod lost_sources;
 pub(crate) mod migrate;
 pub(crate) mod mount;

@@ -1,10 +1,9 @@
-//! Tells a folder or a URI on the command line from the name of a dataset or a Storage, and compares such locations.
+//! Tells a folder or a URI on the command line from the name of a dataset or a Storage.
 
 use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use fluvial_base::backends;
-use fluvial_base::place::Place;
 use fluvial_kinds::kinds::dataset::reference::split_reference;
 use fluvial_kinds::names::NameRule;
 use fluvial_kinds::uri::{Uri, redacted};
@@ -76,35 +75,6 @@ fn real_path(path: &Path) -> std::io::Result<PathBuf> {
     Ok(real)
 }
 
-/// The relative path from `outer` to `inner`, if `inner` is the same location or lies inside it. Endpoints are not
-/// compared.
-pub(crate) fn path_within(outer: &str, inner: &Uri) -> Option<String> {
-    let outer = parse(outer).ok()?;
-    let (Some(above), Some(below)) = (Place::new(&outer.to_string(), ""), Place::new(&inner.to_string(), "")) else {
-        return (outer == *inner).then(String::new);
-    };
-    let is_inside = outer.scheme() == inner.scheme() && outer.authority() == inner.authority();
-    (is_inside && above.contains_path(&below))
-        .then(|| below.path[above.path.len()..].trim_start_matches('/').to_owned())
-}
-
-/// Splits a location into its parent and its last component. `None` for a bucket, and for a folder directly below `/`.
-pub(crate) fn parent(uri: &Uri) -> Option<(Uri, String)> {
-    let (above, last) = uri.path().rsplit_once('/')?;
-    let above = Uri::parse(&format!("{}://{}{above}", uri.scheme(), uri.authority())).ok()?;
-    let is_top_of_machine = uri.is_folder() && above.path().is_empty();
-    (!last.is_empty() && !is_top_of_machine).then(|| (above, last.to_owned()))
-}
-
-/// Candidate names for a new dataset or Storage at a location, the best first.
-pub(crate) fn names(uri: &Uri) -> impl Iterator<Item = String> + use<> {
-    const STEM: usize = 40;
-    let last = uri.path().rsplit('/').chain([uri.authority()]).find_map(|part| NameRule::Dns1035Label.closest(part));
-    let stem = format!("{:.STEM$}", last.unwrap_or_else(|| "data".to_owned())).trim_end_matches('-').to_owned();
-    let hashed = format!("{stem}-{}", fluvial_base::manifest::short_hash(&uri.to_string(), 5));
-    [stem, hashed.clone()].into_iter().chain((2..10).map(move |number| format!("{hashed}-{number}")))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -141,31 +111,5 @@ mod tests {
         }
         assert!(parse("remote:bucket").unwrap_err().to_string().contains("s3://BUCKET"));
         assert!(parse("./s3:/archive").is_ok() && parse("s3/archive").is_ok());
-    }
-
-    #[test]
-    fn locations_contain_each_other_by_whole_parts() {
-        let inner = parse("s3://bucket/a/bc/").unwrap();
-        for (outer, path) in [
-            ("minio://bucket", Some("a/bc")),
-            ("s3://bucket/a/", Some("bc")),
-            ("s3://bucket/a/bc", Some("")),
-            ("s3://bucket/a/b", None),
-            ("gs://bucket/a", None),
-            ("s3://other/a", None),
-        ] {
-            assert_eq!(path_within(outer, &inner).as_deref(), path, "{outer}");
-        }
-    }
-
-    #[test]
-    fn any_location_has_valid_names() {
-        for (text, first) in
-            [("s3://b-1/My Photos_2", "my-photos-2"), ("s3://b-1/写真", "b-1"), ("s3://123/2024", "n2024")]
-        {
-            let all: Vec<String> = names(&parse(text).unwrap()).collect();
-            assert_eq!(all[0], first);
-            assert!(all.iter().all(|name| NameRule::Dns1035Label.problem(name).is_none()), "{all:?}");
-        }
     }
 }

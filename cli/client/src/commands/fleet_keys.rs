@@ -11,13 +11,13 @@ use clap::Args;
 use fluvial_base::health::{Finding, Severity};
 use fluvial_kinds::kinds::core::SYSTEM_NAMESPACE;
 use fluvial_kinds::kinds::{BackupRepository, Secret, Storage};
+use fluvial_kinds::locations::OPTIONS_OF;
 use fluvial_kinds::resource::{KindInfo, Resource as _};
 use http::Method;
 use kube::Client;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::options::OWNER_LABEL;
 use crate::args::duration;
 use crate::client::{self, JSON, MERGE_PATCH};
 use crate::kinds::in_path;
@@ -161,8 +161,8 @@ async fn copy(client: &Client, name: &str) -> Result<()> {
     let owners: Vec<_> =
         old["metadata"]["ownerReferences"].as_array().into_iter().flatten().filter(is_of_fleet).collect();
     let mut new = json!({ "metadata": { "name": name, "ownerReferences": owners }, "data": old["data"] });
-    if let Some(owner) = old["metadata"]["labels"].get(OWNER_LABEL) {
-        new["metadata"]["labels"] = json!({ OWNER_LABEL: owner });
+    if let Some(owner) = old["metadata"]["labels"].get(OPTIONS_OF) {
+        new["metadata"]["labels"] = json!({ OPTIONS_OF: owner });
     }
     let all = objects::path(&Secret::INFO, SYSTEM_NAMESPACE, None);
     match client::write(client, Method::POST, &all, Some((JSON, &new))).await {

@@ -235,24 +235,40 @@ pub(super) struct Created {
     pub path: String,
 }
 
+impl Created {
+    pub(super) fn new(stored: Value) -> Result<Self> {
+        let request = Box::new(objects::decode::<DataMigrate>(&stored)?);
+        let name = request.metadata.name.clone();
+        Ok(Self { path: operation::path(&DataMigrate::INFO, &request.metadata.namespace, &name)?, request, name, stored })
+    }
+}
+
+/// A DataMigrate with the name, the priority and the schedule that the user has given.
+pub(super) fn new(
+    namespace: &str,
+    spec: DataMigrateSpec,
+    schedule: &operation::ScheduleArgs,
+    start: &operation::StartArgs,
+) -> Box<DataMigrate> {
+    let operation::ScheduleFields { policy, schedule, trigger } = schedule.fields();
+    let spec = DataMigrateSpec {
+        common: CommonSpec { priority: start.priority, policy, schedule, trigger, ..spec.common },
+        ..spec
+    };
+    Box::new(DataMigrate::new(namespace, start.name.as_deref().unwrap_or_default(), spec))
+}
+
 pub(super) async fn create(
     client: &Client,
     spec: DataMigrateSpec,
     schedule: &operation::ScheduleArgs,
     start: &operation::StartArgs,
 ) -> Result<Created> {
-    let namespace = in_path("namespace", start.namespace.of(client))?;
-    let operation::ScheduleFields { policy, schedule, trigger } = schedule.fields();
-    let spec = DataMigrateSpec {
-        common: CommonSpec { priority: start.priority, policy, schedule, trigger, ..spec.common },
-        ..spec
-    };
-    let mut request = Box::new(DataMigrate::new(namespace, start.name.as_deref().unwrap_or_default(), spec));
+    let mut request = new(in_path("namespace", start.namespace.of(client))?, spec, schedule, start);
     if request.metadata.name.is_empty() {
         request.metadata.generate_name = format!("{}-", in_path("dataset", request.dataset().unwrap_or_default().1)?);
     }
-    let operation::Made { name, stored } = operation::make(client, &*request).await?;
-    Ok(Created { path: operation::path(&DataMigrate::INFO, namespace, &name)?, request, name, stored })
+    Created::new(operation::make(client, &*request).await?.stored)
 }
 
 /// Shows the plan of a dry run, or waits for the operation if that is asked for.

@@ -99,18 +99,28 @@ pub(crate) type Named<'a> = (&'a KindInfo, &'a str, &'a str);
 /// # Errors
 /// If the API call fails.
 pub(crate) async fn make<R: Resource>(client: &Client, request: &R) -> Result<Made> {
-    let mut object = request.to_value().context("writing the operation as JSON")?;
-    if traces::is_enabled() {
-        object["metadata"]["annotations"][traces::TRACED_SINCE] = jiff::Timestamp::now().to_string().into();
-    }
+    let object = to_create(request)?;
     let path =
         client::with_query(&objects::path(&R::INFO, &request.meta().namespace, None), [client::REQUIRE_REFERENCES]);
     let created = client::write(client, Method::POST, &path, Some((JSON, &object))).await?;
     let name = objects::decode::<R>(&created)?.meta().name.clone();
+    trace_creation(&created);
+    Ok(Made { name, stored: created })
+}
+
+/// An operation as it is sent to the hub.
+pub(super) fn to_create<R: Resource>(request: &R) -> Result<Value> {
+    let mut object = request.to_value().context("writing the operation as JSON")?;
+    if traces::is_enabled() {
+        object["metadata"]["annotations"][traces::TRACED_SINCE] = jiff::Timestamp::now().to_string().into();
+    }
+    Ok(object)
+}
+
+pub(super) fn trace_creation(created: &Value) {
     if let Some(trace) = created["metadata"]["uid"].as_str().and_then(traces::Trace::of) {
         trace.created();
     }
-    Ok(Made { name, stored: created })
 }
 
 /// Waits for a dry run, deletes it, and returns its status.

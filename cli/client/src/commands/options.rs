@@ -13,6 +13,7 @@ use clap::Args;
 use clap::error::ErrorKind;
 use fluvial_kinds::kinds::source::{EncryptOption, EncryptOptionSource, is_secret_option};
 use fluvial_kinds::kinds::{Secret, SecretKeySelector};
+use fluvial_kinds::locations::OPTIONS_OF;
 use fluvial_kinds::resource::Resource as _;
 use http::Method;
 use kube::Client;
@@ -23,8 +24,6 @@ use crate::args::pair;
 use crate::client::{self, Failure, JSON, MERGE_PATCH};
 use crate::objects;
 
-/// The label that names the owner of an options Secret: `dataset.NAME` or `storage.NAME`.
-pub(super) const OWNER_LABEL: &str = "fluvial.io/options-of";
 /// The maximum size of a secret value.
 const MAX_VALUE: u64 = 64 * 1024;
 
@@ -197,7 +196,7 @@ impl OptionsSecret {
             Err(failure) if failure.is_not_found() => Value::Null,
             secret => secret?,
         };
-        if secret["metadata"]["labels"][OWNER_LABEL] != self.owner {
+        if secret["metadata"]["labels"][OPTIONS_OF] != self.owner {
             return Ok(BTreeMap::new());
         }
         let decode = |(key, value): (&String, &Value)| -> Result<(String, SecretString)> {
@@ -208,14 +207,6 @@ impl OptionsSecret {
             ))
         };
         secret["data"].as_object().into_iter().flatten().map(decode).collect()
-    }
-
-    /// Whether this Secret has values, and they differ from those that the hub has stored.
-    pub(crate) async fn is_news(&self, client: &Client) -> Result<bool> {
-        fn exposed(values: &BTreeMap<String, SecretString>) -> Vec<(&String, &str)> {
-            values.iter().map(|(key, value)| (key, value.expose_secret())).collect()
-        }
-        Ok(!self.values.is_empty() && exposed(&self.values) != exposed(&self.stored(client).await?))
     }
 
     /// The name of the Secret.
@@ -235,7 +226,7 @@ impl OptionsSecret {
             self.values.iter().map(|(key, value)| (key, STANDARD.encode(value.expose_secret()))).collect();
         let secret = json!({
             "apiVersion": "v1", "kind": "Secret", "type": "Opaque",
-            "metadata": { "name": self.name, "namespace": self.namespace, "labels": { OWNER_LABEL: self.owner } },
+            "metadata": { "name": self.name, "namespace": self.namespace, "labels": { OPTIONS_OF: self.owner } },
             "data": data,
         });
         let collection = objects::path(&Secret::INFO, &self.namespace, None);
@@ -255,7 +246,7 @@ impl OptionsSecret {
 
     async fn remove_leftover(&self, client: &Client) -> Result<()> {
         let held = client::get(client, &self.path(), JSON).await?;
-        let owner = held.pointer("/metadata/labels").and_then(|labels| labels.get(OWNER_LABEL)).and_then(Value::as_str);
+        let owner = held.pointer("/metadata/labels").and_then(|labels| labels.get(OPTIONS_OF)).and_then(Value::as_str);
         if owner != Some(self.owner.as_str()) {
             bail!(
                 "secret \"{}\" in namespace \"{}\" conflicts with these options: delete or rename it",

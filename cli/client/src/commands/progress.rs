@@ -74,7 +74,10 @@ impl Progress {
             bar.set_position(status.progress.bytes_done);
             bar.set_message(output::plain(&phase_rate_and_eta(status)));
         } else if self.lines && !status.phase.is_final() {
-            self.line(line(status));
+            // An operation that the hub has not planned yet has nothing to show.
+            if line(status) != line(&CommonStatus::default()) {
+                self.line(line(status));
+            }
         } else if !status.phase.is_final()
             && let Some(reason) = &mut self.reason
         {

@@ -7,27 +7,25 @@ use anyhow::{Result, bail, ensure};
 use clap::{Arg, Args};
 use fluvial_kinds::kinds::datamigrate::{ExternalStorage, Follow};
 use fluvial_kinds::kinds::{DataMigrateSpec, MigrateMode};
-use http::Method;
-use kube::Client;
 
+use super::location_sync;
 use super::migrate::{self, CopyArgs};
 use super::operation::{ScheduleArgs, StartArgs};
-use super::options::Options;
-use super::places::{self, Registrar, Resolved};
+use super::places::{self, AccessArgs, FilterArgs};
 use crate::args::duration;
 use crate::client;
 use crate::kinds::in_path;
 use crate::location::is_location;
-use crate::wait::Unusable;
 
 /// The headings of `sync --help`, with their options. The first has those of everyday use.
-const HEADINGS: [(&str, &str); 5] = [
-    ("Options", "to dry_run follow wait path cluster keep_owners namespace"),
-    ("Keys and servers of a URI", "options secret_options"),
+const HEADINGS: [(&str, &str); 6] = [
+    ("Options", "to dry_run no_delete follow wait path cluster keep_owners namespace"),
+    ("Which files of a folder or URI", "exclude include follow_links"),
+    ("Keys and servers of a URI", "profile endpoint_url no_sign_request options secret_options"),
     ("Removing and replacing files", "max_delete allow_empty keep_foreign delete_foreign delete_before take_over"),
     (
         "Speed, cost and verification",
-        "server_side parallelism max_cost storage_class restore_archived verify allow_stale",
+        "bwlimit server_side parallelism max_cost storage_class restore_archived verify allow_stale",
     ),
     ("The operation", "interval schedule time_zone name priority timeout output"),
 ];
@@ -46,6 +44,25 @@ fn source(text: &str) -> Result<String, String> {
     if is_location(text) { Ok(text.to_owned()) } else { migrate::dataset_or_version(text) }
 }
 
+/// Parses the value of `--bwlimit` into bytes per second. No limit is 0.
+fn rate(text: &str) -> Result<u64, String> {
+    let lower = text.trim().to_ascii_lowercase();
+    let (number, unit) = lower.split_at(lower.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(lower.len()));
+    let power = match unit.trim_end_matches("/s") {
+        "off" if number.is_empty() => return Ok(0),
+        "b" => Some(0),
+        "" | "k" | "kb" | "ki" | "kib" => Some(1),
+        "m" | "mb" | "mi" | "mib" => Some(2),
+        "g" | "gb" | "gi" | "gib" => Some(3),
+        _ => None,
+    };
+    match (number.trim().parse::<f64>(), power) {
+        #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the conversion saturates")]
+        (Ok(number), Some(power)) if number >= 0.0 => Ok((number * 1024_f64.powi(power)).ceil() as u64),
+        _ => Err("write bytes per second with B, K, M or G, such as 1.5M; for times of day, use a Link".to_owned()),
+    }
+}
+
 #[derive(Debug, Args)]
 #[command(mut_args(arrange))]
 pub struct Sync {
@@ -57,7 +74,15 @@ pub struct Sync {
     #[arg(long, value_name = "TARGET", required = true)]
     to: Vec<String>,
     #[command(flatten)]
-    options: Options,
+    access: AccessArgs,
+    #[command(flatten)]
+    filter: FilterArgs,
+    /// Only add and replace files, and remove none. This works with keys that cannot delete, and for several sources into one target.
+    #[arg(long, conflicts_with_all = ["delete_before", "delete_foreign", "max_delete"])]
+    no_delete: bool,
+    /// The most bytes per second, such as 10M. As in rclone and rsync, K, M and G are powers of 1,024, and the default unit is K.
+    #[arg(long, value_name = "RATE", value_parser = rate)]
+    bwlimit: Option<u64>,
     /// The directory in a named Storage; / is the Storage itself. Default: that of the last sync, or the dataset's name.
     #[arg(long, value_name = "DIR")]
     path: Option<String>,
@@ -73,8 +98,8 @@ pub struct Sync {
     /// The pause between the full listings of --follow. Default: from 10s, doubling up to 10m while nothing changes.
     #[arg(long, value_name = "DURATION", value_parser = duration, requires = "follow")]
     interval: Option<Duration>,
-    /// Overwrite a copy that another fleet has claimed, that was a deleted dataset's source, or that has changed since the
-    /// snapshot of a restored hub.
+    /// Overwrite a copy that another folder or URI was synced to, that another fleet has claimed, that was a deleted dataset's
+    /// source, or that has changed since the snapshot of a restored hub.
     #[arg(long, conflicts_with = "schedule")]
     take_over: bool,
     /// If the source cannot be listed, read another copy of its last known version instead of failing.
@@ -141,13 +166,14 @@ impl Sync {
     /// Adds the options to a spec that has the dataset and the targets.
     fn apply(&self, spec: DataMigrateSpec) -> DataMigrateSpec {
         let follow = self.follow.then(|| Follow { interval_seconds: self.interval.map(seconds) });
-        let Self { take_over, allow_stale, keep_owners, .. } = *self;
+        let Self { take_over, allow_stale, keep_owners, no_delete, .. } = *self;
+        let spec = DataMigrateSpec { no_delete, bytes_per_second: self.bwlimit.filter(|rate| *rate > 0), ..spec };
         DataMigrateSpec { follow, take_over, allow_stale, keep_owners, ..self.mirror.apply(self.copy.apply(spec)) }
     }
 }
 
 pub(crate) async fn sync(kubeconfig: Option<PathBuf>, arguments: Sync) -> Result<()> {
-    let Sync { dataset, to, path, options, schedule, start, .. } = &arguments;
+    let Sync { dataset, to, path, access, filter, schedule, start, .. } = &arguments;
     let client = match client::connect(kubeconfig).await {
         Err(error) if !arguments.has_locations() && Path::new(dataset).is_dir() => {
             bail!("{error:#}; to copy the folder {dataset}, write ./{dataset}, which also starts a fleet")
@@ -158,7 +184,7 @@ pub(crate) async fn sync(kubeconfig: Option<PathBuf>, arguments: Sync) -> Result
     places::refuse_bare_folders(&client, namespace, std::slice::from_ref(dataset), to).await?;
     if let Some(claim) = arguments.claim() {
         ensure!(
-            to.len() == 1 && path.is_none() && options.is_empty(),
+            to.len() == 1 && path.is_none() && access.is_empty() && filter.is_empty(),
             "{} must be the only target, without --path or options: write a directory as pvc://CLAIM/DIR",
             claim.uri
         );
@@ -173,55 +199,31 @@ pub(crate) async fn sync(kubeconfig: Option<PathBuf>, arguments: Sync) -> Result
     }
     ensure!(arguments.cluster.is_none(), "--cluster is for a target pvc://CLAIM: a Storage has its own cluster");
     if !arguments.has_locations() {
-        ensure!(options.is_empty(), "options are for URIs: see `fluvial dataset set-source` and `fluvial storage set`");
+        ensure!(access.is_empty() && filter.is_empty(), "options and filters are for folders and URIs: see `fluvial dataset set-source` and `fluvial storage set`");
         let spec = migrate::spec(dataset, to.iter().map(String::as_str), path.as_deref(), MigrateMode::Sync);
         let created = migrate::create(&client, arguments.apply(spec), schedule, start).await?;
         return migrate::report(&client, &created, start).await;
     }
-    ensure!(
-        path.is_none() || !to.iter().any(|target| is_location(target)),
-        "--path is for a Storage that is given by name: add the directory to the folder or URI after --to"
-    );
-    let mut registrar = Registrar::new(&client, namespace, options.sorted()?, arguments.is_dry_run()).await?;
-    let created = async {
-        let Resolved { datasets, mut storages } = registrar.resolve(std::slice::from_ref(dataset), to, true).await?;
-        if let Some(path) = path {
-            storages.iter_mut().for_each(|storage| migrate::storage_path(path).clone_into(&mut storage.path));
-        }
-        let spec = migrate::spec_with_paths(&datasets.concat(), storages, MigrateMode::Sync);
-        migrate::create(&client, arguments.apply(spec), schedule, start).await
-    };
-    let created = Box::pin(created).await;
-    let start = StartArgs { wait: !schedule.is_set(), ..start.clone() };
-    Box::pin(finish_registered(&client, registrar, created, &start, arguments.is_dry_run())).await
+    let mut request = places::request(&client, std::slice::from_ref(dataset), to, access).await?;
+    filter.apply(&mut request);
+    request.path = path.as_deref().map(migrate::storage_path).unwrap_or_default().to_owned();
+    request.dry_run = arguments.is_dry_run();
+    let spec = arguments.apply(DataMigrateSpec { mode: MigrateMode::Sync, ..DataMigrateSpec::default() });
+    let operation = migrate::new(namespace, spec, schedule, start);
+    Box::pin(location_sync::run(&client, request, &operation, start)).await
 }
 
-/// Waits for a sync between locations and prints its result. After a dry run or a failure, removes the datasets and
-/// Storages that were registered for it and have no copy.
-async fn finish_registered(
-    client: &Client,
-    registrar: Registrar<'_>,
-    created: Result<migrate::Created>,
-    start: &StartArgs,
-    is_dry_run: bool,
-) -> Result<()> {
-    let (outcome, is_over) = match created {
-        Err(error) => (Err(error), true),
-        Ok(created) => match registrar.while_readable(migrate::report(client, &created, start)).await {
-            Ok(()) => (Ok(()), is_dry_run),
-            Err(error) if error.is::<Unusable>() => {
-                let deleted = client::write(client, Method::DELETE, &created.path, None).await;
-                (Err(error), deleted.is_ok())
-            }
-            // After Ctrl-C or a timeout, the sync goes on.
-            Err(error) => {
-                let found = client::get(client, &created.path, client::JSON).await;
-                (Err(error), is_dry_run || found.is_ok_and(|it| it["status"]["phase"] == "Failed"))
-            }
-        },
-    };
-    if is_over {
-        Box::pin(registrar.remove_unused()).await;
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rates_are_read_as_in_rclone() {
+        for (text, bytes) in [("100", 102_400), ("512k", 524_288), ("1.5M", 1_572_864), ("1MB/s", 1 << 20), ("9B", 9), ("off", 0)] {
+            assert_eq!(rate(text), Ok(bytes), "{text}");
+        }
+        for text in ["", "-1", "fast", "10Mbit", "08:00,512k", "1M:2M"] {
+            assert!(rate(text).is_err(), "{text}");
+        }
     }
-    outcome
 }

@@ -1,0 +1,77 @@
+//! Runs a sync between folders and URIs. Unlike a sync between named objects, it belongs to the command: Ctrl-C stops it.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use fluvial_kinds::kinds::{DataMigrate, Operation as _, OperationPhase};
+use fluvial_kinds::locations::LocationRequest;
+use fluvial_kinds::resource::Resource as _;
+use futures::FutureExt as _;
+use http::Method;
+use kube::Client;
+use serde_json::json;
+use tokio::signal::unix::{SignalKind, signal};
+
+use super::operation::{self, StartArgs};
+use super::{migrate, places};
+use crate::client::{self, MERGE_PATCH};
+use crate::{objects, output};
+
+/// How long an interrupted command still waits for the hub to name the sync, in order to cancel it.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the command waits for a cancelled sync to stop.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(super) async fn run(client: &Client, mut request: LocationRequest, sync: &DataMigrate, start: &StartArgs) -> Result<()> {
+    let namespace = sync.metadata.namespace.as_str();
+    request.sync = Some(operation::to_create(sync)?);
+    if request.dry_run {
+        return migrate::show_preview(client, &places::send(client, namespace, &request).await?, start).await;
+    }
+    let mut interrupt = signal(SignalKind::interrupt()).context("listening for Ctrl-C")?;
+    let mut terminate = signal(SignalKind::terminate()).context("listening for SIGTERM")?;
+    let signalled = async move {
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+        }
+    }
+    .shared();
+    let answer = tokio::select! {
+        answer = Box::pin(places::send(client, namespace, &request)) => answer?,
+        () = signalled.clone().then(|()| tokio::time::sleep(ANSWER_TIMEOUT)) => {
+            bail!("interrupted before the hub had answered: `fluvial op list -n {namespace}` shows whether a sync has begun")
+        }
+    };
+    let stored = answer.sync.context("the hub has created no sync")?;
+    let name = objects::decode::<DataMigrate>(&stored)?.metadata.name;
+    if answer.existed {
+        return match start.output {
+            output::Form::Table => output::print(&format!("datamigrate.data.fluid.io/{name} does this already")),
+            form => output::value(&stored, form),
+        };
+    }
+    operation::trace_creation(&stored);
+    let created = migrate::Created::new(stored)?;
+    let start = StartArgs { wait: sync.repetition().is_none(), ..start.clone() };
+    tokio::select! {
+        // The wait for the operation listens for Ctrl-C too, but would leave the sync running.
+        biased;
+        () = signalled.clone() => {}
+        outcome = Box::pin(migrate::report(client, &created, &start)) => {
+            if signalled.now_or_never().is_none() {
+                return outcome;
+            }
+        }
+    }
+    let advice = || format!("interrupted, but the sync may go on: stop it with `fluvial op cancel {name} -n {namespace}`");
+    let cancel = json!({ "spec": { "cancel": true } });
+    client::write(client, Method::PATCH, &created.path, Some((MERGE_PATCH, &cancel))).await.with_context(advice)?;
+    let end = |found: Option<DataMigrate>| {
+        Ok(Some(found.map_or(OperationPhase::Cancelled, |sync| sync.phase())).filter(|phase| phase.is_final()))
+    };
+    match objects::until(client, namespace, &name, STOP_TIMEOUT, DataMigrate::INFO.singular, end).await.with_context(advice)? {
+        OperationPhase::Complete => bail!("interrupted, but the sync was complete already"),
+        _ => bail!("interrupted: the sync has stopped, and the files that it has copied stay; the same command continues it"),
+    }
+}
