@@ -60,6 +60,25 @@ pub struct Minio {
 }
 
 impl Minio {
+    /// The command-line options for this server, with temporary keys that are limited to a policy.
+    #[track_caller]
+    pub fn options_with_policy(&self, policy: &str) -> String {
+        let mut curl = Command::new("curl");
+        curl.args(["-sS", "--noproxy", "*", "--aws-sigv4", "aws:amz:us-east-1:sts"]);
+        curl.args(["-u", &format!("{}:{}", self.access_key, self.secret_key)]);
+        curl.args(["-d", "Action=AssumeRole&Version=2011-06-15", "--data-urlencode", &format!("Policy={policy}")]);
+        let output = curl.arg(&self.endpoint).output().expect("failed to run curl");
+        let answer = String::from_utf8_lossy(&output.stdout);
+        let value = |element: &str| answer.split_once(element).and_then(|it| it.1.split('<').next()).expect(&answer);
+        format!(
+            "--option endpoint={} --option access_key_id={} --option secret_access_key={} --option session_token={}",
+            self.endpoint,
+            value("<AccessKeyId>"),
+            value("<SecretAccessKey>"),
+            value("<SessionToken>")
+        )
+    }
+
     /// The region that requests are signed for.
     pub const REGION: &'static str = "us-east-1";
 

@@ -1,9 +1,7 @@
 //! `fluvial storage check` under the manual's S3 policy, and under that policy with actions taken away.
 
-use std::process::Command;
-
 use fluvial_tests::azurite::Azurite;
-use fluvial_tests::federation::{Api, Up, stdout_of};
+use fluvial_tests::federation::{Api, Up};
 use fluvial_tests::minio::Minio;
 use serde_json::{Value, json};
 
@@ -16,35 +14,8 @@ fn restricted_storage(api: &Api, minio: &Minio, name: &str, without: &[&str]) {
         let deny = json!({ "Effect": "Deny", "Action": without, "Resource": "arn:aws:s3:::*" });
         policy["Statement"].as_array_mut().unwrap().push(deny);
     }
-    let mut curl = Command::new("curl");
-    curl.args([
-        "-sS",
-        "--noproxy",
-        "*",
-        "--aws-sigv4",
-        "aws:amz:us-east-1:sts",
-        "-d",
-        "Action=AssumeRole&Version=2011-06-15",
-    ]);
-    curl.args([
-        "-u",
-        &format!("{}:{}", minio.access_key, minio.secret_key),
-        "--data-urlencode",
-        &format!("Policy={policy}"),
-    ]);
-    let answer = stdout_of(curl.arg(&minio.endpoint).output().unwrap()).unwrap();
-    let mut line = format!(
-        "storage create {name} --no-check --cluster a --uri s3://archive/{name} --option endpoint={}",
-        minio.endpoint
-    );
-    for (option, element) in [
-        ("access_key_id", "<AccessKeyId>"),
-        ("secret_access_key", "<SecretAccessKey>"),
-        ("session_token", "<SessionToken>"),
-    ] {
-        line +=
-            &format!(" --option {option}={}", answer.split_once(element).expect(&answer).1.split_once('<').unwrap().0);
-    }
+    let options = minio.options_with_policy(&policy.to_string());
+    let line = format!("storage create {name} --no-check --cluster a --uri s3://archive/{name} {options}");
     run(api, &line);
     api.until_checked(name);
 }
@@ -80,10 +51,10 @@ fn the_documented_policy_is_enough_and_each_missing_permission_is_named() {
     for (number, (without, passes)) in cases.into_iter().enumerate() {
         let name = format!("case{number}");
         restricted_storage(&up.api, &minio, &name, without);
-        // The hub does not repeat its own check if it cannot delete the probe file, since each run would leave one.
+        // The hub's own check leaves no probe file, even with keys that cannot delete.
         let probes = minio.keys("archive").into_iter().filter(|key| key.starts_with(&name)).collect::<Vec<_>>();
         let reason = up.api.get("storage", &name).unwrap()["status"]["conditions"][0]["reason"].clone();
-        assert_eq!((reason == "CannotDelete", probes.len()), (number == 3, usize::from(number == 3)), "{reason}");
+        assert_eq!((reason == "CannotDelete", probes.len()), (number == 3, 0), "{reason}");
         let (passed, result) = check(&up.api, &name);
         let mut named: Vec<_> =
             result["calls"].as_array().unwrap().iter().filter_map(|call| call["permission"].as_str()).collect();
@@ -103,7 +74,7 @@ fn the_documented_policy_is_enough_and_each_missing_permission_is_named() {
         ),
     );
     refused(try_run(&up.api, "storage check wrong"), "the credentials were refused");
-    assert_eq!(minio.keys("archive").iter().filter(|key| key.contains(".fluvial-probe-")).count(), 1);
+    assert_eq!(minio.keys("archive").iter().filter(|key| key.contains(".fluvial-probe-")).count(), 0);
 }
 
 #[test]

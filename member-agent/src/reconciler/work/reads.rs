@@ -86,7 +86,8 @@ impl Requests {
                 | TransferError::Refused { op: "remove", .. }
                 | TransferError::Server { op: "remove", .. }),
             ) => {
-                let message = format!("a file .fluvial-probe-ID was written and could not be deleted: {error}");
+                let message =
+                    format!("files can be written, but a file .fluvial-probe-ID could not be deleted: {error}");
                 Err(WorkError::Problem(Problem { reason: Reason::NotCleanedUp, message, retrying: false }))
             }
             other => Ok(other?),

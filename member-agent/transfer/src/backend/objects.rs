@@ -40,7 +40,6 @@ use fluvial_base::file_report::ReportedFile;
 use fluvial_base::manifest::{DIRECTORY_MODE, Digest, Entry, File, RelativePath};
 use tokio::sync::{OnceCell, mpsc};
 
-use self::checksum::Payload;
 use self::client::Client;
 use self::dialects::Dialect;
 use self::service::Service;
@@ -194,7 +193,7 @@ impl Reader for Objects {
                 if self.dialect.probes_listing {
                     self.is_empty().await?;
                 }
-                self.write_probe(Payload::of("1".into(), None)).await
+                self.probe_writes().await
             }
         }
     }

@@ -13,6 +13,10 @@ use crate::TransferError;
 use crate::backend::attributes::Attributes;
 use crate::backend::types::{PROBE, Written, if_possible, if_present};
 
+const fn refuses_removal(error: &TransferError) -> bool {
+    matches!(error, TransferError::Denied { .. } | TransferError::Refused { .. })
+}
+
 impl Objects {
     /// Writes and deletes a probe object. It goes below the prefix, because a policy may allow nothing else, and
     /// listings leave it out.
@@ -22,17 +26,40 @@ impl Objects {
         self.service.delete(&key).await
     }
 
+    /// Checks that objects can be written and deleted. The delete is tried first, so that keys which cannot delete leave
+    /// nothing behind.
+    pub(super) async fn probe_writes(&self) -> Result<(), TransferError> {
+        let key = self.probe_key();
+        let refusal = match self.service.delete(&key).await {
+            Err(error) if refuses_removal(&error) => error,
+            Err(error) if error.is_transient() => return Err(error),
+            _ => return self.write_probe(Payload::of("1".into(), None)).await,
+        };
+        // A bucket with a retention period keeps the first probe, and may refuse to replace it.
+        if self.service.stat_with_crc(&key).await.is_ok() {
+            return Err(refusal);
+        }
+        // A store checks the permission before the checksum, so this shows the right to write without storing anything.
+        match self.service.put(&key, &Attributes::default(), &Payload::with_wrong_sums(self.dialect.crc)).await {
+            Ok(_) | Err(TransferError::Damaged { .. }) => Err(refusal),
+            Err(error) => Err(error),
+        }
+    }
+
     /// Whether the store's checksums prove a write, so that nothing has to be read back.
     pub(super) async fn proves_writes(&self) -> Result<bool, TransferError> {
         let (key, payload) = (self.probe_key(), self.payload("1".into()).await?);
         let created = self.service.put(&key, &Attributes::default(), &payload).await?;
         let written = self.written(&key, created, 1, payload.crc, true).await;
-        self.service.delete(&key).await?;
-        Ok(written?.checked)
+        match self.service.delete(&key).await {
+            Err(error) if !refuses_removal(&error) => Err(error),
+            _ => Ok(written?.checked),
+        }
     }
 
+    /// All probes have one name, so that a store which keeps them keeps only one.
     fn probe_key(&self) -> String {
-        format!("{}{PROBE}{:016x}", self.client.prefix, rand::random::<u64>())
+        format!("{}{PROBE}{:016x}", self.client.prefix, 0)
     }
 
     /// Whether the store rejects a body whose checksum is wrong. Some emulators and gateways do not. If the store
