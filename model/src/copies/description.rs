@@ -40,6 +40,8 @@ const OPTIONS: [&str; 11] = [
 const ANNOTATIONS: [&str; 4] = [EVERY, KEEP_VERSIONS, KEEP_VERSIONS_FOR, SOURCE_CLUSTERS];
 /// Labels with this prefix are reserved for the hub, and some of them grant rights.
 const OWN_LABELS: &str = "fluvial.io/";
+/// The folder that stands for a source whose address is withheld. A hash of the address follows.
+const WITHHELD: &str = "file:///.fluvial-withheld/";
 /// The most versions that a description may list. No real history has this many.
 const MAX_VERSIONS: usize = 4000;
 /// The highest integer that every JSON parser represents exactly.
@@ -154,6 +156,16 @@ fn without_secrets(mount: &Mount) -> Mount {
     }
 }
 
+/// Replaces the address of a folder or an SSH server, which shows local paths and the name of a user.
+fn withhold_address(mount: &mut Mount) {
+    let address = &mount.mount_point;
+    let is_private = Uri::parse(address).is_ok_and(|uri| uri.is_folder() || uri.scheme() == "sftp");
+    if is_private && !address.starts_with(WITHHELD) {
+        mount.mount_point = format!("{WITHHELD}{}", short_hash(address, 16));
+        mount.options.retain(|key, _| key == "skip_unsupported");
+    }
+}
+
 fn sources_of(spec: &DatasetSpec) -> Vec<Mount> {
     spec.mounts.iter().map(|mount| without_secrets(&spec.with_shared_options(mount))).collect()
 }
@@ -223,6 +235,17 @@ impl Description {
         description
     }
 
+    /// Removes local paths and the names of users, for a Storage that may be public.
+    pub(crate) fn withhold_private_names(&mut self) {
+        self.sources.iter_mut().for_each(withhold_address);
+        self.cutover.iter_mut().for_each(|cutover| withhold_address(&mut cutover.source));
+        self.versions.iter_mut().flat_map(|version| &mut version.made_by).for_each(|job| job.creator.clear());
+    }
+
+    pub(crate) fn withholds_sources(&self) -> bool {
+        self.sources.iter().any(|source| source.mount_point.starts_with(WITHHELD))
+    }
+
     /// Removes credentials, references to Secrets and Storages, and the labels and annotations that grant rights.
     fn remove_privileges(&mut self) {
         self.labels.retain(|key, _| !key.starts_with(OWN_LABELS) || key == LOAD_FIRST);
@@ -254,7 +277,10 @@ impl Description {
 
     /// Whether a dataset's spec has the sources that are described.
     pub(crate) fn has_sources_of(&self, spec: &DatasetSpec) -> bool {
-        let locations = |mounts| DatasetSpec { mounts, ..DatasetSpec::default() }.locations();
+        let locations = |mut mounts: Vec<Mount>| {
+            mounts.iter_mut().for_each(withhold_address);
+            DatasetSpec { mounts, ..DatasetSpec::default() }.locations()
+        };
         locations(sources_of(spec)) == locations(self.sources.clone())
     }
 

@@ -469,6 +469,9 @@ fn source_advice(inputs: &Inputs<'_>, status: &DatasetStatus, description: &Desc
             cutover.source.mount_point
         )),
         (Some(_), _) => None,
+        (None, _) if description.withholds_sources() && inputs.existing.is_none() => Some(format!(
+            "the path of its source is not in the Storage: give it with `fluvial dataset set-source`, or {lost}"
+        )),
         (None, Some(cluster)) if !inputs.clusters.contains_key(cluster) => Some(format!(
             "its source is in cluster {cluster}, which this fleet lacks: name another with `fluvial dataset set-source \
              --cluster`, or {lost}"

@@ -5,6 +5,7 @@
 //! until it ends, so frequent changes cannot keep a long write from finishing; after a write whose outcome is unknown,
 //! a new series of entries begins.
 
+use fluvial_kinds::locations::is_registered;
 use jiff::{SignedDuration, Timestamp};
 
 use super::context::{Inputs, Plan, WorkById, condition, key};
@@ -86,7 +87,14 @@ fn may_describe(home: &Home, storage: &Storage) -> bool {
 /// which replaces a description that was lost or damaged in the Storage.
 fn basis(inputs: &Inputs<'_>, home: &Home) -> String {
     let (fleet, uid) = (&inputs.registry.fleet, &inputs.dataset.metadata.uid);
-    short_hash(&format!("{} {} {uid} {:?}", fleet.id, fleet.epoch, home.keeping.verified_time), 16)
+    let privacy = if may_be_public(inputs, home) { " public" } else { "" };
+    short_hash(&format!("{} {} {uid} {:?}{privacy}", fleet.id, fleet.epoch, home.keeping.verified_time), 16)
+}
+
+/// Whether either end was registered for a location. Nobody has then chosen the Storage as a place for private records.
+fn may_be_public(inputs: &Inputs<'_>, home: &Home) -> bool {
+    is_registered(&inputs.dataset.metadata)
+        || inputs.storages.get(&home.storage).is_some_and(|it| is_registered(&it.metadata))
 }
 
 fn attempt(inputs: &Inputs<'_>, home: &Home, storage: &Storage) -> String {
@@ -111,6 +119,8 @@ fn follow(inputs: &Inputs<'_>, home: &Home, storage: &Storage, known: &mut Descr
     let message = match report {
         Some(Report::Claim(report)) => match &report.problem {
             Some(problem) => format!("{}: {}", problem.reason, problem.message),
+            // The series is gone from the Storage, so a new one begins.
+            None if report.is_behind && write.entry.number > 0 => return known.written = None,
             None if report.is_missing => "its claim and its files are gone".to_owned(),
             None => return (known.written, known.failure) = (Some(write.entry), None),
         },
@@ -158,6 +168,9 @@ fn begin(
         known.series = (known.series + 1).max(inputs.now.as_millisecond().unsigned_abs());
     }
     description.versions.clone_from(&status.versions);
+    if may_be_public(inputs, home) {
+        description.withhold_private_names();
+    }
     let describe = DescribeWork {
         text: serde_json::to_string(&description).ok()?,
         series: known.series,
