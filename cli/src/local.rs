@@ -153,7 +153,7 @@ impl Federation {
             config;
         let data_dir = std::path::absolute(&data_dir).with_context(|| format!("finding {}", data_dir.display()))?;
         let hubs = (1..=MAX_HUBS).map(|number| hub_dir(&data_dir, number));
-        hubs.chain(["members", "kubeconfig"].map(|name| data_dir.join(name)))
+        hubs.chain(["members", "kubeconfig", "start.lock", "up.log", "up.pid"].map(|name| data_dir.join(name)))
             .for_each(|path| own_files::protect(&path));
         let lineage_server = catalog.lineage_server()?;
         let existing = hub_count(&data_dir);

@@ -34,6 +34,7 @@ mod relay;
 mod replacements;
 mod scan;
 mod sources;
+mod stall;
 mod tables;
 mod tasks;
 mod trace;
@@ -81,6 +82,7 @@ impl Dispatcher {
         let mut changed_attempts = 0;
         let mut reported = None;
         let mut failing_since = None;
+        let mut stall = stall::Stall::new(&self.core, id);
         loop {
             let started = tokio::time::Instant::now();
             let is_copy = self
@@ -93,22 +95,25 @@ impl Dispatcher {
                 Some(problem.message.clone())
             }));
             let ended = tokio::select! {
-                biased;
-                () = cancel.cancelled() => {
-                    if is_copy {
-                        // Give the copy time to write the data that it has already read. The next run learns from the
-                        // journal what was written.
-                        let _ = tokio::time::timeout(fluvial_transfer::copy::STOP_LIMIT, attempt).await;
-                    }
-                    return Outcome::Stopped;
-                }
-                ended = &mut attempt => ended,
+                            biased;
+                            () = cancel.cancelled() => {
+                                if is_copy {
+                                    // Give the copy time to write the data that it has already read. The next run learns from the
+                                    // journal what was written.
+                                    let _ = tokio::time::timeout(fluvial_transfer::copy::STOP_LIMIT, attempt).await;
+                                }
+                                return Outcome::Stopped;
+                            }
+                            ended = &mut attempt => ended,
+            silent = Box::pin(stall.silence()), if is_copy => Err(silent),
             };
+            drop(attempt);
             let (work, mut problem) = match ended {
                 Ok(()) => return Outcome::Settled,
                 Err((_, WorkError::Cancelled)) => return Outcome::Stopped,
                 Err((work, WorkError::Problem(problem))) => (work, problem),
             };
+            stall.judge(work.as_ref(), &mut problem);
             if problem.retrying
                 && problem.reason == Reason::SourceChanged
                 && matches!(work, Some(Work::Migrate(_) | Work::Backup(_)))

@@ -395,7 +395,8 @@ impl TransferError {
     }
 
     /// Whether the store asks for fewer requests.
-    pub(crate) fn is_throttled(&self) -> bool {
+    #[must_use]
+    pub fn is_throttled(&self) -> bool {
         matches!(self, Self::Server { status, code, .. } if *status == 429 || code == "SlowDown")
     }
 

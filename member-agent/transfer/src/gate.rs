@@ -6,9 +6,10 @@
 //! finds the overlaps that names do not show: [`folders`] resolves links and bind mounts, and [`servers`] sends a
 //! probe. [`claims`] reads and writes the records of ownership.
 //!
-//! Invariant: a pass that has nothing to change makes no request here.
+//! Invariant: a pass that has nothing to change makes no request here, unless it syncs between locations.
 
 pub(crate) mod claims;
+pub(crate) mod disks;
 pub mod folders;
 mod overlap;
 mod servers;
@@ -57,6 +58,11 @@ impl Gate {
     pub fn claimed(self, storage: &str, token: Token, journal: Journal) -> Self {
         let storage = Location { uri: storage.to_owned(), ..self.target.clone() };
         Self { records: Some(Records { storage, token, journal }), ..self }
+    }
+
+    /// The claim's records, if the work is a sync between locations.
+    pub(crate) fn of_location(&self) -> Option<&Records> {
+        self.records.as_ref().filter(|records| records.token.location.is_some())
     }
 
     /// Checks the place, and records the claim if the work is about to write.

@@ -2,14 +2,16 @@
 //! tokens that assignments carry, and records an agent's refusal.
 //!
 //! Invariants: the hub raises its counter in the same transaction that assigns the work which may write the claim, so a
-//! stored claim can be ahead only of a hub that has lost history; the counter does not rise while the claim is
-//! unconfirmed or in conflict, so such a hub cannot catch up just by counting.
+//! stored claim can be ahead only of a hub that has lost history; the counter of a restored hub does not rise while the
+//! claim is unconfirmed or in conflict, so such a hub cannot catch up just by counting.
 
+use fluvial_kinds::locations::is_registered;
 use jiff::Timestamp;
 
 use crate::claim::{Claim, TaggedVersion, Token, advise_verification};
 use crate::copies::home_state;
 use crate::copies::overlaps::Registry;
+use crate::endpoint::{Endpoint, mount_endpoints};
 use crate::kinds::{Dataset, DatasetStatus, Home, Storage};
 use crate::manifest::short_hash;
 use crate::uri::Uri;
@@ -21,6 +23,10 @@ const OUTDATED: &str = "outdated";
 pub(crate) fn wanted(dataset: &Dataset, status: &DatasetStatus, home: &Home, registry: &Registry) -> Claim {
     let held = status.versions.iter().filter(|it| it.root == home.root || home.kept.contains(&it.root));
     let tags = held.flat_map(|it| it.tags.iter().map(|tag| TaggedVersion { tag: tag.clone(), root: it.root.clone() }));
+    let tags: Vec<_> = tags.collect();
+    let has_rule = !home.rule.is_empty() || status.protection.is_some();
+    let is_plain =
+        is_registered(&dataset.metadata) && home.mirror && tags.is_empty() && !has_rule && status.cutover.is_none();
     Claim {
         fleet: registry.fleet.clone(),
         predecessor: registry.deleted_namespaces.get(&dataset.metadata.namespace).cloned().unwrap_or_default(),
@@ -30,16 +36,26 @@ pub(crate) fn wanted(dataset: &Dataset, status: &DatasetStatus, home: &Home, reg
         // continue it.
         copy: if home.mirror { home.operation.clone() } else { short_hash(&home.uri, 16) },
         is_source: dataset.has_source_in(home),
-        tags: tags.collect(),
+        tags,
+        source: if is_plain { source_hash(dataset) } else { String::new() },
         changed_at: home.claim.changed_at,
         ..Claim::default()
     }
 }
 
-/// A hash of the claim's role and tags. When the hash changes, the claim must be written even if no pass runs.
+/// Identifies the places of a dataset's sources in every fleet, whatever their machine, filters and keys.
+fn source_hash(dataset: &Dataset) -> String {
+    let name = |source: &Endpoint| match source.place("") {
+        Some(place) => format!("{} {}{}", place.server, place.bucket, place.path),
+        None => source.uri.to_string(),
+    };
+    short_hash(&mount_endpoints(dataset).iter().map(name).collect::<Vec<_>>().join("\n"), 32)
+}
+
+/// A hash of the claim's role, tags and source. When the hash changes, the claim must be written even if no pass runs.
 pub(crate) fn hash(claim: &Claim) -> String {
     if !claim.is_source && claim.tags.is_empty() {
-        return String::new();
+        return claim.source.clone();
     }
     short_hash(&serde_json::json!([claim.is_source, claim.tags]).to_string(), 16)
 }

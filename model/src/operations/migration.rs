@@ -14,7 +14,6 @@ pub use self::context::{Inputs, Plan, ReportedWatch};
 use self::context::{Next, State};
 pub(crate) use self::running::{not_cleaned_up, phase_reason};
 use crate::datasets::dataset_controller::rescan;
-use crate::datasets::unlisted;
 use crate::kinds::copyrule::KEEP_ONLY;
 use crate::kinds::{Dataset, MigrateMode, OperationPhase};
 use crate::operations::{chosen_version, dependency};
@@ -34,6 +33,7 @@ mod going_back;
 mod home;
 mod import;
 mod location;
+mod location_sync;
 mod mirror;
 mod old_sources;
 pub mod order;
@@ -129,9 +129,8 @@ fn begin(state: &mut State<'_>) -> Next {
             begin_copy(state, &dataset)
         }
         _ if (reads_sources && known.observed_generation != dataset.metadata.generation) || known.root.is_none() => {
-            let message = unlisted::waiting_message(known);
             state.awaits_listing = reads_sources;
-            state.wait(message)
+            location_sync::await_listing(state)
         }
         MigrateMode::Copy | MigrateMode::Move | MigrateMode::Sync => begin_copy(state, &dataset),
         MigrateMode::Cutover => cutover::begin(state, &dataset),

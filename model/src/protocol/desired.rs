@@ -27,8 +27,8 @@ use serde::{Deserialize, Serialize};
 pub use self::acceptance::{Acceptance, accept};
 pub use self::comparison::Comparison;
 pub use self::copies::{
-    Allowance, ClaimWork, DescribeWork, Keep, KeepWork, MigrateWork, Pass, Relay, Relocation, RemoveWork, ServeWork,
-    ServedCache, Task,
+    Allowance, ClaimWork, DescribeWork, Keep, KeepWork, LocationPass, MigrateWork, Pass, Relay, Relocation, RemoveWork,
+    ServeWork, ServedCache, Task,
 };
 pub use self::fallback::Fallback;
 pub use self::follows::Follows;

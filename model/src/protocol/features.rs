@@ -20,6 +20,8 @@ pub const DELETE_FOREIGN: &str = "delete-foreign";
 pub const SERVER_SIDE: &str = "server-side";
 /// The option `keepOwners` of a sync.
 pub const KEEP_OWNERS: &str = "keep-owners";
+/// Syncs between locations, and the options `noDelete` and `bytesPerSecond`.
+pub const LOCATION_SYNCS: &str = "location-syncs";
 /// A PersistentVolumeClaim as the target of a sync.
 pub const CLAIM_TARGETS: &str = "claim-targets";
 /// The options `allowEmpty`, `keepForeign` and `deleteBefore` of a sync.
@@ -93,6 +95,7 @@ const SUPPORTED: &[&str] = &[
     CLAIM_TARGETS,
     KEEP_OWNERS,
     KEPT_IMPORTS,
+    LOCATION_SYNCS,
     KEPT_VERSIONS,
     HEALTH_CHECKS,
     HUB_RELAY,
@@ -183,6 +186,8 @@ fn of_pass(pass: &Pass) -> Vec<&'static str> {
         relocation,
         server_side,
         keeps_owners,
+        bytes_per_second,
+        location,
         number: _,
         dry_run: _,
         max_bytes: _,
@@ -202,6 +207,8 @@ fn of_pass(pass: &Pass) -> Vec<&'static str> {
         (*reads_source || comparison.is_some(), SOURCE_COMPARISON),
         (*server_side, SERVER_SIDE),
         (*keeps_owners, KEEP_OWNERS),
+        (matches!(task, Task::Mirror { rules, .. } if rules.no_delete), LOCATION_SYNCS),
+        (bytes_per_second.is_some() || location.is_some(), LOCATION_SYNCS),
         (*imports_kept, KEPT_IMPORTS),
         (restore.is_some(), ARCHIVES),
         (relocation.as_ref().is_some_and(|step| *step != Relocation::Warn), TABLE_RELOCATION),

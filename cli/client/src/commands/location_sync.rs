@@ -22,7 +22,12 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the command waits for a cancelled sync to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) async fn run(client: &Client, mut request: LocationRequest, sync: &DataMigrate, start: &StartArgs) -> Result<()> {
+pub(super) async fn run(
+    client: &Client,
+    mut request: LocationRequest,
+    sync: &DataMigrate,
+    start: &StartArgs,
+) -> Result<()> {
     let namespace = sync.metadata.namespace.as_str();
     request.sync = Some(operation::to_create(sync)?);
     if request.dry_run {
@@ -64,14 +69,20 @@ pub(super) async fn run(client: &Client, mut request: LocationRequest, sync: &Da
             }
         }
     }
-    let advice = || format!("interrupted, but the sync may go on: stop it with `fluvial op cancel {name} -n {namespace}`");
+    let advice =
+        || format!("interrupted, but the sync may go on: stop it with `fluvial op cancel {name} -n {namespace}`");
     let cancel = json!({ "spec": { "cancel": true } });
     client::write(client, Method::PATCH, &created.path, Some((MERGE_PATCH, &cancel))).await.with_context(advice)?;
     let end = |found: Option<DataMigrate>| {
         Ok(Some(found.map_or(OperationPhase::Cancelled, |sync| sync.phase())).filter(|phase| phase.is_final()))
     };
-    match objects::until(client, namespace, &name, STOP_TIMEOUT, DataMigrate::INFO.singular, end).await.with_context(advice)? {
+    match objects::until(client, namespace, &name, STOP_TIMEOUT, DataMigrate::INFO.singular, end)
+        .await
+        .with_context(advice)?
+    {
         OperationPhase::Complete => bail!("interrupted, but the sync was complete already"),
-        _ => bail!("interrupted: the sync has stopped, and the files that it has copied stay; the same command continues it"),
+        _ => bail!(
+            "interrupted: the sync has stopped, and the files that it has copied stay; the same command continues it"
+        ),
     }
 }

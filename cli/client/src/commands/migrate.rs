@@ -239,7 +239,12 @@ impl Created {
     pub(super) fn new(stored: Value) -> Result<Self> {
         let request = Box::new(objects::decode::<DataMigrate>(&stored)?);
         let name = request.metadata.name.clone();
-        Ok(Self { path: operation::path(&DataMigrate::INFO, &request.metadata.namespace, &name)?, request, name, stored })
+        Ok(Self {
+            path: operation::path(&DataMigrate::INFO, &request.metadata.namespace, &name)?,
+            request,
+            name,
+            stored,
+        })
     }
 }
 

@@ -127,8 +127,10 @@ pub(crate) async fn request(
     let SplitOptions { plain, secret } = access.options()?;
     let machine = fluvial_mount::machine::id();
     let clusters = objects::list_visible::<Cluster>(client).await?;
-    let is_own_fleet = clusters.iter().any(|cluster| cluster.has_local_identity() && cluster.machine() == Some(&machine));
-    let variables = std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+    let is_own_fleet =
+        clusters.iter().any(|cluster| cluster.has_local_identity() && cluster.machine() == Some(&machine));
+    let variables =
+        std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
     let directory = std::env::current_dir().unwrap_or_default();
     Ok(LocationRequest {
         sources: sources.iter().map(|text| real(text, true)).collect::<Result<_>>()?,
@@ -136,7 +138,9 @@ pub(crate) async fn request(
         machine,
         environment: SecretValues(cloud_variables::to_send(variables, &directory.to_string_lossy(), is_own_fleet)),
         options: plain,
-        secret_options: SecretValues(secret.into_iter().map(|(key, value)| (key, value.expose_secret().to_owned())).collect()),
+        secret_options: SecretValues(
+            secret.into_iter().map(|(key, value)| (key, value.expose_secret().to_owned())).collect(),
+        ),
         ..LocationRequest::default()
     })
 }

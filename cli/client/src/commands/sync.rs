@@ -199,7 +199,10 @@ pub(crate) async fn sync(kubeconfig: Option<PathBuf>, arguments: Sync) -> Result
     }
     ensure!(arguments.cluster.is_none(), "--cluster is for a target pvc://CLAIM: a Storage has its own cluster");
     if !arguments.has_locations() {
-        ensure!(access.is_empty() && filter.is_empty(), "options and filters are for folders and URIs: see `fluvial dataset set-source` and `fluvial storage set`");
+        ensure!(
+            access.is_empty() && filter.is_empty(),
+            "options and filters are for folders and URIs: see `fluvial dataset set-source` and `fluvial storage set`"
+        );
         let spec = migrate::spec(dataset, to.iter().map(String::as_str), path.as_deref(), MigrateMode::Sync);
         let created = migrate::create(&client, arguments.apply(spec), schedule, start).await?;
         return migrate::report(&client, &created, start).await;
@@ -219,7 +222,9 @@ mod tests {
 
     #[test]
     fn rates_are_read_as_in_rclone() {
-        for (text, bytes) in [("100", 102_400), ("512k", 524_288), ("1.5M", 1_572_864), ("1MB/s", 1 << 20), ("9B", 9), ("off", 0)] {
+        for (text, bytes) in
+            [("100", 102_400), ("512k", 524_288), ("1.5M", 1_572_864), ("1MB/s", 1 << 20), ("9B", 9), ("off", 0)]
+        {
             assert_eq!(rate(text), Ok(bytes), "{text}");
         }
         for text in ["", "-1", "fast", "10Mbit", "08:00,512k", "1M:2M"] {

@@ -34,7 +34,7 @@ impl CopyTasks {
         let target = locate::location(&work.target, secrets, &self.core.env.transfer)?;
         let (keep, base) = (self.kept_by(work, &target, false).await?, self.core.pulled(work.root.as_deref()).await?);
         let _permit = self.copy_permits.acquire().await.map_err(|_| WorkError::Cancelled)?;
-        let (sources, _) = self.limited(&work.operation, self.sources(work, secrets)?.1).await;
+        let (sources, _) = self.limited(work, self.sources(work, secrets)?.1).await;
         let (Some(Keep { area, roots }), Some(base), [source]) = (keep, base, &sources[..]) else {
             let message = "an import needs a version, a mirror and one source".to_owned();
             return Err(WorkError::Problem(Problem { reason: Reason::Invalid, message, retrying: false }));

@@ -80,6 +80,8 @@ fn apply_options(pass: &Pass, job: &mut CopyJob) {
         comparison: _,
         describes_buckets: _,
         relocation: _,
+        bytes_per_second: _,
+        location: _,
     } = *pass;
     (job.reports_failures, job.dry_run, job.max_bytes, job.restore) = (true, dry_run, max_bytes, restore);
     job.server_side = server_side;
@@ -90,7 +92,7 @@ fn apply_options(pass: &Pass, job: &mut CopyJob) {
 fn way_to_space(work: &MigrateWork) -> &'static str {
     match work.task() {
         Task::Create | Task::Continue => ", and cancelling it removes what was copied",
-        Task::Mirror { rules, .. } => match (rules.delete_before, work.keep().is_some()) {
+        Task::Mirror { rules, .. } => match (rules.delete_before || rules.no_delete, work.keep().is_some()) {
             (false, false) => "; a sync with --delete-before first removes the files that have left the source",
             (false, true) => {
                 "; a sync with --delete-before first removes the files that have left the source, and `fluvial dataset untag` \
@@ -134,11 +136,12 @@ pub(super) async fn await_allowance<T>(
 }
 
 impl CopyTasks {
-    /// Limits reads from the sources to the operation's rate allocation on its Link. A relay applies the limit itself,
-    /// to the bytes after compression.
-    pub(super) async fn limited(&self, operation: &str, sources: Vec<OpenMount>) -> (Vec<OpenMount>, Arc<Limit>) {
-        let rate = self.rates.of(operation).await;
-        let rate: Rate = Arc::new(move || rate.now());
+    /// Limits reads from the sources to the operation's rate allocation on its Link, and to its own limit. A relay
+    /// applies the limit itself, to the bytes after compression.
+    pub(super) async fn limited(&self, work: &MigrateWork, sources: Vec<OpenMount>) -> (Vec<OpenMount>, Arc<Limit>) {
+        let rate = self.rates.of(&work.operation).await;
+        let own = work.bytes_per_second();
+        let rate: Rate = Arc::new(move || rate.now().into_iter().chain(own).min());
         let limit = Arc::new(Limit::new(rate.clone()));
         let limited = |mut mount: OpenMount| {
             match mount.backend.as_relay() {
@@ -206,20 +209,26 @@ impl CopyTasks {
         let copy = async {
             // A dry run only lists, so it takes a scan's permit and does not queue behind copies.
             let permits = if job.dry_run { &self.core.scan_permits } else { &self.copy_permits };
+            let mut own_limit = None;
             let admitted = cancel.run_until_cancelled(async {
                 let permit = permits.acquire().await.ok()?;
                 if job.dry_run || sources.is_empty() {
                     return Some((permit, sources));
                 }
-                let (sources, limit) = self.limited(&work.operation, sources).await;
+                let (sources, limit) = self.limited(work, sources).await;
+                own_limit = work.bytes_per_second().map(|_| limit.clone());
                 context.cluster = CopyClient::of(work, secrets, limit, &self.core.env.nodes, &self.dialler);
                 Some((permit, sources))
             });
             let (_permit, sources) = admitted.await.flatten().ok_or(WorkError::Cancelled)?;
-            backup
-                .during(copy_between(job, context, sources, to), &changes)
-                .await
-                .map_err(|error| self.copy_error(work, error))
+            let copied = backup.during(copy_between(job, context, sources, to), &changes).await;
+            if copied.is_ok()
+                && let Some(limit) = own_limit
+            {
+                // Each read waits only for those before it. Without this, a series of small syncs would not be limited.
+                cancel.run_until_cancelled(limit.take(0)).await;
+            }
+            copied.map_err(|error| self.copy_error(work, error))
         };
         let copy = Box::pin(failover::unless_unreadable(copy, &watched, changes.clone(), &stop));
         let copy = await_allowance(copy, work, cancel);
@@ -253,6 +262,10 @@ impl CopyTasks {
             (job.keeps_listings, job.changed_prefixes) = (true, follows.prefixes.clone());
         }
         let is_partial = !job.changed_prefixes.is_empty();
+        for (path, filter) in work.location().map_or(&[][..], |location| &location.filters) {
+            let path = locate::path(path).map_err(|error| WorkError::new(Reason::Invalid, &error, false))?;
+            job.filters.push((path, filter.clone()));
+        }
         job.mode = match work.task() {
             Task::Create => Mode::Create,
             Task::Continue => Mode::Continue,
@@ -339,7 +352,9 @@ impl CopyTasks {
         match WorkError::from(error) {
             WorkError::Problem(mut problem) if is_full => {
                 problem.retrying = true;
-                problem.message.push_str("; it continues when there is space");
+                if !work.gives_up() {
+                    problem.message.push_str("; it continues when there is space");
+                }
                 problem.message.push_str(way_to_space(work));
                 WorkError::Problem(problem)
             }

@@ -54,7 +54,9 @@ impl CopyTasks {
         secrets: &Secrets,
     ) -> Result<(Vec<SourceMount>, Vec<OpenMount>), WorkError> {
         let Some(relay @ Relay { cluster, .. }) = &work.relay else {
-            let mounts = locate::mounts(&work.sources, secrets, &self.core.env.transfer)?;
+            let mut mounts = locate::mounts(&work.sources, secrets, &self.core.env.transfer)?;
+            let needs_readable = work.root.is_none() && work.location().is_some_and(|it| it.needs_readable);
+            mounts.iter_mut().for_each(|mount| mount.location.selection.needs_readable = needs_readable);
             let open = self.core.open(&work.dataset, &mounts)?;
             return Ok((mounts, open));
         };

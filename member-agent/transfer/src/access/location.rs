@@ -56,6 +56,9 @@ pub struct Selection {
     /// Whether the home that keeps `version` is known to have damaged files.
     #[serde(skip)]
     pub is_damaged: bool,
+    /// Whether entries that may not be read are failures even with the option `skip_unsupported`.
+    #[serde(skip)]
+    pub needs_readable: bool,
 }
 
 impl fmt::Debug for Location {

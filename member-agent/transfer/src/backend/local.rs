@@ -85,6 +85,7 @@ impl LocalBackend {
             selector: Selector::of(location)?,
             follows_links_within: location.selection.filter.follow_links.then(boundary),
             reports_unreadable: true,
+            needs_readable: location.selection.needs_readable,
             reads_acls: false,
             protected: Protected::default(),
             folder_access: location.selection.folder_access.clone(),

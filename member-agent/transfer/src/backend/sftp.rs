@@ -101,6 +101,7 @@ impl Sftp {
         let mut backend = Self::open(location, rest)?;
         backend.own_name = backend.tree.root.rsplit('/').next().and_then(|name| ROOT.join(name).ok());
         backend.view.reports_unreadable = true;
+        backend.view.needs_readable = location.selection.needs_readable;
         backend.view.skips_unsupported |= location.selection.is_home;
         backend.view.settles = !location.selection.is_home;
         Ok(backend)

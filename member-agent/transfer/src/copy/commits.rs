@@ -73,7 +73,7 @@ impl Commits {
             Ok(())
         })?;
         let removes_first = job.mode.rules().is_some_and(|rules| rules.delete_before);
-        replaced.retain(|(_, table)| losing.contains(table));
+        replaced.retain(|(_, table)| losing.contains(table) && !job.mode.removes_nothing());
         removed.retain(|(_, table)| growing.contains(table) || removes_first);
         let needs_grace =
             shared.listing.tables()?.iter().any(|(table, format)| format != MARKED && losing.contains(table));

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use fluvial_base::archive::{RestoreTier, Restores};
 use fluvial_base::file_report::Summary;
-use fluvial_base::manifest::{Root, Totals};
+use fluvial_base::manifest::{RelativePath, Root, Totals};
+use fluvial_base::source_filter::SourceFilter;
 use fluvial_base::transfer::{Changes, Limit, MirrorRules, Traffic};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -67,6 +68,10 @@ impl Mode {
         matches!(self, Self::Mirror { .. } | Self::Check)
     }
 
+    pub(super) const fn removes_nothing(self) -> bool {
+        matches!(self, Self::Mirror { rules: MirrorRules { no_delete: true, .. }, .. })
+    }
+
     /// The rules of a mirror.
     pub(super) const fn rules(self) -> Option<MirrorRules> {
         if let Self::Mirror { rules, .. } = self { Some(rules) } else { None }
@@ -105,6 +110,8 @@ pub struct CopyJob {
     pub keeps_owners: bool,
     /// The target is a volume, in which [`MirrorRules::delete_foreign`] applies everywhere and not only in tables.
     pub is_volume: bool,
+    /// A mirror's entries are left alone if the filter for their part of the tree excludes them.
+    pub filters: Vec<(RelativePath, SourceFilter)>,
     /// Names successive copies of one dataset in one store. Files that have not changed since the last complete copy of the
     /// series are copied from it inside the store, not read from the sources.
     pub series: Option<String>,
@@ -147,6 +154,7 @@ impl CopyJob {
             server_side: false,
             keeps_owners: false,
             is_volume: false,
+            filters: Vec::new(),
             series: None,
             mode: Mode::Create,
             reports_failures: false,

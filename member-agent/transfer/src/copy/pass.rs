@@ -22,11 +22,12 @@ use super::record::recorder;
 use super::shared::{Previous, Shared, settle};
 use super::spool::{Spool, clear_spool};
 use super::steps::Steps;
+use super::succession::Succession;
 use super::tables::Tables;
 use super::top_modes::TopModes;
 use super::{
     archived, directories, ends, foreign, foreign_in_tables, last_pass, live_tables, obstacles, owners, plan, removal,
-    vacuum, verify,
+    retained, vacuum, verify,
 };
 use crate::backend::local::blocking;
 use crate::backend::{Detail, StorageBackend};
@@ -42,7 +43,7 @@ use crate::records::table_formats::ICEBERG;
 use crate::{Access, Location, TransferError};
 
 pub(super) async fn run(
-    job: CopyJob,
+    mut job: CopyJob,
     ctx: CopyContext,
     sources: Vec<OpenMount>,
     target: Arc<dyn StorageBackend>,
@@ -51,6 +52,10 @@ pub(super) async fn run(
 ) -> Result<CopyReport, TransferError> {
     let gate = ctx.gate.clone().unwrap_or_else(|| Gate::new(job.target.clone()));
     gate.open(Intent::Nothing).await?;
+    let mut succession = Box::pin(Succession::find(&job, &gate, &ctx.journal)).await?.map(Box::new);
+    if let Some(succession) = &succession {
+        Box::pin(succession.inherit(&mut job, &ctx.blocks)).await?;
+    }
     let meter = Meter::new(ctx.progress.clone(), ctx.clock.clone());
     let file = |which| listing_file(&ctx.journal, &job.id, which);
     let source = sources.iter().map(|mount| End::of(&*mount.backend)).max().unwrap_or(End::Local);
@@ -128,12 +133,20 @@ pub(super) async fn run(
     let report = tokio::select! {
         biased;
         Err(error) = record => Err(error),
-        report = Box::pin(plan_and_apply(&shared, &gate)) => report,
+        report = Box::pin(plan_and_apply(&shared, &gate, succession.as_deref_mut())) => report,
         never = shared.flow.watch(|bottleneck| shared.meter.limited_by(bottleneck)) => match never {},
     };
     remove_listings(&shared.journal, &shared.job.id);
     if report.is_ok() && !shared.job.dry_run {
         clear_spool(&shared.journal, &shared.job.id);
+    }
+    match &mut succession {
+        Some(succession) if shared.job.dry_run => succession.end_plan().await?,
+        // The record takes time in proportion to the whole copy, so a pass over a few paths leaves it to the next full one.
+        Some(succession) if !is_kept && report.as_ref().is_ok_and(|it| it.listed_root.is_some()) => {
+            Box::pin(succession.publish()).await?
+        }
+        _ => {}
     }
     report.map_err(|error| archived::with_advice(&shared, error))
 }
@@ -146,7 +159,11 @@ fn previous(job: &CopyJob, journal: &Journal) -> Result<Option<Previous>, Transf
     last.map(|(id, uri)| Ok(Previous { job: id, backend: Location { uri, ..job.target.clone() }.open()? })).transpose()
 }
 
-async fn plan_and_apply(shared: &Arc<Shared>, gate: &Gate) -> Result<CopyReport, TransferError> {
+async fn plan_and_apply(
+    shared: &Arc<Shared>,
+    gate: &Gate,
+    succession: Option<&mut Succession>,
+) -> Result<CopyReport, TransferError> {
     let job = &shared.job;
     if job.keeps_owners {
         Box::pin(owners::collect(shared)).await?;
@@ -165,23 +182,19 @@ async fn plan_and_apply(shared: &Arc<Shared>, gate: &Gate) -> Result<CopyReport,
     } else {
         job.max_bytes.filter(|max| planned.bytes + planned.compared_bytes > *max).map(|_| Limit::Bytes)
     };
-    let permit = gate.open(intent(shared, stopped_by)?).await?;
+    let intent = intent(shared, stopped_by)?;
+    let permit = gate.open(intent).await?;
     if job.dry_run || stopped_by.is_some() {
         let report = shared.blocking(move |shared| report(shared, None, planned, stopped_by)).await?;
         let is_complete = report.is_complete() && job.restore.is_none();
         warn_unless_kept(shared.blocking(move |shared| last_pass::put_back(shared, is_complete)).await);
         return Ok(CopyReport { traffic: Some(traffic), ..report });
     }
-    if shared.listing.has_report()? {
-        shared.meter.found(shared.blocking(|shared| shared.listing.store_report(&shared.blocks)).await?.line());
+    if let Some(succession) = succession {
+        Box::pin(succession.confirm(intent == Intent::Change)).await?;
     }
-
-    if let Mode::Mirror { previous, .. } = job.mode
-        && (!planned.is_empty() || planned.compared > 0)
-    {
-        shared.journal.start(&job.id, &job.target.redacted(), previous)?;
-        shared.journal.set_stage(&job.id, &Stage::Updating)?;
-    }
+    record_start(shared, &planned).await?;
+    Box::pin(retained::set_aside(shared, &permit)).await?;
     let commits = shared.blocking(Commits::plan).await?;
     Box::pin(commits.withdraw(shared, &permit)).await?;
     let has_written = shared.with_nodes(traffic.written, Box::pin(write(shared, &permit))).await?;
@@ -248,6 +261,22 @@ async fn plan_and_apply(shared: &Arc<Shared>, gate: &Gate) -> Result<CopyReport,
     Ok(report)
 }
 
+/// Shows what the plan leaves out, and records in the journal that a mirror is about to change.
+async fn record_start(shared: &Arc<Shared>, planned: &Changes) -> Result<(), TransferError> {
+    let job = &shared.job;
+    if shared.listing.has_report()? {
+        shared.meter.found(shared.blocking(|shared| shared.listing.store_report(&shared.blocks)).await?.line());
+    }
+
+    if let Mode::Mirror { previous, .. } = job.mode
+        && (!planned.is_empty() || planned.compared > 0)
+    {
+        shared.journal.start(&job.id, &job.target.redacted(), previous)?;
+        shared.journal.set_stage(&job.id, &Stage::Updating)?;
+    }
+    Ok(())
+}
+
 fn warn_unless_kept(kept: Result<(), TransferError>) {
     if let Err(error) = kept {
         tracing::warn!(
@@ -263,6 +292,7 @@ fn intent(shared: &Shared, stopped_by: Option<Limit>) -> Result<Intent, Transfer
     // A first pass is never idle, because it claims the target for the dataset even if the source is empty.
     let is_idle = !matches!(job.mode, Mode::Mirror { previous: None, .. })
         && !job.keeps_owners
+        && steps.retained(None)?.is_empty()
         && steps.writes.page(None)?.is_empty()
         && steps.removals(true, None)?.is_empty()
         && steps.removals(false, None)?.is_empty();

@@ -9,6 +9,7 @@ use super::directories::final_mode;
 use super::foreign;
 use super::foreign_in_tables::{self, Fate, ForeignInTables};
 use super::job::{Mode, Verify};
+use super::retained::Retained;
 use super::shared::Shared;
 use super::steps::{Owner, Resemblance};
 use super::traffic::Estimate;
@@ -22,6 +23,7 @@ const FOREIGN: &str = "Fluvial did not put it at the target, so it stays";
 /// The directory that `fsck` keeps at the top of a volume. It is neither removed nor reported.
 const LOST_AND_FOUND: &str = "lost+found";
 const OBSTRUCTED: &str = "the target has somebody else's file or directory in its place";
+const NOT_REMOVED: &str = "the target has a file or directory in its place that --no-delete or a filter keeps there";
 
 /// Fills [`Shared::steps`] and returns their sums.
 pub(super) fn plan(shared: &Shared) -> Result<(Changes, Traffic), TransferError> {
@@ -126,6 +128,7 @@ impl Planner<'_> {
         // somebody else, and that the source could not list.
         let (mut conflict, mut foreign, mut unknown) = (None, None, None);
         let has_report = shared.listing.has_report()?;
+        let mut retained = Retained::new(shared)?;
         while let Some(there) = at_target.next()? {
             let (path, is_directory) = (&there.path, there.entry.is_directory());
             [&mut conflict, &mut foreign, &mut unknown].into_iter().for_each(|top| leave(top, path));
@@ -141,19 +144,27 @@ impl Planner<'_> {
             }
             // An entry that the source could not list may still exist there, so it is not removed.
             if unknown.is_some() || (job.is_volume && path.components().next() == Some(LOST_AND_FOUND)) {
+                retained.add(&there)?;
                 continue;
             }
             let done = journal.done_file(&job.id, path)?;
             let is_ours = done.as_ref().is_some_and(|done| done.entry.is_directory() == is_directory)
                 || !(job.mode.is_in_place() || job.shares_target)
                 || journal.has_intent(&job.id, path)?;
-            if is_ours {
+            // A directory that is in the way of a file stays only for the sake of the files in it.
+            let is_excluded = !(is_directory && conflict.is_some()) && retained.is_excluded(&there);
+            if is_excluded || (is_ours && job.mode.removes_nothing()) {
+                retained.add(&there)?;
+                conflict.iter().try_for_each(|top| shared.report(top, FileReason::Refused, NOT_REMOVED))?;
+            } else if is_ours {
                 shared.steps.remove(
                     &there,
                     done.filter(|done| done.target_tag == there.tag).as_ref(),
                     conflict.is_some(),
                 )?;
-                if !is_directory {
+                if is_directory {
+                    retained.note_removal(path);
+                } else {
                     self.changes.previous_files += 1;
                     self.count(&there, FileReason::Removed, "")?;
                 }
@@ -195,7 +206,9 @@ impl Planner<'_> {
                 && listed.is_none()
                 && shared.at_target.reported(&row.path)?.is_some();
             if obstructed.is_some() || is_hidden || reported == Some(FileReason::Refused) {
-                shared.report(&row.path, FileReason::Refused, OBSTRUCTED)?;
+                if reported != Some(FileReason::Refused) {
+                    shared.report(&row.path, FileReason::Refused, OBSTRUCTED)?;
+                }
                 obstructed.get_or_insert(row.path);
                 continue;
             }

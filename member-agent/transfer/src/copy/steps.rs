@@ -16,6 +16,7 @@ const SCHEMA: &str = "
     ) WITHOUT ROWID;
     CREATE TABLE kept (key BLOB PRIMARY KEY, path TEXT NOT NULL) WITHOUT ROWID;
     CREATE TABLE obstacles (key BLOB PRIMARY KEY, path TEXT NOT NULL) WITHOUT ROWID;
+    CREATE TABLE retained (key BLOB PRIMARY KEY, path TEXT NOT NULL) WITHOUT ROWID;
     CREATE TABLE moved (key BLOB PRIMARY KEY) WITHOUT ROWID;
     CREATE TABLE owners (key BLOB PRIMARY KEY, path TEXT NOT NULL, is_foreign INTEGER NOT NULL) WITHOUT ROWID;
     CREATE INDEX by_size ON removals (planned_for, size, mtime);
@@ -221,7 +222,25 @@ impl Steps {
     /// Leaves a removal to a later pass.
     pub(super) fn keep(&self, path: &RelativePath) -> Result<(), TransferError> {
         self.execute("REPLACE INTO kept VALUES (?1, ?2)", params![path.sort_key(), path.as_str()])?;
+        self.cancel_removal(path)
+    }
+
+    pub(super) fn cancel_removal(&self, path: &RelativePath) -> Result<(), TransferError> {
         self.execute("DELETE FROM removals WHERE key = ?1", params![path.sort_key()]).map(drop)
+    }
+
+    /// Records an entry that stays at the target but leaves the manifest.
+    pub(super) fn retain(&self, path: &RelativePath) -> Result<(), TransferError> {
+        self.execute("REPLACE INTO retained VALUES (?1, ?2)", params![path.sort_key(), path.as_str()]).map(drop)
+    }
+
+    /// Up to a page of the paths after `after` that [`Self::retain`] has recorded.
+    pub(super) fn retained(&self, after: Option<&RelativePath>) -> Result<Vec<RelativePath>, TransferError> {
+        self.writes.with("read plan", |connection| {
+            let sql = "SELECT path FROM retained WHERE key > ?1 ORDER BY key LIMIT ?2";
+            let key = after.map(RelativePath::sort_key).unwrap_or_default();
+            connection.prepare_cached(sql)?.query_map(params![key, PAGE as i64], |row| path_at(row, 0))?.collect()
+        })
     }
 
     pub(super) fn keeps_below(&self, directory: &RelativePath) -> Result<bool, TransferError> {

@@ -40,7 +40,8 @@ pub enum Comparison {
     Agrees,
     /// The Storage has neither a claim nor any file of the copy.
     Missing,
-    /// The claim is the copy's own, but lacks a pass that the hub knows of.
+    /// The claim is the copy's own, but lacks a pass that the hub knows of. For a later entry of a description: the
+    /// earlier entries are gone.
     Behind,
     Conflicts {
         message: String,
@@ -51,9 +52,9 @@ pub enum Comparison {
 
 /// Where the claim of one copy is recorded, and the token to compare it with.
 #[derive(Clone)]
-pub(super) struct Records {
-    pub(super) storage: Location,
-    pub(super) token: Token,
+pub(crate) struct Records {
+    pub(crate) storage: Location,
+    pub(crate) token: Token,
     pub(super) journal: Journal,
 }
 
@@ -64,6 +65,12 @@ enum Stored {
     Present(Option<Box<Claim>>, Tag),
     /// The Storage cannot hold a claim for this copy, or its credentials may not read the claim.
     Unavailable,
+}
+
+impl Stored {
+    fn claim(&self) -> Option<&Claim> {
+        if let Self::Present(claim, _) = self { claim.as_deref() } else { None }
+    }
 }
 
 /// The claims that concern a copy.
@@ -91,7 +98,7 @@ fn are_nested(one: &str, other: &str) -> bool {
 }
 
 /// The key under which the journal records the claim of a location.
-fn journal_key(location: &Location) -> String {
+pub(crate) fn journal_key(location: &Location) -> String {
     match location.place() {
         Some(place) if location.uri.starts_with("file://") => {
             format!("file {}", real_path(&std::path::Path::new("/").join(place.path)).display())
@@ -118,7 +125,7 @@ pub(crate) async fn read(storage: &Location, path: &str) -> Result<Option<Claim>
 
 impl Records {
     /// The URI of Fluvial's directory in the Storage; `None` if the copy takes up the whole Storage.
-    pub(super) fn directory(&self) -> Option<String> {
+    pub(crate) fn directory(&self) -> Option<String> {
         (!self.token.claim.path.is_empty()).then(|| format!("{}/{DIRECTORY}", self.storage.uri.trim_end_matches('/')))
     }
 
@@ -184,8 +191,7 @@ impl Records {
 
     async fn gather(&self, target: &Location) -> Result<Seen, TransferError> {
         let stored = self.read(&self.token.claim.path).await?;
-        let mut claims: Vec<Claim> =
-            if let Stored::Present(Some(claim), _) = &stored { vec![Claim::clone(claim)] } else { vec![] };
+        let mut claims = Vec::from_iter(stored.claim().cloned());
         // The journal's record of another owner's claim counts only if this Storage cannot show whether that claim was
         // released.
         let directory = if matches!(stored, Stored::Unavailable) { None } else { self.directory() };
@@ -216,6 +222,15 @@ impl Records {
         Ok(Seen { stored, claims })
     }
 
+    /// Fails if the copy belongs to other work. Otherwise returns the stored claim. Nothing is written.
+    pub(crate) async fn check(&self, target: &Location) -> Result<Option<Claim>, TransferError> {
+        let seen = self.gather(target).await?;
+        match self.first_conflict(&seen.claims) {
+            Some((conflict, found)) => Err(self.refusal(target, conflict, found)),
+            None => Ok(seen.stored.claim().cloned().filter(|found| found.path == self.token.claim.path)),
+        }
+    }
+
     /// Fails if the copy belongs to other work. Otherwise records the token's claim, if the work is going to write.
     pub(super) async fn acquire(&self, target: &Location, intent: Intent) -> Result<(), TransferError> {
         if intent == Intent::Create {
@@ -228,7 +243,7 @@ impl Records {
             if let Some((conflict, found)) = self.first_conflict(&seen.claims) {
                 return Err(self.refusal(target, conflict, found));
             }
-            if intent != Intent::Remove && self.is_unmounted(&seen).await? {
+            if intent != Intent::Remove && self.is_unmounted(target, &seen).await? {
                 return Err(self.storage.bad(UNMOUNTED));
             }
             if intent == Intent::Plan || !self.token.writes() {
@@ -243,7 +258,11 @@ impl Records {
 
     /// Whether a folder that had this copy's claim now has no files at all. Its volume is probably not mounted, and
     /// writing would fill the disk below the mount point.
-    async fn is_unmounted(&self, seen: &Seen) -> Result<bool, TransferError> {
+    async fn is_unmounted(&self, target: &Location, seen: &Seen) -> Result<bool, TransferError> {
+        // After its first pass, a sync between locations knows the folder's file system and need not guess.
+        if self.token.location.is_some() && !self.journal.mirrors_at(&journal_key(target))?.is_empty() {
+            return Ok(false);
+        }
         let had_claim = seen.claims.iter().any(|claim| self.token.is_own(claim));
         let is_gone = had_claim && matches!(seen.stored, Stored::Absent) && self.storage.uri.starts_with("file://");
         Ok(is_gone && !self.token.take_over && !has_files(&self.storage).await?)
@@ -275,7 +294,9 @@ impl Records {
         let own = seen.claims.iter().filter(|found| self.token.is_own(found));
         let claim = &self.token.claim;
         let earlier = own.map(|found| found.changed_at).fold(claim.changed_at, u64::max);
-        let claim = Claim { changed_at: if changes_files { claim.counter } else { earlier }, ..claim.clone() };
+        let shared_with = seen.stored.claim().map(|found| self.token.other_sources(found)).unwrap_or_default();
+        let claim =
+            Claim { changed_at: if changes_files { claim.counter } else { earlier }, shared_with, ..claim.clone() };
         let json =
             serde_json::to_vec_pretty(&claim).map_err(|error| TransferError::Build { why: error.to_string() })?;
         let data = Bytes::from(json);
@@ -283,12 +304,23 @@ impl Records {
         if self.token.take_over {
             // The owners of nested claims read only the claim at their own path, so each of those paths is written too.
             let nested = seen.claims.iter().filter(|found| found.path != claim.path && !self.token.is_own(found));
-            for found in nested.filter(|found| are_nested(&found.path, &claim.path)) {
+            for found in nested.filter(|found| are_nested(&found.path, &claim.path) && !self.token.may_nest_with(found))
+            {
                 self.put(&found.path, &Stored::Unavailable, data.clone()).await?;
+            }
+        }
+        for source in seen.stored.claim().map(|found| Vec::from_iter(found.sources())).unwrap_or_default() {
+            if !claim.sources().any(|kept| kept == source) {
+                // A record that cannot be removed does no harm, because only those that the claim names are read.
+                let _ = self.remove_record(source).await;
             }
         }
         let kept_in = if is_stored { self.directory().unwrap_or_default() } else { String::new() };
         self.journal.record_claim(&journal_key(target), &kept_in, &claim)
+    }
+
+    async fn remove_record(&self, source: &str) -> Result<(), TransferError> {
+        description::files_of(&self.storage, &self.token.claim.path, source).open_in_place()?.remove_all().await
     }
 
     /// Writes the claim file for `path`. Returns whether the Storage accepted the file.
@@ -328,7 +360,7 @@ impl Records {
     }
 
     /// Writes an entry of the copy's description. Only the first entry of a series checks the claim, because nobody
-    /// else writes to that series afterwards.
+    /// else writes to that series afterwards. That entry also removes the earlier series.
     pub(super) async fn describe(
         &self,
         target: &Location,
@@ -337,9 +369,26 @@ impl Records {
         fetch: Fetch<'_>,
     ) -> Result<Comparison, TransferError> {
         let _lock = self.journal.lock(&format!("description {}", journal_key(target))).lock_owned().await;
-        let comparison = if update.number == 0 { self.compare(target).await? } else { Comparison::Agrees };
+        let claim = &self.token.claim;
+        if update.number > 0 {
+            // Another source or fleet may have described the directory of a plain copy since, or it may have been deleted.
+            if claim.is_plain() && description::has_lost_series(&self.storage, claim, update).await? {
+                return Ok(Comparison::Behind);
+            }
+            return description::write(&self.storage, claim, update, blocks, fetch).await.map(|()| Comparison::Agrees);
+        }
+        let comparison = self.compare(target).await?;
         if matches!(comparison, Comparison::Agrees | Comparison::Behind) {
-            description::write(&self.storage, &self.token.claim, update, blocks, fetch).await?;
+            description::write(&self.storage, claim, update, blocks, fetch).await?;
+            // In a shared directory, the description of the claim's holder must stay: it is the one that can be adopted.
+            let is_holder =
+                !claim.is_plain() || self.read(&claim.path).await?.claim().is_none_or(|it| self.token.is_own(it));
+            if let Err(error) = description::remove_earlier(&self.storage, claim, update.series, is_holder).await {
+                tracing::warn!(
+                    error = &error as &dyn std::error::Error,
+                    "cannot remove an earlier description of a copy"
+                );
+            }
         }
         Ok(comparison)
     }
@@ -375,8 +424,28 @@ impl Records {
         }
     }
 
+    /// If other sources have files in the copy's directory, removes only this copy's records and leaves the claim to
+    /// those sources. Returns whether there are any.
+    async fn leave_shared_directory(&self) -> Result<bool, TransferError> {
+        let own = &self.token.claim;
+        let stored = self.read(&own.path).await?;
+        let Some(found) = stored.claim() else { return Ok(false) };
+        let mut shared_with = self.token.other_sources(found);
+        if shared_with.is_empty() {
+            return Ok(false);
+        }
+        self.remove_record(&own.source).await?;
+        description::remove_earlier(&self.storage, own, u64::MAX, false).await?;
+        let source = if found.is_plain() { shared_with.remove(0) } else { String::new() };
+        let rest = serde_json::json!(Claim { source, shared_with, ..found.clone() });
+        self.put(&own.path, &stored, Bytes::from(rest.to_string())).await.map(|_| true)
+    }
+
     pub(super) async fn release(&self, target: &Location) -> Result<(), TransferError> {
         let _lock = self.journal.lock(&format!("description {}", journal_key(target))).lock_owned().await;
+        if self.token.claim.is_plain() && self.leave_shared_directory().await? {
+            return self.journal.forget_claim(&journal_key(target));
+        }
         if self.directory().is_some()
             && let Err(error) = description::remove(&self.storage, &self.token.claim.path).await
             && error.is_transient()

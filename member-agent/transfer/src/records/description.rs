@@ -19,7 +19,7 @@ use futures::future::BoxFuture;
 
 use self::object::{MAX_OBJECT_BYTES, Object, PART_BYTES};
 use crate::backend::local::blocking;
-use crate::backend::{Attributes, StorageBackend};
+use crate::backend::{Attributes, StorageBackend, if_present};
 use crate::records::listing::for_each_file;
 use crate::{BlockStore, Location, TransferError};
 
@@ -89,6 +89,12 @@ pub(crate) fn below(storage: &Location, path: &str) -> Location {
 /// descriptions.
 pub(crate) fn journal_of(storage: &Location, path: &str) -> Location {
     below(storage, &format!("{}/journal", directory(&key(path))))
+}
+
+/// The location of the record of the files that one source has put into the plain copy at `path`. `source` may come from
+/// a stored claim, so it is not used as a name.
+pub(crate) fn files_of(storage: &Location, path: &str, source: &str) -> Location {
+    below(storage, &format!("{}/sources/{}", directory(&key(path)), key(source)))
 }
 
 fn directory(key: &str) -> String {
@@ -171,7 +177,7 @@ impl Entry<'_> {
     }
 }
 
-/// Writes an entry for the copy with this claim. The first entry of a series also removes the earlier series.
+/// Writes an entry for the copy with this claim.
 pub(crate) async fn write(
     storage: &Location,
     claim: &Claim,
@@ -216,25 +222,49 @@ pub(crate) async fn write(
     if let Some(why) = head.excess().or_else(|| (parts > MAX_PARTS).then(|| format!("it has over {MAX_PARTS} parts"))) {
         return Err(TransferError::Build { why: format!("the description is too large: {why}") });
     }
-    entry.put(None, &head).await?;
-    if update.number == 0
-        && let Err(error) = remove_earlier(storage, &claim.path, &series).await
-    {
-        tracing::warn!(error = &error as &dyn std::error::Error, "cannot remove an earlier description of a copy");
-    }
-    Ok(())
+    entry.put(None, &head).await
 }
 
-async fn remove_earlier(storage: &Location, path: &str, own: &Series) -> Result<(), TransferError> {
-    let (all, mut earlier) = (below(storage, &directory(&key(path))), BTreeSet::new());
-    for_each_file(&all, |found| {
-        let series = found.path.components().next().and_then(Series::parse);
-        earlier.extend(series.filter(|series| series.owner != own.owner || series < own));
-        earlier.len() < MAX_REMOVED
+/// Whether the Storage lacks the first entry of the series that an update continues.
+pub(crate) async fn has_lost_series(storage: &Location, claim: &Claim, update: &Update) -> Result<bool, TransferError> {
+    let backend = storage.open_in_place()?;
+    let name = format!("{}/{}/0", directory(&key(&claim.path)), Series::new(claim, update.series));
+    let path = Entry { backend: &*backend, name }.path(None)?;
+    Ok(if_present(backend.stat(&path).await)?.is_none())
+}
+
+/// Some of the series at the path of a claim that `selects` accepts.
+async fn find(
+    storage: &Location,
+    claim: &Claim,
+    selects: impl Fn(&Series) -> bool + Sync,
+) -> Result<BTreeSet<Series>, TransferError> {
+    let mut all = BTreeSet::new();
+    for_each_file(&below(storage, &directory(&key(&claim.path))), |found| {
+        all.extend(found.path.components().next().and_then(Series::parse).filter(&selects));
+        all.len() < MAX_REMOVED
     })
     .await?;
-    for series in earlier {
-        below(&all, &series.to_string()).open_in_place()?.remove_all().await?;
+    Ok(all)
+}
+
+/// The newest series that the owner of a claim has written.
+pub(crate) async fn newest(storage: &Location, claim: &Claim) -> Result<Option<Series>, TransferError> {
+    let own = Series::new(claim, 0);
+    Ok(find(storage, claim, |series| series.owner == own.owner).await?.pop_last())
+}
+
+/// Removes the series of a claim's owner before the one with this number and, with `of_others`, those of other owners.
+pub(crate) async fn remove_earlier(
+    storage: &Location,
+    claim: &Claim,
+    number: u64,
+    of_others: bool,
+) -> Result<(), TransferError> {
+    let own = Series::new(claim, number);
+    let is_earlier = |series: &Series| if series.owner == own.owner { *series < own } else { of_others };
+    for series in find(storage, claim, is_earlier).await? {
+        below(storage, &format!("{}/{series}", directory(&key(&claim.path)))).open_in_place()?.remove_all().await?;
     }
     Ok(())
 }
@@ -343,6 +373,7 @@ mod tests {
         let small = version(&blocks, 1, 1);
         for number in [7, 6] {
             write(&storage, &claim, &update(number, 0, &[small], &[]), &blocks, &fetch).await.unwrap();
+            remove_earlier(&storage, &claim, number, true).await.unwrap();
         }
         let exists = |number| all.join(Series::new(&claim, number).to_string()).exists();
         assert_eq!([5, 7].map(exists), [false, true], "a late write leaves a newer series alone");

@@ -5,6 +5,7 @@
 
 mod backup;
 mod claims;
+pub(crate) mod locations;
 mod ownership;
 
 use std::collections::HashMap;
@@ -109,7 +110,12 @@ CREATE TABLE IF NOT EXISTS replaced (
   job TEXT NOT NULL, key BLOB NOT NULL, path TEXT NOT NULL, PRIMARY KEY (job, key)
 ) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS claims (place TEXT PRIMARY KEY, kept_in TEXT NOT NULL, claim TEXT NOT NULL) WITHOUT ROWID;
-CREATE TABLE IF NOT EXISTS series (name TEXT PRIMARY KEY, job TEXT NOT NULL, finished INTEGER NOT NULL) WITHOUT ROWID;";
+CREATE TABLE IF NOT EXISTS mirrors (
+        job TEXT PRIMARY KEY, place TEXT NOT NULL, copy TEXT NOT NULL, source TEXT NOT NULL, is_published INTEGER NOT NULL
+    );
+    CREATE INDEX IF NOT EXISTS mirrors_by_place ON mirrors (place);
+    CREATE TABLE IF NOT EXISTS disks (mount_point TEXT PRIMARY KEY, file_system TEXT NOT NULL) WITHOUT ROWID;
+    CREATE TABLE IF NOT EXISTS series (name TEXT PRIMARY KEY, job TEXT NOT NULL, finished INTEGER NOT NULL) WITHOUT ROWID;";
 
 /// The tables with rows for single files.
 const FILE_TABLES: [&str; 5] = ["files", "uploads", "parts", "intents", "replaced"];
@@ -217,6 +223,7 @@ impl Journal {
                 transaction.execute(&format!("DELETE FROM {table} WHERE job = ?1"), [job])?;
             }
             if !keep_job {
+                transaction.execute("DELETE FROM mirrors WHERE job = ?1", [job])?;
                 transaction.execute("DELETE FROM jobs WHERE job = ?1", [job])?;
             }
             transaction.commit()

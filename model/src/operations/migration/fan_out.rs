@@ -13,8 +13,7 @@ mod tree;
 
 use self::tree::{has_failed, is_unstarted};
 use super::context::{Inputs, Next, Plan, State};
-use super::{cheapest, follow, home, location, rules};
-use crate::datasets::unlisted;
+use super::{cheapest, follow, home, location, location_sync, rules};
 use crate::kinds::datamigrate::{MIGRATE_FINALIZER, RECENTLY_REMOVED, TARGET_OF, TargetStatus};
 use crate::kinds::{
     CommonSpec, DataEnd, DataMigrate, DataMigrateSpec, DataMigrateStatus, Dataset, Home, MigrateMode, MigrateVerify,
@@ -164,8 +163,7 @@ impl Round<'_> {
             return Err(state.fail(Reason::StorageNotFound, &format!("there is no Storage {missing}")));
         }
         if state.known.root.is_none() {
-            let message = unlisted::waiting_message(&state.known);
-            return Err(state.wait(message));
+            return Err(location_sync::await_listing(state));
         }
         if spec.follow.is_some() && state.known.rollback.is_some() {
             return Err(state.wait("waiting until the dataset's rollback is released".to_owned()));
@@ -420,6 +418,7 @@ impl Round<'_> {
         let unique = short_hash(&format!("{} {} {dry_run}", meta.uid, status.passes.ended), 8);
         let mut part = DataMigrate::new(&meta.namespace, &format!("{:.48}-{}-{unique}", meta.name, at + 1), spec);
         part.metadata.inherit_creator(meta);
+        location_sync::mark_part(meta, &mut part.metadata);
         part.metadata.labels.insert(TARGET_OF.to_owned(), meta.name.clone());
         if operation.spec.follow.is_some() {
             let removed = rules::recently_removed(&self.state, &self.targets[at].storage);

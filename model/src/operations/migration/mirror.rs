@@ -6,7 +6,7 @@ use fluvial_base::problem::UNEXPECTEDLY_EMPTY;
 use super::context::{Next, State, failure};
 use super::running::interrupt_mirror;
 use super::start::{self, Request};
-use super::{cheapest, follow, location, preconditions, protection, rules};
+use super::{cheapest, follow, location, location_sync, preconditions, protection, rules};
 use crate::copies::home_state;
 use crate::datasets::dataset_controller::rescan;
 use crate::kinds::operation::RequestedScan;
@@ -170,7 +170,10 @@ pub(super) fn sources(
     let (prices, all) = (cheapest::prices(state, dataset, inputs.operation.spec.verify), [&own[..], &copies].concat());
     let rate = |sources| cheapest::route(state, &prices, sources, target).ok().map(|route| prices.rate(&route, target));
     // A scan cannot confirm that the owners in a copy are current, since they are no part of a version.
-    let needs_sources = inputs.operation.spec.keep_owners || state.known.has_unreadable_files();
+    // A copy does not show which entries the sources leave out, and a sync between locations must not remove those.
+    let needs_sources = inputs.operation.spec.keep_owners
+        || location_sync::applies(inputs.operation)
+        || state.known.has_unreadable_files();
     let is_best = |own| needs_sources || !rate(&all).is_some_and(|best| prices.saves(own, best));
     let direct = rate(&own);
     if copies.is_empty() || !may_read_copies(state) || direct.is_some_and(is_best) {
@@ -264,12 +267,17 @@ pub(super) fn ended(
     match &version {
         // In a first pass there is nothing to delete, so the limit on deletions cannot detect an unmounted source
         // volume.
-        Some(version) if is_complete && version.totals.files == 0 && expects_files => {
+        Some(version) if is_complete && version.totals.files == 0 && expects_files && !spec.no_delete => {
             return Err((Reason::SourceEmpty, format!("{UNEXPECTEDLY_EMPTY}, or sync with --allow-empty")));
         }
         Some(version) if is_complete => {
             home_state::completed(home, version, now);
             state.status.root = Some(version.root.clone());
+            if version.totals.files == 0 && expects_files {
+                // The source's volume may be unmounted, so the empty version does not become the current one.
+                state.record_version(report, version);
+                return Ok(format!("the source has no files, so nothing was copied to {}{remarks}", work.target.uri));
+            }
             if state.is_superseded(work, report) {
                 state.record_version(report, version);
                 let since = if state.status.version.is_none() { "; the source has changed again since" } else { "" };

@@ -4,7 +4,7 @@
 use fluvial_kinds::locations::is_registered;
 
 use super::context::{Next, State};
-use super::follow;
+use super::{follow, location_sync};
 use crate::claim::{Claim, DIRECTORY};
 use crate::copies::claims::{self, Hold};
 use crate::copies::cutover::CATALOG_DIRECTORY;
@@ -99,6 +99,9 @@ pub(super) fn check_place(state: &mut State<'_>, dataset: &Dataset, storage: &St
         None
     };
     let checked = match reserved {
+        Some(what) if location_sync::applies(state.inputs.operation) => {
+            Err(format!("{uri} overlaps {what}; choose another target"))
+        }
         Some(what) => {
             Err(format!("{uri} overlaps {what}; choose another {}", if is_mirror { "--path" } else { "Storage" }))
         }
@@ -113,6 +116,13 @@ pub(super) fn takes_over(state: &State<'_>) -> bool {
     state.inputs.operation.spec.take_over && !state.status.passes.took_over
 }
 
+/// Whether a sync between locations tries a copy again that is known to have a conflict. That raises the claim's counter,
+/// so it is not done for a copy that may be ahead of a restored hub.
+fn asks_again(state: &State<'_>, home: &Home) -> bool {
+    let was_restored = state.inputs.registry.fleet.epoch > 1;
+    location_sync::applies(state.inputs.operation) && !was_restored && home.kept.is_empty()
+}
+
 /// Makes the operation wait or fail unless the copy's claim is known to belong to the dataset.
 pub(super) fn check_claim(state: &mut State<'_>, home: &Home) -> Result<(), Next> {
     if takes_over(state) {
@@ -121,6 +131,8 @@ pub(super) fn check_claim(state: &mut State<'_>, home: &Home) -> Result<(), Next
     match Hold::of(home) {
         None => Ok(()),
         Some(Hold::Unconfirmed(why)) => Err(state.wait(format!("waiting because {why}"))),
+        // Only the stored claim shows whether this sync may continue the other owner's copy, so the agent decides.
+        Some(Hold::Conflict(_)) if asks_again(state, home) => Ok(()),
         Some(Hold::Conflict(why)) => Err(refuse(state, Reason::NotOwner, &why)),
     }
 }
@@ -169,6 +181,7 @@ pub(super) fn attach(state: &mut State<'_>, executor: &str, work: &mut MigrateWo
         }
         let writer = format!("{} {}", work.operation, inputs.now);
         preconditions.claim = claims::token(&home, storage, claim, writes.then_some(&writer));
+        preconditions.claim.iter_mut().for_each(|(_, token)| token.location = location_sync::rights(inputs.operation));
         if work.is_dry_run() {
             // Other passes and tags may advance the claim during a dry run, so only a claim of another owner stops the
             // dry run.
@@ -196,6 +209,15 @@ pub(super) fn ended(state: &mut State<'_>, cluster: &str, work: &MigrateWork, re
         && let Some(home) = state.home_of(work).filter(|home| !home.root.is_empty() || !home.mirror)
     {
         claims::lose(home, &problem.message, false);
+        // Repeated attempts must not catch up with a claim that is ahead.
+        home.claim.counter = home.claim.counter.saturating_sub(work.location().is_some().into());
+    }
+    if work.updates_mirror()
+        && work.location().is_some()
+        && report.result.is_some()
+        && let Some(home) = state.home_of(work)
+    {
+        home.claim.conflict = None;
     }
     // The stored claim records each pass that wrote or compared files, even if the version stayed the same. The copy's
     // description must match the claim, so record the pass here too.
@@ -207,6 +229,13 @@ pub(super) fn ended(state: &mut State<'_>, cluster: &str, work: &MigrateWork, re
         && let Some(home) = state.home_of(work)
     {
         home.claim.changed_at = home.claim.counter;
+        // Writing a plain claim once more could displace that of the next source which shares the directory.
+        if let Some((_, token)) = work.preconditions.as_ref().and_then(|it| it.claim.as_ref())
+            && token.claim.is_plain()
+        {
+            home.claim.recorded = claims::hash(&token.claim);
+            home.claim.taken_over = false;
+        }
     }
     let found = report.result.as_ref().map_or(&[][..], |result| &result.folders);
     if let Some(dataset) = state.inputs.dataset

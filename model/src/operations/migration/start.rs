@@ -2,7 +2,7 @@
 //! limits.
 
 use super::context::{Next, State, failure};
-use super::{buckets, cheapest, external, follow, outage, private_stores, readers, rules};
+use super::{buckets, cheapest, external, follow, location_sync, outage, private_stores, readers, rules};
 use crate::datasets::dataset_controller::rescan;
 use crate::display::human_bytes;
 use crate::kinds::copyrule::FOR_RULE;
@@ -357,7 +357,10 @@ pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> M
         restore: if is_check { None } else { operation.spec.restore_archived },
         describes_buckets: operation.spec.common.dry_run && reads_own_sources,
         relocation: if is_check { None } else { relocation_step(state) },
+        bytes_per_second: operation.spec.bytes_per_second,
+        location: location_sync::pass(operation, request.dataset),
     };
+    let has_options = pass.restore.is_some() || pass.bytes_per_second.is_some();
     MigrateWork {
         dataset: DatasetKey {
             namespace: metadata.namespace.clone(),
@@ -376,7 +379,7 @@ pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> M
         cancel: false,
         preconditions: None,
         folders: FolderCheck::default(),
-        pass: (request.task != Task::Create || pass.restore.is_some() || knows_passes(state, &route.executor))
+        pass: (request.task != Task::Create || has_options || knows_passes(state, &route.executor))
             .then(|| Box::new(pass)),
     }
 }

@@ -1,7 +1,8 @@
 //! ④ The work on a dataset's copies: passes, relays, claims, the maintenance of kept versions, and removals.
 
 use fluvial_base::cache::DatasetKey;
-use jiff::Timestamp;
+use fluvial_base::source_filter::SourceFilter;
+use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::comparison::Comparison;
@@ -95,6 +96,22 @@ impl MigrateWork {
     }
 
     #[must_use]
+    pub fn location(&self) -> Option<&LocationPass> {
+        self.pass.as_ref()?.location.as_ref()
+    }
+
+    /// See [`LocationPass::gives_up`].
+    #[must_use]
+    pub fn gives_up(&self) -> bool {
+        !self.cancel && self.location().is_some_and(|location| location.gives_up)
+    }
+
+    #[must_use]
+    pub fn bytes_per_second(&self) -> Option<u64> {
+        self.pass.as_ref()?.bytes_per_second
+    }
+
+    #[must_use]
     pub fn reads_source(&self) -> bool {
         self.pass.as_ref().is_some_and(|pass| pass.reads_source)
     }
@@ -180,6 +197,27 @@ pub struct Pass {
     pub describes_buckets: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub relocation: Option<Relocation>,
+    /// The operation's own limit on reading the sources, besides those of Links.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bytes_per_second: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub location: Option<LocationPass>,
+}
+
+/// How the pass of a sync between locations differs from that of a named sync.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LocationPass {
+    /// The filters of the dataset's sources, by their paths in the dataset. What they exclude stays at the target.
+    pub filters: Vec<(String, SourceFilter)>,
+    /// The pass fails once a fault has kept it from making progress for [`Self::PATIENCE`].
+    pub gives_up: bool,
+    /// Files that the agent may not read fail the pass, even with the option `skip_unsupported`.
+    pub needs_readable: bool,
+}
+
+impl LocationPass {
+    pub const PATIENCE: SignedDuration = SignedDuration::from_mins(2);
 }
 
 /// What a pass of a cutover does about tables with absolute paths.

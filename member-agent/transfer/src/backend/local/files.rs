@@ -48,6 +48,8 @@ pub(super) struct View {
     /// Whether unreadable entries are recorded for the listing's receiver. Otherwise an unreadable directory fails the
     /// listing.
     pub(super) reports_unreadable: bool,
+    /// Whether unreadable entries are failures even if unsupported ones are skipped. Protected paths are still skipped.
+    pub(super) needs_readable: bool,
     /// Modes show the owning group's rights instead of an ACL's mask.
     pub(super) reads_acls: bool,
     /// The protected paths that a path of the tree could lead to.

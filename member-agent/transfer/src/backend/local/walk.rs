@@ -307,13 +307,20 @@ impl<'a> Walk<'a> {
         }
     }
 
+    fn is_protected(&self, path: &RelativePath) -> bool {
+        let full = self.inner.full(path);
+        self.inner.view.protected.covers(&full) || self.inner.view.protected.covers(&protected::real_path(&full))
+    }
+
     fn unreadable(&mut self, found: Found) -> Result<(), TransferError> {
         let (inner, is_directory) = (self.inner, found.entry.is_directory());
         let why = if is_directory { "the agent may not list it" } else { "the agent may not read it" };
         // `lost+found` is the directory that `fsck` keeps at the top of a volume.
         if is_directory && found.path.name() == Some("lost+found") {
             inner.skipped.record(found.path.as_str(), "only root can read it");
-        } else if inner.skips_unsupported {
+        } else if inner.skips_unsupported && self.is_protected(&found.path) {
+            inner.skipped.record(found.path.as_str(), protected::REASON);
+        } else if inner.skips_unsupported && !inner.view.needs_readable {
             inner.skipped.record(found.path.as_str(), why);
         } else if inner.view.reports_unreadable {
             inner.skipped.extend([ReportedFile::new(found.path.as_str(), FileReason::Unreadable, why)]);

@@ -25,6 +25,8 @@ pub(super) struct View {
     pub(super) skips_unsupported: bool,
     /// A directory that cannot be read is recorded, instead of failing the listing.
     pub(super) reports_unreadable: bool,
+    /// Such a directory is a failure even if unsupported entries are left out.
+    pub(super) needs_readable: bool,
     /// Whether other programs may write to the files. A listing then waits until the tags of recently written files are
     /// reliable.
     pub(super) settles: bool,
@@ -132,7 +134,7 @@ impl View {
 
     /// Reports an unreadable directory. Returns whether it is listed anyway, so that it is not mistaken for deleted.
     fn record_unreadable(&self, directory: &RelativePath) -> bool {
-        let is_listed = !self.skips_unsupported && directory.name() != Some("lost+found");
+        let is_listed = (self.needs_readable || !self.skips_unsupported) && directory.name() != Some("lost+found");
         let reason = if is_listed { FileReason::Unreadable } else { FileReason::Unsupported };
         self.skipped.extend([ReportedFile::new(directory, reason, "the user may not list it")]);
         is_listed

@@ -39,7 +39,7 @@ const OF_UPLOADS: [(&str, &str); 2] =
 const BLOBS: [&str; 3] = ["key", "digest", "value"];
 
 /// A row of the table `jobs`, and the names of its parts.
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 struct Head {
     job: String,
     target: String,
@@ -131,7 +131,31 @@ impl Journal {
 
     /// Saves a job in the directory `place`, and removes what only the previous backup needed.
     pub(crate) async fn save(&self, job: &str, place: &Location) -> Result<(), TransferError> {
-        let Some(mut head) = self.head(job)? else { return Ok(()) };
+        let Some(head) = self.head(job)? else { return Ok(()) };
+        self.save_rows(job, head, self.part_of_uploads(job)?, &BY_PATH, place).await
+    }
+
+    /// Saves only a job's finished files, for other fleets. The head names neither the job nor the target, since both
+    /// may contain a local path.
+    pub(crate) async fn publish(&self, job: &str, place: &Location) -> Result<(), TransferError> {
+        self.save_rows(job, Head::default(), String::new(), &BY_PATH[..1], place).await
+    }
+
+    /// Adds the files that any fleet has published in `place` to a job. Returns whether there was such a record.
+    pub(crate) async fn read_published(&self, job: &str, place: &Location) -> Result<bool, TransferError> {
+        let backend = place.open_in_place()?;
+        let Some(head) = read_head(&*backend).await? else { return Ok(false) };
+        self.restore_rows(job, &head, &*backend).await.map(|()| true)
+    }
+
+    async fn save_rows(
+        &self,
+        job: &str,
+        mut head: Head,
+        uploads: String,
+        tables: &[(&'static str, &'static str)],
+        place: &Location,
+    ) -> Result<(), TransferError> {
         let (backend, mut stored) = (place.open_in_place()?, HashSet::new());
         for_each_file(place, |found| {
             stored.insert(found.path.to_string());
@@ -148,11 +172,10 @@ impl Journal {
         };
         // The tables are read in the reverse of the order in which a file passes through them, so that a file which is
         // finished meanwhile appears in at least one.
-        let uploads = self.part_of_uploads(job)?;
         if !uploads.is_empty() {
             add(uploads).await?;
         }
-        for table in BY_PATH.into_iter().rev() {
+        for &table in tables.iter().rev() {
             let mut after = Vec::new();
             loop {
                 let (journal, job) = (self.clone(), job.to_owned());
@@ -167,7 +190,11 @@ impl Journal {
         put(&*backend, HEAD, serde_json::to_string(&head).map_err(invalid)?).await?;
         let needed: HashSet<&str> = head.parts.iter().map(String::as_str).chain([HEAD]).collect();
         for name in stored.iter().filter(|name| !needed.contains(name.as_str())) {
-            backend.remove(&RelativePath::parse(name).map_err(invalid)?).await?;
+            match backend.remove(&RelativePath::parse(name).map_err(invalid)?).await {
+                // The backup is complete even if the keys cannot delete.
+                Err(TransferError::Denied { .. }) => break,
+                removed => removed?,
+            }
         }
         Ok(())
     }
@@ -176,21 +203,8 @@ impl Journal {
     /// the job.
     pub(crate) async fn restore(&self, job: &str, place: &Location) -> Result<bool, TransferError> {
         let backend = place.open_in_place()?;
-        let head: Head = match get(&*backend, HEAD).await {
-            Err(TransferError::NotFound { .. } | TransferError::NoSuchBucket { .. }) => return Ok(false),
-            text => serde_json::from_str(&text?).map_err(invalid)?,
-        };
-        if head.job != job {
-            return Ok(false);
-        }
-        for name in &head.parts {
-            let lines = get(&*backend, name).await?;
-            if Digest::of(lines.as_bytes()).to_string() != *name {
-                return Err(invalid(format_args!("its part {name} is damaged")));
-            }
-            let (journal, job) = (self.clone(), job.to_owned());
-            blocking(move || journal.insert_part(&job, &lines)).await?;
-        }
+        let Some(head) = read_head(&*backend).await?.filter(|head| head.job == job) else { return Ok(false) };
+        self.restore_rows(job, &head, &*backend).await?;
         let Head { target, source_root, stage, report, .. } = &head;
         self.with("restore job", |connection| {
             connection.execute(
@@ -199,6 +213,25 @@ impl Journal {
             )
         })?;
         Ok(true)
+    }
+
+    async fn restore_rows(&self, job: &str, head: &Head, backend: &dyn StorageBackend) -> Result<(), TransferError> {
+        for name in &head.parts {
+            let lines = get(backend, name).await?;
+            if Digest::of(lines.as_bytes()).to_string() != *name {
+                return Err(invalid(format_args!("its part {name} is damaged")));
+            }
+            let (journal, job) = (self.clone(), job.to_owned());
+            blocking(move || journal.insert_part(&job, &lines)).await?;
+        }
+        Ok(())
+    }
+}
+
+async fn read_head(backend: &dyn StorageBackend) -> Result<Option<Head>, TransferError> {
+    match get(backend, HEAD).await {
+        Err(TransferError::NotFound { .. } | TransferError::NoSuchBucket { .. }) => Ok(None),
+        text => serde_json::from_str(&text?).map(Some).map_err(invalid),
     }
 }
 

@@ -1,0 +1,242 @@
+//! Lets a sync between locations continue the copy that another dataset or fleet has made at its target.
+//!
+//! The files of the earlier copy are entered into the job's journal. They come from another job of this agent, from the
+//! record that each pass publishes beside the claim, or else from the manifest in the copy's description.
+//!
+//! Invariants: nothing is inherited unless the claim lets the pass write; an inherited file is removed only while it has
+//! the recorded tag or digest; an earlier job loses its files only to a pass that has passed the gate and its limits.
+
+use fluvial_base::claim::Claim;
+use fluvial_base::manifest::{Root, walk};
+
+use super::job::CopyJob;
+use crate::backend::Tag;
+use crate::backend::local::blocking;
+use crate::gate::claims::{Records, journal_key};
+use crate::gate::{Gate, disks};
+use crate::inspect::inventory::check_manifests;
+use crate::records::description;
+use crate::records::journal::locations::Mirror;
+use crate::records::journal::{Done, DoneFile, Stage};
+use crate::records::listing::PAGE;
+use crate::{BlockStore, Journal, Location, TransferError};
+
+/// The relation of one pass to the earlier copies at its target.
+pub(super) struct Succession {
+    records: Records,
+    journal: Journal,
+    target: Location,
+    own: Mirror,
+    /// The jobs of this agent whose files the pass inherits.
+    earlier_jobs: Vec<Mirror>,
+    /// The sources whose published files it inherits, the most recent last.
+    earlier_sources: Vec<String>,
+    /// The claim whose description is read if its owner has published no files.
+    described: Option<Claim>,
+}
+
+impl Succession {
+    /// Checks the disk and the claim of a sync between locations, and finds what it inherits. `None` for other work.
+    pub(super) async fn find(job: &CopyJob, gate: &Gate, journal: &Journal) -> Result<Option<Self>, TransferError> {
+        let Some(records) = gate.of_location() else { return Ok(None) };
+        let token = &records.token;
+        if !token.take_over {
+            let journal = journal.clone();
+            let target = job.target.clone();
+            blocking(move || disks::check(&journal, &target)).await?;
+        }
+        let stored = records.check(&job.target).await?;
+        let is_new = !journal.has_started(&job.id)?;
+        let mut earlier_jobs = journal.mirrors_at(&journal_key(&job.target))?;
+        let mut own = Mirror {
+            job: job.id.clone(),
+            copy: token.claim.copy.clone(),
+            source: token.claim.source.clone(),
+            is_published: true,
+        };
+        own.is_published = earlier_jobs.contains(&own) && stored.as_ref().is_some_and(|it| token.has_source_in(it));
+
+        let is_same = |it: &Mirror| it.copy == own.copy || (token.claim.is_plain() && it.source == own.source);
+        let replaces = match &stored {
+            Some(found) => token.replaces(found),
+            None => {
+                token.take_over || (token.location.is_some_and(|it| it.continues) && !earlier_jobs.iter().any(is_same))
+            }
+        };
+        earlier_jobs.retain(|it| it.job != job.id && (replaces || is_same(it)));
+
+        let mut earlier_sources = Vec::new();
+        let mut described = None;
+        if let Some(found) = stored {
+            // What this agent knows of a source is current, unless another fleet has been here since.
+            let is_known = |source: &String| {
+                found.fleet == token.claim.fleet
+                    && ((*source == own.source && !is_new) || earlier_jobs.iter().any(|it| it.source == *source))
+            };
+            let is_inherited =
+                |source: &String| (replaces || (token.claim.is_plain() && *source == own.source)) && !is_known(source);
+            earlier_sources.extend(found.sources().filter(|it| is_inherited(it)).cloned());
+            earlier_sources.reverse();
+            described = (!token.is_own(&found) && is_inherited(&found.source)).then_some(found);
+        }
+        Ok(Some(Self {
+            records: records.clone(),
+            journal: journal.clone(),
+            target: job.target.clone(),
+            own,
+            earlier_jobs,
+            earlier_sources,
+            described,
+        }))
+    }
+
+    /// Runs a call that may take long in a large journal.
+    async fn in_journal(
+        &self,
+        job: &str,
+        call: impl FnOnce(&Journal, &str) -> Result<(), TransferError> + Send + 'static,
+    ) -> Result<(), TransferError> {
+        let journal = self.journal.clone();
+        let job = job.to_owned();
+        blocking(move || call(&journal, &job)).await
+    }
+
+    async fn forget(&self, job: &str) -> Result<(), TransferError> {
+        self.in_journal(job, |journal, job| journal.forget(job, false)).await
+    }
+
+    async fn copy_files(&self, from: &str, to: &str, source: &str) -> Result<(), TransferError> {
+        let from = from.to_owned();
+        let is_same_source = !source.is_empty() && source == self.own.source;
+        self.in_journal(to, move |journal, to| journal.copy_files(&from, to, is_same_source)).await
+    }
+
+    /// Enters the inherited files into the journal. A dry run that inherits any gets a job of its own.
+    pub(super) async fn inherit(&self, job: &mut CopyJob, blocks: &BlockStore) -> Result<(), TransferError> {
+        if !self.journal.has_started(&job.id)? {
+            // An earlier pass may have inherited files, and then stopped before it wrote anything.
+            self.forget(&job.id).await?;
+        }
+        if self.earlier_jobs.is_empty() && self.earlier_sources.is_empty() && self.described.is_none() {
+            return Ok(());
+        }
+        if job.dry_run {
+            job.id = self.job_of_plan();
+            self.forget(&job.id).await?;
+            self.copy_files(&self.own.job, &job.id, &self.own.source).await?;
+        }
+        // The listings of the job's last pass no longer agree with its rows.
+        self.journal.set_stage(&job.id, &Stage::Updating)?;
+        for earlier in &self.earlier_jobs {
+            self.copy_files(&earlier.job, &job.id, &earlier.source).await?;
+        }
+        let mut described = self.described.as_ref();
+        for source in &self.earlier_sources {
+            if unless_damaged(self.inherit_published(&job.id, source).await)? {
+                described.take_if(|claim| claim.source == *source);
+            }
+        }
+        match described {
+            Some(claim) => unless_damaged(self.inherit_described(&job.id, claim, blocks).await),
+            None => Ok(()),
+        }
+    }
+
+    fn job_of_plan(&self) -> String {
+        format!("plan {}", self.own.job)
+    }
+
+    fn record_of(&self, source: &str) -> Location {
+        description::files_of(&self.records.storage, &self.records.token.claim.path, source)
+    }
+
+    async fn inherit_published(&self, job: &str, source: &str) -> Result<bool, TransferError> {
+        let scratch = format!("inherited {job}");
+        self.forget(&scratch).await?;
+        let found = self.journal.read_published(&scratch, &self.record_of(source)).await;
+        if found.is_ok() {
+            self.copy_files(&scratch, job, source).await?;
+        }
+        self.forget(&scratch).await.and(found)
+    }
+
+    /// The rows from a manifest get no tags, so each file is read before it is trusted or removed.
+    async fn inherit_described(&self, job: &str, claim: &Claim, blocks: &BlockStore) -> Result<(), TransferError> {
+        let storage = &self.records.storage;
+        let Some(series) = description::newest(storage, claim).await? else { return Ok(()) };
+        let scratch = blocks.scratch()?;
+        let store = BlockStore::open(scratch.path())?;
+        let text = description::read(storage, &description::key(&claim.path), &series, &store).await?.text;
+        let described: serde_json::Value = serde_json::from_str(&text.unwrap_or_default()).unwrap_or_default();
+        let root = described["copy"]["root"].as_str().and_then(|root| root.parse::<Root>().ok());
+        let root = root.ok_or_else(|| TransferError::Build { why: "the description is damaged".to_owned() })?;
+        self.in_journal(job, move |journal, job| {
+            check_manifests(&[root], &store).map_err(|why| TransferError::Build { why })?;
+            let mut page = Vec::new();
+            for entry in walk(root, store.getter()) {
+                let (path, entry) =
+                    entry.map_err(|source| TransferError::Manifest { op: "read a description", source })?;
+                if journal.done_file(job, &path)?.is_none_or(|done| done.entry != entry) {
+                    page.push(Done::File(DoneFile {
+                        path,
+                        entry,
+                        source_tag: Tag(String::new()),
+                        target_tag: Tag(String::new()),
+                    }));
+                }
+                if page.len() == PAGE {
+                    journal.record(job, &std::mem::take(&mut page))?;
+                }
+            }
+            journal.record(job, &page)
+        })
+        .await
+    }
+
+    /// Makes the job the only owner of what it has inherited. Call it before the pass writes.
+    pub(super) async fn confirm(&mut self, changes_files: bool) -> Result<(), TransferError> {
+        if !self.journal.has_started(&self.own.job)? {
+            self.journal.start(&self.own.job, &self.target.redacted(), None)?;
+        }
+        for earlier in &self.earlier_jobs {
+            self.forget(&earlier.job).await?;
+        }
+        let target = self.target.clone();
+        self.in_journal(&self.own.job, move |journal, _| disks::remember(journal, &target)).await?;
+        self.own.is_published &= !changes_files && self.earlier_jobs.is_empty();
+        if self.own.is_published { Ok(()) } else { self.journal.record_mirror(&journal_key(&self.target), &self.own) }
+    }
+
+    /// Stores the record of the job's files in the Storage. This is part of the pass, because a CI job may discard its
+    /// fleet as soon as the pass has ended.
+    pub(super) async fn publish(&mut self) -> Result<(), TransferError> {
+        if self.own.is_published || self.own.source.is_empty() || self.records.directory().is_none() {
+            return Ok(());
+        }
+        match self.journal.publish(&self.own.job, &self.record_of(&self.own.source)).await {
+            Ok(()) => self.own.is_published = true,
+            Err(error) if error.is_transient() => return Err(error),
+            Err(error) => tracing::warn!(
+                error = &error as &dyn std::error::Error,
+                "the Storage does not take the record of a copy's files"
+            ),
+        }
+        self.journal.record_mirror(&journal_key(&self.target), &self.own)
+    }
+
+    /// Drops what a dry run has inherited.
+    pub(super) async fn end_plan(&self) -> Result<(), TransferError> {
+        self.forget(&self.job_of_plan()).await
+    }
+}
+
+/// Passes over a record that cannot be read. Its files then count as other people's, and stay.
+fn unless_damaged<T: Default>(read: Result<T, TransferError>) -> Result<T, TransferError> {
+    match read {
+        Err(error) if !error.is_transient() => {
+            tracing::warn!(error = &error as &dyn std::error::Error, "cannot read which files the earlier copy had");
+            Ok(T::default())
+        }
+        read => read,
+    }
+}

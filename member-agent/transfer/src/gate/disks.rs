@@ -1,0 +1,42 @@
+//! Remembers the file systems of target folders, so that a sync never fills the directory below a disk that is not
+//! mounted. The functions block.
+
+use std::path::{Path, PathBuf};
+
+use fluvial_base::place::{SourceFolder, StoreKind};
+
+use super::folders::identify;
+use crate::{Journal, Location, TransferError};
+
+/// The file system and the real path of a target, if it is a folder and the table of mounts can be read.
+fn locate(target: &Location) -> Option<(SourceFolder, PathBuf)> {
+    let place = target.place().filter(|place| place.kind == StoreKind::Folder)?;
+    Some(identify(&Path::new("/").join(place.path))).filter(|(folder, _)| folder.place.is_some())
+}
+
+/// The mount points and types of the remembered file systems that should hold the path `real`, but do not.
+fn missing(journal: &Journal, now: &SourceFolder, real: &Path) -> Result<Vec<(String, String)>, TransferError> {
+    let mut disks = journal.disks()?;
+    disks.retain(|(mount_point, file_system)| {
+        let is_uncovered = real.starts_with(mount_point) && now.mount_point.len() < mount_point.len();
+        is_uncovered || (now.mount_point == *mount_point && now.file_system != *file_system)
+    });
+    Ok(disks)
+}
+
+/// Fails if the target lies below the mount point of a remembered file system that is not mounted there now.
+pub(crate) fn check(journal: &Journal, target: &Location) -> Result<(), TransferError> {
+    let Some((now, real)) = locate(target) else { return Ok(()) };
+    let Some((mount_point, file_system)) = missing(journal, &now, &real)?.pop() else { return Ok(()) };
+    Err(target.bad(format!(
+        "earlier syncs wrote to the {file_system} file system at {mount_point}, which is not mounted there now; mount \
+         it, or to write to the folder where it is now, sync once with --take-over"
+    )))
+}
+
+/// Remembers the target's present file system instead of any earlier one.
+pub(crate) fn remember(journal: &Journal, target: &Location) -> Result<(), TransferError> {
+    let Some((now, real)) = locate(target) else { return Ok(()) };
+    missing(journal, &now, &real)?.iter().try_for_each(|(mount_point, _)| journal.forget_disk(mount_point))?;
+    if now.mount_point == "/" { Ok(()) } else { journal.record_disk(&now.mount_point, &now.file_system) }
+}

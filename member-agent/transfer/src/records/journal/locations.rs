@@ -1,0 +1,65 @@
+//! What the journal remembers of syncs between locations: which jobs have written to a place, and the disks of targets.
+
+use rusqlite::params;
+
+use super::Journal;
+use crate::TransferError;
+
+/// A job that has synced a source to a place.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Mirror {
+    pub(crate) job: String,
+    /// The copy, as its claim names it.
+    pub(crate) copy: String,
+    /// The hash of the source; empty unless the copy is plain.
+    pub(crate) source: String,
+    /// Whether the Storage has the current record of the job's files.
+    pub(crate) is_published: bool,
+}
+
+impl Journal {
+    /// The jobs at a place, in the order in which they were last recorded.
+    pub(crate) fn mirrors_at(&self, place: &str) -> Result<Vec<Mirror>, TransferError> {
+        let sql = "SELECT job, copy, source, is_published FROM mirrors WHERE place = ?1 ORDER BY rowid";
+        let mirror = |row: &rusqlite::Row<'_>| {
+            Ok(Mirror { job: row.get(0)?, copy: row.get(1)?, source: row.get(2)?, is_published: row.get(3)? })
+        };
+        self.with("read mirrors", |connection| connection.prepare_cached(sql)?.query_map([place], mirror)?.collect())
+    }
+
+    pub(crate) fn record_mirror(&self, place: &str, mirror: &Mirror) -> Result<(), TransferError> {
+        let sql = "REPLACE INTO mirrors VALUES (?1, ?2, ?3, ?4, ?5)";
+        let row = params![mirror.job, place, mirror.copy, mirror.source, mirror.is_published];
+        self.with("record mirror", |connection| connection.execute(sql, row).map(drop))
+    }
+
+    /// Makes the files of one job those of another too. Tags of another source prove nothing, so they are dropped.
+    pub(crate) fn copy_files(&self, from: &str, to: &str, is_same_source: bool) -> Result<(), TransferError> {
+        let files = "REPLACE INTO files SELECT ?2, key, path, kind, size, mtime, mode, target, digest,
+                     iif(?3, source_tag, ''), target_tag FROM files WHERE job = ?1";
+        self.with("inherit files", |connection| {
+            let transaction = connection.transaction()?;
+            transaction.execute(files, params![from, to, is_same_source])?;
+            transaction.execute("REPLACE INTO intents SELECT ?2, key FROM intents WHERE job = ?1", [from, to])?;
+            transaction.commit()
+        })
+    }
+
+    /// The mount points and types of the file systems that have been written to.
+    pub(crate) fn disks(&self) -> Result<Vec<(String, String)>, TransferError> {
+        let sql = "SELECT mount_point, file_system FROM disks ORDER BY mount_point";
+        self.with("read disks", |connection| {
+            connection.prepare_cached(sql)?.query_map([], |row| row.try_into())?.collect()
+        })
+    }
+
+    pub(crate) fn record_disk(&self, mount_point: &str, file_system: &str) -> Result<(), TransferError> {
+        let sql = "INSERT OR IGNORE INTO disks VALUES (?1, ?2)";
+        self.with("record disk", |connection| connection.execute(sql, [mount_point, file_system]).map(drop))
+    }
+
+    pub(crate) fn forget_disk(&self, mount_point: &str) -> Result<(), TransferError> {
+        let sql = "DELETE FROM disks WHERE mount_point = ?1";
+        self.with("forget disk", |connection| connection.execute(sql, [mount_point]).map(drop))
+    }
+}

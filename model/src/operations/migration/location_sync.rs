@@ -1,0 +1,56 @@
+//! ③ What sets a sync between locations apart from a sync of named objects.
+
+use fluvial_kinds::locations::{CONTINUES, REGISTERED, is_registered};
+
+use super::context::{Next, State};
+use crate::claim::LocationRights;
+use crate::datasets::dataset_controller::rescan;
+use crate::datasets::unlisted;
+use crate::kinds::operation::RequestedScan;
+use crate::kinds::{DataMigrate, Dataset, MigrateMode};
+use crate::meta::ObjectMeta;
+use crate::protocol::desired::LocationPass;
+use crate::reason::Reason;
+use crate::routing::route;
+
+pub(super) fn applies(operation: &DataMigrate) -> bool {
+    operation.spec.mode == MigrateMode::Sync && is_registered(&operation.metadata)
+}
+
+/// Makes the part of a sync between locations such a sync too.
+pub(super) fn mark_part(whole: &ObjectMeta, part: &mut ObjectMeta) {
+    part.labels.extend(whole.labels.get(REGISTERED).map(|value| (REGISTERED.to_owned(), value.clone())));
+    part.annotations.extend(whole.annotations.get(CONTINUES).map(|value| (CONTINUES.to_owned(), value.clone())));
+}
+
+pub(super) fn pass(operation: &DataMigrate, dataset: &Dataset) -> Option<LocationPass> {
+    applies(operation).then(|| LocationPass {
+        filters: route::mount_endpoints(dataset).into_iter().map(|source| (source.path, source.filter)).collect(),
+        gives_up: !operation.follows(),
+        // The hub has set `skip_unsupported` there, so no user has agreed to do without unreadable files.
+        needs_readable: is_registered(&dataset.metadata),
+    })
+}
+
+/// The value of [`CONTINUES`] is `true`, or else the names of the Storages for which it holds.
+pub(super) fn rights(operation: &DataMigrate) -> Option<LocationRights> {
+    let mut names = operation.metadata.annotations.get(CONTINUES).into_iter().flat_map(|value| value.split(','));
+    let continues = names.any(|name| name == "true" || Some(name) == operation.target());
+    applies(operation).then_some(LocationRights { continues, shares: operation.spec.no_delete })
+}
+
+/// Makes an operation wait for the scan of its sources. A one-time sync between locations fails if the scan does.
+pub(super) fn await_listing(state: &mut State<'_>) -> Next {
+    let operation = state.inputs.operation;
+if applies(operation) && !operation.follows() && let Some(why) = rescan::failure(&state.known) {
+let message = format!("the sources could not be listed: {why}");
+// The failure may be older than this sync, so only a scan that it has asked for counts.
+let ask = || RequestedScan { number: state.known.scan.request(), ..RequestedScan::default() };
+let number = state.status.operation.scan.get_or_insert_with(ask).number;
+if state.known.scan.has_answered(number) {
+return state.fail(Reason::SourceUnreadable, &message);
+}
+}
+    let message = unlisted::waiting_message(&state.known);
+    state.wait(message)
+}
