@@ -10,6 +10,7 @@ mod loads;
 mod owners;
 mod ownership;
 mod protection;
+mod registered;
 mod restore_points;
 mod rules;
 mod server_side;
