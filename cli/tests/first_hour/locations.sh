@@ -46,13 +46,14 @@ fluvial down
 fluvial sync s3://raw/photos --to s3://archive/photos
 fluvial sync minio://raw/photos/ --to s3://archive/photos/ 2>said
 ! grep registered said || exit 1
-AWS_SECRET_ACCESS_KEY=wrong refused 'cannot be written' fluvial sync s3://raw/photos --to s3://raw2/photos
-fluvial sync s3://raw/photos --to s3://archive/photos 2>&1 | grep 'the new keys'
+AWS_SECRET_ACCESS_KEY=wrong refused "cannot be read at $AWS_ENDPOINT_URL" fluvial sync s3://raw/photos --to s3://archive/photos
+fluvial sync s3://raw/photos --to s3://archive/photos 2>said
+! grep 'the new keys' said || exit 1
 
 refused 'did you mean s3://archive?' fluvial sync ./photos --to s3:/archive
 refused 'there is no folder' fluvial sync ./fotos --to ./disk/fotos
 refused 'write ./out' fluvial sync ./photos --to out
-refused 'removed dataset' fluvial sync s3://missing/photos --to ./disk/missing
+refused 'cannot be read' fluvial sync s3://missing/photos --to ./disk/missing
 refused "such as 'train-v2'" fluvial dataset create train_v2 --source ./photos
 test "$(count datasets) $(count storages)" = "2 2"
 

@@ -112,7 +112,23 @@ fn the_readme_syncs_two_buckets() {
 
 #[test]
 fn folders_and_uris_are_registered_once_and_mistakes_leave_nothing() {
+    promised("locations/registered");
+    promised("locations/checked-first");
+    promised("locations/dry-run");
     run_with_buckets(read("cli/tests/first_hour/locations.sh"));
+}
+
+#[test]
+fn commands_on_the_same_places_do_not_overrule_each_other() {
+    promised("locations/own-options");
+    promised("locations/new-keys");
+    promised("locations/named-objects");
+    promised("locations/way-back");
+    promised("locations/second-source");
+    promised("locations/other-work");
+    promised("locations/single-file");
+    promised("locations/interrupt");
+    run_with_buckets(read("cli/tests/first_hour/same-places.sh"));
 }
 
 #[test]
@@ -134,6 +150,7 @@ fn the_first_steps_and_the_command_line_guide_run_as_pasted() {
     minio.create_bucket("tour");
     let mut script = blocks("docs/getting-started/first-steps.md");
     let stop = script.pop().unwrap();
+    script[0] += "diff -r photos disk/photos\nrm -r ~/.local/share/fluvial\n";
     script.extend(blocks("docs/guides/cli.md"));
     script.extend([read("cli/tests/first_hour/after-the-tour.sh"), stop, read("cli/tests/first_hour/defaults.sh")]);
     let variables = [

@@ -1,0 +1,68 @@
+# Commands that use the same folders and buckets one after another. MinIO has raw/photos/cat.jpg and the bucket archive.
+refused() { # TEXT COMMAND...
+  if "${@:2}" 2>refusal; then exit 1; fi
+  grep -F -- "$1" refusal
+}
+mkdir -p work/photos work/more && cd work
+for n in 1 2 3 4; do echo "$n" >"photos/$n.jpg"; done
+echo more >more/more.jpg
+
+# The way back, and forth again.
+fluvial sync ./photos --to ./disk/photos 2>&1 | grep 'keeps only tagged versions'
+fluvial dataset tag photos v1
+rm -r photos
+fluvial sync ./disk/photos --to ./photos
+rm photos/4.jpg
+fluvial sync ./photos --to ./disk/photos | grep '1 removed'
+
+# The disk goes off site, and a renamed folder keeps its tags.
+fluvial sync ./disk --to ./far/disk
+test "$(ls -A far/disk)" = photos
+mv photos pictures
+refused 'add --take-over' fluvial sync ./pictures --to ./disk/photos
+fluvial sync ./pictures --to ./disk/photos --take-over | grep ' 0B transferred\| 0.00B transferred'
+test "$(fluvial dataset cat photos@v1:4.jpg)" = 4
+
+# Several sources share a target.
+fluvial sync ./pictures --to ./disk/all
+refused 'add --no-delete' fluvial sync ./more --to ./disk/all
+fluvial sync ./more --to ./disk/all --no-delete
+echo note >note.txt
+fluvial sync ./note.txt --to ./disk/all/note.txt
+test "$(cat disk/all/{1.jpg,more.jpg,note.txt} | xargs)" = '1 more note'
+
+# A follower is neither changed nor started twice.
+fluvial sync ./more --to s3://archive/more --follow --name follower
+fluvial sync ./more --to s3://archive/more --follow 2>&1 | grep 'follower follows this source already'
+refused 'fluvial op cancel follower' fluvial sync s3://archive/more --to ./more
+refused 'fluvial op cancel follower' fluvial sync ./more --to s3://archive/more --exclude '*.jpg'
+fluvial sync s3://raw/photos --to s3://archive/photos
+fluvial sync s3://raw/photos --to s3://archive/photos --option storage_class=REDUCED_REDUNDANCY | grep '1 unchanged'
+test "$(fluvial get storages -o json | grep -c REDUCED_REDUNDANCY)" = 1
+test "$(fluvial get storage archive -o json | grep -c REDUCED_REDUNDANCY)" = 0
+
+# The follower goes on with the keys of a profile.
+printf '[profile p]\naws_access_key_id=%s\naws_secret_access_key=%s\n' "$AWS_ACCESS_KEY_ID" "$AWS_SECRET_ACCESS_KEY" >aws-config
+AWS_CONFIG_FILE=aws-config fluvial sync ./more --to s3://archive/more --follow --profile p 2>&1 | grep 'Storage archive the new keys'
+echo later >more/later.jpg
+until fluvial ls s3://archive/more | grep later.jpg; do sleep 0.2; done
+fluvial op cancel follower
+
+# A dataset that somebody has created stays as it is.
+mkdir project && echo code >project/main.py && echo key >project/.env
+fluvial dataset create project --source ./project --exclude .env --wait
+fluvial sync project --to ./disk/project
+refused 'fluvial sync project --to' fluvial sync ./project --to ./disk/project
+fluvial sync ./project --to ./disk/whole 2>&1 | grep "warning: dataset project has this source with --exclude '.env'"
+refused 'overlaps the source of dataset project' fluvial sync ./more --to ./project
+
+# An interrupted command leaves no sync behind.
+mkdir large && head -c 20000000 /dev/urandom >large/file
+fluvial sync ./large --to ./disk/large --bwlimit 10K --name slow 2>said &
+until fluvial get datamigrate slow | grep Executing; do sleep 0.1; done
+kill -INT $!
+if wait $!; then exit 1; fi
+grep 'the sync has stopped' said
+fluvial get datamigrate slow | grep Cancelled
+fluvial sync ./large --to ./disk/large
+cmp large/file disk/large/file
