@@ -13,45 +13,51 @@ import tempfile
 import threading
 import time
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 
 from .generate import generate, parse
+from .locations import generate as location_sequences
+from .locations import steps as location_steps
 from .processes import enter_mount_namespace, interrupted
-from .run import Run, Runner
-from .s3 import Minio
+from .run import AnyRunner, Run, Runner
+from .s3 import SECRET_KEY, Minio
 from .shrink import shrink
-from .steps import KINDS, Step
+from .steps import KINDS
 
 
 def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="just sequences", description=__doc__)
     parser.add_argument("seeds", metavar="SEED", type=int, nargs="*", help="run these seeds instead of fresh ones")
+    parser.add_argument("--locations", action="store_true", help="sync folders and URIs, and compare with a model")
     parser.add_argument("--minutes", type=float, default=5, help="start fresh seeds for this long (default: 5)")
     parser.add_argument("--replay", metavar="FILE", type=Path, action="append", default=[], help="run these steps")
     parser.add_argument("--jobs", type=int, default=2, help="sequences to run at once (default: 2)")
     parser.add_argument("--shrink", metavar="SECONDS", type=float, default=180, help="time to shorten each failure")
     parser.add_argument("--verbose", action="store_true", help="also print the steps of sequences that pass")
     options = parser.parse_args()
+    options.kinds = location_steps.KINDS if options.locations else KINDS
+    options.command = "just sequences --locations" if options.locations else "just sequences"
     options.program = Path(os.environ.get("FLUVIAL_BIN", "")).resolve()
     if not options.program.is_file():
         parser.error("set FLUVIAL_BIN to the fluvial program")
     return options
 
 
-def sequences(options: argparse.Namespace) -> Iterator[tuple[str, list[Step]]]:
+def sequences(options: argparse.Namespace) -> Iterator[tuple[str, Sequence[object]]]:
     """Each sequence, with the arguments that run it again."""
-    yield from ((f"--replay {file}", parse(file.read_text())) for file in options.replay)
+    yield from ((f"--replay {file}", parse(file.read_text(), options.kinds)) for file in options.replay)
     seeds = options.seeds
     if not seeds and not options.replay:
         end = time.monotonic() + 60 * options.minutes
         seeds = itertools.takewhile(lambda _: time.monotonic() < end, itertools.count(random.randrange(10**9)))
-    yield from ((str(seed), generate(seed)) for seed in seeds)
+    draw = location_sequences.generate if options.locations else generate
+    yield from ((str(seed), draw(seed)) for seed in seeds)
 
 
-def describe_failure(name: str, run: Run) -> str:
+def describe_failure(command: str, name: str, run: Run) -> str:
     steps, file = [str(record) for record in run.records if record.outcome != "skipped"], run.directory / "steps"
     file.write_text("".join(f"{step}\n" for step in steps))
     return "\n    ".join(
@@ -59,8 +65,8 @@ def describe_failure(name: str, run: Run) -> str:
             f"{name}: FAILED: {run.violation}" if run.violation else f"{name}: NOT COMPLETED: {run.error}",
             *steps,
             f"The folders and logs are in {run.directory}",
-            f"Run it again:     just sequences {name}",
-            f"Only these steps: just sequences --replay {file}",
+            f"Run it again:     {command} {name}",
+            f"Only these steps: {command} --replay {file}",
         ]
     )
 
@@ -72,7 +78,7 @@ def main() -> int:
     waiting, lock = sequences(options), threading.Lock()
     outcomes, verdicts = Counter[tuple[str, str]](), Counter[str]()
 
-    def work(runner: Runner) -> None:
+    def work(runner: AnyRunner) -> None:
         while True:
             with lock:
                 name, steps = next(waiting, ("", []))
@@ -86,7 +92,8 @@ def main() -> int:
                 outcomes.update((type(record.step).__name__, record.outcome) for record in run.records)
                 verdicts["failed" if run.violation else "not completed" if run.error else "passed"] += 1
             if run.violation or run.error:
-                print(describe_failure(name, shrink(runner, run, options.shrink) if run.violation else run), flush=True)
+                shortest = shrink(runner, run, options.shrink) if run.violation else run
+                print(describe_failure(options.command, name, shortest), flush=True)
                 continue
             details = [f"{record.seconds:4.1f} s  {record}" for record in run.records if options.verbose]
             summary = f"{name}: passed, {len(run.steps)} steps in {time.monotonic() - started:.0f} s"
@@ -95,16 +102,20 @@ def main() -> int:
 
     with ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="sequences-")))
-        servers = [Minio(directory / name) for name in ("s3", "provider")]
+        other_key = "another-secret" if options.locations else SECRET_KEY
+        servers = [Minio(directory / "s3"), Minio(directory / "provider", other_key)]
         for minio in servers:
             stack.callback(minio.server.kill)
             minio.start()
+        runner: AnyRunner = Runner(options.program, servers, can_mount)
+        if options.locations:
+            runner = location_steps.Runner(options.program, servers)
         with ThreadPoolExecutor(options.jobs) as pool:
-            list(pool.map(work, [Runner(options.program, servers, can_mount)] * options.jobs))
+            list(pool.map(work, [runner] * options.jobs))
 
     columns = ("done", "refused", "skipped", "failed")
     print(f"\n{'step':18}" + "".join(f"{column:>9}" for column in columns))
-    for kind in sorted(KINDS):
+    for kind in sorted(options.kinds):
         print(f"{kind:18}" + "".join(f"{outcomes[kind, column]:9}" for column in columns))
     print("\nSequences: " + ", ".join(f"{verdicts[it]} {it}" for it in ("passed", "failed", "not completed")))
     return 1 if verdicts["failed"] else 2 if verdicts["not completed"] or interrupted.is_set() else 0

@@ -5,7 +5,7 @@ only the kinds of their steps. Places, names and options are random, and so are 
 """
 
 import ast
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 
 from .plan import Plan
 from .steps import KINDS, Step
@@ -104,13 +104,13 @@ def generate(seed: int) -> list[Step]:
     return sequence
 
 
-def parse(text: str) -> list[Step]:
+def parse(text: str, kinds: Mapping[str, type]) -> list[object]:
     """Reads steps as they are printed: one a line, with comments after `#`."""
     sequence = []
     for line in ast.parse("\n".join(line.strip() for line in text.splitlines())).body:
         match line:
-            case ast.Expr(ast.Call(ast.Name(name), [], keywords)) if name in KINDS:
-                sequence.append(KINDS[name](**{str(it.arg): ast.literal_eval(it.value) for it in keywords}))
+            case ast.Expr(ast.Call(ast.Name(name), [], keywords)) if name in kinds:
+                sequence.append(kinds[name](**{str(it.arg): ast.literal_eval(it.value) for it in keywords}))
             case _:
                 raise ValueError(f"line {line.lineno} is not a step such as Change(dataset='one')")
     return sequence

@@ -4,9 +4,11 @@ import shutil
 import tempfile
 import time
 import traceback
-from collections.abc import Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Any, Protocol, TypeVar
 
 from . import oracle
 from .processes import SetupError, interrupted
@@ -15,10 +17,12 @@ from .steps import NotApplicableError, Step
 from .stores import Stores
 from .world import Consent, ViolationError, World
 
+AnyStep = TypeVar("AnyStep")
+
 
 @dataclass(frozen=True)
 class Record:
-    step: Step
+    step: object
     # `done`, `refused`, `skipped` or `failed`.
     outcome: str
     message: str = ""
@@ -37,11 +41,35 @@ class Run:
     error: str | None = None
 
     @property
-    def steps(self) -> list[Step]:
+    def steps(self) -> list[object]:
         return [record.step for record in self.records if record.outcome != "skipped"]
+
+    def take(self, steps: Sequence[AnyStep], take_one: Callable[[AnyStep], Record]) -> None:
+        for step in steps:
+            if interrupted.is_set():
+                raise SetupError("interrupted")
+            self.records.append(Record(step, "failed"))
+            self.records[-1] = take_one(step)
+
+    @contextmanager
+    def noting_failure(self) -> Iterator[None]:
+        try:
+            yield
+        except ViolationError as violation:
+            self.violation = violation
+        except SetupError as error:
+            self.error = str(error)
+        except Exception:
+            self.error = traceback.format_exc()
 
     def discard(self) -> None:
         shutil.rmtree(self.directory, ignore_errors=True)
+
+
+class AnyRunner(Protocol):
+    """Runs the steps of its own kind of sequence."""
+
+    def run(self, steps: Sequence[Any]) -> Run: ...
 
 
 @dataclass(frozen=True)
@@ -55,18 +83,9 @@ class Runner:
         run = Run(Path(tempfile.mkdtemp(prefix="sequence-")).resolve())
         world = World(self.program, Stores(run.directory, self.servers, self.can_mount))
         try:
-            world.fleet.start()
-            for step in steps:
-                if interrupted.is_set():
-                    raise SetupError("interrupted")
-                run.records.append(Record(step, "failed"))
-                run.records[-1] = _take(world, step)
-        except ViolationError as violation:
-            run.violation = violation
-        except SetupError as error:
-            run.error = str(error)
-        except Exception:
-            run.error = traceback.format_exc()
+            with run.noting_failure():
+                world.fleet.start()
+                run.take(steps, lambda step: _take(world, step))
         finally:
             world.fleet.stop()
             world.stores.unmount()

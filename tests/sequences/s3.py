@@ -1,5 +1,6 @@
 """A MinIO server, and the few S3 requests that the test makes itself."""
 
+import base64
 import hashlib
 import hmac
 import http.client
@@ -12,24 +13,28 @@ from xml.etree import ElementTree
 from .processes import Server, SetupError, environment, free_port, within
 
 ACCESS_KEY, SECRET_KEY = "sequences", "sequences-secret"
+Headers = list[tuple[str, str]]
 
 
 class Minio:
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, secret_key: str = SECRET_KEY) -> None:
         program = shutil.which("minio")
         if not program:
             raise SetupError("minio is not on PATH: run `just sequences`, which installs it")
         directory.mkdir()
         self.port = free_port()
+        self.url = f"http://127.0.0.1:{self.port}"
+        self.secret_key = secret_key
         settings = {"MINIO_BROWSER": "off", "MINIO_UPDATE": "off", "MINIO_CI_CD": "1"}
-        env = environment(directory, MINIO_ROOT_USER=ACCESS_KEY, MINIO_ROOT_PASSWORD=SECRET_KEY, **settings)
+        settings["MINIO_KMS_SECRET_KEY"] = f"sequences:{base64.b64encode(bytes(32)).decode()}"
+        env = environment(directory, MINIO_ROOT_USER=ACCESS_KEY, MINIO_ROOT_PASSWORD=secret_key, **settings)
         command = [program, "server", "--quiet", "--address", f"127.0.0.1:{self.port}", str(directory / "data")]
         self.server = Server(command, env, directory / "log")
 
     def start(self) -> None:
         def is_ready() -> bool:
             try:
-                return self._send("HEAD", "/no-such-bucket")[0] == 404
+                return self.send("HEAD", "/no-such-bucket")[0] == 404
             except OSError:
                 return False
 
@@ -39,19 +44,19 @@ class Minio:
 
     def request(self, method: str, path: str, query: str = "", body: bytes = b"") -> bytes | None:
         """The body of the response, or None if there is no such object."""
-        status, answer = self._send(method, path, query, body)
+        status, answer, _ = self.send(method, path, query, body)
         if status >= 300 and status != 404:
             raise SetupError(f"MinIO answered {method} {path} with {status}: {answer!r}")
         return None if status == 404 else answer
 
-    def _send(self, method: str, path: str, query: str = "", body: bytes = b"") -> tuple[int, bytes]:
+    def send(self, method: str, path: str, query: str = "", body: bytes = b"") -> tuple[int, bytes, Headers]:
         now, path = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime()), quote(path)
         scope, digest = f"{now[:8]}/us-east-1/s3/aws4_request", hashlib.sha256(body).hexdigest()
         headers = {"host": f"127.0.0.1:{self.port}", "x-amz-content-sha256": digest, "x-amz-date": now}
         names = ";".join(headers)
         canonical = "\n".join([method, path, query, *(f"{k}:{v}" for k, v in headers.items()), "", names, digest])
         text = "\n".join(["AWS4-HMAC-SHA256", now, scope, hashlib.sha256(canonical.encode()).hexdigest()])
-        signature = f"AWS4{SECRET_KEY}".encode()
+        signature = f"AWS4{self.secret_key}".encode()
         for part in [*scope.split("/"), text]:
             signature = hmac.digest(signature, part.encode(), "sha256")
         headers["authorization"] = (
@@ -61,7 +66,7 @@ class Minio:
         try:
             connection.request(method, f"{path}?{query}" if query else path, body, headers)
             response = connection.getresponse()
-            return response.status, response.read()
+            return response.status, response.read(), response.getheaders()
         finally:
             connection.close()
 

@@ -3,10 +3,10 @@
 import time
 
 from .processes import interrupted
-from .run import Run, Runner
+from .run import AnyRunner, Run
 
 
-def shrink(runner: Runner, failed: Run, seconds: float) -> Run:
+def shrink(runner: AnyRunner, failed: Run, seconds: float) -> Run:
     """The shortest run found in time that breaks the same rule. The others are discarded."""
     assert failed.violation
     rule, deadline = failed.violation.rule, time.monotonic() + seconds

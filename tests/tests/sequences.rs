@@ -21,3 +21,20 @@ fn no_sequence_of_commands_loses_data() {
         .unwrap();
     assert!(status.success(), "sequences: {status}");
 }
+
+/// Together, these seeds have every kind of step on locations.
+const LOCATION_SEEDS: [&str; 10] = ["2", "3", "4", "5", "6", "7", "8", "9", "10", "11"];
+
+#[test]
+fn a_command_on_locations_means_the_same_whatever_ran_before() {
+    let cases = std::fs::read_dir(repo_root().join("tests/sequences/locations/cases")).unwrap();
+    let status = script("python3", &["minio"])
+        .args(["-B", "-m", "sequences", "--locations", "--jobs=3", "--shrink=0"])
+        .args(cases.map(|case| format!("--replay={}", case.unwrap().path().display())))
+        .args(LOCATION_SEEDS)
+        .args(std::env::var("FLUVIAL_SEED"))
+        .env("PYTHONPATH", repo_root().join("tests"))
+        .status()
+        .unwrap();
+    assert!(status.success(), "sequences: {status}");
+}
