@@ -48,7 +48,7 @@ COUNTERPARTS = {
     "storage drain": [Storage.drain, {"undo": "drained"}],
     "storage adopt": [Storage.adopt],
     **{name: [getattr(Dataset, name), *STEP] for name in ("migrate", "verify", "backup")},
-    "sync": [Client.sync, Dataset.sync, *STEP],
+    "sync": [Client.sync, Dataset.sync, *STEP, {"no-delete": "no_delete", "no-sign-request": "no_sign_request"}],
     "dataset remove-copy": [Dataset.remove_copy, {"from": "storage"}],
     "cutover": [Dataset.cutover, Client.cutover_lost, *STEP, {"yes": "nothing is asked"}],
     "restore": [Dataset.restore, *STEP, {"from": "from_dataset"}],

@@ -38,6 +38,10 @@ def api_path(api_version: str) -> str:
     return f"/apis/{api_version}" if "/" in api_version else f"/api/{api_version}"
 
 
+def locations(namespace: str) -> str:
+    return f"{api_path(FLUVIAL)}/namespaces/{_segment('namespace', namespace)}/locations"
+
+
 def _segment(what: str, name: str) -> str:
     if not isinstance(name, str):
         raise TypeError(f"a {what} is named by a string, not by {name!r}")

@@ -10,10 +10,8 @@ import os
 import re
 import shutil
 import subprocess
-import sys
 import sysconfig
 import tempfile
-import traceback
 import warnings
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -21,7 +19,7 @@ from typing import Any
 
 from ._config import Config
 from ._specs import Backend, BackendOptions
-from ._util import Json
+from ._util import Json, callers_level
 from .errors import CommandFailed, ConfigError, FluvialWarning
 
 
@@ -57,12 +55,6 @@ def option_flags(options: BackendOptions | None) -> Json:
     }
 
 
-def _callers_level() -> int:
-    """The `stacklevel` of the nearest code outside this package."""
-    modules = (frame.f_globals.get("__name__", "") for frame, _ in traceback.walk_stack(sys._getframe()))
-    return next((level for level, name in enumerate(modules) if not name.startswith("fluvial.")), 1)
-
-
 def run(config: Config, command: str, names: Sequence[str], flags: Mapping[str, Any], check: bool) -> str:
     """Runs a CLI command and returns its output. Without `check`, a failure is raised only if there is no output."""
     words, env = [find_program(), *command.split()], os.environ | {"NO_COLOR": "1"}
@@ -82,7 +74,7 @@ def run(config: Config, command: str, names: Sequence[str], flags: Mapping[str, 
             [*words, "--", *names], env=env, stdin=subprocess.DEVNULL, capture_output=True, encoding="utf-8"
         )
     for warning in re.findall(r"(?im)^warning: (.*)", done.stderr):
-        warnings.warn(warning, FluvialWarning, stacklevel=_callers_level())
+        warnings.warn(warning, FluvialWarning, stacklevel=callers_level())
     if done.returncode == 0 or (done.stdout and not check):
         return done.stdout
     message = re.sub(r"(?im)^error: |^(warning: |waiting\b).*\n", "", done.stderr).strip()

@@ -1,5 +1,6 @@
 """Turns arguments into parts of manifests."""
 
+import math
 import os
 import re
 from collections.abc import Iterable, Mapping
@@ -131,6 +132,17 @@ def mounts(source: StrPath | Mapping[str, StrPath] | None, backend: Backend) -> 
         {"mountPoint": uri, "path": f"/{path}", **(backend.fields() if path in configured else {})}
         for path, uri in uris.items()
     ]
+
+
+def bytes_per_second(limit: int | str | None) -> int | None:
+    """Reads a bandwidth: a number of bytes, or a text as `--bwlimit` takes it. `None` means no limit."""
+    if not isinstance(limit, str):
+        return limit or None
+    if limit == "off":
+        return None
+    if not (found := re.fullmatch(r"(\d*\.?\d+) ?(b|[kmg]i?b?)?(/s)?", limit.lower())):
+        raise ValueError(f"bwlimit is a number of bytes per second or a text such as '1.5M', not {limit!r}")
+    return math.ceil(float(found[1]) * (1 << 10 * "bkmg".index((found[2] or "k")[0]))) or None
 
 
 def selector_text(selector: Selector | None) -> str | None:

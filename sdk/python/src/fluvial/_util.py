@@ -3,7 +3,9 @@
 import importlib
 import os
 import random
+import sys
 import time
+import traceback
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import datetime
 from types import ModuleType
@@ -64,6 +66,12 @@ def require(module: str, extra: str) -> ModuleType:
         return importlib.import_module(module)
     except ModuleNotFoundError as error:
         raise ImportError(f"this needs {module} ({error}): install fluvial with its extra [{extra}]") from error
+
+
+def callers_level() -> int:
+    """The `stacklevel` of the nearest code outside this package."""
+    modules = (frame.f_globals.get("__name__", "") for frame, _ in traceback.walk_stack(sys._getframe()))
+    return next((level for level, name in enumerate(modules) if not name.startswith("fluvial.")), 1)
 
 
 def compact(**fields: Any) -> Json:

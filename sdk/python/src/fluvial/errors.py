@@ -10,7 +10,7 @@ from errno import EIO
 _ADVICE = re.compile(
     r"`fluvial dataset (versions|rescan|report|untag|remove-copy|set-source|ls)\b[^`]*`|`[^`]*`|(?<= )--("
     r"force|take-over|repair|allow-(?:empty|stale|left-out)|keep-foreign|delete-(?:before|foreign)|server-side|"
-    r"relocate-tables|source-lost|read-source|restore-archived|remove-copies|dry-run)\b(?![=-])|"
+    r"relocate-tables|source-lost|read-source|restore-archived|remove-copies|no-delete|follow-links|dry-run)\b(?![=-])|"
     r"(?<= )--(max-delete|max-cost|path|deadline)\b(?![=-])(?: (\d+|N)\b)?"
 )
 
@@ -48,7 +48,7 @@ class NotReady(FluvialError):
 
 
 class CommandFailed(FluvialError):
-    """A method that runs the `fluvial` CLI has failed. The message is the CLI's error."""
+    """`Client.sync`, or another method that does the work of a whole `fluvial` command, has failed."""
 
 
 class OperationFailed(FluvialError):

@@ -15,7 +15,6 @@ import yaml
 from .. import _kinds as kinds
 from .._config import Options
 from .._passwords import repository_password
-from .._program import option_flags
 from .._query import Parameter, QueryResult, bind
 from .._rules import RuleOptions, RulePlan, has_locations, rule_spec
 from .._specs import (
@@ -44,9 +43,11 @@ from .administration import AsyncAdministration
 from .dataset import DESCRIPTION, AsyncDataset
 from .flow import AsyncFlow
 from .infrastructure import AsyncCluster, AsyncMount, AsyncPlacement, AsyncRepository, AsyncStorage
+from .locations import as_command_failure
 from .resource import AsyncResource
 from .rules import AsyncCopyRule, apply_rule, protect_locations
 from .run import AsyncRun
+from .syncing import sync_and_wait
 from .transport import AsyncTransport
 from .watch import EventType, changes
 
@@ -475,12 +476,18 @@ class AsyncClient(AsyncAdministration):
         source: StrPath | Named,
         to: Places,
         *,
+        include: str | Iterable[str] = (),
+        exclude: str | Iterable[str] = (),
+        follow_links: bool = False,
+        profile: str | None = None,
+        endpoint_url: str | None = None,
+        no_sign_request: bool = False,
         options: BackendOptions | None = None,
         namespace: str | None = None,
         timeout: float = 86400,
         **settings: Any,
     ) -> Json:
-        """Makes or updates a verified copy, and waits for it. Runs the CLI.
+        """Makes or updates a verified copy, and waits for it. Files that have left the source are removed.
 
         A directory or a URI is registered as a dataset or a storage, unless it is known already. The files land exactly
         there. The result is the sync's status, or with `dry_run` its plan.
@@ -488,15 +495,31 @@ class AsyncClient(AsyncAdministration):
         Args:
             source: A directory such as `./photos`, a URI, a dataset or its name.
             to: A directory, a URI, a storage or its name, or a list of them.
-            options: As for `create_dataset`, for each URI. Default: what the AWS tools would use, on a local fleet.
+            include: Take only files that match one of these patterns, as in `.gitignore`.
+            exclude: Leave out what matches. Such files at the target are left alone.
+            follow_links: Take what symbolic links point to.
+            profile: The AWS profile. Default: the identity that the cloud's own tools would use, on a local fleet.
+            endpoint_url: The server of the buckets.
+            no_sign_request: Read a public bucket without an account.
+            options: As for `create_dataset`. A key that begins with `source.` or `target.` is for that end only.
             namespace: Default: the client's.
             timeout: Seconds to wait.
-            settings: As for `Dataset.sync`, such as `follow` and `dry_run`.
+            settings: As for `Dataset.sync`, such as `no_delete`, `bwlimit`, `follow` and `dry_run`.
+
+        Raises:
+            CommandFailed: The sync was refused, has failed, or has not ended in time.
 
         """
-        flags: Json = {"to": as_arguments(to), "namespace": namespace or self.namespace, "timeout": timeout}
-        flags |= {**settings, **option_flags(options), "wait": True, "output": "json"}
-        return dict(await self._hub.command("sync", *as_arguments(source), **flags))
+        named = compact(profile=profile, endpoint=endpoint_url, allow_anonymous=no_sign_request or None)
+        if twice := named.keys() & (options or {}).keys():
+            raise ValueError(f"{min(twice)} is given both as a parameter and in options: give only one")
+        selection = compact(include=as_list(include), exclude=as_list(exclude), followLinks=follow_links or None)
+        (origin,) = as_arguments(source)
+        options = {**named, **(options or {})}
+        with as_command_failure():
+            return await sync_and_wait(
+                self._hub, namespace or self.namespace, origin, as_arguments(to), options, selection, settings, timeout
+            )
 
     def flow(self, dataset: str, namespace: str | None = None) -> AsyncFlow:
         """Begins a flow on a dataset that need not exist yet, such as one to restore."""

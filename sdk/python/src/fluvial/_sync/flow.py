@@ -15,7 +15,7 @@ from .. import _kinds as kinds
 from .._fs.changes import flush
 from .._host import is_job_mount
 from .._process import Work, script
-from .._specs import Named, dataset_reference, is_location, is_uri, name_of, selects
+from .._specs import Named, bytes_per_second, dataset_reference, is_location, is_uri, name_of, selects
 from .._steps import Step, StepOptions, append, assemble
 from .._util import Json, StrPath, as_list, call, compact
 from .._versions import split_reference
@@ -81,6 +81,8 @@ class Steps(ABC):
         *,
         follow: bool = False,
         interval: int | None = None,
+        no_delete: bool = False,
+        bwlimit: int | str | None = None,
         max_delete: int | None = None,
         allow_empty: bool = False,
         allow_stale: bool = False,
@@ -106,6 +108,8 @@ class Steps(ABC):
             path: The directory in the storage. Default: that of the last sync, or the dataset's name.
             follow: Keep going until cancelled, so that no later step ever starts.
             interval: The seconds between the full listings of `follow`. Default: from 10, up to 600 while idle.
+            no_delete: Only add and replace files, and remove none.
+            bwlimit: The most bytes per second, or a text such as `10M`.
             max_delete: Stop if more files would be removed. Default: half.
             allow_empty: Let a source without files empty the copy.
             allow_stale: If the source cannot be listed, read another copy instead of failing.
@@ -142,7 +146,8 @@ class Steps(ABC):
             deleteBefore=delete_before,
             deleteForeign=delete_foreign,
         )
-        spec |= _enabled(takeOver=take_over, serverSide=server_side, keepOwners=keep_owners)
+        spec |= _enabled(takeOver=take_over, serverSide=server_side, keepOwners=keep_owners, noDelete=no_delete)
+        spec |= compact(bytesPerSecond=bytes_per_second(bwlimit))
         if follow:
             spec["follow"] = compact(intervalSeconds=interval)
         return self._migration("sync", spec | _classes(storage_class, restore_archived), options)

@@ -1,0 +1,103 @@
+"""`Client.sync`: starts a sync between names or locations, and waits for it."""
+
+import warnings
+from asyncio import CancelledError
+from contextlib import suppress
+
+from .. import _kinds as kinds
+from .._fs.session import expire_views
+from .._specs import BackendOptions, is_location
+from .._util import Json, callers_level, compact
+from ..errors import ApiError, FluvialWarning
+from .flow import DRY_RUN_TTL_SECONDS, AsyncFlow
+from .locations import ask_about
+from .run import AsyncRun
+from .transport import AsyncTransport
+
+_SECONDS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
+
+
+async def sync_and_wait(
+    hub: AsyncTransport,
+    namespace: str,
+    source: str,
+    targets: list[str],
+    options: BackendOptions,
+    selection: Json,
+    settings: Json,
+    timeout: float,
+) -> Json:
+    """Returns the sync's status, or the plan of a dry run. `selection` has the request's fields that choose files."""
+    is_claim = any(target.startswith("pvc://") for target in targets)
+    has_locations = not is_claim and any(map(is_location, [source, *targets]))
+    if has_locations:
+        # The hub puts the dataset and the storages in place of these names.
+        dataset = "source" if is_location(source) else source
+        manifest = _manifest(AsyncFlow(hub, namespace, dataset), ["target"], settings)
+        spec = manifest["spec"]
+        del spec["from"]
+        fields = selection | {"path": spec.pop("to")["storage"].get("path"), "dryRun": spec.get("dryRun")}
+        answer = await ask_about(hub, namespace, source, targets, options, sync=manifest, **fields)
+        run = AsyncRun(hub, kinds.MIGRATE, answer["sync"])
+    elif options or selection or is_location(source):
+        raise ValueError("a sync between names, or to a claim, takes its source, options and filters from a dataset")
+    else:
+        manifest = _manifest(AsyncFlow(hub, namespace, source), targets, settings)
+        created = await hub.request("POST", kinds.MIGRATE.collection(namespace), manifest, requireReferences=True)
+        run = AsyncRun(hub, kinds.MIGRATE, created)
+    try:
+        await _wait(run, timeout)
+    except (KeyboardInterrupt, CancelledError):
+        if has_locations and not answer.get("existed"):
+            with suppress(ApiError):
+                await run.cancel()
+        raise
+    finally:
+        if run.spec.get("dryRun") and not has_locations:
+            with suppress(ApiError):
+                await hub.request("DELETE", run._path)
+    status = dict(run.status)
+    if run.spec.get("dryRun"):
+        always = {field: status.get(field) for field in ("changes", "report", "message")}
+        return {**status["plan"], **always, **compact(warnings=status.get("warnings"), targets=status.get("targets"))}
+    for warning in status.get("warnings", []):
+        warnings.warn(warning, FluvialWarning, stacklevel=callers_level())
+    return status
+
+
+def _manifest(flow: AsyncFlow, targets: list[str], given: Json) -> Json:
+    """The DataMigrate. Settings may also be written as on the command line, such as `interval="5m"`."""
+    settings = {name: value for name, value in given.items() if value is not None and name not in ("wait", "output")}
+    for name, number in (("max_delete", int), ("parallelism", int), ("priority", int), ("max_cost", float)):
+        if isinstance(settings.get(name), str):
+            settings[name] = number(settings[name])
+    if isinstance(interval := settings.get("interval"), str):
+        settings["interval"] = int(interval.rstrip("smhd")) * _SECONDS.get(interval[-1], 1)
+    if "path" in settings:
+        path = str(settings["path"]).removeprefix("./")
+        settings["path"] = "/" if path in ("", ".") else path
+    name = settings.pop("name", None)
+    priority = settings.pop("priority", None)
+    manifest = flow.sync(targets[0] if len(targets) == 1 else targets, **settings).to_manifest(name)
+    if manifest["kind"] != kinds.MIGRATE.name:
+        raise ValueError("the options of a step are for flows: call sync() on a dataset instead")
+    ttl = DRY_RUN_TTL_SECONDS if settings.get("dry_run") else None
+    manifest["spec"] |= compact(priority=priority, ttlSecondsAfterFinished=ttl)
+    return manifest
+
+
+async def _wait(run: AsyncRun, timeout: float) -> None:
+    """Waits until a sync has ended, or a follower has finished a pass."""
+    passes = run.status.get("follow", {}).get("passes", 0)
+    has_passed = False
+    if not run.done:
+        async for _ in run._poll("finished", timeout):
+            follow = run.status.get("follow", {})
+            # If the source changes all the time, no poll may find the follower idle.
+            has_passed = follow.get("passes", 0) > passes and not follow.get("failures")
+            if run.done or has_passed or (follow and run.status.get("passes", {}).get("nextTime")):
+                break
+    expire_views()
+    is_following = not run.done and (has_passed or run.status.get("reason") == "Following")
+    if run.phase != "Complete" and not is_following:
+        raise await run._failure()
