@@ -182,7 +182,7 @@ fn main() -> ExitCode {
             let _ =
                 writeln!(std::io::stderr(), "error: {}", fluvial_client::output::plain_lines(&format!("{error:#}")));
             // Other guesses are already refused by the parser.
-            if matches!(matches.subcommand(), Some(("dataset", verb)) if verb.subcommand_name() != Some("ls")) {
+            if matches!(matches.subcommand(), Some(("dataset" | "ls", rest)) if rest.subcommand_name() != Some("ls")) {
                 for tip in help::tips_for_guess(&command(), &words) {
                     let _ = writeln!(std::io::stderr(), "  tip: {tip}");
                 }
@@ -243,7 +243,7 @@ mod tests {
     #[test]
     fn unknown_commands_get_tips_that_exist() {
         for (line, tip) in [
-            ("ls", "'fluvial dataset ls'"),
+            ("list", "'fluvial dataset ls'"),
             ("--kubeconfig k cp a b", "'fluvial dataset cp'"),
             ("version", "'fluvial --version'"),
             ("logs", "'fluvial op logs'"),

@@ -55,7 +55,9 @@ pub enum Command {
     /// Files that have left the source are removed from the copy, unless you pass --no-delete. Of earlier versions, only
     /// tagged ones are kept; `fluvial protect` keeps restore points. The way back is the same command reversed.
     Sync(sync::Sync),
-    /// Read a dataset's copies again, and find or repair damage.
+    /// List a folder, a bucket or a dataset.
+    Ls(dataset::tree::Ls),
+    /// Find or repair damage in copies, or compare two locations.
     Verify(verify::Verify),
     /// Sync a last time, then make the copy the dataset's source.
     Cutover(cutover::Cutover),
@@ -137,6 +139,8 @@ impl Command {
         match self {
             Self::Sync(arguments) => arguments.has_locations(),
             Self::Protect(arguments) => arguments.has_locations(),
+            Self::Verify(arguments) => arguments.has_locations(),
+            Self::Ls(arguments) | Self::Dataset(dataset::Command::Ls(arguments)) => arguments.has_location(),
             _ => false,
         }
     }
@@ -147,6 +151,8 @@ impl Command {
         match self {
             Self::Sync(arguments) => arguments.is_dry_run(),
             Self::Protect(arguments) => arguments.is_dry_run(),
+            Self::Verify(arguments) => arguments.is_comparison(),
+            Self::Ls(_) | Self::Dataset(dataset::Command::Ls(_)) => true,
             _ => false,
         }
     }
@@ -183,7 +189,8 @@ impl Command {
                 Self::Placement(command) => placement::run(kubeconfig, command).await,
                 Self::Migrate(arguments) => migrate::run(kubeconfig, arguments).await,
                 Self::Sync(arguments) => Box::pin(sync::sync(kubeconfig, arguments)).await,
-                Self::Verify(arguments) => verify::verify(kubeconfig, arguments).await,
+                Self::Ls(arguments) => dataset::run(kubeconfig, dataset::Command::Ls(arguments)).await,
+                Self::Verify(arguments) => Box::pin(verify::verify(kubeconfig, arguments)).await,
                 Self::Cutover(arguments) => Box::pin(cutover::cutover(kubeconfig, arguments)).await,
                 Self::Protect(arguments) => Box::pin(protect::run(kubeconfig, arguments)).await,
                 Self::Load(arguments) => load::run(kubeconfig, arguments).await,

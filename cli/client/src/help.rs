@@ -12,7 +12,7 @@ use clap::{Command, Error};
 
 /// The headings of `fluvial --help`, with their commands.
 const GROUPS: [(&str, &str); 6] = [
-    ("Everyday work", "dataset storage sync protect status op search query ui"),
+    ("Everyday work", "dataset storage sync protect ls status op search query ui"),
     ("Check, move and back up", "verify cutover migrate backup restore repository catalog hook"),
     ("Cache and compute", "mount unmount mounts placement load process flow schedule"),
     ("Run a fleet", "up down demo doctor hub cluster member node token link multicluster"),

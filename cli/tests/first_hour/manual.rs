@@ -132,6 +132,16 @@ fn commands_on_the_same_places_do_not_overrule_each_other() {
 }
 
 #[test]
+fn locations_are_previewed_listed_and_compared_without_registering_them() {
+    promised("inspections/same-plan");
+    promised("inspections/nothing-stored");
+    promised("inspections/listing");
+    promised("inspections/comparison");
+    promised("inspections/one-location");
+    run_with_buckets(read("cli/tests/first_hour/inspections.sh"));
+}
+
+#[test]
 fn a_fleet_that_a_command_starts_does_nothing_unasked() {
     promised("local-fleet/one-start");
     promised("local-fleet/inheritance");

@@ -27,7 +27,8 @@ use axum::http::{Extensions, Method, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use axum::{Extension, Json, Router};
 use fluvial_model::backoff::Backoff;
-use fluvial_model::kinds::DataMigrate;
+use fluvial_model::access::ActionTarget;
+use fluvial_model::kinds::{DATA_GROUP, DataMigrate};
 use fluvial_model::locations::{self, Known, LocationAnswer, LocationRequest, Plan, Refusal};
 use fluvial_model::resource::Resource as _;
 use fluvial_model::uri::Uri;
@@ -36,6 +37,7 @@ use tokio::time::Instant;
 use self::api::{Api, collection, internal};
 use self::command::Command;
 use super::state::ViewsState;
+use crate::access::Verb;
 use crate::status::ApiError;
 
 /// How long a command waits for an operation that is in its way to end.
@@ -71,6 +73,11 @@ async fn answer(
 ) -> Result<LocationAnswer, ApiError> {
     if request.sources.is_empty() && request.rule.is_none() {
         return Err(ApiError::BadRequest("the request names no source".to_owned()));
+    }
+    if request.list.is_some() || request.compare {
+        // The answer names files, so it needs the permission to list those of a dataset.
+        let tree = ActionTarget::Resource { group: DATA_GROUP, resource: "datasets", subresource: "tree", namespace, name: "" };
+        crate::api::allowed(&api.extensions, Verb::Get, tree, None)?;
     }
     let command = Box::pin(Command::new(state, api, namespace, request)).await?;
     if command.only_reads() {
@@ -145,7 +152,7 @@ async fn carry_out(
     }
     if request.dry_run {
         if let Some(operation) = operation {
-            Box::pin(preview::sync(state, request, operation, &plan.resolved, &mut answer)).await?;
+            Box::pin(preview::sync(state, operation, &plan.resolved, &mut answer)).await?;
         }
     } else {
         Box::pin(apply::store(state, api, known, plan)).await?;

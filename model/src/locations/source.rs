@@ -17,7 +17,9 @@ fn own_files() -> String {
     format!("{DIRECTORY}/")
 }
 
-fn asked_filter(request: &LocationRequest) -> SourceFilter {
+/// The filter that a command asks for.
+#[must_use]
+pub fn asked_filter(request: &LocationRequest) -> SourceFilter {
     // The AWS CLI needs `--exclude '*'` before an `--include`. Here an include leaves out all else by itself.
     let is_needless = |pattern: &str| pattern == own_files() || (pattern == "*" && !request.include.is_empty());
     let exclude = request.exclude.iter().filter(|pattern| !is_needless(pattern)).cloned().collect();
@@ -80,7 +82,7 @@ fn copies_at_targets(inputs: &Inputs<'_>, dataset: &Dataset) -> usize {
 }
 
 /// Whether nothing but the command's own copies depends on a dataset.
-fn is_exclusive(inputs: &Inputs<'_>, dataset: &Dataset) -> bool {
+pub(super) fn is_exclusive(inputs: &Inputs<'_>, dataset: &Dataset) -> bool {
     let copies = dataset.status.as_ref().map_or(0, |status| status.homes.len());
     is_changeable(dataset) && !other_work::reads(inputs, dataset) && copies_at_targets(inputs, dataset) >= copies
 }

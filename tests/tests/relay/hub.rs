@@ -26,6 +26,11 @@ fn a_copy_through_the_hub_keeps_its_work_when_the_hub_or_an_agent_is_killed() {
     let plan = api.fluvial(&["migrate", "tree", "--to", "there", "--dry-run"]).unwrap();
     assert!(plan.contains("through a hub, at up to 6") && plan.contains("publicAddress"), "{plan}");
 
+    promised("inspections/relays");
+    let copy = federation.folder().join("there/mirror");
+    let plan = api.fluvial(&["sync", "tree", "--to", copy.to_str().unwrap(), "--dry-run"]).unwrap();
+    assert!(plan.contains("relay by b through a") && plan.contains("large.bin") && !copy.exists(), "{plan}");
+
     let start = Instant::now();
     api.begin_migration("over", "tree", "there");
     let progress = "/status/progress/bytesDone";

@@ -7,7 +7,7 @@ mod copy;
 mod mounts;
 mod s3;
 mod share;
-mod tree;
+pub(crate) mod tree;
 mod versions;
 
 use std::collections::BTreeMap;
@@ -38,7 +38,7 @@ use crate::{objects, output};
 pub enum Command {
     /// Create a dataset from one or more sources.
     Create(Create),
-    /// List a directory of a dataset.
+    /// List a directory of a dataset, a folder or a URI.
     Ls(tree::Ls),
     /// Write a file of a dataset to stdout.
     Cat(tree::Cat),

@@ -31,7 +31,9 @@ pub(super) async fn run(
     let namespace = sync.metadata.namespace.as_str();
     request.sync = Some(operation::to_create(sync)?);
     if request.dry_run {
-        return migrate::show_preview(client, &places::send(client, namespace, &request).await?, start).await;
+        let limit = start.timeout.unwrap_or(migrate::DRY_RUN_TIMEOUT);
+        let answer = places::send_within(client, namespace, &request, limit).await?;
+        return migrate::show_preview(client, &answer, start).await;
     }
     let mut interrupt = signal(SignalKind::interrupt()).context("listening for Ctrl-C")?;
     let mut terminate = signal(SignalKind::terminate()).context("listening for SIGTERM")?;
@@ -50,6 +52,14 @@ pub(super) async fn run(
     };
     let stored = answer.sync.context("the hub has created no sync")?;
     let name = objects::decode::<DataMigrate>(&stored)?.metadata.name;
+    if answer.existed && sync.follows() {
+        // The command promises that the copy is up to date when it ends, so it still makes one pass.
+        eprintln!("operation {name} follows this source already");
+        let mut once = Box::new(sync.clone());
+        once.spec.follow = None;
+        once.metadata.name.clear();
+        return Box::pin(run(client, request, &once, start)).await;
+    }
     if answer.existed {
         return match start.output {
             output::Form::Table => output::print(&format!("datamigrate.data.fluid.io/{name} does this already")),

@@ -28,7 +28,7 @@ use crate::objects;
 use crate::output;
 
 /// The default timeout of a dry run. It is long because a dry run lists both the source and the target.
-const DRY_RUN_TIMEOUT: Duration = Duration::from_hours(1);
+pub(super) const DRY_RUN_TIMEOUT: Duration = Duration::from_hours(1);
 /// The default timeout with `--restore-archived`. Restoring a single batch of archived objects can take two days.
 const RESTORE_TIMEOUT: Duration = Duration::from_hours(30 * 24);
 

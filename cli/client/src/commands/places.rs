@@ -5,6 +5,7 @@
 //! people could read them.
 
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use clap::Args;
@@ -12,15 +13,13 @@ use fluvial_kinds::cloud_variables;
 use fluvial_kinds::kinds::{Cluster, Dataset, Storage};
 use fluvial_kinds::locations::{LocationAnswer, LocationRequest, SecretValues};
 use fluvial_kinds::resource::Resource;
-use http::Method;
 use kube::Client;
 use secrecy::ExposeSecret as _;
 use serde_json::json;
 
 use super::options::{Options, SplitOptions};
-use crate::client::{self, JSON};
 use crate::location::{self, is_location};
-use crate::{objects, output};
+use crate::{lines, objects, output};
 
 /// The servers, identities and options of a command's URIs.
 #[derive(Debug, Default, Args)]
@@ -148,15 +147,28 @@ pub(crate) async fn request(
 /// Sends a request, and prints the notes and warnings of the answer.
 pub(crate) async fn send(client: &Client, namespace: &str, request: &LocationRequest) -> Result<LocationAnswer> {
     let path = format!("/apis/fluvial.io/v1alpha1/namespaces/{namespace}/locations");
-    let answer = match client::write(client, Method::POST, &path, Some((JSON, &json!(request)))).await {
+    let answer = match lines::post_and_wait(client, &path, &json!(request)).await {
         Err(failure) if failure.is_not_found() && failure.to_string().contains(&path) => bail!(
             "the hub is of an earlier release, which takes no folders or URIs from this one: upgrade it, or if it is your \
              local fleet, run `fluvial down` and repeat this command"
         ),
         answer => answer?,
     };
-    let answer: LocationAnswer = objects::decode_answer(&answer)?;
+    let answer: LocationAnswer = serde_json::from_value(answer)?;
     answer.notes.iter().for_each(|note| eprintln!("{}", output::plain(note)));
     answer.warnings.iter().for_each(|warning| eprintln!("warning: {}", output::plain(warning)));
     Ok(answer)
+}
+
+/// Like [`send`], for a request that stores nothing. The hub stops its work when the time is up.
+pub(crate) async fn send_within(
+    client: &Client,
+    namespace: &str,
+    request: &LocationRequest,
+    limit: Duration,
+) -> Result<LocationAnswer> {
+    match tokio::time::timeout(limit, Box::pin(send(client, namespace, request))).await {
+        Ok(answer) => answer,
+        Err(_) => bail!("the locations were not compared within {limit:?}: allow more with --timeout"),
+    }
 }

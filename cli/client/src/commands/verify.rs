@@ -1,20 +1,36 @@
-//! `fluvial verify`: reads copies again.
+//! `fluvial verify`: compares copies with their records, or two locations with each other.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result, ensure};
 use clap::builder::Resettable;
 use clap::{Args, Id};
+use fluvial_base::file_report::FileReason;
 use fluvial_kinds::kinds::{DataMigrateSpec, MigrateMode};
+use fluvial_kinds::locations::Comparison;
+use kube::Client;
+use serde_json::json;
 
-use super::migrate;
-use super::operation::{ScheduleArgs, StartArgs};
+use super::operation::{self, ScheduleArgs, StartArgs};
+use super::places::{self, AccessArgs, FilterArgs};
+use super::{migrate, report};
+use crate::kinds::in_path;
+use crate::location::is_location;
+use crate::{client, output};
+
+const COMPARISON_TIMEOUT: Duration = Duration::from_hours(24);
 
 #[derive(Debug, Args)]
 // --schedule excludes --dry-run, which a verification does not have.
 #[command(mut_arg("schedule", |schedule| schedule.conflicts_with(Resettable::<Id>::Reset).conflicts_with("wait")))]
 pub struct Verify {
+    /// A dataset, or a folder or URI that is the source of copies or is a copy itself.
+    #[arg(value_name = "DATASET|LOCATION")]
     dataset: String,
+    /// Read both locations, and exit with 1 unless this one has every file of the first. They need not have been synced.
+    #[arg(conflicts_with_all = ["storage", "repair", "take_over", "old_source", "no_wait", "schedule", "name", "priority"])]
+    target: Option<String>,
     /// Only the copies in this Storage.
     #[arg(long)]
     storage: Option<String>,
@@ -34,14 +50,90 @@ pub struct Verify {
     #[arg(long, conflicts_with = "wait")]
     no_wait: bool,
     #[command(flatten)]
+    filter: FilterArgs,
+    #[command(flatten)]
+    access: AccessArgs,
+    #[command(flatten)]
     schedule: ScheduleArgs,
     #[command(flatten)]
     start: StartArgs,
 }
 
+impl Verify {
+    pub(crate) fn has_locations(&self) -> bool {
+        is_location(&self.dataset)
+    }
+
+    pub(crate) const fn is_comparison(&self) -> bool {
+        self.target.is_some()
+    }
+
+    fn apply(&self, spec: DataMigrateSpec) -> DataMigrateSpec {
+        let Self { repair, take_over, old_source, read_source, .. } = *self;
+        DataMigrateSpec { mode: MigrateMode::Verify, repair, take_over, old_source, read_source, ..spec }
+    }
+}
+
 pub(crate) async fn verify(kubeconfig: Option<PathBuf>, arguments: Verify) -> Result<()> {
-    let Verify { dataset, storage, repair, take_over, old_source, read_source, no_wait, schedule, start } = arguments;
-    let spec = migrate::spec(&dataset, storage.as_deref(), None, MigrateMode::Verify);
-    let spec = DataMigrateSpec { repair, take_over, old_source, read_source, ..spec };
-    migrate::start(kubeconfig, spec, &schedule, &StartArgs { wait: !no_wait && !schedule.is_set(), ..start }).await
+    let Verify { dataset, target, storage, no_wait, filter, access, schedule, start, .. } = &arguments;
+    if let Some(target) = target {
+        ensure!(
+            is_location(dataset) && is_location(target),
+            "two arguments must be folders or URIs: write a folder as ./NAME, and name a dataset's copy with --storage"
+        );
+        return Box::pin(compare(&client::connect(kubeconfig).await?, &arguments, target)).await;
+    }
+    ensure!(filter.is_empty(), "filters are for comparing two locations: a copy is verified as it was recorded");
+    let start = &StartArgs { wait: !no_wait && !schedule.is_set(), ..start.clone() };
+    if !arguments.has_locations() {
+        ensure!(access.is_empty(), "options are for folders and URIs: a dataset and its Storages have their own");
+        let spec = arguments.apply(migrate::spec(dataset, storage.as_deref(), None, MigrateMode::Verify));
+        return Box::pin(migrate::start(kubeconfig, spec, schedule, start)).await;
+    }
+    let client = client::connect(kubeconfig).await?;
+    let namespace = in_path("namespace", start.namespace.of(&client))?;
+    let mut request = places::request(&client, &[], storage.as_slice(), access).await?;
+    // The folder need not exist: it may be a lost source, or a copy that is to be repaired.
+    request.sources.push(crate::location::parse(dataset)?.to_string());
+    let verification = migrate::new(namespace, arguments.apply(DataMigrateSpec::default()), schedule, start);
+    request.sync = Some(operation::to_create(&*verification)?);
+    let stored =
+        places::send(&client, namespace, &request).await?.sync.context("the hub has created no verification")?;
+    operation::trace_creation(&stored);
+    Box::pin(migrate::report(&client, &migrate::Created::new(stored)?, start)).await
+}
+
+async fn compare(client: &Client, arguments: &Verify, target: &str) -> Result<()> {
+    let Verify { dataset: source, filter, access, start, .. } = arguments;
+    let namespace = in_path("namespace", start.namespace.of(client))?;
+    let mut request = places::request(client, std::slice::from_ref(source), &[target.to_owned()], access).await?;
+    filter.apply(&mut request);
+    request.compare = true;
+    request.dry_run = true;
+    let answer = places::send_within(client, namespace, &request, start.timeout.unwrap_or(COMPARISON_TIMEOUT)).await?;
+    let found = answer.comparison.context("the hub's response has no comparison")?;
+    if start.output == output::Form::Table {
+        if let Some(path) = &found.report_path {
+            report::print_lines(client, path, |_| true).await?;
+        }
+        output::print(&counts(&found))?;
+    } else {
+        output::value(&json!({ "equal": found.equal, "report": found.report }), start.output)?;
+    }
+    let failed = found.report.failed;
+    ensure!(failed == 0, "the target was not found to have {failed} of the source's files");
+    Ok(())
+}
+
+fn counts(Comparison { equal, report, .. }: &Comparison) -> String {
+    let missing = report.count(FileReason::Missing);
+    let different = report.count(FileReason::Different);
+    let others = [
+        (report.failed.saturating_sub(missing + different), "not compared"),
+        (report.left_out, "left out"),
+        (report.count(FileReason::Foreign), "only at the target"),
+    ];
+    let mut text = format!("{equal} equal, {different} different, {missing} missing");
+    text.extend(others.iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!(", {count} {what}")));
+    text
 }

@@ -94,6 +94,9 @@ impl Command {
         let [sources, targets] = names;
         let mut command = Self { request, caller, operation, sources, targets, is_own_fleet, may_register_storages };
         for mut end in ends {
+            if command.only_reads() {
+                end.side = Side::Source;
+            }
             locations::complete_end(&mut end, command.sources.first().and_then(Argument::location), &known);
             let location = Box::new(Box::pin(command.locate(state, api, &known, end)).await?);
             let arguments = if location.end.side == Side::Source { &mut command.sources } else { &mut command.targets };
@@ -134,10 +137,7 @@ impl Command {
     }
 
     /// Finds a cluster whose agent can use a location. If none can, the result has the first one's problem.
-    async fn locate(&self, state: &ViewsState, api: &Api, known: &Known, mut end: End) -> Result<Location, ApiError> {
-        if self.only_reads() {
-            end.side = Side::Source;
-        }
+    async fn locate(&self, state: &ViewsState, api: &Api, known: &Known, end: End) -> Result<Location, ApiError> {
         let checks = Checks {
             writes: end.side == Side::Target && !self.request.dry_run,
             deletes: self.operation.as_ref().is_none_or(|operation| !operation.spec.no_delete),

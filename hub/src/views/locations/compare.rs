@@ -2,7 +2,7 @@
 
 use fluvial_model::claim::DIRECTORY;
 use fluvial_model::locations::access::End;
-use fluvial_model::locations::{LocationAnswer, LocationRequest};
+use fluvial_model::locations::{LocationAnswer, LocationRequest, asked_filter};
 use fluvial_model::meta::ObjectMeta;
 use fluvial_model::protocol::desired::Endpoint;
 use fluvial_model::protocol::inspection::{Comparison, Inspection};
@@ -24,11 +24,9 @@ pub(super) async fn run(
     let mut source = Box::pin(as_source(state, cluster, asker, source)).await?;
     let mut target = Box::pin(as_source(state, cluster, asker, target)).await?;
     for filter in [&mut source.endpoint.filter, &mut target.endpoint.filter] {
-        filter.include.clone_from(&request.include);
-        filter.exclude.clone_from(&request.exclude);
-        filter.exclude.push(format!("/{DIRECTORY}/"));
+        *filter = asked_filter(request);
+        filter.exclude.push(format!("{DIRECTORY}/"));
     }
-    source.endpoint.filter.follow_links = request.follow_links;
     // The ends have different values for the same keys.
     let mut secrets = source.secrets;
     for reference in target.endpoint.secrets.values_mut() {

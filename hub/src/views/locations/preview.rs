@@ -2,7 +2,7 @@
 //! scans and estimates that would otherwise be assigned to them.
 
 use fluvial_model::kinds::{DataMigrate, Dataset, Operation as _, OperationPhase, Progress};
-use fluvial_model::locations::{LocationAnswer, LocationRequest, PlannedSecret, Resolved};
+use fluvial_model::locations::{LocationAnswer, PlannedSecret, Resolved};
 use fluvial_model::place::Place;
 use fluvial_model::protocol::desired::{Endpoint, Work};
 use fluvial_model::protocol::inspection::Inspection;
@@ -34,7 +34,6 @@ struct DryRun<'a> {
 /// Answers with the final status of a sync's dry run, given the objects as the request would leave them.
 pub(super) async fn sync(
     state: &ViewsState,
-    _request: &LocationRequest,
     mut operation: DataMigrate,
     resolved: &Resolved,
     answer: &mut LocationAnswer,

@@ -87,7 +87,9 @@ impl Locations {
         let written = fluvial_transfer::probe(&location, Access::Write).await;
         probed.cannot_delete = matches!(
             written,
-            Err(TransferError::Denied { op: "remove", .. } | TransferError::Refused { op: "remove", .. })
+            Err(TransferError::Denied { op: "remove", .. }
+                | TransferError::Refused { op: "remove", .. }
+                | TransferError::Server { op: "remove", status: 400..=499, .. })
         );
         if probed.cannot_delete && !checks.deletes { Ok(()) } else { Ok(written?) }
     }
@@ -97,7 +99,8 @@ impl Locations {
         Ok(locate::location_for(lending::Access::Read, source, &secrets, self.requests.transfer())?)
     }
 
-    fn open(&self, location: Location) -> Result<OpenMount, WorkError> {
+    fn open(&self, mut location: Location) -> Result<OpenMount, WorkError> {
+        location.selection.needs_readable = true;
         self.requests.core.open_files(&DatasetKey::default(), &SourceMount { path: RelativePath::root(), location })
     }
 
@@ -161,10 +164,13 @@ impl Locations {
         secrets: Secrets,
     ) -> Result<Comparison, WorkError> {
         let core = &self.requests.core;
-        let source = self.open(self.readable(&source, secrets.clone()).await?)?;
-        let target = self.open(self.readable(&target, secrets).await?)?;
+        let from = self.readable(&source, secrets.clone()).await?;
+        let to = self.readable(&target, secrets).await?;
+        let source = self.open(from.clone())?;
+        let target = self.open(to.clone())?;
+        let are_files = ends::is_file(&from, &*source.backend).await? && ends::is_file(&to, &*target.backend).await?;
         let _permit = self.comparisons.acquire().await.map_err(|_| WorkError::Cancelled)?;
-        let (equal, report) = Box::pin(contents::compare(&source, &target, &core.blocks)).await?;
+        let (equal, report) = Box::pin(contents::compare(&source, &target, are_files, &core.blocks)).await?;
         blocks::push_report(&core.link, &core.blocks, &report).await?;
         Ok(Comparison { equal, report, report_path: None })
     }

@@ -4,7 +4,7 @@
 
 use fluvial_base::causes::chain;
 use fluvial_base::file_report::{FileReason, ReportedFile, Summary};
-use fluvial_base::manifest::{Digest, Entry};
+use fluvial_base::manifest::{Digest, Entry, RelativePath};
 use futures::{StreamExt as _, stream};
 
 use super::compare::is_unlisted;
@@ -20,13 +20,15 @@ struct Tree<'a> {
     listing: Listing,
 }
 
-/// Returns the number of equal files, and a report of all others. Files that only the target has are `Foreign`.
+/// Returns the number of equal files, and a report of all others. Files that only the target has are `Foreign`. If
+/// both ends `are_files`, these are compared whatever their names.
 ///
 /// # Errors
 /// If a tree cannot be listed, or a read fails for a reason that concerns more than its file.
 pub async fn compare(
     source: &OpenMount,
     target: &OpenMount,
+    are_files: bool,
     blocks: &BlockStore,
 ) -> Result<(u64, Summary), TransferError> {
     let scratch = blocks.scratch()?;
@@ -37,11 +39,14 @@ pub async fn compare(
     )?;
     let source = Tree { backend: &*source.backend, listing: at_source.clone() };
     let target = Tree { backend: &*target.backend, listing: at_target.clone() };
+    let only_file = if are_files { at_target.path_after(&RelativePath::root())? } else { None };
     let mut equal = 0;
     let mut page = at_source.page(None)?;
     while let Some(last) = page.last() {
         let rows = page.iter().filter(|row| !row.entry.is_directory());
-        let reads: Vec<_> = rows.map(|row| Box::pin(difference(&source, &target, row))).collect();
+        let reads: Vec<_> = rows
+            .map(|row| Box::pin(difference(&source, &target, row, only_file.as_ref().unwrap_or(&row.path))))
+            .collect();
         let mut results = stream::iter(reads).buffer_unordered(CONCURRENT_FILES);
         while let Some(result) = results.next().await {
             match result? {
@@ -54,7 +59,9 @@ pub async fn compare(
     }
     let blocks = blocks.clone();
     blocking(move || {
-        report_extra(&at_source, &at_target)?;
+        if !are_files {
+            report_extra(&at_source, &at_target)?;
+        }
         Ok((equal, at_source.store_report(&blocks)?))
     })
     .await
@@ -72,11 +79,16 @@ fn report_extra(source: &Listing, target: &Listing) -> Result<(), TransferError>
     Ok(())
 }
 
-/// Why the target does not have this file or link of the source, or why that is unknown.
-async fn difference(source: &Tree<'_>, target: &Tree<'_>, row: &Listed) -> Result<Option<ReportedFile>, TransferError> {
+/// Why the target does not have this file or link of the source at `path`, or why that is unknown.
+async fn difference(
+    source: &Tree<'_>,
+    target: &Tree<'_>,
+    row: &Listed,
+    path: &RelativePath,
+) -> Result<Option<ReportedFile>, TransferError> {
     let reported = |reason, message: &str| Ok(Some(ReportedFile::new(&row.path, reason, message)));
-    let Some(other) = target.listing.get(&row.path)?.filter(|other| !other.entry.is_directory()) else {
-        if is_unlisted(&target.listing, &row.path)? {
+    let Some(other) = target.listing.get(path)?.filter(|other| !other.entry.is_directory()) else {
+        if is_unlisted(&target.listing, path)? {
             return reported(FileReason::Unreadable, "its directory at the target cannot be listed");
         }
         return reported(FileReason::Missing, "the target does not have it");

@@ -47,7 +47,11 @@ pub async fn source(location: &Location, backend: &dyn Reader) -> Result<Source,
     Ok(Source { is_file, has_versions_directory: versions.unwrap_or(false) })
 }
 
-async fn is_file(location: &Location, backend: &dyn Reader) -> Result<bool, TransferError> {
+/// Whether a source is one file or object.
+///
+/// # Errors
+/// Backend errors.
+pub async fn is_file(location: &Location, backend: &dyn Reader) -> Result<bool, TransferError> {
     if let Some(bucket) = Objects::behind(backend) {
         return Ok(bucket.single_object().await?.is_some());
     }

@@ -1,9 +1,10 @@
-//! `fluvial dataset ls|cat|diff`: what is in a version of a dataset.
+//! `fluvial dataset ls|cat|diff`: what is in a version of a dataset. `ls` also lists folders and URIs.
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use fluvial_base::manifest::Root;
 use fluvial_kinds::kinds::dataset::reference::split_path;
+use fluvial_kinds::locations::ListRequest;
 use http::Method;
 use kube::Client;
 use kube::client::Body;
@@ -12,7 +13,10 @@ use serde_json::{Value, json};
 use super::common::{name_and_version, path, root, scan_now};
 use crate::args::Namespace;
 use crate::client::{self, Call, Failure, JSON};
+use crate::commands::places::{self, AccessArgs};
+use crate::kinds::in_path;
 use crate::lines::{self, chunk};
+use crate::location::is_location;
 use crate::output::{self, Listing};
 
 /// Entries per page: the hub's maximum.
@@ -20,18 +24,20 @@ pub(super) const PAGE: &str = "10000";
 
 #[derive(Debug, Args)]
 pub struct Ls {
-    /// A dataset, a version's number, tag, root or time, and a directory.
-    #[arg(value_name = "NAME[@REF][:PATH]")]
+    /// A folder such as ./photos, or a URI. Or a dataset, a version's number, tag, root or time, and a directory.
+    #[arg(value_name = "LOCATION|NAME[@REF][:PATH]")]
     place: String,
     /// Show mode, size and modification time.
     #[arg(short, long)]
     long: bool,
     /// Include subdirectories.
-    #[arg(short = 'R', long)]
+    #[arg(short = 'R', short_alias = 'r', long)]
     recursive: bool,
     /// The same as NAME@ROOT.
     #[arg(long)]
     root: Option<String>,
+    #[command(flatten)]
+    access: AccessArgs,
     #[command(flatten)]
     namespace: Namespace,
     #[arg(short, long, value_enum, default_value_t)]
@@ -75,7 +81,48 @@ pub struct Diff {
     output: Listing,
 }
 
+impl Ls {
+    /// Whether the argument is a folder or a URI, and not a path in a dataset.
+    pub(crate) fn has_location(&self) -> bool {
+        fluvial_base::backends::of_uri(&self.place).is_some() || is_location(split_path(&self.place).0)
+    }
+}
+
+async fn ls_location(client: &Client, arguments: &Ls) -> Result<()> {
+    ensure!(arguments.root.is_none(), "--root is for a dataset: a folder or URI is listed as it is now");
+    let namespace = in_path("namespace", arguments.namespace.of(client))?;
+    let mut request = places::request(client, std::slice::from_ref(&arguments.place), &[], &arguments.access).await?;
+    request.dry_run = true;
+    let mut after = None;
+    let mut all = Vec::new();
+    let skipped = loop {
+        request.list = Some(ListRequest { recursive: arguments.recursive, after });
+        let page = places::send(client, namespace, &request).await?.list.context("the hub's response has no items")?;
+        match arguments.output {
+            Listing::Table => output::print(&page.items.iter().map(|it| line(it, arguments.long)).collect::<String>())?,
+            Listing::Json => all.extend(page.items),
+        }
+        after = page.next;
+        if after.is_none() {
+            break page.skipped;
+        }
+    };
+    if arguments.output == Listing::Json {
+        output::value(&json!(all), output::Form::Json)?;
+    }
+    if skipped.failed + skipped.left_out > 0 {
+        eprintln!("warning: not everything here can be copied: {}", output::plain(&skipped.line()));
+    }
+    Ok(())
+}
+
 pub(super) async fn ls(client: &Client, arguments: Ls) -> Result<()> {
+    if arguments.has_location() {
+        return Box::pin(ls_location(client, &arguments)).await;
+    }
+    ensure!(arguments.access.is_empty(), "options are for folders and URIs: a dataset has its own");
+    let names = std::slice::from_ref(&arguments.place);
+    Box::pin(places::refuse_bare_folders(client, arguments.namespace.of(client), names, &[])).await?;
     let (name, directory) = split_path(&arguments.place);
     let (name, reference) = name_and_version(name, arguments.root.as_deref())?;
     let url = format!("{}/tree", path(arguments.namespace.of(client), name)?);
