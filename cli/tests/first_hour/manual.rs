@@ -131,6 +131,14 @@ fn commands_on_the_same_places_do_not_overrule_each_other() {
     run_with_buckets(read("cli/tests/first_hour/same-places.sh"));
 }
 
+/// With `FLUVIAL_EARLIER_BIN`, that program registers the pairs.
+#[test]
+fn pairs_of_the_previous_release_go_on_without_a_new_copy() {
+    let earlier = std::env::var("FLUVIAL_EARLIER_BIN").unwrap_or_default();
+    let script = read("cli/tests/first_hour/registered-pairs.sh");
+    run_with_buckets(format!("EARLIER={}\n{script}", shell_words::quote(&earlier)));
+}
+
 #[test]
 fn locations_are_previewed_listed_and_compared_without_registering_them() {
     promised("inspections/same-plan");
