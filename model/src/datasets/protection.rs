@@ -58,6 +58,7 @@ pub fn plan(inputs: &Inputs<'_>, status: &mut DatasetStatus) -> Actions {
     let mut state = State::new(inputs, Dataset { status: Some(std::mem::take(status)), ..inputs.dataset.clone() });
     let requests = Request::all(&state);
     tasks::collect(&mut state);
+    surplus::spare_named_copies(&mut state);
     let choices: Vec<Choice> = requests.iter().map(|request| choice::choose(&mut state, request)).collect();
     let is_new = |request: &Request| !state.protection.rules.iter().any(|known| known.observed == request.observed);
     let has_new_rule = requests.iter().any(|request| request.follows() && is_new(request));

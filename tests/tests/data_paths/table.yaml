@@ -501,6 +501,7 @@ exempt:
     *.affinityStrategy.*.name *.affinityStrategy.dependOn.apiVersion *.affinityStrategy.dependOn.namespace
   A row tries it in another form: >-
     DataMigrate.spec.from.externalStorage.cluster Secret.data DataRestore.spec.snapshot DataProcess.spec.processor.script.command
+    CopyRule.spec.storages.paths
   A server is opened with the team's own keys, as the rows do for S3: >-
     scheme.oss scheme.gs scheme.azblob scheme.abfss scheme.cos scheme.obs scheme.sftp scheme.hf scheme.webhdfs scheme.http scheme.https
     option.endpoint option.region option.account_name option.username option.user_name option.tenant_id option.client_id option.sqs_queue

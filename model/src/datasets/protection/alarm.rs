@@ -27,7 +27,7 @@ pub(super) fn has_refused(task: &CopyTask) -> bool {
 
 /// Records the baseline against which later passes are compared. Call it before `version` becomes the accepted version.
 pub(super) fn note_new_version(state: &mut State<'_>, chosen: &[String], version: &Version) {
-    let is_unattended = state.has_read_source || chosen.iter().any(|storage| state.has_follower(storage));
+    let is_unattended = state.has_read_source || chosen.iter().any(|storage| state.is_followed(storage));
     let (now, protection) = (state.inputs.now, &mut state.protection);
     protection.previous = if is_unattended { protection.version } else { 0 };
     let mut peak = protection.peak.unwrap_or_default();
@@ -76,19 +76,19 @@ pub(super) fn limit(state: &State<'_>, storage: &str, need: Need, operation: &mu
 pub(super) fn describe(state: &State<'_>, task: &CopyTask) -> String {
     let (meta, status, storage) = (&state.dataset.metadata, state.status(), &task.storage);
     let name = &meta.name;
-    let namespace = if meta.namespace == "default" { String::new() } else { format!(" -n {}", meta.namespace) };
     let (fact, _) = task.message.split_once("; ").unwrap_or((&task.message, ""));
     let own = state.mirror(storage);
     let files = state.protection.peak.map_or(0, |peak| peak.files).max(own.map_or(0, |home| home.files));
     let empty = if status.files == 0 || task.reason == Reason::SourceEmpty { " --allow-empty" } else { "" };
-    let accept = format!("fluvial sync {name}{namespace} --to {storage} --max-delete {files}{empty}");
+    let accept = format!("fluvial sync {name} {} --max-delete {files}{empty}", state.target_options(storage));
 
     let held = own.and_then(|home| status.version_of(&home.root)).or(status.version_numbered(state.protection.version));
     let number = held.map_or(0, |version| version.number);
     let mut homes = own.into_iter().chain(&status.homes);
     let holder = held.and_then(|version| homes.find(|home| home.has_files_of(version)));
-    let holder = holder.map_or(storage, |home| &home.storage);
-    let go_back = format!("fluvial cutover {name}@{number}{namespace} --to {holder} --source-lost");
+    let path = holder.filter(|home| state.mirrors(&home.storage).count() > 1).and_then(|home| state.path_of(home));
+    let holder = state.options_for(holder.map_or(storage, |home| &home.storage), path);
+    let go_back = format!("fluvial cutover {name}@{number} {holder} --source-lost");
     format!(
         "the copies stay at version {number} ({fact}); if the change is meant, run `{accept}`; if it is damage, go back with \
          `{go_back}`, or to an earlier restore point"

@@ -7,7 +7,7 @@ use std::fmt;
 use jiff::{SignedDuration, Timestamp};
 
 use super::context::{Request, State, Unmet};
-use super::tasks::is_faulty;
+use super::tasks::{explain_failure, is_faulty};
 use crate::copies::claims::Hold;
 use crate::display::human_bytes;
 use crate::grants::Need;
@@ -280,6 +280,12 @@ fn domain(state: &State<'_>, spread_by: &str, site: &Site, storage: Option<&Stor
 /// Why a Storage may not hold one of the rule's copies, even if it holds one now.
 fn exclusion(state: &State<'_>, request: &Request, storage: &Storage) -> Option<Rejection> {
     let name = &storage.metadata.name;
+    if let Some(path) = request.spec.storages.paths.get(name)
+        && let Some(other) = state.named_path(name).filter(|named| named.path != path.trim_matches('/'))
+    {
+        let why = format!("rules share one copy in it, which rule {} keeps at {}", other.rule, other.uri);
+        return Some(Rejection::Unfit(why));
+    }
     let mut homes = state.status().homes.iter().filter(|home| home.storage == *name);
     let why = match state.mirror(name) {
         _ if !request.spec.storages.includes(&storage.metadata) => return Some(Rejection::NotSelected),
@@ -305,7 +311,7 @@ fn obstacle(state: &State<'_>, storage: &Storage, has_copy: bool) -> Option<Stri
     } else if let Some(failed) = conditions.find(|it| it.kind == STALLED && it.status == ConditionStatus::True) {
         Some(format!("it cannot be written ({})", failed.message))
     } else if let Some(task) = state.task(name).filter(|task| is_faulty(task)) {
-        Some(format!("{}: {}", task.reason, task.message))
+        Some(explain_failure(state, task))
     } else if !has_copy && room.is_some_and(|room| room < needed) {
         Some(format!("it has no room for {}", human_bytes(needed)))
     } else {

@@ -11,6 +11,7 @@ use crate::kinds::{
     Cluster, CopyRule, CopyRuleSpec, DataMigrate, Dataset, DatasetStatus, Home, HomeState, Operation as _, Storage,
 };
 use crate::tenancy::residency::Scope;
+use crate::uri::Uri;
 
 /// The inputs for protecting one dataset.
 #[derive(Clone, Copy)]
@@ -140,6 +141,13 @@ impl Request {
     }
 }
 
+/// The directory that a rule names for the copy in one Storage.
+pub(super) struct NamedPath<'a> {
+    pub(super) rule: &'a str,
+    pub(super) path: &'a str,
+    pub(super) uri: String,
+}
+
 /// The dataset and its protection status, with the edits that this reconcile has made so far.
 pub(super) struct State<'a> {
     pub(super) inputs: Inputs<'a>,
@@ -167,10 +175,55 @@ impl<'a> State<'a> {
         self.dataset.status.get_or_insert_default()
     }
 
-    /// The dataset's mirror in a Storage. If there are several, a mirror that a rule has made is preferred.
+    /// The directory that the rules name in a Storage. They share one copy there, so the oldest rule decides.
+    pub(super) fn named_path(&self, storage: &str) -> Option<NamedPath<'a>> {
+        let naming = self.inputs.rules.iter().copied().filter(|rule| rule.spec.storages.paths.contains_key(storage));
+        let rule = naming.min_by_key(|rule| rule.metadata.creation_timestamp.unwrap_or(Timestamp::MAX))?;
+        let path = rule.spec.storages.paths.get(storage)?.trim_matches('/');
+        let uri = Uri::parse(&self.inputs.storages.get(storage)?.spec.uri).ok()?.join(path).ok()?;
+        Some(NamedPath { rule: &rule.metadata.name, path, uri: uri.to_string() })
+    }
+
+    /// All mirrors of the dataset in a Storage.
+    pub(super) fn mirrors(&self, storage: &str) -> impl Iterator<Item = &Home> {
+        let homes = self.status().homes.iter();
+        homes.filter(move |home| home.mirror && home.storage == storage && home.state != HomeState::Removing)
+    }
+
+    /// The mirror that the rules maintain in a Storage: the one at the path that they name. Without a path, a mirror
+    /// that a rule has made is preferred, and then the one that a rule took last.
     pub(super) fn mirror(&self, storage: &str) -> Option<&Home> {
-        let is_it = |home: &&Home| home.mirror && home.storage == storage && home.state != HomeState::Removing;
-        self.status().homes.iter().filter(is_it).min_by_key(|home| home.rule.is_empty())
+        if let Some(named) = self.named_path(storage) {
+            return self.mirrors(storage).find(|home| home.uri == named.uri);
+        }
+        let mirrors = self.mirrors(storage);
+        mirrors.min_by_key(|home| (home.rule.is_empty(), std::cmp::Reverse(home.keeping.protected_time)))
+    }
+
+    /// The directory of a copy in its Storage.
+    pub(super) fn path_of(&self, home: &Home) -> Option<String> {
+        let base = Uri::parse(&self.inputs.storages.get(&home.storage)?.spec.uri).ok()?;
+        let uri = Uri::parse(&home.uri).ok()?;
+        Some(uri.path().strip_prefix(base.path())?.trim_matches('/').to_owned())
+    }
+
+    /// The directory of the rules' copy in a Storage. `None` for a new copy at the default path.
+    pub(super) fn path(&self, storage: &str) -> Option<String> {
+        self.named_path(storage).map(|named| named.path.to_owned()).or_else(|| self.path_of(self.mirror(storage)?))
+    }
+
+    /// The options with which a user's command names the rules' copy in a Storage.
+    pub(super) fn target_options(&self, storage: &str) -> String {
+        let is_the_only_one = self.mirror(storage).is_some() && self.mirrors(storage).count() == 1;
+        self.options_for(storage, self.path(storage).filter(|_| !is_the_only_one))
+    }
+
+    /// The options with which a user's command names the dataset's namespace, a Storage and a directory in it.
+    pub(super) fn options_for(&self, storage: &str, path: Option<String>) -> String {
+        let namespace = &self.dataset.metadata.namespace;
+        let namespace = if namespace == "default" { String::new() } else { format!("-n {namespace} ") };
+        let path = path.map(|path| format!(" --path {}", quoted(&path))).unwrap_or_default();
+        format!("{namespace}--to {storage}{path}")
     }
 
     /// The dataset's copies in Storages that are being drained, except a copy that is the dataset's source.
@@ -213,7 +266,18 @@ impl<'a> State<'a> {
         all.filter(|operation| !operation.phase().is_final() && !operation.spec.common.dry_run)
     }
 
-    /// Whether a user's follower writes to the dataset's mirror in a Storage.
+    /// Whether a user's follower writes to the rules' copy in a Storage.
+    pub(super) fn is_followed(&self, storage: &str) -> bool {
+        let followers = self.active_operations().filter(|it| it.spec.follow.is_some());
+        let mut targets = followers.flat_map(|it| it.spec.to.storage.iter().chain(&it.spec.to.storages));
+        let is_elsewhere = |path: &str| match path {
+            "" => self.named_path(storage).is_some() && self.mirror(storage).is_none(),
+            path => self.path(storage).is_some_and(|own| own != path.trim_matches('/')),
+        };
+        targets.any(|target| target.name == storage && !is_elsewhere(&target.path))
+    }
+
+    /// Whether a user's follower writes to any mirror of the dataset in a Storage.
     pub(super) fn has_follower(&self, storage: &str) -> bool {
         self.active_operations().any(|it| it.spec.follow.is_some() && it.targets().any(|target| target == storage))
     }
@@ -229,5 +293,14 @@ impl<'a> State<'a> {
             self.protection.next_time = Some(self.protection.next_time.map_or(deadline, |time| time.min(deadline)));
         }
         has_passed
+    }
+}
+
+/// A word for a shell.
+fn quoted(text: &str) -> String {
+    if !text.is_empty() && text.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c)) {
+        text.to_owned()
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
     }
 }

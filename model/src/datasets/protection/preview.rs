@@ -17,6 +17,9 @@ use crate::transfer::Payload;
 /// now.
 #[must_use]
 pub fn preview(inputs: &Inputs<'_>, rule: &CopyRule, links: &BTreeMap<String, Link>) -> DatasetPlan {
+    let others = inputs.rules.iter().copied().filter(|other| other.metadata.name != rule.metadata.name);
+    let rules: Vec<&CopyRule> = others.chain([rule]).collect();
+    let inputs = &Inputs { rules: &rules, ..*inputs };
     let (mut state, request) = (State::new(inputs, inputs.dataset.clone()), Request::of(rule));
     let choice = choice::choose(&mut state, &request);
     let sites = Sites::new(&state.dataset, inputs.storages, inputs.clusters);
@@ -54,7 +57,9 @@ fn planned(state: &State<'_>, request: &Request, prices: &Prices<'_>, storage: &
         plan.cost
     };
     let kept_bytes = state.kept_bytes();
+    let named = state.named_path(&storage.metadata.name).map(|named| named.uri);
     PlannedCopy {
+        uri: named.or_else(|| Some(mirror?.uri.clone())).unwrap_or_default(),
         storage: storage.metadata.name.clone(),
         cloud: prices.sites.of_target(storage, &storage.spec.cluster).cloud,
         exists: mirror.is_some(),

@@ -46,10 +46,18 @@ pub(super) fn plan(state: &mut State<'_>, is_complete: bool) {
     }
 }
 
+/// Records the copies at named paths as the user's own, so that they stay when the rule is given other places.
+pub(super) fn spare_named_copies(state: &mut State<'_>) {
+    let is_named = |home: &&Home| state.named_path(&home.storage).is_some_and(|named| named.uri == home.uri);
+    let ids: Vec<String> = state.status().homes.iter().filter(is_named).map(Home::id).collect();
+    state.status_mut().homes.iter_mut().filter(|home| ids.contains(&home.id())).for_each(|home| home.rule.clear());
+}
+
 /// Whether `rule` made this copy, and neither a rule nor a user's follower needs the copy any more. A copy outside the
 /// namespace's grants is never given up, so that narrowing a grant by mistake removes no copy.
 pub(super) fn is_given_up_by(state: &State<'_>, home: &Home, rule: &str, chosen: &[String]) -> bool {
-    let is_needed = chosen.contains(&home.storage) || state.has_follower(&home.storage);
+    let has_moved = state.named_path(&home.storage).is_some_and(|named| named.uri != home.uri);
+    let is_needed = (chosen.contains(&home.storage) && !has_moved) || state.has_follower(&home.storage);
     !rule.is_empty() && home.rule == rule && !is_needed && !state.is_outside(home)
 }
 

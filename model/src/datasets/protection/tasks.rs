@@ -13,7 +13,6 @@ use crate::kinds::{
 };
 use crate::manifest::short_hash;
 use crate::reason::Reason;
-use crate::uri::Uri;
 
 const BACKOFF: Backoff = Backoff::new(std::time::Duration::from_secs(2), std::time::Duration::from_mins(10));
 /// How long an operation may be stuck before it is cancelled to free its slot. A mirror keeps its progress when that
@@ -44,9 +43,24 @@ pub(super) fn forget_failures(task: &mut CopyTask) {
     *task = CopyTask { storage: task.storage.clone(), operation: task.operation.clone(), ..CopyTask::default() };
 }
 
-/// Says why a task has failed.
+/// The reason and message of a task's last failure.
+pub(super) fn explain_failure(state: &State<'_>, task: &CopyTask) -> String {
+    if task.reason != Reason::ForeignFiles || state.mirror(&task.storage).is_some() {
+        return format!("{}: {}", task.reason, task.message);
+    }
+    // The operation's own message advises options that a rule does not have.
+    format!(
+        "{}: the copy's directory has files that Fluvial did not write; move them away, or run `fluvial sync {} {} --wait`, \
+         which keeps the equal ones and replaces the others",
+        task.reason,
+        state.dataset.metadata.name,
+        state.target_options(&task.storage)
+    )
+}
+
+/// Says why a task has failed, and whether a user must act.
 pub(super) fn describe_failure(state: &State<'_>, task: &CopyTask) -> Unmet {
-    let mut message = format!("{}: {}: {}", task.storage, task.reason, task.message);
+    let mut message = format!("{}: {}", task.storage, explain_failure(state, task));
     let lacks_room = [Reason::NoSpace, Reason::OverQuota].contains(&task.reason);
     if lacks_room && state.mirror(&task.storage).is_some_and(|home| !home.root.is_empty()) {
         message += "; following is paused, and no restore point is given up: make room, or lower the rule's --keep";
@@ -154,7 +168,7 @@ pub(super) fn start(state: &mut State<'_>, storage: &str, rule: &str, need: Need
 fn is_occupied(state: &State<'_>, storage: &str, need: Need) -> bool {
     let is_cutting_over = state.active_operations().any(|other| other.spec.mode == MigrateMode::Cutover);
     // A user's follower keeps its mirror current. A sync of the rule would only take it back to the accepted version.
-    let is_left_to_follower = matches!(need, Need::Source | Need::Version(_)) && state.has_follower(storage);
+    let is_left_to_follower = matches!(need, Need::Source | Need::Version(_)) && state.is_followed(storage);
     let is_removing =
         state.status().homes.iter().any(|home| home.storage == storage && home.state == HomeState::Removing);
     let is_asked = state.actions.start.iter().any(|start| start.storage == storage);
@@ -184,13 +198,8 @@ fn urgency(state: &State<'_>, storage: &str, need: Need) -> Urgency {
 
 fn new_operation(state: &State<'_>, storage: &str, rule: &str, need: Need, urgency: Urgency) -> DataMigrate {
     let (meta, home) = (&state.dataset.metadata, state.mirror(storage));
-    let path = || {
-        let (base, uri) =
-            (Uri::parse(&state.inputs.storages.get(storage)?.spec.uri).ok()?, Uri::parse(&home?.uri).ok()?);
-        Some(uri.path().strip_prefix(base.path())?.trim_matches('/').to_owned())
-    };
     let dataset = DatasetRef { name: meta.name.clone(), ..DatasetRef::default() };
-    let target = StorageRef { name: storage.to_owned(), path: path().unwrap_or_default() };
+    let target = StorageRef { name: storage.to_owned(), path: state.path(storage).unwrap_or_default() };
     let mut spec = DataMigrateSpec {
         from: DataEnd { dataset: Some(dataset), ..DataEnd::default() },
         to: DataEnd { storage: Some(target), ..DataEnd::default() },

@@ -193,9 +193,10 @@ fn choose(state: &mut State<'_>, dataset: &Dataset) -> Result<(Home, Version), N
         Err(why) => return Err(state.fail(Reason::NoSuchVersion, &format!("dataset \"{name}\" {why}"))),
     };
     let path = operation.spec.to.storage.as_ref().map_or("", |to| to.path.trim_matches('/'));
+    let uri_in = |storage: &str| Uri::parse(&inputs.storages.get(storage)?.spec.uri).ok()?.join(path).ok();
     let is_named = |home: &Home| {
         operation.target().is_none_or(|storage| storage == home.storage)
-            && (path.is_empty() || home.uri.ends_with(&format!("/{path}")))
+            && (path.is_empty() || uri_in(&home.storage).is_some_and(|uri| uri.to_string() == home.uri))
             && begun.as_ref().is_none_or(|copy| (&copy.storage, &copy.uri) == (&home.storage, &home.uri))
     };
     let mut successors = dataset.successors();
