@@ -13,6 +13,7 @@ use crate::display::human_bytes;
 use crate::grants::Need;
 use crate::kinds::cluster::ZONE_LABEL;
 use crate::kinds::{Site, Storage};
+use crate::locations::is_registered;
 use crate::meta::ConditionStatus;
 use crate::readiness::STALLED;
 use crate::reason::Reason;
@@ -290,12 +291,24 @@ fn exclusion(state: &State<'_>, request: &Request, storage: &Storage) -> Option<
     let why = match state.mirror(name) {
         _ if !request.spec.storages.includes(&storage.metadata) => return Some(Rejection::NotSelected),
         _ if storage.spec.draining => "it is being drained",
+        _ if is_reserved(state, request, storage) => {
+            "it was registered for one folder or URI, so only a rule that names it with --to uses it"
+        }
         _ if homes.any(|home| state.dataset.has_source_in(home)) => "its copy is the dataset's source",
         Some(home) if home.keeping.fills_storage => "its copy takes up all of it, so it can keep no tagged version",
         Some(home) if let Some(Hold::Conflict(why)) = Hold::of(home) => return Some(Rejection::Unfit(why)),
         _ => return None,
     };
     Some(Rejection::Unfit(why.to_owned()))
+}
+
+/// Whether a Storage was registered for a location, and the rule neither asks for it nor uses it for this dataset
+/// already. Nobody has offered such a Storage for other data, and it may be a public bucket.
+fn is_reserved(state: &State<'_>, request: &Request, storage: &Storage) -> bool {
+    let name = &storage.metadata.name;
+    let is_used = state.protection.rules.iter().any(|known| known.storages.contains(name))
+        || state.mirror(name).is_some_and(|home| !home.rule.is_empty());
+    is_registered(&storage.metadata) && !request.spec.storages.asks_for(&storage.metadata) && !is_used
 }
 
 /// Why a Storage cannot take a new copy now.

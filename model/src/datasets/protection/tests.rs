@@ -439,3 +439,24 @@ fn the_plan_names_the_copies_and_restore_points_that_a_change_gives_up() {
     let plan = preview(&world.inputs(&[], &[]), &world.rule, &BTreeMap::new());
     assert_eq!((plan.removes, plan.restore_points, plan.expiring_restore_points), (vec!["two".to_owned()], 1, 1));
 }
+
+#[test]
+fn a_registered_storage_is_used_only_if_the_rule_asks_for_it_or_uses_it_already() {
+    let register = |world: &mut World| {
+        let labels = &mut world.storages.get_mut("one").unwrap().metadata.labels;
+        labels.extend([crate::locations::REGISTERED, "offered"].map(|key| (key.to_owned(), "true".to_owned())));
+    };
+    for (storages, expected) in [
+        (json!({}), "sync two"),
+        (json!({ "selector": { "matchExpressions": [{ "key": "slow", "operator": "DoesNotExist" }] } }), "sync two"),
+        (json!({ "selector": { "matchLabels": { "offered": "true" } } }), "sync one"),
+        (json!({ "names": ["one", "two"] }), "sync one"),
+    ] {
+        let mut world = World::new(&json!({ "copies": 1, "storages": storages }));
+        register(&mut world);
+        assert_eq!(world.settle(), [expected], "{storages}");
+    }
+    let mut world = World::protected();
+    register(&mut world);
+    assert_eq!((world.settle(), world.problem()), (vec![], String::new()));
+}
