@@ -297,6 +297,14 @@ fn exclusion(state: &State<'_>, request: &Request, storage: &Storage) -> Option<
         _ if homes.any(|home| state.dataset.has_source_in(home)) => "its copy is the dataset's source",
         Some(home) if home.keeping.fills_storage => "its copy takes up all of it, so it can keep no tagged version",
         Some(home) if let Some(Hold::Conflict(why)) = Hold::of(home) => return Some(Rejection::Unfit(why)),
+        None if state.named_path(name).is_none() => {
+            let restored = state.mirrors(name).next()?;
+            return Some(Rejection::Unfit(format!(
+                "its copy was synced to a named version, and stays at it until you run `fluvial sync {} {} --wait`",
+                state.dataset.metadata.name,
+                state.options_for(name, state.path_of(restored))
+            )));
+        }
         _ => return None,
     };
     Some(Rejection::Unfit(why.to_owned()))

@@ -196,7 +196,7 @@ impl<'a> State<'a> {
         if let Some(named) = self.named_path(storage) {
             return self.mirrors(storage).find(|home| home.uri == named.uri);
         }
-        let mirrors = self.mirrors(storage);
+        let mirrors = self.mirrors(storage).filter(|home| !home.keeping.restored);
         mirrors.min_by_key(|home| (home.rule.is_empty(), std::cmp::Reverse(home.keeping.protected_time)))
     }
 

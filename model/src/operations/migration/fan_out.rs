@@ -13,7 +13,7 @@ mod tree;
 
 use self::tree::{has_failed, is_unstarted};
 use super::context::{Inputs, Next, Plan, State};
-use super::{cheapest, follow, home, location, location_sync, rules};
+use super::{cheapest, follow, home, location, location_sync, protection, rules};
 use crate::kinds::datamigrate::{MIGRATE_FINALIZER, RECENTLY_REMOVED, TARGET_OF, TargetStatus};
 use crate::kinds::{
     CommonSpec, DataEnd, DataMigrate, DataMigrateSpec, DataMigrateStatus, Dataset, Home, MigrateMode, MigrateVerify,
@@ -419,6 +419,9 @@ impl Round<'_> {
         let mut part = DataMigrate::new(&meta.namespace, &format!("{:.48}-{}-{unique}", meta.name, at + 1), spec);
         part.metadata.inherit_creator(meta);
         location_sync::mark_part(meta, &mut part.metadata);
+        if operation.spec.version.is_empty() && version.is_some() {
+            part.metadata.annotations.insert(protection::UPSTREAM_VERSION.to_owned(), "true".to_owned());
+        }
         part.metadata.labels.insert(TARGET_OF.to_owned(), meta.name.clone());
         if operation.spec.follow.is_some() {
             let removed = rules::recently_removed(&self.state, &self.targets[at].storage);

@@ -3,10 +3,23 @@
 use super::context::State;
 use crate::copies::versions::{Keeping, keeping, may_have_files_of};
 use crate::copies::{kept, last_copy};
-use crate::kinds::HomeState;
+use crate::kinds::copyrule::FOR_RULE;
+use crate::kinds::{Home, HomeState, MigrateMode};
 use crate::protocol::desired::{Keep, MigrateWork};
 use crate::protocol::features;
 use crate::protocol::report::{MigratePhase, MigrateReport};
+
+/// The annotation on a part whose version the hub has chosen, and not the user.
+pub(super) const UPSTREAM_VERSION: &str = "fluvial.io/upstream-version";
+
+/// Whether a pass restores a version that a user has named, to a mirror that no rule maintains.
+fn restores(state: &State<'_>, home: &Home) -> bool {
+    let operation = state.inputs.operation;
+    let is_by_hub = [FOR_RULE, UPSTREAM_VERSION].iter().any(|key| operation.metadata.annotations.contains_key(*key));
+    let was_taken = !home.rule.is_empty() || home.keeping.protected_time.is_some();
+    let is_maintained = was_taken && last_copy::serves_rule(&state.known, home);
+    operation.spec.mode == MigrateMode::Sync && !operation.spec.version.is_empty() && !is_by_hub && !is_maintained
+}
 
 /// Tells a new pass which versions to keep, and removes all other versions from the mirror's list of kept versions.
 pub(super) fn begin(state: &mut State<'_>, work: &mut MigrateWork) {
@@ -24,7 +37,12 @@ pub(super) fn begin(state: &mut State<'_>, work: &mut MigrateWork) {
         kept::add(&mut roots, &home.root);
     }
     assign(state, work, roots);
+    let is_restored = restores(state, &home);
     let Some(home) = state.home_of(work) else { return };
+    home.keeping.restored = is_restored;
+    if is_restored {
+        home.rule.clear();
+    }
     if home.state == HomeState::Ready {
         kept::add(&mut home.kept, &home.root);
     }
