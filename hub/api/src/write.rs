@@ -20,7 +20,8 @@ use fluvial_hub_core::status::{ApiError, Subject};
 use fluvial_hub_core::stored::{self, StoredObject};
 use fluvial_hub_core::stored::{MAX_ATTEMPTS, too_busy};
 use fluvial_kinds::access::RBAC_GROUP;
-use fluvial_kinds::kinds::Storage;
+use fluvial_kinds::kinds::copyrule::RETRY_REQUESTED;
+use fluvial_kinds::kinds::{CopyRule, Storage};
 use fluvial_kinds::names::printable;
 use fluvial_kinds::resource::{Scope, Writers};
 use fluvial_raft::Consistency;
@@ -507,6 +508,14 @@ fn preconditions(subject: &Subject, held: &StoredObject, new: &Value) -> Result<
     Ok(())
 }
 
+/// Whether a write asks for another attempt of a rule or a drain, which counts as a new generation.
+fn requests_retry(target: &Target, old: &Value, new: &Value) -> bool {
+    let info = &target.kind.info;
+    let request = &new["metadata"]["annotations"][RETRY_REQUESTED];
+    let is_new = !request.is_null() && *request != old["metadata"]["annotations"][RETRY_REQUESTED];
+    is_new && (admission::is::<CopyRule>(info) || admission::is::<Storage>(info))
+}
+
 /// The object to store when `new` replaces `old` through the main resource or the status subresource.
 fn merged(target: &Target, subject: &Subject, old: &Value, mut new: Value) -> Result<Value, ApiError> {
     if target.part == Part::Status {
@@ -528,7 +537,7 @@ fn merged(target: &Target, subject: &Subject, old: &Value, mut new: Value) -> Re
         };
     }
     let generation = old.pointer("/metadata/generation").and_then(Value::as_i64);
-    let spec_changed = old.get("spec") != new.get("spec");
+    let spec_changed = old.get("spec") != new.get("spec") || requests_retry(target, old, &new);
     let fields = metadata(&mut new)?;
     for field in ["uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "generateName"] {
         match old.pointer(&format!("/metadata/{field}")) {

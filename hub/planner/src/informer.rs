@@ -7,6 +7,7 @@
 //! Deliberately absent: decisions. An undecodable object is logged and skipped so that it does not block the others.
 
 mod datasets;
+mod drains;
 mod enqueue;
 mod entry;
 mod grants;
@@ -44,6 +45,7 @@ use fluvial_model::tenancy::lending::{self, Loans};
 use tracing::warn;
 
 pub(super) use self::datasets::{Datasets, StorageUsage};
+use self::drains::Drains;
 pub(super) use self::entry::{NamespacedName, Revisioned};
 pub(super) use self::locations::Locations;
 pub(super) use self::names::DatasetName;
@@ -119,6 +121,7 @@ pub(super) struct InformerCache {
     pub(super) placements: BTreeMap<NamespacedName, Revisioned<Placement>>,
     pub(super) quotas: Quotas,
     pub(super) rules: Rules,
+    pub(super) drains: Drains,
     /// Behind a mutex because datasets are reconciled concurrently, and each takes its slots in one step.
     pub(super) rule_queue: Mutex<RuleQueue>,
     /// Since when this hub has been the leader without being cut off from most Storages. The delays of rules count from
@@ -311,7 +314,8 @@ impl InformerCache {
 
     fn put_storage(&mut self, at: Revisioned<Storage>) {
         let name = at.value.metadata.name.clone();
-        if self.storages.get(&name).is_none_or(|old| old.spec != at.value.spec) {
+        if self.storages.get(&name).is_none_or(|old| old.spec != at.value.spec || old.observed() != at.value.observed())
+        {
             self.enqueue_for_storage();
         } else {
             self.enqueue_for_storage_status(&at.value);

@@ -4,6 +4,7 @@ use fluvial_hub_core::objects::ObjectError;
 use fluvial_model::kinds::StorageStatus;
 use fluvial_model::kinds::storage::DRAINED;
 use fluvial_model::meta::{Condition, ConditionStatus, set_condition};
+use fluvial_model::readiness::STALLED;
 
 use super::apply::Change;
 use super::context::PlannerContext;
@@ -29,6 +30,9 @@ pub(super) async fn reconcile(
     if storage.spec.draining {
         let (is, reason, message) = match homes {
             0 => (ConditionStatus::True, "Empty", "it has no copies, and can be deleted".to_owned()),
+            _ if informer.drains.stalled_in(storage) >= homes => {
+                (ConditionStatus::False, STALLED, format!("{homes} copies are left, and cannot move until a user acts"))
+            }
             _ => (ConditionStatus::False, "Draining", format!("{homes} copies are left")),
         };
         let condition = Condition {

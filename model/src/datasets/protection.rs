@@ -6,6 +6,7 @@
 //!    [restore point](crate::copies::versions::restore_points).
 //! 4. [`needs`] says what each copy lacks, and [`copies`] starts the operations, within the limits of the [`alarm`].
 //! 5. [`surplus`] removes the copies that are no longer needed, if [`crate::copies::last_copy`] allows it.
+//! 6. [`stalls`] decides whether a user must act.
 //!
 //! A rule copies nothing itself. It has the sources scanned periodically, and starts ordinary syncs and verifications.
 //! Only one copy at a time is synced from the sources, and the other copies then get the same version from it. A drain
@@ -21,6 +22,7 @@ mod context;
 mod copies;
 mod needs;
 mod preview;
+mod stalls;
 mod surplus;
 mod tasks;
 
@@ -59,9 +61,12 @@ pub fn plan(inputs: &Inputs<'_>, status: &mut DatasetStatus) -> Actions {
     let requests = Request::all(&state);
     tasks::collect(&mut state);
     surplus::spare_named_copies(&mut state);
-    let choices: Vec<Choice> = requests.iter().map(|request| choice::choose(&mut state, request)).collect();
     let is_new = |request: &Request| !state.protection.rules.iter().any(|known| known.observed == request.observed);
     let has_new_rule = requests.iter().any(|request| request.follows() && is_new(request));
+    if has_new_rule {
+        tasks::retry(&mut state);
+    }
+    let choices: Vec<Choice> = requests.iter().map(|request| choice::choose(&mut state, request)).collect();
 
     let copies = copies::plan(&mut state, &requests, &choices);
     schedule_scan(&mut state, &requests, has_new_rule);
@@ -70,6 +75,7 @@ pub fn plan(inputs: &Inputs<'_>, status: &mut DatasetStatus) -> Actions {
     let judged = requests.iter().zip(choices).map(|(request, choice)| judge(&state, request, choice, &copies));
     state.protection.rules = judged.collect();
     surplus::plan(&mut state, is_complete);
+    stalls::confirm(&mut state);
 
     let is_active = !requests.is_empty()
         || state.protection.drain_problem.is_some()

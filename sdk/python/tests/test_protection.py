@@ -6,7 +6,7 @@ from support import unique
 import fluvial
 
 
-def test_copies_outlive_a_storage_and_the_source(client, dataset, source, tmp_path, monkeypatch):
+def test_copies_outlive_a_storage_and_the_source(client, dataset, source, tmp_path):
     one, two = (client.create_storage(unique(name), tmp_path / name, cluster="b") for name in ("one", "two"))
     for storage in (one, two):
         storage.label({"test": client.namespace})
@@ -17,8 +17,7 @@ def test_copies_outlive_a_storage_and_the_source(client, dataset, source, tmp_pa
     assert (plan.datasets, plan.unmet, plan.bytes, client.list_copy_rules()) == (1, 1, 22, [])
     with pytest.raises(TypeError, match="spread_by"):
         dataset.protect(1, spread="cloud")
-    with monkeypatch.context() as patch, pytest.raises(fluvial.NotReady, match="no such Storage"):
-        patch.setattr("fluvial._rules.STALLED_SECONDS", 0)
+    with pytest.raises(fluvial.NotReady, match="no such Storage"):
         dataset.protect(1, storages="typo", replace_after="5m").wait(timeout=90)
     rule = dataset.protect(1, storages=one).wait(timeout=90)
     assert (rule.protected, "replaceAfter" in rule.spec) == (1, False)

@@ -6,18 +6,18 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use fluvial_kinds::display::amount;
-use fluvial_kinds::kinds::copyrule::{DatasetPlan, RulePlan};
+use fluvial_kinds::kinds::copyrule::{DatasetPlan, RETRY_REQUESTED, RulePlan};
 use fluvial_kinds::kinds::{
     CopyRule, CopyRuleSpec, DataMigrate, DataMigrateSpec, Dataset, DatasetChoice, MigrateMode, Storage, StorageChoice,
     StorageRef,
 };
-use fluvial_kinds::meta::ConditionStatus;
-use fluvial_kinds::readiness::{READY, STALLED};
+use fluvial_kinds::meta::{Condition, ConditionStatus, ObjectMeta};
+use fluvial_kinds::readiness::READY;
 use fluvial_kinds::resource::Resource as _;
 use fluvial_kinds::selector::LabelSelector;
 use http::Method;
 use kube::Client;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::migrate;
 use super::operation::{self, DAY};
@@ -25,15 +25,12 @@ use super::options::Options;
 use super::places::{self, Registrar, Resolved};
 use super::progress::Progress;
 use crate::args::{Namespace, duration};
-use crate::client::{self, JSON};
+use crate::client::{self, JSON, MERGE_PATCH};
 use crate::kinds::in_path;
 use crate::location::is_location;
 use crate::wait::{WaitReason, interruptible};
 use crate::{objects, output};
 
-/// How long `--wait` continues while the rule cannot be met without the user. A newly created Storage causes that state
-/// for a moment too.
-const STALLED_FOR: Duration = Duration::from_secs(5);
 /// The maximum number of datasets for which the command explains why the rule cannot be met.
 const EXPLAINED: usize = 3;
 const NAMED_LOSSES: usize = 10;
@@ -231,7 +228,8 @@ async fn apply(client: &Client, namespace: &str, arguments: &Arguments) -> Resul
         planned.iter().flat_map(problems).for_each(|line| eprintln!("warning: {line}"));
         return if is_table { Ok(()) } else { output::value(&stored, arguments.output) };
     }
-    let waiting = wait(client, namespace, &name, arguments.timeout.unwrap_or(DAY));
+    let rule = objects::decode::<CopyRule>(&stored)?;
+    let waiting = wait(client, &rule, arguments.timeout.unwrap_or(DAY));
     let met = interruptible(&format!("copyrule {name}"), waiting).await?;
     if is_table {
         output::print(&summary(client, &met).await)
@@ -309,20 +307,35 @@ async fn store(client: &Client, path: &str, rule: &mut CopyRule) -> Result<Store
     bail!("rule \"{name}\" keeps changing")
 }
 
-async fn wait(client: &Client, namespace: &str, name: &str, limit: Duration) -> Result<CopyRule> {
+/// The rule's condition `Ready`, if it describes the rule's present generation.
+fn readiness(rule: &CopyRule) -> Option<&Condition> {
+    let status = rule.status.as_ref().filter(|status| status.observed_generation == rule.metadata.generation)?;
+    status.conditions.iter().find(|condition| condition.kind == READY)
+}
+
+/// Waits until the rule is met, or until the hub says that a user must act.
+async fn wait(client: &Client, rule: &CopyRule, limit: Duration) -> Result<CopyRule> {
+    let ObjectMeta { namespace, name, .. } = &rule.metadata;
+    if readiness(rule).is_some_and(|ready| ready.status != ConditionStatus::True) {
+        // The user may have removed an obstacle since the hub last tried.
+        let patch = json!({ "metadata": { "annotations": { RETRY_REQUESTED: jiff::Timestamp::now().to_string() } } });
+        let path = objects::path(&CopyRule::INFO, namespace, Some(name));
+        match client::write(client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await {
+            Err(failure) if failure.code() != Some(403) => return Err(failure.into()),
+            _ => {}
+        }
+    }
     let mut reason = WaitReason::new();
     let judge = |rule: Option<CopyRule>| {
         let rule = rule.with_context(|| format!("rule \"{name}\" was deleted meanwhile"))?;
-        let status = rule.status.clone().filter(|status| status.observed_generation == rule.metadata.generation);
-        let conditions = status.map(|status| status.conditions).unwrap_or_default();
-        let holds = |kind: &str| conditions.iter().any(|it| it.kind == kind && it.status == ConditionStatus::True);
-        if holds(READY) {
+        let Some(ready) = readiness(&rule) else { return Ok(None) };
+        if ready.status == ConditionStatus::True {
             return Ok(Some(rule));
         }
-        let Some(ready) = conditions.first() else { return Ok(None) };
-        if reason.update(&ready.message) > STALLED_FOR && (holds(STALLED) || ready.reason != "Copying") {
+        if ready.reason != "Copying" {
             bail!("rule \"{name}\" is not met, and stays in force: {}", output::plain(&ready.message));
         }
+        reason.update(&ready.message);
         Ok(None)
     };
     objects::until(client, namespace, name, limit, &format!("rule \"{name}\""), judge).await

@@ -28,8 +28,9 @@ impl InformerCache {
         }
     }
 
-    /// Updates the rules' tallies for a dataset that was written or deleted, and enqueues the affected rules.
+    /// Updates the tallies for a dataset that was written or deleted, and enqueues the affected rules and drains.
     pub(super) fn count_for_rules(&mut self, name: &DatasetName, dataset: Option<&Dataset>, has_new_labels: bool) {
+        self.work_queue.storages.extend(self.drains.count(name, dataset));
         if self.rules.count(name, dataset) || has_new_labels {
             self.work_queue.rules.append(&mut self.rules.concerned(name));
         }

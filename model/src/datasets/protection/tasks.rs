@@ -43,6 +43,16 @@ pub(super) fn forget_failures(task: &mut CopyTask) {
     *task = CopyTask { storage: task.storage.clone(), operation: task.operation.clone(), ..CopyTask::default() };
 }
 
+/// Has the tasks that failed start afresh, because a user has changed a rule or asked for that. An alarm stays.
+pub(super) fn retry(state: &mut State<'_>) {
+    for task in state.protection.tasks.iter_mut().filter(|task| task.failures > 0 && !alarm::has_refused(task)) {
+        let CopyTask { running, reads_source, .. } = *task;
+        forget_failures(task);
+        task.running = running;
+        task.reads_source = reads_source;
+    }
+}
+
 /// The reason and message of a task's last failure.
 pub(super) fn explain_failure(state: &State<'_>, task: &CopyTask) -> String {
     if task.reason != Reason::ForeignFiles || state.mirror(&task.storage).is_some() {

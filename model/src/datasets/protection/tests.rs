@@ -460,3 +460,18 @@ fn a_registered_storage_is_used_only_if_the_rule_asks_for_it_or_uses_it_already(
     register(&mut world);
     assert_eq!((world.settle(), world.problem()), (vec![], String::new()));
 }
+
+#[test]
+fn a_rule_is_stalled_only_after_its_obstacle_has_lasted_at_its_present_generation() {
+    let mut world = World::new(&json!({ "copies": 5 }));
+    let is_stalled = |world: &mut World| world.status().protection.as_ref().unwrap().rules[0].stalled;
+    for _ in 0..2 {
+        world.rule.metadata.generation += 1;
+        world.settle();
+        assert!(!is_stalled(&mut world) && world.problem().contains("only 4 of 5"));
+        world.now = due(world.status()).unwrap();
+        assert!(world.now.as_second() <= 10);
+        world.step();
+        assert!(is_stalled(&mut world));
+    }
+}

@@ -1,16 +1,11 @@
 """The settings of a copy rule, and its plan."""
 
-import time
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Literal, TypedDict
 
 from ._specs import Choice, Places, as_arguments, choice, is_location
 from ._util import Json, compact
-
-# How long a wait continues while a rule or a drain cannot proceed without the user. A newly created storage causes that
-# state for a moment too.
-STALLED_SECONDS = 5.0
 
 
 class RuleOptions(TypedDict, total=False):
@@ -61,17 +56,6 @@ def rule_spec(datasets: Any, copies: int, options: RuleOptions) -> Json:
         keep=None if (keep := options.get("keep")) is None else str(keep),
         serverSide=options.get("server_side") or None,
     )
-
-
-class Stall:
-    """Distinguishes a lasting stall from a brief one, by whether it has lasted `STALLED_SECONDS`."""
-
-    def __init__(self) -> None:
-        self._since: float | None = None
-
-    def lasts(self, is_stalled: bool) -> bool:
-        self._since = (self._since or time.monotonic()) if is_stalled else None
-        return self._since is not None and time.monotonic() - self._since >= STALLED_SECONDS
 
 
 @dataclass(frozen=True)

@@ -6,6 +6,9 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use clap::Args;
 use fluvial_kinds::kinds::Storage;
+use fluvial_kinds::kinds::copyrule::RETRY_REQUESTED;
+use fluvial_kinds::kinds::storage::DRAINED;
+use fluvial_kinds::readiness::STALLED;
 use fluvial_kinds::resource::Resource as _;
 use http::Method;
 use kube::Client;
@@ -21,8 +24,6 @@ use crate::wait::{WaitReason, interruptible};
 use crate::{objects, output};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How long the wait continues when none of the remaining copies can move without the user's help.
-const STALLED_FOR: Duration = Duration::from_secs(5);
 /// The maximum number of datasets that a message names.
 const NAMED: usize = 5;
 
@@ -48,12 +49,14 @@ struct Left {
     namespace: String,
     dataset: String,
     problem: Option<String>,
-    stalled: Option<u8>,
 }
 
 pub(super) async fn run(client: &Client, Drain { name, undo, no_wait, timeout, .. }: Drain) -> Result<()> {
-    objects::require::<Storage>(client, "", &name).await?;
-    let patch = json!({ "spec": { "draining": !undo } });
+    let storage = objects::require::<Storage>(client, "", &name).await?;
+    let mut patch = json!({ "spec": { "draining": !undo } });
+    if storage.spec.draining && !undo {
+        patch["metadata"] = json!({ "annotations": { RETRY_REQUESTED: jiff::Timestamp::now().to_string() } });
+    }
     let path = objects::path(&Storage::INFO, "", Some(&name));
     client::write(client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await?;
     output::print(&format!("storage.fluvial.io/{name} {}", if undo { "takes copies again" } else { "draining" }))?;
@@ -66,9 +69,9 @@ pub(super) async fn run(client: &Client, Drain { name, undo, no_wait, timeout, .
 
 async fn wait(client: &Client, name: &str, limit: Duration) -> Result<()> {
     let (deadline, mut reason) = (Instant::now() + limit, WaitReason::new());
-    // Copies that are still moving sort first, so if the first row is stalled, all are.
+    // Copies that are still moving sort first.
     let sql = format!(
-        "select h.namespace, h.dataset, d.drain_problem as problem, d.drain_stalled as stalled from homes h \
+        "select h.namespace, h.dataset, d.drain_problem as problem from homes h \
          join datasets d on d.namespace = h.namespace and d.name = h.dataset where h.storage = '{name}' \
          order by d.drain_stalled, h.namespace, h.dataset limit {NAMED}"
     );
@@ -83,14 +86,17 @@ async fn wait(client: &Client, name: &str, limit: Duration) -> Result<()> {
         }
         let describe =
             |it: &Left| format!("; {}/{}: {}", it.namespace, it.dataset, it.problem.as_deref().unwrap_or("moving"));
-        let is_stalled = left.first().is_some_and(|first| first.stalled == Some(1));
+        let is_stalled = status.conditions.iter().any(|it| {
+            it.kind == DRAINED && it.reason == STALLED && it.observed_generation == storage.metadata.generation
+        });
         let details: String = left.iter().take(if is_stalled { NAMED } else { 1 }).map(describe).collect();
         let progress = format!(
             "{} left, {}{details}",
             output::count(status.homes, "copy", "copies"),
             output::bytes(status.used_bytes)
         );
-        if (reason.update(&progress) > STALLED_FOR && is_stalled) || Instant::now() >= deadline {
+        reason.update(&progress);
+        if is_stalled || Instant::now() >= deadline {
             bail!("Storage {name} cannot go yet, and is still being drained: {}", output::plain(&progress));
         }
         tokio::time::sleep(POLL_INTERVAL).await;

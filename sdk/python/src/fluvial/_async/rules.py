@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from .. import _kinds as kinds
-from .._rules import RuleOptions, RulePlan, Stall
+from .._rules import RuleOptions, RulePlan
 from .._specs import as_arguments, selector_text
 from .._util import Json, replacing
-from ..errors import AlreadyExists, NotReady
+from ..errors import AlreadyExists, Forbidden, NotReady
 from .resource import AsyncResource
 from .transport import AsyncTransport
 
@@ -37,13 +38,18 @@ class AsyncCopyRule(AsyncResource):
 
     async def wait(self, *, timeout: float = 86400) -> Self:
         """Waits until each dataset has its copies. Raises `NotReady` if a user must act first; the rule stays."""
-        stall = Stall()
+        is_first = True
         async for _ in self._poll("met", timeout):
+            if is_first and self._observed and self._condition("Ready").get("reason") not in ("Protected", "Copying"):
+                # The user may have removed the obstacle since the hub last tried.
+                with suppress(Forbidden):
+                    await self._request_work("retry-requested")
+            is_first = False
             if not (self._observed and (ready := self._condition("Ready"))):
                 continue
             if ready["status"] == "True":
                 break
-            if stall.lasts(ready["reason"] != "Copying" or self._condition("Stalled").get("status") == "True"):
+            if ready["reason"] != "Copying":
                 raise NotReady(f"CopyRule {self.name!r} cannot be met: {ready['message']}", ready["reason"])
         return self
 

@@ -1,0 +1,47 @@
+//! A running count of the copies that cannot leave each drained Storage until a user acts.
+
+use std::collections::BTreeMap;
+
+use fluvial_model::kinds::dataset::Blocked;
+use fluvial_model::kinds::{Dataset, Storage};
+
+use super::names::DatasetName;
+
+#[derive(Debug, Default)]
+pub(crate) struct Drains {
+    /// One entry for each stalled copy of a dataset.
+    stalled: BTreeMap<DatasetName, Vec<Blocked>>,
+    /// The number of these copies for each generation of a Storage.
+    counts: BTreeMap<String, u64>,
+}
+
+impl Drains {
+    /// How many copies were found stalled at the Storage's present generation.
+    pub(crate) fn stalled_in(&self, storage: &Storage) -> u64 {
+        self.counts.get(&storage.observed()).copied().unwrap_or_default()
+    }
+
+    /// Updates the counts for a dataset, which is `None` if it was deleted. Returns the Storages that this concerns.
+    pub(super) fn count(&mut self, name: &DatasetName, dataset: Option<&Dataset>) -> Vec<String> {
+        let old = self.stalled.remove(name).unwrap_or_default();
+        let new = dataset.and_then(stalled_copies).unwrap_or_default();
+        for copy in &new {
+            *self.counts.entry(copy.observed.clone()).or_default() += 1;
+        }
+        for copy in &old {
+            self.counts.entry(copy.observed.clone()).and_modify(|count| *count -= 1);
+        }
+        self.counts.retain(|_, count| *count > 0);
+        let storages = old.iter().chain(&new).map(|copy| copy.storage.clone()).collect();
+        if !new.is_empty() {
+            self.stalled.insert(name.clone(), new);
+        }
+        storages
+    }
+}
+
+fn stalled_copies(dataset: &Dataset) -> Option<Vec<Blocked>> {
+    let status = dataset.status.as_ref()?;
+    let blocked = &status.protection.as_ref().filter(|protection| protection.drain_stalled)?.blocked;
+    Some(status.homes.iter().filter_map(|home| blocked.iter().find(|it| it.storage == home.storage)).cloned().collect())
+}

@@ -1,0 +1,39 @@
+//! ⑧ Decides when a rule or a drain is stalled, so that clients and deployment tools can stop waiting at once.
+//!
+//! Some obstacles pass by themselves, such as an agent that is just connecting. An obstacle therefore counts only when
+//! it has lasted for [`GRACE`] at the present generation of the CopyRule or of the drained Storage.
+
+use jiff::SignedDuration;
+
+use super::context::State;
+use crate::kinds::dataset::Blocked;
+
+const GRACE: SignedDuration = SignedDuration::from_secs(5);
+
+/// Takes back the stalls that this reconcile has found and that have not lasted long enough yet.
+pub(super) fn confirm(state: &mut State<'_>) {
+    let earlier = std::mem::take(&mut state.protection.blocked);
+    let mut rules = std::mem::take(&mut state.protection.rules);
+    for rule in rules.iter_mut().filter(|rule| rule.stalled && !rule.rule.is_empty()) {
+        rule.stalled = has_lasted(state, &earlier, rule.observed.clone(), "");
+    }
+    state.protection.rules = rules;
+    if !state.protection.drain_stalled {
+        return;
+    }
+    let storages = state.inputs.storages;
+    for (name, storage) in storages.iter().filter(|(_, storage)| storage.spec.draining) {
+        let has_copy = state.status().homes.iter().any(|home| home.storage == *name);
+        if has_copy && !has_lasted(state, &earlier, storage.observed(), name) {
+            state.protection.drain_stalled = false;
+        }
+    }
+}
+
+/// Records that a rule or a drain is blocked, and returns whether it has been for long enough.
+fn has_lasted(state: &mut State<'_>, earlier: &[Blocked], observed: String, storage: &str) -> bool {
+    let now = state.inputs.now;
+    let time = earlier.iter().find(|it| it.observed == observed).map_or(now, |it| it.time.min(now));
+    state.protection.blocked.push(Blocked { observed, storage: storage.to_owned(), time });
+    time.checked_add(GRACE).is_ok_and(|deadline| state.has_passed(deadline))
+}
