@@ -184,6 +184,8 @@ async fn insert(
         }
         let waiting = if admission::is::<Storage>(info) { "Storage" } else { "operation" };
         warnings.extend(missing.iter().map(|missing| format!("{missing}; the {waiting} waits for it")));
+        let checked = admission::rules::check(&state.objects, info, &object, None).await;
+        warnings.extend(checked.map_err(|error| refused(subject.clone(), error))?);
         let checked = (state.check_runtimes)(&state.objects, info, &object, None).await;
         warnings.extend(checked.map_err(|error| refused(subject.clone(), error))?);
         txn.compares.extend(compares);
@@ -443,6 +445,8 @@ async fn change(
         };
         let admitted = admission::admit(&state.objects, target.kind, &mut object, Some(&held.object), origin).await;
         let admitted = admitted.map_err(|error| refused(subject.clone(), error))?;
+        let checked = admission::rules::check(&state.objects, info, &object, Some(&held.object)).await;
+        warnings.extend(checked.map_err(|error| refused(subject.clone(), error))?);
         let checked = (state.check_runtimes)(&state.objects, info, &object, Some(&held.object)).await;
         warnings.extend(checked.map_err(|error| refused(subject.clone(), error))?);
         if !is_administrator {

@@ -10,6 +10,7 @@ mod common;
 pub mod places;
 mod policy;
 mod references;
+pub mod rules;
 
 use fluvial_base::store::{Compare, Op};
 use fluvial_kinds::access::{RoleRef, SHARE_PREFIX, Subject};

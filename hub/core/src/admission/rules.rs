@@ -1,0 +1,129 @@
+//! ① Checks what a new or changed CopyRule gives up.
+//!
+//! Existing restore points are kept for a shorter time only if the rule states its `keep`. A manifest or an older client
+//! that merely omits the field has not asked for that.
+
+use std::collections::BTreeMap;
+
+use fluvial_kinds::field::{FieldErrors, Path};
+use fluvial_kinds::kinds::{CopyRule, CopyRuleSpec, Dataset};
+use fluvial_kinds::resource::{KindInfo, Resource as _};
+use fluvial_raft::Consistency;
+use futures::future::BoxFuture;
+use serde_json::Value;
+
+use super::common::{AdmissionError, is};
+use crate::objects::{Objects, visit_all};
+
+/// The earlier restore points that would expire sooner than they do now.
+#[derive(Default)]
+struct Shortened {
+    points: u64,
+    /// The longest time for which one of them is kept now.
+    keep_seconds: u32,
+}
+
+/// Returns the warnings about an object, if it is a CopyRule.
+///
+/// # Errors
+/// If the rule would shorten the life of restore points without stating its `keep`, or a store error.
+pub fn check<'a>(
+    objects: &'a Objects,
+    info: &'a KindInfo,
+    object: &'a Value,
+    old: Option<&'a Value>,
+) -> BoxFuture<'a, Result<Vec<String>, AdmissionError>> {
+    Box::pin(async move {
+        if !is::<CopyRule>(info) || old.is_some_and(|old| old["spec"] == object["spec"]) {
+            return Ok(Vec::new());
+        }
+        let rule = CopyRule::from_value(object)?;
+        let old = old.map(CopyRule::from_value).transpose()?.map(|old| old.spec);
+        let mut warnings = Vec::from_iter(old.as_ref().and_then(|old| deselection(&rule, old)));
+        let Shortened { points, keep_seconds } = shortened(objects, &rule, old.as_ref()).await?;
+        if points == 0 {
+            return Ok(warnings);
+        }
+        let before = duration_text(keep_seconds);
+        let after = duration_text(rule.spec.keep_seconds());
+        let effect = format!("existing restore points ({points}) expire after {after} instead of {before}");
+        if rule.spec.keep.is_none() {
+            let mut errors = FieldErrors::default();
+            let advice = format!("give --keep {before} to keep them, or --keep {after} to accept that");
+            errors.push(&Path::root("spec").key("keep"), format!("is not set, so {effect}: {advice}"));
+            return Err(AdmissionError::Invalid(errors));
+        }
+        warnings.push(effect);
+        Ok(warnings)
+    })
+}
+
+fn duration_text(seconds: u32) -> String {
+    let units = [(86_400, 'd'), (3600, 'h'), (60, 'm')];
+    let (length, unit) = units.into_iter().find(|(length, _)| seconds.is_multiple_of(*length)).unwrap_or((1, 's'));
+    format!("{}{unit}", seconds / length)
+}
+
+/// A warning if the rule drops names of datasets or its selector.
+fn deselection(rule: &CopyRule, old: &CopyRuleSpec) -> Option<String> {
+    let new = &rule.spec.datasets;
+    let mut dropped: Vec<String> = old.datasets.names.iter().filter(|it| !new.names.contains(it)).cloned().collect();
+    if old.datasets.selector != new.selector {
+        dropped.extend(old.datasets.selector.iter().map(|selector| format!("the labels {selector}")));
+    }
+    let first = dropped.first()?;
+    let more = if dropped.len() > 1 { format!(" and {} more", dropped.len() - 1) } else { String::new() };
+    Some(format!(
+        "rule {} no longer names {first}{more}; it updates only the copies of the datasets that it selects now",
+        rule.metadata.name
+    ))
+}
+
+async fn shortened(
+    objects: &Objects,
+    rule: &CopyRule,
+    old: Option<&CopyRuleSpec>,
+) -> Result<Shortened, AdmissionError> {
+    let namespace = &rule.metadata.namespace;
+    let keep_seconds = rule.spec.keep_seconds();
+    // The longest `keep` among a dataset's rules counts, so the points are grouped by the names of the other rules.
+    let mut groups = BTreeMap::<Vec<String>, Shortened>::new();
+    let mut add = |dataset: Dataset| {
+        let status = dataset.status.unwrap_or_default();
+        let rules = status.protection.iter().flat_map(|it| &it.rules).map(|state| &state.rule);
+        let others: Vec<String> = rules.filter(|it| !it.is_empty() && **it != rule.metadata.name).cloned().collect();
+        let points = status.restore_points().filter_map(|version| version.restore_point);
+        for point in points.filter(|point| point.superseded_time.is_some() && point.keep_seconds > keep_seconds) {
+            let group = groups.entry(others.clone()).or_default();
+            group.points += 1;
+            group.keep_seconds = group.keep_seconds.max(point.keep_seconds);
+        }
+    };
+    // A namespace may have a million datasets, so they are read only when the rule's own `keep` falls.
+    if rule.spec.datasets.selector.is_some() && old.is_some_and(|old| old.keep_seconds() > keep_seconds) {
+        visit_all(&*objects.store, &Dataset::INFO.namespace_prefix(namespace), Consistency::Stale, |page| {
+            let all = page.iter().filter_map(|kv| Some(objects.decode::<Dataset>(kv).ok()?.object));
+            all.filter(|dataset| rule.spec.datasets.includes(&dataset.metadata)).for_each(&mut add);
+        })
+        .await?;
+    } else {
+        for name in &rule.spec.datasets.names {
+            if let Some(found) = objects.get::<Dataset>(namespace, name, Consistency::Stale).await? {
+                add(found.object);
+            }
+        }
+    }
+    let mut total = Shortened::default();
+    for (others, group) in groups {
+        let mut is_kept = false;
+        for name in others {
+            let other = objects.get::<CopyRule>(namespace, &name, Consistency::Stale).await?;
+            is_kept |= other.is_some_and(|other| other.object.spec.keep_seconds() >= group.keep_seconds);
+        }
+        if !is_kept {
+            total.points += group.points;
+            total.keep_seconds = total.keep_seconds.max(group.keep_seconds);
+        }
+    }
+    Ok(total)
+}
