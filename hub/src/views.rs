@@ -29,7 +29,7 @@
 //! | `GET /apis/fluvial.io/v1alpha1/clusters/NAME/health` | the state of the cluster's machines ([`health`]) |
 //! | `POST /apis/fluvial.io/v1alpha1/storages/NAME/adopt?dryRun=&continue=` | adopts the Storage's copies ([`adopt`]) |
 //! | `POST …/namespaces/NS/locations` | a sync, rule or listing for folders and URIs ([`locations`]) |
-//! | `POST …/namespaces/NS/copyrules/NAME/plan` | what the rule in the body would do ([`rule_plan`]) |
+//! | `POST …/namespaces/NS/copyrules/NAME/plan?merge=` | what the rule in the body would do ([`rule_plan`]) |
 //! | `POST /apis/fluvial.io/v1alpha1/storages/NAME/check` | whether an agent can write to the Storage ([`storage`]) |
 //! | `POST /apis/fluvial.io/v1alpha1/storages/NAME/export` | exports the catalog as Parquet ([`export`]) |
 //! | `GET …/namespaces/NS/dataprocesses/NAME/log?follow=` | what a process has written ([`log`]) |

@@ -1,10 +1,10 @@
 //! Previews what a CopyRule would do and what it would cost. Nothing is stored.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use axum::Json;
-use axum::extract::{Path, State};
+use axum::extract::{Path, Query, State};
 use axum::http::Extensions;
 use fluvial_model::access::ActionTarget;
 use fluvial_model::datasets::protection::{self, Inputs};
@@ -12,8 +12,10 @@ use fluvial_model::kinds::copyrule::{PlannedCopy, RulePlan};
 use fluvial_model::kinds::{CopyRule, DATA_GROUP, Dataset, Link, Storage};
 use fluvial_model::meta::TRUSTED;
 use fluvial_model::resource::{Kind, Resource};
+use fluvial_model::rule_change::RuleChange;
 use fluvial_raft::Consistency;
-use serde_json::Value;
+use serde::Deserialize;
+use serde_json::{Value, json};
 
 use super::state::ViewsState;
 use crate::access::Verb;
@@ -30,10 +32,18 @@ fn by_name<R: Resource>(objects: impl IntoIterator<Item = R>) -> BTreeMap<String
     objects.into_iter().map(|object| (object.meta().name.clone(), object)).collect()
 }
 
+#[derive(Deserialize)]
+pub(super) struct PlanQuery {
+    /// The body's spec is a [`RuleChange`] to the stored rule.
+    #[serde(default)]
+    merge: bool,
+}
+
 /// `POST plan`, with the rule as the body.
 pub(super) async fn create(
     State(state): State<ViewsState>,
     Path((namespace, name)): Path<(String, String)>,
+    Query(query): Query<PlanQuery>,
     extensions: Extensions,
     body: axum::body::Bytes,
 ) -> Result<Json<RulePlan>, ApiError> {
@@ -48,25 +58,79 @@ pub(super) async fn create(
     let unreadable =
         |error: &dyn std::error::Error| ApiError::BadRequest(format!("the body must be a CopyRule: {error}"));
     let body: Value = serde_json::from_slice(&body).map_err(|error| unreadable(&error))?;
-    let spec = CopyRule::from_value(&body).map_err(|error| unreadable(&error))?.spec;
+    let old = state.objects.get::<CopyRule>(&namespace, &name, Consistency::Linearizable).await?.map(|it| it.object);
+    let stored = ActionTarget::Resource {
+        group: CopyRule::INFO.group,
+        resource: CopyRule::INFO.plural,
+        subresource: "",
+        namespace: &namespace,
+        name: &name,
+    };
+    let may_read = allowed(&extensions, Verb::Get, stored, None);
+    let old = old.filter(|_| may_read.is_ok());
+    let spec = if query.merge {
+        may_read?;
+        let change = RuleChange::deserialize(&body["spec"]).map_err(|error| unreadable(&error))?;
+        change.apply_to(old.as_ref().map(|old| &old.spec)).map_err(|why| ApiError::BadRequest(why.to_owned()))?
+    } else {
+        CopyRule::from_value(&body).map_err(|error| unreadable(&error))?.spec
+    };
     let mut rule = CopyRule::new(&namespace, &name, spec);
+    rule.metadata.creation_timestamp = old.as_ref().and_then(|old| old.metadata.creation_timestamp);
     rule.metadata.annotations.insert(TRUSTED.to_owned(), is_administrator(&extensions).to_string());
-    admission::validate(&Kind::of::<CopyRule>(), &rule.to_value().map_err(|error| unreadable(&error))?, None)
-        .map_err(|error| admission::refused(Subject::new(&CopyRule::INFO, &name), error))?;
+    let object = rule.to_value().map_err(|error| unreadable(&error))?;
+    let refused = |error| admission::refused(Subject::new(&CopyRule::INFO, &name), error);
+    admission::validate(&Kind::of::<CopyRule>(), &object, None).map_err(refused)?;
+    let old = old.map(|old| json!({ "spec": old.spec }));
+    let warnings =
+        admission::rules::check(&state.objects, &CopyRule::INFO, &object, old.as_ref()).await.map_err(refused)?;
+    Ok(Json(RulePlan { warnings, ..Box::pin(plan(&state, &rule, Vec::new(), Vec::new())).await? }))
+}
 
-    let (objects, mut selected, mut plan) = (&state.objects, Vec::new(), RulePlan::default());
-    visit_all(&*objects.store, &Dataset::INFO.namespace_prefix(&namespace), Consistency::Linearizable, |page| {
-        let all = page.iter().filter_map(|kv| Some(objects.decode::<Dataset>(kv).ok()?.object));
-        for dataset in all.filter(|dataset| rule.spec.datasets.includes(&dataset.metadata)) {
-            plan.datasets += 1;
-            if selected.len() < MAX_ITEMS {
-                selected.push(dataset);
+/// The rules that protect these datasets now. They may name the paths of the copies.
+fn rule_names(datasets: &[Dataset]) -> BTreeSet<String> {
+    let states = datasets.iter().flat_map(|it| &it.status).flat_map(|it| &it.protection).flat_map(|it| &it.rules);
+    states.map(|state| state.rule.clone()).filter(|name| !name.is_empty()).collect()
+}
+
+/// Plans a valid rule. The given datasets and Storages need not be stored, and replace stored ones of the same names.
+pub(super) async fn plan(
+    state: &ViewsState,
+    rule: &CopyRule,
+    mut selected: Vec<Dataset>,
+    given_storages: Vec<Storage>,
+) -> Result<RulePlan, ApiError> {
+    let objects = &state.objects;
+    let namespace = &rule.metadata.namespace;
+    let choice = &rule.spec.datasets;
+    let mut plan = RulePlan { datasets: selected.len() as u64, spec: rule.spec.clone(), ..RulePlan::default() };
+    let given: Vec<String> = selected.iter().map(|dataset| dataset.metadata.name.clone()).collect();
+    if choice.selector.is_some() || choice.names.len() > MAX_ITEMS {
+        visit_all(&*objects.store, &Dataset::INFO.namespace_prefix(namespace), Consistency::Linearizable, |page| {
+            let all = page.iter().filter_map(|kv| Some(objects.decode::<Dataset>(kv).ok()?.object));
+            for dataset in all.filter(|it| choice.includes(&it.metadata) && !given.contains(&it.metadata.name)) {
+                plan.datasets += 1;
+                if selected.len() < MAX_ITEMS {
+                    selected.push(dataset);
+                }
             }
+        })
+        .await?;
+    } else {
+        let names: BTreeSet<&String> = choice.names.iter().filter(|name| !given.contains(name)).collect();
+        for name in names {
+            selected.extend(objects.get::<Dataset>(namespace, name, Consistency::Linearizable).await?.map(|it| it.object));
         }
-    })
-    .await?;
+        plan.datasets = selected.len() as u64;
+    }
+    let mut others = Vec::new();
+    for name in rule_names(&selected) {
+        others.extend(objects.get::<CopyRule>(namespace, &name, Consistency::Stale).await?.map(|it| it.object));
+    }
     let grants = &fluvial_hub_core::grants::load(objects).await?;
-    let storages = by_name(objects.list::<Storage>(Consistency::Stale).await?.into_iter().map(|it| it.object));
+    let storages = by_name(
+        objects.list::<Storage>(Consistency::Stale).await?.into_iter().map(|it| it.object).chain(given_storages),
+    );
     let links = by_name(objects.list::<Link>(Consistency::Stale).await?.into_iter().map(|it| it.object));
     let (clusters, now) = (by_name(clusters(objects, true).await?), state.issuer.clock.now());
 
@@ -76,9 +140,11 @@ pub(super) async fn create(
     let used_bytes = |storage: &str| used.borrow().get(storage).copied().unwrap_or_default();
     for dataset in &selected {
         let (storages, clusters, steady_since) = (&storages, &clusters, Some(now));
+        let rules: Vec<&CopyRule> =
+            others.iter().filter(|it| it.spec.datasets.includes(&dataset.metadata)).collect();
         let inputs = Inputs {
             dataset,
-            rules: &[],
+            rules: &rules,
             grants,
             storages,
             clusters,
@@ -88,7 +154,7 @@ pub(super) async fn create(
             steady_since,
             now,
         };
-        let item = protection::preview(&inputs, &rule, &links);
+        let item = protection::preview(&inputs, rule, &links);
         for copy in item.copies.iter().filter(|copy| !copy.exists) {
             *used.borrow_mut().entry(copy.storage.clone()).or_default() += copy.bytes;
         }
@@ -100,5 +166,5 @@ pub(super) async fn create(
     let totals = (copies().map(|copy| copy.bytes).sum(), total(|copy| copy.cost), total(|copy| copy.cost_per_month));
     (plan.bytes, plan.cost, plan.cost_per_month) = totals;
     plan.keep_seconds = rule.spec.keep_seconds();
-    Ok(Json(plan))
+    Ok(plan)
 }
