@@ -16,6 +16,8 @@
 //! | `GET …/namespaces/NS/datasets/NAME/versions?version=` | the dataset's history ([`versions`]) |
 //! | `PUT`, `DELETE …/namespaces/NS/datasets/NAME/tags?tag=&version=&force=` | a tag is set or removed ([`versions`]) |
 //! | `PUT`, `DELETE …/namespaces/NS/datasets/NAME/rollback?version=` | a rollback begins or ends ([`versions`]) |
+//! | `GET …/namespaces/NS/datasets/NAME/loss?version=` | what going back to a version loses ([`cutover_plan`]) |
+//! | `GET …/lostsources?cluster=&cloud=&to=&after=`, also in a namespace | the datasets with a source there ([`cutover_plan`]) |
 //! | `GET …/namespaces/NS/datasets/NAME/lineage?version=` | the jobs before and after a version ([`lineage`]) |
 //! | `GET …/namespaces/NS/datasets/NAME/tree?path=&root=&limit=&after=&stat=` | a directory or entry of a version ([`tree`]) |
 //! | `GET …/namespaces/NS/datasets/NAME/diff?from=&to=` | what differs between versions ([`tree`]) |
@@ -44,6 +46,7 @@ pub(crate) mod adopt;
 pub(crate) mod agents;
 mod copies;
 mod credentials;
+mod cutover_plan;
 mod direct;
 mod export;
 mod file;
@@ -109,6 +112,9 @@ pub(crate) fn routes() -> Vec<(&'static str, MethodRouter<ViewsState>)> {
             "/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/rollback",
             put(boxed(versions::roll_back)).delete(boxed(versions::release)),
         ),
+        ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/loss", get(boxed(cutover_plan::loss))),
+        ("/apis/fluvial.io/v1alpha1/lostsources", get(boxed(cutover_plan::lost_sources))),
+        ("/apis/fluvial.io/v1alpha1/namespaces/{namespace}/lostsources", get(boxed(cutover_plan::lost_sources))),
         ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/lineage", get(boxed(lineage::show))),
         ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/tree", get(boxed(tree::list))),
         ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/diff", get(boxed(tree::diff))),

@@ -5,6 +5,7 @@
 
 pub mod adoption;
 pub mod dataset_controller;
+pub mod lost_sources;
 pub mod notification;
 pub mod protection;
 pub mod quota;

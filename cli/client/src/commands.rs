@@ -15,7 +15,6 @@ pub(crate) mod edit;
 mod fleet_keys;
 pub(crate) mod flow;
 pub(crate) mod get;
-mod going_back;
 pub(crate) mod grant;
 mod grant_impact;
 pub(crate) mod hook;

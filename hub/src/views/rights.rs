@@ -43,7 +43,29 @@ fn may(request: &Request) -> Result<(), ApiError> {
 
 /// The permission that a request requires, or `None` if there is no such endpoint.
 fn required_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb, ActionTarget<'a>)> {
-    fleet_permission(method, segments).or_else(|| namespaced_permission(method, segments))
+    fleet_permission(method, segments)
+        .or_else(|| namespaced_permission(method, segments))
+        .or_else(|| dataset_permission(method, segments))
+}
+
+/// The permissions for the endpoints that do for a client what it could do with the datasets themselves.
+fn dataset_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb, ActionTarget<'a>)> {
+    let on = |namespace, name, subresource| ActionTarget::Resource {
+        group: DATA_GROUP,
+        resource: "datasets",
+        subresource,
+        namespace,
+        name,
+    };
+    match *segments {
+        _ if !method.is_safe() => None,
+        ["apis", FLUVIAL_GROUP, _, "lostsources"] => Some((Verb::List, on("", "", ""))),
+        ["apis", FLUVIAL_GROUP, _, "namespaces", namespace, "lostsources"] => Some((Verb::List, on(namespace, "", ""))),
+        ["apis", DATA_GROUP, _, "namespaces", namespace, "datasets", name, "loss"] => {
+            Some((Verb::Get, on(namespace, name, "diff")))
+        }
+        _ => None,
+    }
 }
 
 /// The permissions for the endpoints outside namespaces.

@@ -196,7 +196,9 @@ fn a_cloud_is_lost_with_its_agent_and_its_bucket() {
     promised("protection/source-lost");
     run(api, "cutover safe --source-lost", 1, "its source can be listed");
     run(api, "cutover --source-lost --cluster east", 1, "run the command again with --yes");
-    run(api, "cutover --source-lost --cluster east --yes", 0, "2 of 2 datasets");
+    run(api, "cutover --source-lost --cluster east --yes --parallelism 3", 0, "2 of 2 datasets");
+    let streams = api.kubectl(&["get", "datamigrates", "-o", "jsonpath={.items[*].spec.parallelism}"]).unwrap();
+    assert_eq!(streams.trim(), "3 3");
     until_rows(
         api,
         "select name || ' ' || copies from datasets where not at_risk order by 1",

@@ -3,18 +3,20 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use clap::Args;
+use fluvial_kinds::cutover_plan::Loss;
 use fluvial_kinds::kinds::dataset::reference::split_reference;
 use fluvial_kinds::kinds::{DataMigrateSpec, MigrateMode};
+use kube::Client;
 
-use super::going_back;
 use super::lost_sources::{self, Place};
 use super::migrate::{self, CopyArgs};
 use super::operation::{ScheduleArgs, StartArgs};
 use super::sync::{MirrorArgs, seconds};
 use crate::args::duration;
-use crate::client;
+use crate::client::{self, JSON};
+use crate::output;
 
 #[derive(Debug, Args)]
 pub struct Cutover {
@@ -79,27 +81,38 @@ pub(crate) async fn cutover(kubeconfig: Option<PathBuf>, arguments: Cutover) -> 
         copy,
         start,
     } = arguments;
-    let Some(dataset) = dataset else {
-        let (client, dry_run) =
-            (client::connect(kubeconfig).await?, copy.apply(DataMigrateSpec::default()).common.dry_run);
-        return lost_sources::run(&client, &place, to.as_deref(), dry_run, &start).await;
-    };
-    let mut spec = copy.apply(migrate::spec(&dataset, to.as_deref(), path.as_deref(), MigrateMode::Cutover));
-    if let (name, Some(reference)) = split_reference(&dataset)
-        && source_lost
-    {
-        let client = client::connect(kubeconfig.clone()).await?;
-        let number = going_back::show_loss(&client, start.namespace.of(&client), name, reference).await?;
-        spec.version = number.map_or(spec.version, |number| number.to_string());
-    }
-    let spec = DataMigrateSpec {
+    let spec_of = |dataset: &str, to: Option<&str>| DataMigrateSpec {
         undo,
         source_lost,
         read_source,
         allow_left_out,
         relocate_tables,
         deadline_seconds: deadline.map(seconds),
-        ..mirror.apply(spec)
+        ..mirror.apply(copy.apply(migrate::spec(dataset, to, path.as_deref(), MigrateMode::Cutover)))
     };
+    let Some(dataset) = dataset else {
+        let client = client::connect(kubeconfig).await?;
+        return lost_sources::run(&client, &place, to.as_deref(), &spec_of, copy.is_dry_run(), &start).await;
+    };
+    let mut spec = spec_of(&dataset, to.as_deref());
+    if let (name, Some(reference)) = split_reference(&dataset)
+        && source_lost
+    {
+        let client = client::connect(kubeconfig.clone()).await?;
+        match loss(&client, start.namespace.of(&client), name, reference).await {
+            Ok(loss) => {
+                loss.lines.iter().for_each(|line| eprintln!("{}", output::plain(line)));
+                // A reference by time could mean another version later.
+                spec.version = loss.version.to_string();
+            }
+            // The cutover must still work for a user who may not list files, or if a manifest is gone.
+            Err(error) => eprintln!("warning: the files that are lost by going back cannot be listed: {error:#}"),
+        }
+    }
     migrate::start(kubeconfig, spec, &ScheduleArgs::default(), &StartArgs { wait: !no_wait, ..start }).await
+}
+
+async fn loss(client: &Client, namespace: &str, name: &str, reference: &str) -> Result<Loss> {
+    let url = client::with_query(&format!("{}/loss", super::dataset::path(namespace, name)?), [("version", reference)]);
+    serde_json::from_value(client::get(client, &url, JSON).await?).context("reading the hub's answer")
 }

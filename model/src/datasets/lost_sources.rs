@@ -1,0 +1,102 @@
+//! ③ Which datasets lose their sources with a cluster or a cloud, and which copy can replace each source.
+
+use std::collections::BTreeMap;
+
+use crate::cutover_plan::{LostSource, Successor};
+use crate::endpoint::mount_endpoints;
+use crate::kinds::{Cluster, Dataset, Site, Storage};
+use crate::protocol::desired::Endpoint;
+use crate::routing::sites;
+
+/// What was lost.
+#[derive(Debug, Clone, Copy)]
+pub enum Place<'a> {
+    Cluster(&'a str),
+    Cloud(&'a str),
+}
+
+/// Finds the datasets that have a source in one place.
+pub struct Search<'a> {
+    place: Place<'a>,
+    clusters: &'a BTreeMap<String, Cluster>,
+    /// The servers that Storages name, with their sites. A provider's default endpoint is in no particular place.
+    servers: Vec<(Endpoint, Site)>,
+}
+
+impl<'a> Search<'a> {
+    #[must_use]
+    pub fn new(place: Place<'a>, clusters: &'a BTreeMap<String, Cluster>, storages: &[Storage]) -> Self {
+        let server = |storage: &Storage| {
+            let endpoint = sites::endpoint_of(storage).filter(|endpoint| !endpoint.server().is_empty())?;
+            Some((
+                endpoint,
+                sites::of_storage(storage).unwrap_or_default().or(&Site::of_cluster(&storage.spec.cluster)),
+            ))
+        };
+        Self { place, clusters, servers: storages.iter().filter_map(server).collect() }
+    }
+
+    /// The plan for a dataset, if it has a source in the place. `to` limits the new source to one Storage.
+    ///
+    /// A folder, or an unreadable source whose cluster is unknown, counts as being in the cluster that last listed it.
+    #[must_use]
+    pub fn plan(&self, dataset: &Dataset, to: Option<&str>) -> Option<LostSource> {
+        let status = dataset.status.as_ref()?;
+        let sources = mount_endpoints(dataset);
+        let mut found: Vec<Site> = status.source_sites.values().cloned().collect();
+        let shared =
+            self.servers.iter().filter(|(server, _)| sources.iter().any(|it| sites::is_same_server(it, server)));
+        found.extend(shared.map(|(_, site)| site.clone()));
+        let is_folder = sources.iter().any(|source| source.uri.is_local());
+        if is_folder || (status.source_problem().is_some() && found.iter().all(|site| site.cluster.is_empty())) {
+            found.extend(status.source_cluster.as_deref().map(Site::of_cluster));
+        }
+        let is_there = |site: &Site| match self.place {
+            Place::Cluster(cluster) => site.cluster == cluster,
+            Place::Cloud(cloud) => site.labelled(self.clusters).is_in(cloud),
+        };
+        if !found.iter().any(is_there) {
+            return None;
+        }
+        let best = dataset.successors().into_iter().find(|(home, _)| to.is_none_or(|to| to == home.storage));
+        Some(LostSource {
+            namespace: dataset.metadata.namespace.clone(),
+            dataset: dataset.metadata.name.clone(),
+            last_known: status.version,
+            successor: best.map(|(home, version)| Successor {
+                storage: home.storage.clone(),
+                version: version.number,
+                time: version.time,
+            }),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::resource::Resource as _;
+
+    #[test]
+    fn a_source_is_lost_with_its_folders_cluster_or_with_the_storages_on_its_server() {
+        let storages = [json!({ "endpoint": "http://east:9000" }), json!({})].map(|options| {
+            let spec = json!({ "uri": "s3://copies", "cluster": "east", "options": options });
+            Storage::from_value(&json!({ "spec": spec })).unwrap()
+        });
+        let clusters = BTreeMap::new();
+        let search = Search::new(Place::Cluster("east"), &clusters, &storages);
+        for (uri, options, lister, is_lost) in [
+            ("s3://raw", json!({ "endpoint": "http://east:9000/" }), "west", true),
+            ("s3://raw", json!({ "endpoint": "http://west:9000" }), "east", false),
+            ("s3://raw", json!({}), "east", false),
+            ("file:///data", json!({}), "east", true),
+            ("file:///data", json!({}), "west", false),
+        ] {
+            let spec = json!({ "mounts": [{ "mountPoint": uri, "path": "/", "options": options }] });
+            let dataset = Dataset::from_value(&json!({ "spec": spec, "status": { "sourceCluster": lister } })).unwrap();
+            assert_eq!(search.plan(&dataset, None).is_some(), is_lost, "{uri} {options} {lister}");
+        }
+    }
+}
