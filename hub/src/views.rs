@@ -18,6 +18,7 @@
 //! | `PUT`, `DELETE …/namespaces/NS/datasets/NAME/rollback?version=` | a rollback begins or ends ([`versions`]) |
 //! | `GET …/namespaces/NS/datasets/NAME/loss?version=` | what going back to a version loses ([`cutover_plan`]) |
 //! | `GET …/lostsources?cluster=&cloud=&to=&after=`, also in a namespace | the datasets with a source there ([`cutover_plan`]) |
+//! | `POST`, `GET …/namespaces/NS/datasets/NAME/scan` | the scan before a tag or a diff, and its end ([`scan`]) |
 //! | `GET …/namespaces/NS/datasets/NAME/lineage?version=` | the jobs before and after a version ([`lineage`]) |
 //! | `GET …/namespaces/NS/datasets/NAME/tree?path=&root=&limit=&after=&stat=` | a directory or entry of a version ([`tree`]) |
 //! | `GET …/namespaces/NS/datasets/NAME/diff?from=&to=` | what differs between versions ([`tree`]) |
@@ -64,6 +65,7 @@ mod metrics;
 mod report;
 mod rights;
 mod rule_plan;
+mod scan;
 mod snapshot;
 mod source;
 mod state;
@@ -115,6 +117,10 @@ pub(crate) fn routes() -> Vec<(&'static str, MethodRouter<ViewsState>)> {
         ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/loss", get(boxed(cutover_plan::loss))),
         ("/apis/fluvial.io/v1alpha1/lostsources", get(boxed(cutover_plan::lost_sources))),
         ("/apis/fluvial.io/v1alpha1/namespaces/{namespace}/lostsources", get(boxed(cutover_plan::lost_sources))),
+        (
+            "/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/scan",
+            post(boxed(scan::request)).get(boxed(scan::wait)),
+        ),
         ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/lineage", get(boxed(lineage::show))),
         ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/tree", get(boxed(tree::list))),
         ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/diff", get(boxed(tree::diff))),

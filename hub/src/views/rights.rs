@@ -58,6 +58,9 @@ fn dataset_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb
         name,
     };
     match *segments {
+        ["apis", DATA_GROUP, _, "namespaces", namespace, "datasets", name, "scan"] => {
+            Some((if method.is_safe() { Verb::Get } else { Verb::Patch }, on(namespace, name, "")))
+        }
         _ if !method.is_safe() => None,
         ["apis", FLUVIAL_GROUP, _, "lostsources"] => Some((Verb::List, on("", "", ""))),
         ["apis", FLUVIAL_GROUP, _, "namespaces", namespace, "lostsources"] => Some((Verb::List, on(namespace, "", ""))),

@@ -139,7 +139,7 @@ pub(super) async fn release(
 
 /// Applies `edit` and stores the dataset with an audit record. `edit` returns the number of the version that the
 /// response describes.
-async fn update(
+pub(super) async fn update(
     state: &ViewsState,
     Path((namespace, name)): Name,
     caller: &Extensions,

@@ -277,3 +277,34 @@ pub fn expedite(status: &mut DatasetStatus) -> bool {
 pub fn failure(status: &DatasetStatus) -> Option<&str> {
     scanned_condition(status).filter(|it| it.reason == scanned::SOURCE_UNREADABLE).map(|it| it.message.as_str())
 }
+
+/// How a dataset's current version relates to its sources.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Freshness {
+    /// Another scan would not help: the dataset is rolled back, has no sources, or has no version yet.
+    Fixed,
+    /// The last scan that a user requested has ended.
+    Scanned,
+    Scanning,
+    /// The sources cannot be scanned, for this reason.
+    Unknown(String),
+}
+
+/// Whether a tag or a comparison of the current version has a scan to wait for.
+#[must_use]
+pub fn freshness(dataset: &Dataset) -> Freshness {
+    let Some(status) = &dataset.status else { return Freshness::Fixed };
+    let never =
+        scanned_condition(status).filter(|it| [scanned::NO_MOUNTS, scanned::UNSUPPORTED].contains(&&*it.reason));
+    if status.root.is_none() || status.rollback.is_some() || dataset.sources().is_empty() {
+        Freshness::Fixed
+    } else if let Some(why) = status.source_problem().or(never.map(|it| it.message.as_str())) {
+        Freshness::Unknown(why.to_owned())
+    } else if status.observed_generation == dataset.metadata.generation
+        && status.scan.rescan_handled == requested(dataset)
+    {
+        Freshness::Scanned
+    } else {
+        Freshness::Scanning
+    }
+}

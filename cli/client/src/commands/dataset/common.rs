@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use fluvial_kinds::kinds::dataset::reference::split_reference;
 use fluvial_kinds::kinds::dataset::{QUEUE_READABLE, SOURCE_IS_MIRROR, annotations, scanned};
-use fluvial_kinds::kinds::{Cluster, Dataset, DatasetStatus};
+use fluvial_kinds::kinds::{Dataset, DatasetStatus};
 use fluvial_kinds::meta::ConditionStatus;
 use fluvial_kinds::resource::Resource as _;
 use http::Method;
@@ -77,42 +77,38 @@ pub(super) async fn request_scan(client: &Client, namespace: &str, name: &str) -
 /// Scans a dataset, so that its current version matches its sources. If the scan fails, warns that the result of the
 /// last scan is used.
 pub(super) async fn scan_now(client: &Client, namespace: &str, name: &str) -> Result<()> {
-    // If the dataset cannot be read, the caller's next request fails too and reports the reason.
-    let Ok(Some(dataset)) = objects::get::<Dataset>(client, namespace, name).await else { return Ok(()) };
-    let status = dataset.status.clone().unwrap_or_default();
-    if status.root.is_none() || status.rollback.is_some() || dataset.sources().is_empty() {
-        return Ok(());
-    }
+    let url = format!("{}/scan", path(namespace, name)?);
     let scan = async {
-        if let Some(problem) = status.source_problem() {
-            bail!("{problem}");
+        let mut waiting = WaitReason::new();
+        let mut answer = client::write(client, Method::POST, &url, None).await?;
+        while answer["done"] == false {
+            waiting.update("its sources are being listed");
+            match client::get(client, &url, JSON).await {
+                Err(failure) if failure.is_transient() => tokio::time::sleep(POLL_INTERVAL).await,
+                next => answer = next?,
+            }
         }
-        let request = request_scan(client, namespace, name).await?.request;
-        tokio::select! {
-            scanned = Box::pin(scanned(client, namespace, name, SCAN_TIMEOUT, &request)) => scanned.map(drop),
-            problem = lost_agent(client, &status) => bail!("{problem}"),
-        }
+        Ok::<_, client::Failure>(answer["warning"].as_str().map(output::plain))
     };
-    if let Err(error) = scan.await {
-        let why =
-            if client::is_forbidden(&error) { "you may not request a scan".to_owned() } else { format!("{error:#}") };
+    let why = match tokio::time::timeout(SCAN_TIMEOUT, scan).await {
+        Ok(Ok(warning)) => warning,
+        Ok(Err(failure)) if failure.code() == Some(403) => Some("you may not request a scan".to_owned()),
+        // Either there is no such dataset, or the hub is of an earlier release and lacks the route.
+        Ok(Err(failure)) if failure.is_not_found() => {
+            let Ok(Some(_)) = objects::get::<Dataset>(client, namespace, name).await else { return Ok(()) };
+            let rescan = async {
+                let request = request_scan(client, namespace, name).await?.request;
+                scanned(client, namespace, name, client::RESPONSE_TIMEOUT, &request).await
+            };
+            Box::pin(rescan).await.err().map(|error| format!("{error:#}"))
+        }
+        Ok(Err(failure)) => Some(failure.to_string()),
+        Err(_) => Some(format!("the scan has not ended within {SCAN_TIMEOUT:?}")),
+    };
+    if let Some(why) = why {
         eprintln!("warning: this is dataset {name} as of its last scan, and its sources may have changed since: {why}");
     }
     Ok(())
-}
-
-/// Waits until the cluster that scans the dataset is not Ready, and returns a message that says so.
-async fn lost_agent(client: &Client, status: &DatasetStatus) -> String {
-    let name = status.source_cluster.as_deref().unwrap_or_default();
-    let path = client::with_query(&objects::path(&Cluster::INFO, "", Some(name)), [client::VISIBLE]);
-    loop {
-        // Wait before checking, since another cluster may take over the scan meanwhile.
-        tokio::time::sleep(UNREADABLE_FOR).await;
-        let cluster = client::get(client, &path, JSON).await.unwrap_or_default();
-        if let Some(state) = cluster["status"]["state"].as_str().filter(|state| *state != "Ready") {
-            return format!("its cluster {name} is {state}");
-        }
-    }
 }
 
 /// Why the dataset's notification queue cannot be read. `None` if it has no queue, the queue is readable, or the agent

@@ -47,6 +47,8 @@ if TYPE_CHECKING:
 
 # How long a source may stay unreadable before a wait fails. Other clusters may still read it meanwhile.
 UNREADABLE_SECONDS = 5.0
+# How long a tag or a diff waits for its scan.
+SCAN_SECONDS = 3600
 DESCRIPTION = "fluvial.io/description"
 
 
@@ -479,14 +481,19 @@ class AsyncDataset(AsyncResource, AsyncSteps):
     async def _scan_now(self) -> None:
         """Scans the sources so that the current version matches them. Warns if the last scan must be used instead."""
         await self._flush_own_writes()
-        if self.pinned or (await self.refresh()).status.get("rollback") or not self.version:
+        if self.pinned:
             return
+        deadline = time.monotonic() + SCAN_SECONDS
         try:
-            if absence := self.status.get("sourceAbsence"):
-                raise self._not_ready(absence["message"])
-            await self.rescan()
-        except (Forbidden, NotReady, Timeout) as error:
-            message = f"this is {self.name!r} as of its last scan, and its sources may have changed since: {error}"
+            answer = await self._call("POST", "scan")
+            while not answer["done"] and time.monotonic() < deadline:
+                answer = await self._call("GET", "scan")
+            why = answer.get("warning") if answer["done"] else f"the scan has not ended within {SCAN_SECONDS} s"
+        except (Forbidden, NotFound) as error:
+            why = str(error)
+        await self._changed()
+        if why:
+            message = f"this is {self.name!r} as of its last scan, and its sources may have changed since: {why}"
             warnings.warn(message, FluvialWarning, stacklevel=3)
 
     async def _call(self, method: str, part: str, **query: Any) -> Json:
