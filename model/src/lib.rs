@@ -29,6 +29,7 @@ pub mod locations;
 pub mod operations;
 pub mod protocol;
 pub mod routing;
+mod shell;
 pub mod tenancy;
 
 pub use fluvial_base::{
@@ -37,6 +38,7 @@ pub use fluvial_base::{
 };
 use fluvial_kinds::substitution;
 pub use fluvial_kinds::{
-    access, binding, catalog, cloudevent, cutover_plan, default_roles, dialect, display, field, grants, kinds, meta,
-    names, readiness, redundancy, registration, resource, rule_change, schema, selector, tolerant, uri, usage,
+    access, binding, catalog, cloud_variables, cloudevent, cutover_plan, default_roles, dialect, display, field,
+    grants, kinds, meta, names, readiness, redundancy, registration, resource, rule_change, schema, selector, tolerant,
+    uri, usage,
 };

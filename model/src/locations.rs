@@ -18,6 +18,7 @@ mod other_work;
 mod paths;
 mod planning;
 pub mod probed;
+pub mod rule;
 mod source;
 mod stored;
 mod target;

@@ -9,6 +9,7 @@ mod live;
 mod loads;
 mod owners;
 mod ownership;
+mod protect;
 mod protection;
 mod registered;
 mod restore_points;

@@ -26,8 +26,8 @@ use axum::extract::{Path, State};
 use axum::http::{Extensions, Method, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use axum::{Extension, Json, Router};
-use fluvial_model::backoff::Backoff;
 use fluvial_model::access::ActionTarget;
+use fluvial_model::backoff::Backoff;
 use fluvial_model::kinds::{DATA_GROUP, DataMigrate};
 use fluvial_model::locations::{self, Known, LocationAnswer, LocationRequest, Plan, Refusal};
 use fluvial_model::resource::Resource as _;
@@ -54,7 +54,10 @@ pub(super) async fn create(
 ) -> Result<Response, ApiError> {
     // The decoder's message could quote a key, so only its position is shown.
     let request: LocationRequest = serde_json::from_slice(&body).map_err(|error| {
-        ApiError::BadRequest(format!("the request has an unknown field or an invalid value at column {}", error.column()))
+        ApiError::BadRequest(format!(
+            "the request has an unknown field or an invalid value at column {}",
+            error.column()
+        ))
     })?;
     let api = Api::new(rest, extensions);
     let work = async move { Box::pin(answer(&state, &api, &namespace, request)).await.map(Json).into_response() };
@@ -76,7 +79,13 @@ async fn answer(
     }
     if request.list.is_some() || request.compare {
         // The answer names files, so it needs the permission to list those of a dataset.
-        let tree = ActionTarget::Resource { group: DATA_GROUP, resource: "datasets", subresource: "tree", namespace, name: "" };
+        let tree = ActionTarget::Resource {
+            group: DATA_GROUP,
+            resource: "datasets",
+            subresource: "tree",
+            namespace,
+            name: "",
+        };
         crate::api::allowed(&api.extensions, Verb::Get, tree, None)?;
     }
     let command = Box::pin(Command::new(state, api, namespace, request)).await?;
@@ -110,7 +119,9 @@ async fn read(state: &ViewsState, command: &Command) -> Result<LocationAnswer, A
     }
     let mut answer = LocationAnswer::default();
     match found[..] {
-        [only] if !request.compare => Box::pin(list::page(state, &only.cluster, caller, &only.end, request, &mut answer)).await?,
+        [only] if !request.compare => {
+            Box::pin(list::page(state, &only.cluster, caller, &only.end, request, &mut answer)).await?
+        }
         [source, target] if request.compare => {
             let cluster = if target.end.uri.is_folder() { &target.cluster } else { &source.cluster };
             Box::pin(compare::run(state, cluster, caller, [&source.end, &target.end], request, &mut answer)).await?;
@@ -164,7 +175,7 @@ async fn carry_out(
             twin => twin,
         };
         if request.rule.is_some() {
-            Box::pin(rule::apply(state, api, namespace, request, &plan.resolved, &mut answer)).await?;
+            Box::pin(rule::apply(api, namespace, request, &plan.resolved, &mut answer)).await?;
         }
     }
     answer.warnings.extend(api.take_warnings());

@@ -119,7 +119,8 @@ pub(super) async fn plan(
     } else {
         let names: BTreeSet<&String> = choice.names.iter().filter(|name| !given.contains(name)).collect();
         for name in names {
-            selected.extend(objects.get::<Dataset>(namespace, name, Consistency::Linearizable).await?.map(|it| it.object));
+            selected
+                .extend(objects.get::<Dataset>(namespace, name, Consistency::Linearizable).await?.map(|it| it.object));
         }
         plan.datasets = selected.len() as u64;
     }
@@ -140,8 +141,7 @@ pub(super) async fn plan(
     let used_bytes = |storage: &str| used.borrow().get(storage).copied().unwrap_or_default();
     for dataset in &selected {
         let (storages, clusters, steady_since) = (&storages, &clusters, Some(now));
-        let rules: Vec<&CopyRule> =
-            others.iter().filter(|it| it.spec.datasets.includes(&dataset.metadata)).collect();
+        let rules: Vec<&CopyRule> = others.iter().filter(|it| it.spec.datasets.includes(&dataset.metadata)).collect();
         let inputs = Inputs {
             dataset,
             rules: &rules,

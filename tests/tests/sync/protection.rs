@@ -89,7 +89,7 @@ fn rule_chooses_follows_and_repairs_and_keeps_damage_from_spreading() {
     until_file(&folder.join("cheap/d/5"), "ransom");
 
     promised("protection/removal");
-    run(api, &format!("{rule} 3 --wait"), 1, "only 2 of 3 copies have a Storage");
+    run(api, &format!("{rule} 3 --verify-every= --wait"), 1, "only 2 of 3 copies have a Storage");
     run(api, &format!("{rule} 1 --wait"), 0, "1 copy of version");
     until_rows(api, HOMES, &["d cheap Ready", "d one Ready"]);
     assert_eq!(fs::read_dir(folder.join("dear/d")).unwrap().count(), 0);

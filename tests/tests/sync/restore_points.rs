@@ -83,7 +83,7 @@ fn slow_ransomware_reaches_every_copy_and_one_command_brings_the_files_back() {
     assert!(plan.contains("11.locked (added since)") && !folder.join("one/d/0").exists(), "{plan}");
     run(api, &back, 0, "which is kept as a restore point");
     assert_eq!(tree::difference(&folder.join("good"), &folder.join("one/d")), "");
-    run(api, "protect d --copies 2 --wait", 0, "2 copies of version 2, in far, two");
+    run(api, "protect d --copies 2 --storage-selector= --wait", 0, "2 copies of version 2, in far, two");
     assert_eq!(tree::difference(&folder.join("good"), &folder.join("two/d")), "");
     assert_eq!(minio.get_object("far", "d/9"), b"file 9");
 
@@ -112,7 +112,7 @@ fn copies_that_were_away_during_an_attack_are_neither_replaced_by_damage_nor_rem
     until_rows(api, HOMES, &["d one Unreachable"]);
     (0..10).for_each(|n| fs::write(source.join(n.to_string()), "ransom").unwrap());
     run(api, "dataset rescan d --wait", 0, "");
-    run(api, "protect d --copies 1 --replace-after 1s", 0, "");
+    run(api, "protect d --storage-selector= --replace-after 1s", 0, "");
     until_risk(api, "if the change is meant");
     assert!(!folder.join("two/d/0").exists());
 

@@ -1,5 +1,6 @@
 //! `fluvial protect`: creates or changes a CopyRule, or shows what it would do.
 
+use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -7,22 +8,20 @@ use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use fluvial_kinds::display::amount;
 use fluvial_kinds::kinds::copyrule::{DatasetPlan, RETRY_REQUESTED, RulePlan};
-use fluvial_kinds::kinds::{
-    CopyRule, CopyRuleSpec, DataMigrate, DataMigrateSpec, Dataset, DatasetChoice, MigrateMode, Storage, StorageChoice,
-    StorageRef,
-};
+use fluvial_kinds::kinds::dataset::reference::split_reference;
+use fluvial_kinds::kinds::{CopyRule, Dataset, DatasetChoice, Storage, StorageChoice};
 use fluvial_kinds::meta::{Condition, ConditionStatus, ObjectMeta};
 use fluvial_kinds::readiness::READY;
 use fluvial_kinds::resource::Resource as _;
+use fluvial_kinds::rule_change::{RuleChange, outcome};
 use fluvial_kinds::selector::LabelSelector;
 use http::Method;
 use kube::Client;
 use serde_json::{Value, json};
 
 use super::migrate;
-use super::operation::{self, DAY};
-use super::options::Options;
-use super::places::{self, Registrar, Resolved};
+use super::operation::DAY;
+use super::places::{self, AccessArgs, FilterArgs};
 use super::progress::Progress;
 use crate::args::{Namespace, duration};
 use crate::client::{self, JSON, MERGE_PATCH};
@@ -34,6 +33,7 @@ use crate::{objects, output};
 /// The maximum number of datasets for which the command explains why the rule cannot be met.
 const EXPLAINED: usize = 3;
 const NAMED_LOSSES: usize = 10;
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Args)]
 pub struct Arguments {
@@ -44,18 +44,20 @@ pub struct Arguments {
     #[arg(short = 'l', long, visible_alias = "selector", value_name = "LABELS", value_parser = LabelSelector::parse)]
     dataset_selector: Option<LabelSelector>,
     /// How many copies to keep beside the source, each in another Storage. Default: one for each --to.
-    #[arg(long, value_name = "N", required_unless_present = "to")]
+    #[arg(long, value_name = "N")]
     copies: Option<u32>,
     /// Keep no two copies in the same cloud, region, zone or cluster, or with the same value of this label.
     #[arg(long, value_name = "KEY")]
     spread_by: Option<String>,
-    /// A Storage, folder or URI to choose from; repeat it for more. Default: all Storages. With a folder or a URI at either
-    /// end, the command waits, and starts a local fleet if none is configured.
+    /// A Storage, folder or URI to choose from; repeat it for more. Default: the Storages of `fluvial storage create`.
+    /// With a folder or a URI at either end, the command waits, and starts a local fleet if none is configured.
     #[arg(long, visible_alias = "storage", value_name = "TARGET")]
     to: Vec<String>,
     #[command(flatten)]
-    options: Options,
-    /// Choose from the Storages with these labels.
+    filter: FilterArgs,
+    #[command(flatten)]
+    access: AccessArgs,
+    /// Choose from the Storages with these labels. This and --to replace the rule's earlier choice; '' means all again.
     #[arg(long, value_name = "LABELS", value_parser = LabelSelector::parse)]
     storage_selector: Option<LabelSelector>,
     /// Replace a copy that has been unreachable for this long. Default: 1h.
@@ -71,9 +73,9 @@ pub struct Arguments {
     #[arg(long, value_name = "DURATION")]
     keep: Option<String>,
     /// Where one store has both ends, have it copy the objects that its own checksums can prove. They get no digests.
-    #[arg(long)]
-    server_side: bool,
-    /// The rule's name; one that exists is replaced. Default: that of the dataset, or of the labels.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    server_side: Option<bool>,
+    /// The rule's name. An existing rule keeps the settings that are not given. Default: that of the dataset, or of the labels.
     #[arg(long)]
     name: Option<String>,
     /// Only show which Storages would be chosen, and the cost.
@@ -91,21 +93,6 @@ pub struct Arguments {
     output: output::Form,
 }
 
-/// The default name of a rule for these datasets. It is deterministic, so repeating a command updates the same rule.
-fn default_name(datasets: &DatasetChoice) -> String {
-    match (&datasets.names[..], &datasets.selector) {
-        ([only], None) => only.clone(),
-        (names, selector) => {
-            let labels = selector.iter().flat_map(|it| &it.match_labels).flat_map(|(key, value)| [key, value]);
-            let words =
-                names.iter().take(1).chain(labels).map(|word| word.replace(|c: char| !c.is_ascii_alphanumeric(), ""));
-            let words: String = words.filter(|word| !word.is_empty()).map(|word| word.to_lowercase() + "-").collect();
-            let hash = fluvial_base::manifest::short_hash(&serde_json::json!(datasets).to_string(), 5);
-            format!("{words:.50}{hash}")
-        }
-    }
-}
-
 impl Arguments {
     /// Whether any source or target is a folder or a URI.
     pub(crate) fn has_locations(&self) -> bool {
@@ -116,121 +103,69 @@ impl Arguments {
         self.dry_run
     }
 
-    fn copies(&self) -> u32 {
-        self.copies.unwrap_or_else(|| u32::try_from(self.to.len()).unwrap_or(u32::MAX))
-    }
-}
-
-pub(crate) async fn run(kubeconfig: Option<PathBuf>, mut arguments: Arguments) -> Result<()> {
-    let client = client::connect(kubeconfig).await?;
-    let namespace = &in_path("namespace", arguments.namespace.of(&client))?.to_owned();
-    places::refuse_bare_folders(&client, namespace, &arguments.datasets, &arguments.to).await?;
-    if arguments.has_locations() {
-        return Box::pin(protect_locations(&client, namespace, &mut arguments)).await;
-    }
-    ensure!(
-        arguments.options.is_empty(),
-        "options are for URIs: see `fluvial dataset set-source` and `fluvial storage set`"
-    );
-    for dataset in arguments.datasets.iter().filter(|name| !name.contains('@')) {
-        objects::check_exists::<Dataset>(&client, namespace, dataset).await?;
-    }
-    Box::pin(apply(&client, namespace, &arguments)).await
-}
-
-/// Registers the locations and creates the rule. A rule cannot name a path, but keeps the copies that exist, so a
-/// sync first puts the copies at the requested paths.
-async fn protect_locations(client: &Client, namespace: &str, arguments: &mut Arguments) -> Result<()> {
-    let mut registrar = Registrar::new(client, namespace, arguments.options.sorted()?, arguments.dry_run).await?;
-    let is_single = arguments.datasets.len() == 1 && arguments.dataset_selector.is_none();
-    let prepared = async {
-        let Resolved { datasets, mut storages } =
-            registrar.resolve(&arguments.datasets, &arguments.to, is_single).await?;
-        (arguments.datasets, arguments.to) = (datasets, storages.iter().map(|it| it.name.clone()).collect());
-        storages.retain(|storage| is_single && !storage.path.is_empty() && !arguments.dry_run);
-        storages.truncate(arguments.copies() as usize);
-        if storages.is_empty() {
-            return registrar.wait_for_scans().await;
-        }
-        registrar.while_readable(first_sync(client, namespace, arguments, storages)).await
-    };
-    if let Err(error) = Box::pin(prepared).await {
-        Box::pin(registrar.remove_unused()).await;
-        return Err(error);
-    }
-    arguments.wait = !arguments.dry_run;
-    let outcome = Box::pin(apply(client, namespace, arguments)).await;
-    if arguments.dry_run {
-        Box::pin(registrar.remove_unused()).await;
-    }
-    outcome
-}
-
-/// Syncs the only dataset to those of the Storages that have no copy of it yet.
-async fn first_sync(client: &Client, namespace: &str, arguments: &Arguments, storages: Vec<StorageRef>) -> Result<()> {
-    let name = arguments.datasets.concat();
-    let homes = objects::require::<Dataset>(client, namespace, &name).await?.status.unwrap_or_default().homes;
-    let mut missing = Vec::new();
-    for storage in storages {
-        match homes.iter().find(|home| home.mirror && home.storage == storage.name) {
-            None => missing.push(storage),
-            Some(home) if storage.path == "/" || home.uri.ends_with(&format!("/{}", storage.path)) => {}
-            Some(home) => eprintln!("warning: a rule has one copy in Storage {}, and keeps {}", storage.name, home.uri),
+    /// The settings that were given, for the datasets and Storages with these names.
+    fn change(&self, datasets: &[String], storages: &[String]) -> RuleChange {
+        let selector = self.storage_selector.clone();
+        let has_choice = !storages.is_empty() || selector.is_some();
+        RuleChange {
+            datasets: DatasetChoice { names: datasets.to_vec(), selector: self.dataset_selector.clone() },
+            copies: self.copies,
+            storages: has_choice.then(|| StorageChoice {
+                names: storages.to_vec(),
+                selector,
+                ..StorageChoice::default()
+            }),
+            spread_by: self.spread_by.clone(),
+            replace_after: self.replace_after.clone(),
+            verify_every: self.verify_every.clone(),
+            interval: self.interval.clone(),
+            keep: self.keep.clone(),
+            server_side: self.server_side,
         }
     }
-    if missing.is_empty() {
-        return Ok(());
-    }
-    let spec = migrate::spec_with_paths(&name, missing, MigrateMode::Sync);
-    let (spec, within) =
-        (DataMigrateSpec { server_side: arguments.server_side, ..spec }, arguments.timeout.unwrap_or(DAY));
-    let mut request = DataMigrate::new(namespace, "", spec);
-    request.metadata.generate_name = format!("{name}-");
-    let name = operation::make(client, &request).await?.name;
-    migrate::complete(&name, &migrate::follow(client, namespace, &name, within, &mut Progress::stderr()).await?)
 }
 
-/// Stores the rule or shows its plan. Any locations in the arguments have been replaced by names.
-async fn apply(client: &Client, namespace: &str, arguments: &Arguments) -> Result<()> {
-    let spec = CopyRuleSpec {
-        datasets: DatasetChoice { names: arguments.datasets.clone(), selector: arguments.dataset_selector.clone() },
-        copies: arguments.copies(),
-        storages: StorageChoice { names: arguments.to.clone(), selector: arguments.storage_selector.clone() },
-        spread_by: arguments.spread_by.clone().unwrap_or_default(),
-        replace_after: arguments.replace_after.clone(),
-        verify_every: arguments.verify_every.clone(),
-        interval: arguments.interval.clone(),
-        keep: arguments.keep.clone(),
-        server_side: arguments.server_side,
+/// The hub's answer to the command.
+struct Applied {
+    /// Absent after a dry run.
+    rule: Option<Value>,
+    /// The word for the user: `created`, `configured` or `unchanged`.
+    outcome: String,
+    /// A user who may not see the plan may still change the rule.
+    plan: Option<RulePlan>,
+}
+
+pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
+    let client = &client::connect(kubeconfig).await?;
+    let namespace = in_path("namespace", arguments.namespace.of(client))?;
+    places::refuse_bare_folders(client, namespace, &arguments.datasets, &arguments.to).await?;
+    let Applied { rule, outcome, plan } = if arguments.has_locations() {
+        Box::pin(apply_locations(client, namespace, &arguments)).await?
+    } else {
+        Box::pin(apply_names(client, namespace, &arguments)).await?
     };
-    for storage in &spec.storages.names {
-        objects::check_exists::<Storage>(client, "", storage).await?;
-    }
-    let name = arguments.name.clone().unwrap_or_else(|| default_name(&spec.datasets));
-    let mut rule = CopyRule::new(namespace, &name, spec);
-    let path =
-        objects::path(&CopyRule::INFO, namespace, Some(in_path("rule", name.split('@').next().unwrap_or_default())?));
-    if arguments.dry_run {
-        let plan = plan(client, &path, &rule).await?;
-        return match arguments.output {
-            output::Form::Table => show_plan(&objects::decode_answer(&plan)?),
-            form => output::value(&plan, form),
-        };
-    }
-    let Stored { object: stored, outcome } = store(client, &path, &mut rule).await?;
     let is_table = arguments.output == output::Form::Table;
+    let Some(stored) = rule else {
+        let plan = plan.context("the hub has answered with neither a rule nor a plan")?;
+        plan.warnings.iter().for_each(|line| eprintln!("warning: {}", output::plain(line)));
+        return if is_table { show_plan(&plan) } else { output::value(&json!(plan), arguments.output) };
+    };
+    let rule = objects::decode::<CopyRule>(&stored)?;
+    let name = &rule.metadata.name;
+    plan.iter().flat_map(losses).for_each(|line| eprintln!("warning: {line}"));
     if is_table {
         output::print(&format!("copyrule.fluvial.io/{name} {outcome}"))?;
     }
-    if !arguments.wait {
-        // Ignore errors: a user who may not see the plan can still find the problems in the rule's status.
-        let planned = plan(client, &path, &rule).await.and_then(|plan| objects::decode_answer(&plan));
-        planned.iter().flat_map(problems).for_each(|line| eprintln!("warning: {line}"));
+    if !arguments.wait && !arguments.has_locations() {
+        plan.iter().flat_map(problems).for_each(|line| eprintln!("warning: {line}"));
         return if is_table { Ok(()) } else { output::value(&stored, arguments.output) };
     }
-    let rule = objects::decode::<CopyRule>(&stored)?;
-    let waiting = wait(client, &rule, arguments.timeout.unwrap_or(DAY));
-    let met = interruptible(&format!("copyrule {name}"), waiting).await?;
+    let described = format!("copyrule {name}");
+    let waiting = Box::pin(wait(client, &rule, arguments.timeout.unwrap_or(DAY)));
+    let met = tokio::select! {
+        met = interruptible(&described, waiting) => met?,
+        never = Box::pin(show_progress(client, &rule)) => match never {},
+    };
     if is_table {
         output::print(&summary(client, &met).await)
     } else {
@@ -238,8 +173,68 @@ async fn apply(client: &Client, namespace: &str, arguments: &Arguments) -> Resul
     }
 }
 
-async fn plan(client: &Client, path: &str, rule: &CopyRule) -> Result<Value> {
-    Ok(client::write(client, Method::POST, &format!("{path}/plan"), Some((JSON, &rule.to_value()?))).await?)
+async fn apply_locations(client: &Client, namespace: &str, arguments: &Arguments) -> Result<Applied> {
+    let mut request = places::request(client, &arguments.datasets, &arguments.to, &arguments.access).await?;
+    arguments.filter.apply(&mut request);
+    request.rule = Some(json!({ "metadata": { "name": arguments.name }, "spec": arguments.change(&[], &[]) }));
+    request.dry_run = arguments.dry_run;
+    let answer = places::send(client, namespace, &request).await?;
+    Ok(Applied { rule: answer.rule, outcome: answer.rule_outcome, plan: answer.rule_plan })
+}
+
+/// Needs only the routes for CopyRules, which hubs of earlier releases have too.
+async fn apply_names(client: &Client, namespace: &str, arguments: &Arguments) -> Result<Applied> {
+    const ATTEMPTS: usize = 8;
+    ensure!(
+        arguments.access.is_empty() && arguments.filter.is_empty(),
+        "options are for URIs, and filters for folders and URIs: see `fluvial dataset set-source` and `fluvial storage set`"
+    );
+    for dataset in arguments.datasets.iter().filter(|name| !name.contains('@')) {
+        objects::check_exists::<Dataset>(client, namespace, dataset).await?;
+    }
+    for storage in &arguments.to {
+        objects::check_exists::<Storage>(client, "", storage).await?;
+    }
+    let change = arguments.change(&arguments.datasets, &arguments.to);
+    // The hub explains why a rule cannot name a version.
+    let name = arguments.name.clone().unwrap_or_else(|| split_reference(&change.default_name()).0.to_owned());
+    let path = objects::path(&CopyRule::INFO, namespace, Some(in_path("rule", &name)?));
+    let mut planned = None;
+    for attempt in 0..ATTEMPTS {
+        let known = objects::get::<CopyRule>(client, namespace, &name).await?;
+        let old = known.as_ref().map(|known| &known.spec);
+        let mut rule = CopyRule::new(namespace, &name, change.apply_to(old).map_err(anyhow::Error::msg)?);
+        let outcome = outcome(old, &rule.spec).to_owned();
+        if arguments.dry_run {
+            return Ok(Applied { rule: None, outcome, plan: Some(plan(client, &path, &rule).await?) });
+        }
+        if attempt == 0 {
+            planned = plan(client, &path, &rule).await.ok();
+        }
+        let written = match known {
+            Some(known) if known.spec == rule.spec => Ok(known.to_value()?),
+            Some(known) => {
+                rule.metadata = known.metadata;
+                client::write(client, Method::PUT, &path, Some((JSON, &rule.to_value()?))).await
+            }
+            None => {
+                let rules = objects::path(&CopyRule::INFO, namespace, None);
+                client::write(client, Method::POST, &rules, Some((JSON, &rule.to_value()?))).await
+            }
+        };
+        match written {
+            // The hub has updated the rule's status meanwhile, so read the rule again and retry.
+            Err(failure) if failure.code() == Some(409) => {}
+            written => return Ok(Applied { rule: Some(written?), outcome, plan: planned }),
+        }
+    }
+    bail!("rule \"{name}\" keeps changing")
+}
+
+async fn plan(client: &Client, path: &str, rule: &CopyRule) -> Result<RulePlan> {
+    objects::decode_answer(
+        &client::write(client, Method::POST, &format!("{path}/plan"), Some((JSON, &rule.to_value()?))).await?,
+    )
 }
 
 /// Says why a rule cannot be met, for the first few datasets.
@@ -270,41 +265,18 @@ fn losses(plan: &RulePlan) -> Vec<String> {
     lines.iter().map(|line| output::plain(line)).collect()
 }
 
-/// A rule as the hub has stored it.
-struct Stored {
-    object: Value,
-    /// The word for the user: `created`, `configured` or `unchanged`.
-    outcome: &'static str,
-}
-
-/// Creates the rule, or replaces the spec of the one that exists.
-async fn store(client: &Client, path: &str, rule: &mut CopyRule) -> Result<Stored> {
-    const ATTEMPTS: usize = 8;
-    let (namespace, name) = (rule.metadata.namespace.clone(), rule.metadata.name.clone());
-    for attempt in 1.. {
-        let known = if name.contains('@') { None } else { objects::get::<CopyRule>(client, &namespace, &name).await? };
-        let (method, path, outcome) = match &known {
-            Some(known) if known.spec == rule.spec => {
-                return Ok(Stored { object: known.to_value()?, outcome: "unchanged" });
-            }
-            Some(_) => (Method::PUT, path.to_owned(), "configured"),
-            None => (Method::POST, objects::path(&CopyRule::INFO, &namespace, None), "created"),
-        };
-        if known.is_some() && attempt == 1 {
-            // Ignore errors: a user who may not see the plan may still change the rule.
-            let planned = plan(client, &path, rule).await.and_then(|plan| objects::decode_answer(&plan));
-            planned.iter().flat_map(losses).for_each(|line| eprintln!("warning: {line}"));
-        }
-        if let Some(known) = known {
-            rule.metadata = known.metadata;
-        }
-        match client::write(client, method, &path, Some((JSON, &rule.to_value()?))).await {
-            // The hub has updated the rule's status meanwhile, so read the rule again and retry.
-            Err(failure) if failure.code() == Some(409) && attempt < ATTEMPTS => {}
-            written => return Ok(Stored { object: written?, outcome }),
+/// Shows the progress of the operations of a rule that has one dataset. Their failures appear in the rule's status.
+async fn show_progress(client: &Client, rule: &CopyRule) -> Infallible {
+    let namespace = &rule.metadata.namespace;
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        if let Some(name) = rule.spec.datasets.only()
+            && let Ok(Some(Dataset { status: Some(status), .. })) = objects::get(client, namespace, name).await
+            && let Some(task) = status.protection.iter().flat_map(|it| &it.tasks).find(|task| task.running)
+        {
+            let _ = migrate::follow(client, namespace, &task.operation, DAY, &mut Progress::stderr()).await;
         }
     }
-    bail!("rule \"{name}\" keeps changing")
 }
 
 /// The rule's condition `Ready`, if it describes the rule's present generation.
@@ -388,6 +360,9 @@ fn show_plan(plan: &RulePlan) -> Result<()> {
     let mut lines = vec![output::table(&headings, rows.collect(), &[4, 5, 6, 7]).trim_end().to_owned(), String::new()];
     lines.extend(problems(plan));
     if let [only] = &plan.items[..] {
+        for copy in only.copies.iter().filter(|copy| plan.spec.storages.paths.contains_key(&copy.storage)) {
+            lines.push(output::plain(&format!("the copy in {} is at {}", copy.storage, copy.uri)));
+        }
         for (storage, why) in &only.reasons {
             let storage = if storage == "*" { "the other Storages" } else { storage };
             lines.push(output::plain(&format!("not chosen: {storage}: {why}")));

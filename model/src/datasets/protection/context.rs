@@ -10,6 +10,7 @@ use crate::kinds::dataset::{CopyTask, Protection};
 use crate::kinds::{
     Cluster, CopyRule, CopyRuleSpec, DataMigrate, Dataset, DatasetStatus, Home, HomeState, Operation as _, Storage,
 };
+use crate::shell::quoted;
 use crate::tenancy::residency::Scope;
 use crate::uri::Uri;
 
@@ -293,14 +294,5 @@ impl<'a> State<'a> {
             self.protection.next_time = Some(self.protection.next_time.map_or(deadline, |time| time.min(deadline)));
         }
         has_passed
-    }
-}
-
-/// A word for a shell.
-fn quoted(text: &str) -> String {
-    if !text.is_empty() && text.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c)) {
-        text.to_owned()
-    } else {
-        format!("'{}'", text.replace('\'', r"'\''"))
     }
 }

@@ -6,6 +6,7 @@ use super::context::{Next, State};
 use crate::claim::LocationRights;
 use crate::datasets::dataset_controller::rescan;
 use crate::datasets::unlisted;
+use crate::kinds::copyrule::FOR_RULE;
 use crate::kinds::operation::RequestedScan;
 use crate::kinds::{DataMigrate, Dataset, MigrateMode};
 use crate::meta::ObjectMeta;
@@ -24,9 +25,14 @@ pub(super) fn mark_part(whole: &ObjectMeta, part: &mut ObjectMeta) {
 }
 
 pub(super) fn pass(operation: &DataMigrate, dataset: &Dataset) -> Option<LocationPass> {
-    applies(operation).then(|| LocationPass {
+    // A rule's copy must not count as complete without the unreadable files either.
+    let is_for_rule = operation.spec.mode == MigrateMode::Sync
+        && operation.metadata.annotations.contains_key(FOR_RULE)
+        && is_registered(&dataset.metadata)
+        && dataset.spec.mounts.iter().any(|mount| mount.options.contains_key("skip_unsupported"));
+    (applies(operation) || is_for_rule).then(|| LocationPass {
         filters: route::mount_endpoints(dataset).into_iter().map(|source| (source.path, source.filter)).collect(),
-        gives_up: !operation.follows(),
+        gives_up: !operation.follows() && !is_for_rule,
         // The hub has set `skip_unsupported` there, so no user has agreed to do without unreadable files.
         needs_readable: is_registered(&dataset.metadata),
     })
@@ -42,15 +48,18 @@ pub(super) fn rights(operation: &DataMigrate) -> Option<LocationRights> {
 /// Makes an operation wait for the scan of its sources. A one-time sync between locations fails if the scan does.
 pub(super) fn await_listing(state: &mut State<'_>) -> Next {
     let operation = state.inputs.operation;
-if applies(operation) && !operation.follows() && let Some(why) = rescan::failure(&state.known) {
-let message = format!("the sources could not be listed: {why}");
-// The failure may be older than this sync, so only a scan that it has asked for counts.
-let ask = || RequestedScan { number: state.known.scan.request(), ..RequestedScan::default() };
-let number = state.status.operation.scan.get_or_insert_with(ask).number;
-if state.known.scan.has_answered(number) {
-return state.fail(Reason::SourceUnreadable, &message);
-}
-}
+    if applies(operation)
+        && !operation.follows()
+        && let Some(why) = rescan::failure(&state.known)
+    {
+        let message = format!("the sources could not be listed: {why}");
+        // The failure may be older than this sync, so only a scan that it has asked for counts.
+        let ask = || RequestedScan { number: state.known.scan.request(), ..RequestedScan::default() };
+        let number = state.status.operation.scan.get_or_insert_with(ask).number;
+        if state.known.scan.has_answered(number) {
+            return state.fail(Reason::SourceUnreadable, &message);
+        }
+    }
     let message = unlisted::waiting_message(&state.known);
     state.wait(message)
 }

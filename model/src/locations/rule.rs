@@ -1,0 +1,99 @@
+//! What the locations of a command mean for its CopyRule, and which places a rule cannot use.
+
+use fluvial_kinds::locations::LocationRequest;
+
+use super::context::Resolved;
+use crate::kinds::{DataEnd, DataMigrateSpec, DataMigrateStatus, DatasetRef, MigrateMode, Storage, StorageRef};
+use crate::reason::Reason;
+use crate::rule_change::RuleChange;
+use crate::uri::Uri;
+
+/// Adds the names of the command's datasets and Storages, and the paths of its copies, to the user's settings.
+///
+/// # Errors
+/// If a source names a version, or a copy would leave no room for restore points beside it.
+pub fn complete(mut change: RuleChange, request: &LocationRequest, resolved: &Resolved) -> Result<RuleChange, String> {
+    if let Some(version) = request.sources.iter().find(|source| source.contains('@') && !source.contains("://")) {
+        return Err(format!("{version} must be a name alone: a rule keeps the current version and all tagged ones"));
+    }
+    change.datasets.names = resolved.datasets.iter().map(|dataset| dataset.metadata.name.clone()).collect();
+    for (storage, path) in &resolved.storages {
+        if path == "/" {
+            let uri = storage.spec.uri.trim_end_matches('/');
+            let advice = if has_copy(resolved, storage, uri) {
+                "and a sync has its copy there: choose a directory in another bucket or volume".to_owned()
+            } else {
+                format!("so name a directory in it: --to {}", argument(&format!("{uri}/{}", change.default_name())))
+            };
+            return Err(format!(
+                "a rule keeps its restore points beside the copy; nothing can be written beside {uri}, {advice}"
+            ));
+        }
+        let choice = change.storages.get_or_insert_default();
+        choice.names.push(storage.metadata.name.clone());
+        if !path.is_empty() {
+            choice.paths.insert(storage.metadata.name.clone(), path.clone());
+        }
+    }
+    Ok(change)
+}
+
+fn has_copy(resolved: &Resolved, storage: &Storage, uri: &str) -> bool {
+    let mut homes = resolved.datasets.iter().flat_map(|dataset| &dataset.status).flat_map(|status| &status.homes);
+    homes.any(|home| home.storage == storage.metadata.name && home.uri.trim_end_matches('/') == uri)
+}
+
+/// A location as a user types it.
+fn argument(location: &str) -> String {
+    crate::shell::quoted(location.strip_prefix("file://").unwrap_or(location))
+}
+
+/// A place that the command names, and where the dataset has no copy yet.
+pub struct NewCopy {
+    pub uri: String,
+    /// The first sync that the rule would run there.
+    pub sync: DataMigrateSpec,
+}
+
+#[must_use]
+pub fn new_copies(resolved: &Resolved) -> Vec<NewCopy> {
+    let new_copy = |(storage, path): &(Storage, String)| {
+        let uri = Uri::parse(&storage.spec.uri).ok()?.join(path).ok()?.to_string();
+        let dataset = DatasetRef { name: resolved.datasets.first()?.metadata.name.clone(), ..DatasetRef::default() };
+        let target = StorageRef { name: storage.metadata.name.clone(), path: path.clone() };
+        let sync = DataMigrateSpec {
+            from: DataEnd { dataset: Some(dataset), ..DataEnd::default() },
+            to: DataEnd { storage: Some(target), ..DataEnd::default() },
+            mode: MigrateMode::Sync,
+            keep_foreign: true,
+            ..DataMigrateSpec::default()
+        };
+        (!has_copy(resolved, storage, &uri)).then_some(NewCopy { uri, sync })
+    };
+    resolved.storages.iter().filter(|(_, path)| !path.is_empty()).filter_map(new_copy).collect()
+}
+
+/// Judges the dry run of a new copy's first sync. Failures that may pass are left to the rule, which retries.
+///
+/// # Errors
+/// If the place at `uri` has other people's files, or belongs to other data.
+pub fn check_first_sync(request: &LocationRequest, uri: &str, ended: &DataMigrateStatus) -> Result<(), String> {
+    let (reason, message) = match &ended.refusal {
+        Some(refusal) => (&refusal.reason, &refusal.message),
+        None => (&ended.operation.reason, &ended.operation.message),
+    };
+    let sync = format!("fluvial sync {} --to {}", argument(&request.sources.concat()), argument(uri));
+    match reason {
+        Reason::ForeignFiles => Err(format!(
+            "{uri} has files that Fluvial did not write at the source's paths, and a rule replaces none. Choose another \
+             place, or first run `{sync}` with the same filters and keys: it keeps the equal files and replaces the others, \
+             and lists them with --dry-run"
+        )),
+        Reason::NotOwner => Err(format!(
+            "{uri} holds a copy that this rule does not own. Choose another place, or first run `{sync}`, which continues \
+             that copy or says whose it is"
+        )),
+        Reason::Overlap => Err(message.clone()),
+        _ => Ok(()),
+    }
+}
