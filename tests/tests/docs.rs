@@ -4,8 +4,6 @@ use std::collections::BTreeSet;
 use std::fs::{read_dir, read_to_string, write};
 use std::path::{Path, PathBuf};
 
-use fluvial_model::kinds::CopyRule;
-use fluvial_model::resource::Kind;
 use fluvial_tests::bed::repo_root;
 use fluvial_tests::promise::{ids, is_documented};
 
@@ -131,18 +129,4 @@ fn readme_figures_are_those_of_the_benchmarks() {
         figure.unwrap_or_else(|| panic!("{area}: {case} has no figure in column {column}"))
     });
     assert_eq!(numbers(section(&readme, "Performance")), measured, "README.md (left) and docs/benchmarks.md differ");
-}
-
-/// `fluvial protect` replaces the whole rule, so a command that lacks one of its options would drop that option.
-#[test]
-fn the_page_shows_every_option_of_a_rule_in_its_command() {
-    let page = read_to_string(repo_root().join("ui/src/actions/protect.tsx")).unwrap();
-    let schema = (Kind::of::<CopyRule>().schema)();
-    let fields = schema.as_value()["properties"]["spec"]["properties"].as_object().unwrap();
-    for field in fields.keys().filter(|field| !["datasets", "storages"].contains(&field.as_str())) {
-        let words =
-            field.chars().map(|c| if c.is_uppercase() { format!("-{}", c.to_lowercase()) } else { c.to_string() });
-        let flag = format!("'--{}'", words.collect::<String>());
-        assert!(page.contains(&flag), "the command in protect.tsx lacks {flag}");
-    }
 }

@@ -60,6 +60,8 @@ COUNTERPARTS = {
         CopyRule.wait,
         {"selector": "datasets", "to": "storages"},
         dict.fromkeys(("option", "secret-option"), "create_dataset and create_storage take them"),
+        dict.fromkeys(("profile", "endpoint-url", "no-sign-request"), "they are options of datasets and storages"),
+        dict.fromkeys(("include", "exclude", "follow-links"), "create_dataset takes them"),
     ],
     "placement create": [Client.create_placement, Placement.wait],
     "mount": [Dataset.mount, {"detach": "a mount lasts unless it is used in `with`"}],

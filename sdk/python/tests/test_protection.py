@@ -20,7 +20,8 @@ def test_copies_outlive_a_storage_and_the_source(client, dataset, source, tmp_pa
     with pytest.raises(fluvial.NotReady, match="no such Storage"):
         dataset.protect(1, storages="typo", replace_after="5m").wait(timeout=90)
     rule = dataset.protect(1, storages=one).wait(timeout=90)
-    assert (rule.protected, "replaceAfter" in rule.spec) == (1, False)
+    assert (rule.protected, rule.spec["replaceAfter"]) == (1, "5m")
+    assert "replaceAfter" not in dataset.protect(1, replace_after="").spec
 
     dataset.tag("v1")
     dataset.protect(1, storages=own)

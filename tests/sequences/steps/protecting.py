@@ -25,7 +25,9 @@ def _use_mirrors(world: World, name: str) -> bool:
         target = world.target(name, storage, "")
         world.use(world.place(target), ("mirror", dataset.serial, root, target))
         can_keep &= target != root and len(world.mirrors(name, storage)) < 2
-    return can_keep
+    homes = _status(world.fleet, name).get("homes", [])
+    # By the manual, a mirror that was synced to a named version is left alone.
+    return can_keep and not any(home.get("keeping", {}).get("restored") for home in homes)
 
 
 def _wait_for_rules(world: World, dataset: str | None = None) -> None:

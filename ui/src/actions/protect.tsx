@@ -31,6 +31,11 @@ function Plan({ plan }: { plan: RulePlan }) {
           {withControls(problem)}
         </Notice>
       )}
+      {plan.warnings.map((warning) => (
+        <Notice tone="warn" title="The rule protects less than before">
+          {warning}
+        </Notice>
+      ))}
       {removes.length > 0 && (
         <Notice tone="warn" title="The rule removes copies">
           Those in {removes.join(', ')} go once the others are verified.
@@ -93,43 +98,42 @@ function Form({ namespace, name, old, close }: DatasetName & Closable & { old: C
   const [newStorage, setNewStorage] = useState('');
 
   const names = storages.split(/[\s,]+/).filter(Boolean);
+  const selector = old?.spec.storages?.selector;
   const rule = {
     ...typeOf('CopyRule'),
     metadata: { namespace, name },
     spec: {
-      ...old?.spec,
       datasets: { names: [name] },
       copies: Number(copies) || 0,
       spreadBy,
-      replaceAfter: replaceAfter || undefined,
-      keep: keep || undefined,
-      storages: { ...old?.spec.storages, names },
+      replaceAfter,
+      keep,
+      storages: { names, selector },
     },
   };
   const path = pathOf('CopyRule', namespace, name);
   const settled = useSettled(JSON.stringify(rule));
   const planned = useLive(
     settled + newStorage,
-    (signal) => json<RulePlan>(`${path}/plan`, { method: 'POST', body: JSON.parse(settled), signal }),
+    (signal) => json<RulePlan>(`${path}/plan?merge=true`, { method: 'POST', body: JSON.parse(settled), signal }),
     ONCE,
   );
   const plan = planned.outdated || settled !== JSON.stringify(rule) ? undefined : planned.data;
 
+  // The command keeps the settings that it does not give, so it must name those that the form has emptied.
+  const option = (flag: string, value: string, before?: unknown) => (value || before ? [flag, value] : []);
   const options = [
-    ...(spreadBy ? ['--spread-by', spreadBy] : []),
-    ...(replaceAfter ? ['--replace-after', replaceAfter] : []),
-    ...(keep ? ['--keep', keep] : []),
+    ...option('--spread-by', spreadBy, old?.spec.spreadBy),
+    ...option('--replace-after', replaceAfter, old?.spec.replaceAfter),
+    ...option('--keep', keep, old?.spec.keep),
     ...names.flatMap((storage) => ['--to', storage]),
-    // The command replaces the whole rule, so it repeats what the form leaves as it is.
-    ...(old?.spec.storages?.selector ? ['--storage-selector', selectorText(old.spec.storages.selector)] : []),
-    ...(old?.spec.verifyEvery ? ['--verify-every', old.spec.verifyEvery] : []),
-    ...(old?.spec.interval ? ['--interval', old.spec.interval] : []),
-    ...(old?.spec.serverSide ? ['--server-side'] : []),
+    ...option('--storage-selector', selectorText(selector ?? {}), !names.length && old?.spec.storages),
   ];
   const run = async () => {
-    const spec = { ...rule.spec, replaceAfter: replaceAfter || null, keep: keep || null };
-    const patch = { metadata: { uid: old?.metadata.uid }, spec };
-    await (old ? write('PATCH', path, patch) : write('POST', pathOf('CopyRule', namespace), rule));
+    // The rule's status changes all the time, which is no conflict.
+    const metadata = { ...old?.metadata, ...rule.metadata, resourceVersion: undefined };
+    const merged = { ...rule, metadata, spec: plan?.spec };
+    await (old ? write('PUT', path, merged) : write('POST', pathOf('CopyRule', namespace), merged));
     go(datasetHref(namespace, name, 'copies'));
   };
   return (

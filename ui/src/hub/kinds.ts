@@ -97,6 +97,8 @@ interface Costs {
 
 /** What a CopyRule would do now. */
 export interface RulePlan extends Costs {
+  spec: CopyRule['spec'];
+  warnings: string[];
   items: {
     problem?: string | null;
     copies: (Costs & { storage: string; cloud: string; exists: boolean; keptBytes?: number })[];

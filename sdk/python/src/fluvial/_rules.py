@@ -11,6 +11,8 @@ from ._util import Json, compact
 class RuleOptions(TypedDict, total=False):
     """What `protect` takes beside the number of copies.
 
+    An existing rule keeps the settings that are left out. An empty string restores a default, as does `storages={}`.
+
     Attributes:
         spread_by: `cloud`, `region`, `zone`, `cluster` or a label: no two copies have the same value.
         storages: The storages to choose from: names, directories and URIs, or a dict of labels to match. Default: all.
@@ -54,7 +56,7 @@ def rule_spec(datasets: Any, copies: int, options: RuleOptions) -> Json:
         verifyEvery=options.get("verify_every"),
         interval=options.get("interval"),
         keep=None if (keep := options.get("keep")) is None else str(keep),
-        serverSide=options.get("server_side") or None,
+        serverSide=options.get("server_side"),
     )
 
 

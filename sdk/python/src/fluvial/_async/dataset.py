@@ -34,7 +34,7 @@ from .._specs import (
 )
 from .._util import Json, StrPath, as_list, async_call, compact
 from .._versions import Job, Lineage, Ref, Version, reference
-from ..errors import FluvialWarning, Forbidden, NotFound, NotReady, Timeout
+from ..errors import FluvialWarning, Forbidden, NotFound
 from .flow import AsyncFlow, AsyncSteps
 from .infrastructure import AsyncMount, AsyncPlacement
 from .objects import AsyncObjects
@@ -356,7 +356,7 @@ class AsyncDataset(AsyncResource, AsyncSteps):
     ) -> AsyncCopyRule | RulePlan:
         """Keeps verified, current copies beside the source, with the tagged versions. `CopyRule.wait` waits for them.
 
-        The rule has the dataset's name, and a later call replaces it. `Client.protect` can choose datasets by label.
+        The rule has the dataset's name, and a later call changes it. `Client.protect` can choose datasets by label.
 
         Args:
             copies: How many copies to keep, each in another storage.

@@ -7,10 +7,10 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from .. import _kinds as kinds
-from .._rules import RuleOptions, RulePlan
-from .._specs import as_arguments, selector_text
+from .._rules import RuleOptions, RulePlan, rule_spec
 from .._util import Json, replacing
 from ..errors import AlreadyExists, Forbidden, NotReady
+from .locations import as_command_failure, ask_about
 from .resource import AsyncResource
 from .transport import AsyncTransport
 
@@ -60,29 +60,35 @@ class AsyncCopyRule(AsyncResource):
 async def apply_rule(
     hub: AsyncTransport, namespace: str, name: str, spec: Json, *, dry_run: bool, may_reselect: bool
 ) -> AsyncCopyRule | RulePlan:
-    """Creates a rule or replaces its spec. Changing an existing rule's choice of datasets needs `may_reselect`."""
-    manifest = kinds.COPY_RULE.manifest(namespace, name, spec)
+    """Creates a rule or changes the given settings. Giving an existing rule other datasets needs `may_reselect`."""
+    given = kinds.COPY_RULE.manifest(namespace, name, spec)
+    route = f"{kinds.COPY_RULE.path(namespace, name)}/plan"
     if dry_run:
-        return RulePlan._parse(await hub.request("POST", f"{kinds.COPY_RULE.path(namespace, name)}/plan", manifest))
-    try:
-        return await AsyncCopyRule._create(hub, kinds.COPY_RULE, manifest)
-    except AlreadyExists as error:
-        rule = await AsyncCopyRule._get(hub, kinds.COPY_RULE, namespace, name)
-        if not may_reselect and rule.spec["datasets"] != spec["datasets"]:
-            message = f"CopyRule {name!r} selects other datasets: use Client.protect() with another name"
-            raise AlreadyExists(message, error.reason, error.code) from None
-        return await rule.patch({"spec": replacing(rule.spec, spec)})
+        return RulePlan._parse(await hub.request("POST", route, given, merge=True))
+    merged = None
+    # A user who may not see the plan may still write the rule.
+    with suppress(Forbidden):
+        merged = (await hub.request("POST", route, given, merge=True)).get("spec")
+    with suppress(AlreadyExists):
+        return await AsyncCopyRule._create(hub, kinds.COPY_RULE, {**given, "spec": merged or spec})
+    rule = await AsyncCopyRule._get(hub, kinds.COPY_RULE, namespace, name)
+    if not may_reselect and rule.spec["datasets"] != spec["datasets"]:
+        message = f"CopyRule {name!r} selects other datasets: use Client.protect() with another name"
+        raise AlreadyExists(message, "AlreadyExists", 409)
+    return await rule.patch({"spec": replacing(rule.spec, merged or {**rule.spec, **spec})})
 
 
 async def protect_locations(
     hub: AsyncTransport, namespace: str, name: str, datasets: Any, copies: int, options: RuleOptions, dry_run: bool
 ) -> AsyncCopyRule | RulePlan:
-    """Runs `fluvial protect`, which registers the directories and URIs of a rule and waits for its copies."""
-    flags: Json = {**options, "copies": copies, "name": name, "namespace": namespace, "dry_run": dry_run}
-    storages = flags.pop("storages", None) or ()
-    flags |= {"storage_selector": selector_text(storages)} if isinstance(storages, Mapping) else {}
-    flags |= {"dataset_selector": selector_text(datasets)} if isinstance(datasets, Mapping) else {}
-    sources, targets = ([] if isinstance(one, Mapping) else as_arguments(one) for one in (datasets, storages))
-    flags["keep"] = None if flags.get("keep") is None else str(flags["keep"])
-    answer = await hub.command("protect", *sources, to=targets, output="json", **flags)
-    return RulePlan._parse(answer) if dry_run else AsyncCopyRule(hub, kinds.COPY_RULE, answer)
+    """Has the hub register the directories and URIs of a rule, and waits for its copies."""
+    storages: Any = options.get("storages")
+    sources, targets = (() if isinstance(one, Mapping) else one or () for one in (datasets, storages))
+    settings: RuleOptions = {**options, "storages": storages if isinstance(storages, Mapping) else None}
+    spec = rule_spec(datasets if isinstance(datasets, Mapping) else (), copies, settings)
+    rule = {"metadata": {"name": name}, "spec": spec}
+    with as_command_failure():
+        answer = await ask_about(hub, namespace, sources, targets, rule=rule, dryRun=dry_run)
+        if dry_run:
+            return RulePlan._parse(answer["rulePlan"])
+        return await AsyncCopyRule(hub, kinds.COPY_RULE, answer["rule"]).wait()

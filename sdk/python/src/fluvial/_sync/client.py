@@ -446,12 +446,12 @@ class Client(Administration):
         dry_run: bool = False,
         **options: Unpack[RuleOptions],
     ) -> CopyRule | RulePlan:
-        """Creates or replaces a rule that keeps copies of many datasets. `CopyRule.wait` waits for the copies.
+        """Creates or changes a rule that keeps copies of many datasets. `CopyRule.wait` waits for the copies.
 
         Args:
             name: Unique in the namespace.
             datasets: Names, directories and URIs, or a dict of labels to match, which also takes in later datasets.
-                With a directory or a URI here or in `storages`, it runs the CLI and waits for the copies.
+                With a directory or a URI here or in `storages`, it waits for the copies.
             copies: How many copies to keep of each dataset, besides its source.
             namespace: Default: the client's.
             dry_run: Change nothing, and return the storages that it would choose and their cost.

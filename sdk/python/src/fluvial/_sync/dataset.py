@@ -35,7 +35,7 @@ from .._specs import (
 )
 from .._util import Json, StrPath, as_list, call, compact
 from .._versions import Job, Lineage, Ref, Version, reference
-from ..errors import FluvialWarning, Forbidden, NotFound, NotReady, Timeout
+from ..errors import FluvialWarning, Forbidden, NotFound
 from .flow import Flow, Steps
 from .infrastructure import Mount, Placement
 from .objects import Objects
@@ -48,6 +48,8 @@ if TYPE_CHECKING:
 
 # How long a source may stay unreadable before a wait fails. Other clusters may still read it meanwhile.
 UNREADABLE_SECONDS = 5.0
+# How long a tag or a diff waits for its scan.
+SCAN_SECONDS = 3600
 DESCRIPTION = "fluvial.io/description"
 
 
@@ -349,7 +351,7 @@ class Dataset(Resource, Steps):
     def protect(self, copies: int, *, dry_run: bool = False, **options: Unpack[RuleOptions]) -> CopyRule | RulePlan:
         """Keeps verified, current copies beside the source, with the tagged versions. `CopyRule.wait` waits for them.
 
-        The rule has the dataset's name, and a later call replaces it. `Client.protect` can choose datasets by label.
+        The rule has the dataset's name, and a later call changes it. `Client.protect` can choose datasets by label.
 
         Args:
             copies: How many copies to keep, each in another storage.
@@ -474,14 +476,19 @@ class Dataset(Resource, Steps):
     def _scan_now(self) -> None:
         """Scans the sources so that the current version matches them. Warns if the last scan must be used instead."""
         self._flush_own_writes()
-        if self.pinned or (self.refresh()).status.get("rollback") or not self.version:
+        if self.pinned:
             return
+        deadline = time.monotonic() + SCAN_SECONDS
         try:
-            if absence := self.status.get("sourceAbsence"):
-                raise self._not_ready(absence["message"])
-            self.rescan()
-        except (Forbidden, NotReady, Timeout) as error:
-            message = f"this is {self.name!r} as of its last scan, and its sources may have changed since: {error}"
+            answer = self._call("POST", "scan")
+            while not answer["done"] and time.monotonic() < deadline:
+                answer = self._call("GET", "scan")
+            why = answer.get("warning") if answer["done"] else f"the scan has not ended within {SCAN_SECONDS} s"
+        except (Forbidden, NotFound) as error:
+            why = str(error)
+        self._changed()
+        if why:
+            message = f"this is {self.name!r} as of its last scan, and its sources may have changed since: {why}"
             warnings.warn(message, FluvialWarning, stacklevel=3)
 
     def _call(self, method: str, part: str, **query: Any) -> Json:

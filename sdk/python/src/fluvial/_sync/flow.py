@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import os
 import re
+import warnings
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
@@ -19,7 +20,7 @@ from .._specs import Named, bytes_per_second, dataset_reference, is_location, is
 from .._steps import Step, StepOptions, append, assemble
 from .._util import Json, StrPath, as_list, call, compact
 from .._versions import split_reference
-from ..errors import Forbidden, NotFound, Unavailable
+from ..errors import ApiError, FluvialWarning, Forbidden, NotFound, Unavailable
 from ..triggers import Cron, OnEvent
 from .resource import Resource
 from .run import Run
@@ -436,6 +437,7 @@ class Flow(Steps):
         if not trigger:
             self._check_volumes()
             self._check_paths()
+            self._warn_of_losses()
         for step, nearby in [] if dry_run else loads:
             # The user may lack the rights for this, or a restore may not have created the dataset yet. The load's
             # status then says what is missing.
@@ -484,6 +486,18 @@ class Flow(Steps):
             if step.kind == kinds.LOAD and "${" not in step.spec.get("cluster", ""):
                 loads.append((step, homes.get(step.dataset)))
         return loads
+
+    def _warn_of_losses(self) -> None:
+        """Names the files that a cutover loses by going back to an earlier version."""
+        for step in self._steps:
+            if step.spec.get("sourceLost") and (version := step.spec.get("version")):
+                path = f"{kinds.DATASET.path(self._namespace, step.dataset)}/loss"
+                try:
+                    lines = (self._hub.request("GET", path, version=version))["lines"]
+                except ApiError as error:
+                    lines = [f"the files that are lost by going back cannot be listed: {error}"]
+                if lines:
+                    warnings.warn("\n".join(lines), FluvialWarning, stacklevel=3)
 
     def _check_volumes(self) -> None:
         """Fails if a process mounts a dataset that does not exist. The hub would let the process wait for it."""

@@ -16,7 +16,6 @@ from .._fs.changes import SCAN_SECONDS
 from .._fs.session import expire_views
 from .._program import option_flags
 from .._query import QueryResult, bind
-from .._rules import Stall
 from .._specs import BackendOptions, Named, Names, name_of, names_of, selects
 from .._util import Json, compact, sleep
 from ..errors import FluvialWarning, Forbidden, NotFound, NotReady, Timeout, Unavailable
@@ -101,12 +100,14 @@ class Storage(Resource):
         `NotReady` if the copies that are left cannot move. The drain then stays in force.
         """
         self.patch({"spec": {"draining": drained}})
+        if drained and self._observed:
+            self._request_work("retry-requested")
         if drained and wait:
             self._until_drained(timeout)
         return self
 
     def _until_drained(self, timeout: float) -> None:
-        stall, query = Stall(), {"sql": bind(_COPIES_LEFT, (self.name,)), "format": "table"}
+        query = {"sql": bind(_COPIES_LEFT, (self.name,)), "format": "table"}
         for _ in self._poll("drained", timeout):
             if not self.spec.get("draining"):
                 raise NotReady(f"the drain of Storage {self.name!r} was undone", "Undone")
@@ -115,7 +116,7 @@ class Storage(Resource):
             with suppress(Unavailable):
                 left = QueryResult(self._hub.request("POST", kinds.QUERY, query)).rows
                 self._left = "".join(f"; {dataset}: {problem or 'moving'}" for dataset, problem, _ in left)
-                if stall.lasts(bool(left and left[0][2])):
+                if self._observed and self._condition("Drained").get("reason") == "Stalled":
                     raise NotReady(f"Storage {self.name!r} cannot be drained: {self._waiting_for()}", "Stalled")
 
     def adopt(self, *, dry_run: bool = False) -> list[Json]:
