@@ -252,7 +252,7 @@ pub const GS: Backend = Backend {
 /// Azure Blob Storage.
 pub const AZBLOB: Backend = Backend {
     scheme: "azblob",
-    aliases: &[],
+    aliases: &["az"],
     form: "azblob://CONTAINER/PREFIX",
     authority: Authority::Bucket(CONTAINER),
     writes: Writes::Files,
