@@ -161,3 +161,21 @@ async fn azure_accepts_the_signature_of_metadata_with_underscores_and_digits() {
     backend.put(&path("a"), &file(1), &sent, "1".into()).await.unwrap();
     assert_eq!(backend.attributes(&path("a")).await.unwrap(), sent);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bucket_that_demands_an_acl_gets_it_with_every_new_object() {
+    let minio = Minio::start();
+    let proxy = Proxy::start(minio.port, |asked| {
+        let creates = matches!(asked.method.as_str(), "PUT" | "POST") && !asked.target.contains("uploadId=");
+        let has_acl = asked.value("x-amz-acl").as_deref() == Some("bucket-owner-full-control");
+        if creates == has_acl { Act::Pass } else { error(403, "AccessDenied") }
+    });
+    let mut location = minio.location_at(proxy.port, "x");
+    probe(&location, Access::Write).await.unwrap_err();
+    location.options.insert("acl".into(), "bucket-owner-full-control".into());
+    probe(&location, Access::Write).await.unwrap();
+    let backend = location.open().unwrap();
+    let tag = put_in_parts(&*backend, "a").await;
+    backend.rename(&path("a"), &tag, &path("b"), &file(1), &Attributes::default()).await.unwrap().unwrap();
+    backend.make_directory(&path("empty"), true).await.unwrap();
+}

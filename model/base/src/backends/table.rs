@@ -53,6 +53,7 @@ const S3_PROTOCOL: &[BackendOption] = &[
     secret_everywhere("access_key_id"),
     secret_everywhere("secret_access_key"),
     secret_everywhere("session_token"),
+    plain("acl"),
     plain("server_side_encryption"),
     plain("server_side_encryption_aws_kms_key_id"),
     secret("sse_customer_key"),

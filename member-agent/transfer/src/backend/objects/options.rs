@@ -57,6 +57,7 @@ impl Options {
         if let Some(key) = location.option("sse_customer_key") {
             options.add_key(key.trim(), dialect, endpoint).map_err(|why| location.bad(why))?;
         }
+        options.creating.extend(word("acl")?.map(|value| ("x-amz-acl".into(), value)));
         Ok(options)
     }
 
