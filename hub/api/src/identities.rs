@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_base::command_environment::DIGEST_OPTION;
 use fluvial_base::store::Op;
 use fluvial_hub_core::admission::is;
 use fluvial_hub_core::clock::fresh_uid;
@@ -101,6 +102,12 @@ pub(super) async fn admit(
         _ => Vec::new(),
     };
     for new in all.iter().filter(|it| !before.contains(it)) {
+        // A Storage needs no grant, so the right to write one must not be enough to choose the agent's programs.
+        if new.borrower.namespace.is_empty() && new.options.contains_key(DIGEST_OPTION) && !is_administrator(extensions)
+        {
+            let message = format!("{}forbidden: {}", subject().described(), new.request().refusal(None));
+            return Err(ApiError::Forbidden { subject: Some(subject()), message });
+        }
         let Some(why) = lending::misuse(&new.uri, &new.options, new.secrets.keys()) else { continue };
         // For a Dataset this may be only a warning, because `credentials` may mean something else to an external
         // engine.

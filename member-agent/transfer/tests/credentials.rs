@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use fluvial_base::command_environment::{self, DIGEST_OPTION};
 use fluvial_transfer::access::credentials::{Account, Cloud, Signed};
 use fluvial_transfer::{Location, TransferError};
 use serde_json::{Value, json};
@@ -59,6 +60,15 @@ impl Machine {
             environment: self.tokens.variables().into_iter().chain(pairs(&self.variables)).collect(),
             ..agent_location("store://bucket")
         }
+    }
+
+    /// A location as the hub gives it to a command that has these variables.
+    fn of_command(&self, uri: &str, options: &str, variables: Value) -> Location {
+        let mut location = Location { uri: uri.to_owned(), ..self.location(options) };
+        let variables = self.expand(&variables.to_string());
+        location.options.insert(DIGEST_OPTION.into(), command_environment::digest(&variables));
+        location.secrets.insert(command_environment::OPTION.into(), variables.into());
+        location
     }
 
     fn open(&self, options: &str) -> Result<Account, TransferError> {
@@ -366,4 +376,52 @@ async fn a_token_in_use_is_renewed_without_a_refusal() {
         }
     };
     tokio::time::timeout(Duration::from_mins(1), renewed).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_command_brings_its_own_identity_and_stays_with_its_server() {
+    let mut machine = Machine::new(Cloud::Aws);
+    machine.set("AWS_ACCESS_KEY_ID=AGENT AWS_SECRET_ACCESS_KEY=s AWS_ENDPOINT_URL=http://agent.test");
+    let profile = "[default]\ncredential_process = cat $HOME/keys\n";
+    machine.write("config", profile);
+    let mut location = machine.of_command("s3://bucket", AGENT, json!({ "AWS_CONFIG_FILE": "$HOME/config" }));
+    for key in ["FIRST", "ROTATED"] {
+        machine.write("keys", json!({ "Version": 1, "AccessKeyId": key, "SecretAccessKey": "s" }));
+        let settings = location.settings().await.unwrap();
+        location.options.extend(settings);
+        let (request, _) = sign(&Account::open(&location, Cloud::Aws, BUCKET).unwrap()).await.unwrap();
+        assert!(request.contains(&format!("Credential={key}/")), "{request}");
+    }
+    machine.write("config", format!("{profile}endpoint_url = http://later.test"));
+    assert_eq!(Account::open(&location, Cloud::Aws, BUCKET).unwrap().endpoint, "https://s3.us-east-1.amazonaws.com");
+
+    location.secrets.insert(command_environment::OPTION.into(), "{}".into());
+    assert!(Account::open(&location, Cloud::Aws, BUCKET).is_err(), "the Secret was edited");
+    location.secrets.clear();
+    assert!(Account::open(&location, Cloud::Aws, BUCKET).is_err(), "the agent's own identity must not step in");
+}
+
+#[tokio::test]
+async fn the_settings_of_a_command_become_options() {
+    const KEYS: &str = "access_key_id=k secret_access_key=s";
+    let machine = Machine::new(Cloud::Aws);
+    let (certificate, _) = self_signed(machine.home.path());
+    machine.write("ca", &certificate);
+    machine.write(".aws/config", "[profile p]\nendpoint_url = https://p.test\nregion = auto\nca_bundle = $HOME/ca");
+    let of_profile = json!({ "endpoint": "https://p.test", "region": "auto", "ca_cert": certificate.trim() });
+    let of_instance = json!({ "endpoint": "https://s3.eu-west-1.amazonaws.com", "region": "eu-west-1" });
+    let of_account = json!({ "endpoint": "https://a.blob.core.windows.net", "account_name": "a" });
+    for (uri, options, variables, expected) in [
+        ("s3://bucket", KEYS, json!({}), &json!({})),
+        ("s3://bucket", KEYS, json!({ "AWS_PROFILE": "p" }), &of_profile),
+        ("s3://bucket", "", json!({ "AWS_PROFILE": "p" }), &of_profile),
+        ("s3://bucket", AGENT, json!({ "AWS_EC2_METADATA_SERVICE_ENDPOINT": "$URL" }), &of_instance),
+        ("gs://bucket", AGENT, json!({ "STORAGE_EMULATOR_HOST": "g.test" }), &json!({ "endpoint": "http://g.test" })),
+        ("azblob://bucket", AGENT, json!({ "AZURE_STORAGE_CONNECTION_STRING": "AccountName=a" }), &of_account),
+        ("azblob://bucket", "connection_string=AccountName=a", json!({}), &of_account),
+        ("azblob://bucket", "", json!({ "AZURE_STORAGE_ACCOUNT": "a" }), &of_account),
+    ] {
+        let found = machine.of_command(uri, options, variables).settings().await.unwrap();
+        assert_eq!(json!(found), *expected, "{uri} {options}");
+    }
 }

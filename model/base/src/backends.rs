@@ -15,6 +15,7 @@ pub use self::row::{
     Api, Authority, Backend, BackendOption, BucketRule, DefaultServer, OtherOptions, Permissions, Secrecy, Store,
     Writes,
 };
+pub(crate) use self::row::{ENVIRONMENT_DIGEST_OPTION, ENVIRONMENT_OPTION};
 pub use self::table::{
     ABFS, ALL, AZBLOB, COS, FILE, GS, HF, HTTP, HTTPS, OBS, OSS, PVC, QUEUE_OPTION, S3, SFTP, WEBHDFS,
 };

@@ -14,6 +14,7 @@ pub mod backoff;
 pub mod cache;
 pub mod causes;
 pub mod claim;
+pub mod command_environment;
 pub mod file_report;
 pub mod folder_access;
 pub mod health;

@@ -7,6 +7,8 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_base::command_environment;
+
 use crate::dialect;
 use crate::names::printable;
 use crate::uri::Uri;
@@ -71,7 +73,12 @@ pub fn misuse<'a>(
     if has_disguised_parent(uri) {
         return Some(format!("a server could read \"..\" in {uri}, so it cannot be opened with {OPTION}={AGENT}"));
     }
-    let secret = printable(secrets.find(|name| !FREE_SECRETS.contains(&name.as_str()) && !dialect::is_ignored(name))?);
+    // An edit of a command's variables gains nothing, because the agent compares them with their digest.
+    let has_digest = options.contains_key(command_environment::DIGEST_OPTION);
+    let is_free = |name: &str| {
+        FREE_SECRETS.contains(&name) || dialect::is_ignored(name) || (has_digest && name == command_environment::OPTION)
+    };
+    let secret = printable(secrets.find(|name| !is_free(name))?);
     Some(format!(
         "option `{secret}` cannot come from a Secret beside {OPTION}={AGENT}: leave out keys, and give other options as \
          plain ones"

@@ -9,6 +9,7 @@
 pub mod access;
 pub mod binding;
 pub mod catalog;
+pub mod cloud_variables;
 pub mod cloudevent;
 pub mod credentials;
 pub mod cutover_plan;

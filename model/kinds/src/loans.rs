@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use fluvial_base::command_environment::DIGEST_OPTION;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -122,6 +123,9 @@ impl Loans {
     /// Whether the agent of `cluster` may carry out the request.
     #[must_use]
     pub fn allow(&self, cluster: &str, request: Request<'_>) -> bool {
+        if request.options.contains_key(DIGEST_OPTION) && !self.local.contains(cluster) {
+            return false;
+        }
         let grants = || self.grants_on(cluster);
         let lends = |lender: &Lender| {
             lender.cluster.is_empty()
@@ -200,6 +204,13 @@ impl Request<'_> {
     #[must_use]
     pub fn refusal(self, cluster: Option<&str>) -> String {
         let (Borrower { storage, namespace, origin, .. }, uri) = (self.borrower, self.uri);
+        if self.options.contains_key(DIGEST_OPTION) {
+            return format!(
+                "{uri} is opened with the variables of an administrator's command, which apply only to that command's \
+                 objects, and only on the clusters of `fluvial up`; for other uses, create a dataset or Storage with \
+                 keys or an identity of its own"
+            );
+        }
         let whose =
             cluster.map_or("the agents' identity".to_owned(), |name| format!("the identity of cluster \"{name}\""));
         let cluster = cluster.unwrap_or("CLUSTER");

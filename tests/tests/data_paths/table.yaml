@@ -512,7 +512,7 @@ exempt:
     option.private_key option.private_key_passphrase option.password option.delegation
   It uses the agent's cloud identity only under an IdentityGrant, which `cloud_accounts` tests: >-
     option.credentials option.profile option.role_arn option.external_id option.role_session_name option.sts_endpoint
-    option.impersonate_service_account
+    option.impersonate_service_account option.command_environment option.command_environment_digest
   It chooses or tunes a program that an administrator has enabled: >-
     ThinRuntime.spec.profileName CacheRuntime.spec.runtimeClassName *Runtime.*.options *Runtime.*.properties *Runtime.*.jvmOptions
     Dataset.spec.runtimes.name Dataset.spec.runtimes.namespace Dataset.spec.runtimes.category Dataset.spec.runtimes.type

@@ -3,7 +3,8 @@
 //! Opening an account chooses exactly one source of credentials. If that source fails, no other is tried, so a request
 //! is never made under an identity that nobody intended. The agent's variables, files, programs and metadata services
 //! are reachable only through [`host::Host`], which has none of them without `credentials=agent`. Whether a location
-//! may have that option is decided before it gets here.
+//! may have that option is decided before it gets here. Only [`selected_options`] reads settings without that option, for
+//! an administrator's command, and it obtains no credentials.
 //!
 //! The `reqsign` crates sign requests and make most exchanges. Their chains skip providers that fail, and their cache
 //! renews a short-lived token at every request, so the order and the cache are kept here.
@@ -21,7 +22,10 @@ mod settings;
 mod shared_key;
 mod signer;
 
+use std::collections::BTreeMap;
+
 pub(crate) use self::aws::endpoints as s3_endpoints;
+use self::cache::Slot;
 use self::credential::Failure;
 use self::settings::{Resolved, Settings};
 pub use self::signer::{Signed, Signer};
@@ -69,12 +73,7 @@ impl Account {
             return Err(location.bad(format!("bucket {bucket:?} must consist of letters, digits, '.', '-' and '_'")));
         }
         let mut settings = Settings::of(location)?;
-        let resolved = match cloud {
-            Cloud::Aws => aws::resolve(&mut settings),
-            Cloud::Google => google::resolve(&settings),
-            Cloud::Azure => azure::resolve(&settings),
-            Cloud::Alibaba => alibaba::resolve(&settings, bucket),
-        };
+        let resolved = resolve(&mut settings, cloud, bucket);
         let backend = location.redacted();
         let Resolved { endpoint, region, name, protocol, source } =
             resolved.map_err(|failure: Failure| failure.into_error("open", &backend))?;
@@ -82,4 +81,47 @@ impl Account {
         let signer = Signer::new(protocol, source, settings.host, backend, &location.context);
         Ok(Self { endpoint, region, name, http, signer })
     }
+}
+
+fn resolve(settings: &mut Settings<'_>, cloud: Cloud, bucket: &str) -> Result<Resolved, Failure> {
+    match cloud {
+        Cloud::Aws => aws::resolve(settings),
+        Cloud::Google => google::resolve(settings),
+        Cloud::Azure => azure::resolve(settings),
+        Cloud::Alibaba => alibaba::resolve(settings, bucket),
+    }
+}
+
+/// The plain options that a command's variables and files select, and that the location does not have yet.
+pub(crate) async fn selected_options(
+    location: &Location,
+    cloud: Cloud,
+) -> Result<BTreeMap<String, String>, TransferError> {
+    let failed = |failure: Failure| failure.into_error("open", &location.redacted());
+    let environment = location.command_environment()?;
+    let has_hidden_server = location.option("connection_string").is_some();
+    if environment.is_none() && !has_hidden_server {
+        return Ok(BTreeMap::new());
+    }
+    let mut settings = Settings::of(location)?;
+    let is_agent = settings.is_agent();
+    // A location with the agent's identity reads the files again whenever it is opened, so even a default server must be
+    // written down. Any other location needs only what differs from the defaults.
+    let defaults = if is_agent || has_hidden_server { None } else { resolve(&mut settings, cloud, "").ok() };
+    let defaults = defaults.map(Resolved::into_options).unwrap_or_default();
+
+    settings.host.environment = environment;
+    // The user may have signed in as somebody else since the last command.
+    Slot::forget_all(&settings.host, &location.context);
+    let mut options = resolve(&mut settings, cloud, "").map_err(failed)?.into_options();
+    if cloud == Cloud::Aws {
+        let more = if is_agent {
+            Box::pin(aws::instance_options(&settings)).await
+        } else {
+            aws::connection_options(&settings)
+        };
+        options.extend(more.map_err(failed)?.into_iter().map(|(name, value)| (name.to_owned(), value)));
+    }
+    options.retain(|name, value| location.option(name).is_none() && defaults.get(name) != Some(&*value));
+    Ok(options)
 }

@@ -3,11 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use fluvial_base::command_environment::belongs_to_a_cloud;
+
 /// The variables of the process by default, or a given set.
-///
-/// A given set does not describe a real machine, so the clouds' metadata services are never contacted for it.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
-pub struct Environment(Option<Arc<BTreeMap<String, String>>>);
+pub struct Environment {
+    given: Option<Arc<BTreeMap<String, String>>>,
+    /// A set that is collected from an iterator does not describe a real machine, so the clouds' metadata services are
+    /// never contacted for it.
+    is_artificial: bool,
+}
 
 impl Environment {
     /// A variable's value. An empty one counts as not set.
@@ -18,12 +23,29 @@ impl Environment {
 
     /// The given set of variables; `None` if the variables of the process are used.
     pub(crate) fn given(&self) -> Option<&BTreeMap<String, String>> {
-        self.0.as_deref()
+        self.given.as_deref()
+    }
+
+    pub(crate) fn is_this_machine(&self) -> bool {
+        !self.is_artificial
+    }
+
+    /// Replaces the variables of all clouds with those of a command. Other variables stay, because credential programs
+    /// need them to find proxies and key rings.
+    pub(crate) fn for_command(&self, command: BTreeMap<String, String>) -> Self {
+        let mut variables = self.given().cloned().unwrap_or_else(|| {
+            let all = std::env::vars_os();
+            all.filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok())).collect()
+        });
+        variables.retain(|name, _| !belongs_to_a_cloud(name));
+        variables.extend(command);
+        Self { given: Some(Arc::new(variables)), is_artificial: self.is_artificial }
     }
 }
 
 impl<K: Into<String>, V: Into<String>> FromIterator<(K, V)> for Environment {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(variables: I) -> Self {
-        Self(Some(Arc::new(variables.into_iter().map(|(name, value)| (name.into(), value.into())).collect())))
+        let given = variables.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
+        Self { given: Some(Arc::new(given)), is_artificial: true }
     }
 }

@@ -5,6 +5,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use fluvial_base::backends;
+use fluvial_base::command_environment::{self, DIGEST_OPTION};
 use fluvial_base::folder_access::FolderAccess;
 use fluvial_base::manifest::{RelativePath, Root};
 use fluvial_base::place::{self, Place};
@@ -129,6 +130,20 @@ impl Location {
     pub(crate) fn option(&self, key: &str) -> Option<&str> {
         let secret = self.secrets.get(key).map(|secret| secret.expose_secret());
         secret.or_else(|| self.options.get(key).map(String::as_str))
+    }
+
+    /// The environment of the command that named this location, if the location has one.
+    pub(crate) fn command_environment(&self) -> Result<Option<Environment>, TransferError> {
+        const CHANGED: &str =
+            "the variables in its Secret are not those of the command that registered it; run that command again";
+        match (self.option(command_environment::OPTION), self.options.get(DIGEST_OPTION)) {
+            (None, None) => Ok(None),
+            (Some(json), Some(digest)) if command_environment::digest(json) == *digest => {
+                let variables = serde_json::from_str(json).map_err(|_| self.bad(CHANGED))?;
+                Ok(Some(self.environment.for_command(variables)))
+            }
+            _ => Err(self.bad(CHANGED)),
+        }
     }
 
     /// An option that is `true` or `false`; off if absent.

@@ -120,6 +120,7 @@ impl Tokens {
             ("PUT", "/latest/api/token") => return Some("session".to_owned()),
             ("GET", path) if has_session => match path.strip_prefix("/latest/meta-data/")? {
                 "placement/availability-zone" => return Some("eu-west-1b".to_owned()),
+                "placement/region" => return Some("eu-west-1".to_owned()),
                 "iam/security-credentials/" | "ram/security-credentials/" => return Some("role".to_owned()),
                 "iam/security-credentials/role" => aws("ec2"),
                 "ram/security-credentials/role" => alibaba("ecs"),

@@ -3,6 +3,9 @@
 use super::capabilities::Capabilities;
 use super::providers::Provider;
 
+pub(crate) const ENVIRONMENT_OPTION: &str = "command_environment";
+pub(crate) const ENVIRONMENT_DIGEST_OPTION: &str = "command_environment_digest";
+
 /// One kind of storage.
 #[derive(Debug, Clone, Copy)]
 pub struct Backend {
@@ -154,6 +157,12 @@ impl Backend {
         self.option_groups.iter().copied().flatten()
     }
 
+    /// The names of the options, without those that only the hub sets.
+    pub fn names_for_users(&self) -> impl Iterator<Item = &'static str> + use<> {
+        let is_internal = |name: &str| [ENVIRONMENT_OPTION, ENVIRONMENT_DIGEST_OPTION].contains(&name);
+        self.options().map(|option| option.name).filter(move |name| !is_internal(name))
+    }
+
     /// The option of this name, if the backend reads it.
     #[must_use]
     pub fn option(&self, name: &str) -> Option<&'static BackendOption> {
@@ -203,7 +212,7 @@ impl Backend {
         let Some(unknown) = keys.into_iter().find(|key| self.option(key).is_none() && !is_ignored(key)) else {
             return Ok(());
         };
-        let valid: Vec<_> = self.options().map(|option| option.name).collect();
+        let valid: Vec<_> = self.names_for_users().collect();
         Err(format!("option `{unknown}` is not known; valid options are {}", valid.join(", ")))
     }
 }

@@ -3,8 +3,8 @@
 use super::capabilities::{Capabilities, ContentTags};
 use super::providers;
 use super::row::{
-    Api, Authority, Backend, BackendOption, BucketRule, DefaultServer, OtherOptions, Permissions, Secrecy, Store,
-    Writes,
+    Api, Authority, Backend, BackendOption, BucketRule, DefaultServer, ENVIRONMENT_DIGEST_OPTION, ENVIRONMENT_OPTION,
+    OtherOptions, Permissions, Secrecy, Store, Writes,
 };
 
 /// Every backend, in the order in which messages list them.
@@ -36,6 +36,7 @@ const fn secret_everywhere(name: &'static str) -> BackendOption {
 }
 
 const TLS: &[BackendOption] = &[server("ca_file"), server("ca_cert")];
+const ENVIRONMENT: &[BackendOption] = &[secret(ENVIRONMENT_OPTION), server(ENVIRONMENT_DIGEST_OPTION)];
 const ROLES: &[BackendOption] = &[
     plain("credentials"),
     plain("profile"),
@@ -119,7 +120,7 @@ pub const S3: Backend = Backend {
     authority: Authority::Bucket(BUCKET),
     writes: Writes::Ranges,
     capabilities: Capabilities { content_tags: ContentTags::Md5, ..Capabilities::OBJECTS },
-    option_groups: &[S3_PROTOCOL, ROLES, TLS, &[server(QUEUE_OPTION)]],
+    option_groups: &[S3_PROTOCOL, ROLES, TLS, &[server(QUEUE_OPTION)], ENVIRONMENT],
     other_options: FOR_OTHERS,
     feature: None,
     store: Some(Store {
@@ -197,6 +198,7 @@ pub const OSS: Backend = Backend {
         ],
         ROLES,
         TLS,
+        ENVIRONMENT,
     ],
     other_options: OtherOptions::Refused,
     feature: None,
@@ -234,6 +236,7 @@ pub const GS: Backend = Backend {
             plain("metadata"),
         ],
         TLS,
+        ENVIRONMENT,
     ],
     other_options: OtherOptions::Refused,
     feature: None,
@@ -275,6 +278,7 @@ pub const AZBLOB: Backend = Backend {
             plain("metadata"),
         ],
         TLS,
+        ENVIRONMENT,
     ],
     other_options: OtherOptions::Refused,
     feature: None,

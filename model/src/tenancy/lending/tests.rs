@@ -140,3 +140,25 @@ fn every_way_of_lending_keeps_users_programs_away_until_a_grant_names_their_name
     loans.lenders[0].cluster.clear();
     assert_eq!(refusing(&loans, "other"), "abc");
 }
+
+#[test]
+fn the_variables_of_a_command_need_a_local_cluster_and_a_grant_of_their_digest() {
+    for (granted, given, is_local, is_opened) in [
+        (Some("1"), Some("1"), true, true),
+        (Some("1"), Some("1"), false, false),
+        (Some("1"), Some("2"), true, false),
+        (Some("1"), None, true, false),
+        (None, Some("1"), true, false),
+        (None, None, true, false),
+    ] {
+        let option = |digest: &str| ("command_environment_digest".to_owned(), digest.to_owned());
+        let mut loans = lent();
+        loans.grants[0].locations[0].options.extend(granted.map(option));
+        loans.local.extend(is_local.then(|| "a".to_owned()));
+        let mut endpoint = route::mount_endpoints(&dataset("s3://data/team", json!({}))).remove(0);
+        endpoint.options.extend(given.map(option));
+        endpoint.secrets.insert("command_environment".to_owned(), Default::default());
+        lend(&loans, "a", &mut endpoint);
+        assert_eq!(endpoint.identity_refusal(Access::Read).is_none(), is_opened, "{granted:?} {given:?} {is_local}");
+    }
+}

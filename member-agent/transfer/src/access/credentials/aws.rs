@@ -14,6 +14,9 @@ use super::settings::{Resolved, Role, Settings, plain};
 use super::signer::Protocol;
 
 const DEFAULT_REGION: &str = "us-east-1";
+const TOKEN_FILE: &str = "AWS_WEB_IDENTITY_TOKEN_FILE";
+/// The longest CA bundle that is copied into an option.
+const MAX_COPIED_BUNDLE: usize = 16 << 10;
 const ADVICE: &str = "give it AWS_ACCESS_KEY_ID, a web identity, a profile in ~/.aws, or a container or instance role";
 
 pub(super) fn resolve(settings: &mut Settings<'_>) -> Result<Resolved, Failure> {
@@ -28,12 +31,12 @@ pub(super) fn resolve(settings: &mut Settings<'_>) -> Result<Resolved, Failure> 
     } else {
         Profiles::default()
     };
-    if let Some(path) = settings.host.var("AWS_CA_BUNDLE").or_else(|| profiles.get("ca_bundle")) {
+    if let Some(path) = profiles.overridden(&settings.host, "ca_bundle") {
         settings.host.trust.add_file(&path).map_err(|why| Failure::refused(why).of("AWS_CA_BUNDLE or `ca_bundle`"))?;
     }
     let host = &settings.host;
     let given = settings.url("endpoint")?.or(profiles.endpoint(host, "s3")?);
-    let own_region = host.any_var(&["AWS_REGION", "AWS_DEFAULT_REGION"]).or_else(|| profiles.get("region"));
+    let own_region = profiles.region(host);
     let region = settings.option("region").or_else(|| endpoints::region_of(given.as_ref()?)).or(own_region.clone());
     if vendor.is_some() && region.is_none() && given.is_none() {
         return Err(Failure::invalid("option `region` or `endpoint` is needed"));
@@ -65,9 +68,43 @@ pub(super) fn resolve(settings: &mut Settings<'_>) -> Result<Resolved, Failure> 
     Ok(Resolved { endpoint, protocol: Protocol::aws("s3", &region), region: Some(region), name: None, source })
 }
 
+/// The options that stand in for the profile's other settings, in a location that will not read the profile again.
+pub(super) fn connection_options(settings: &Settings<'_>) -> Result<Vec<(&'static str, String)>, Failure> {
+    let host = &settings.host;
+    let profiles = Profiles::load(host, None)?;
+    let mut options = Vec::new();
+    if let Some(path) = profiles.overridden(host, "ca_bundle") {
+        // The text is preferred, because no option may name a file in `~/.aws`.
+        let text = host.read(&path)?;
+        let is_copied = text.len() <= MAX_COPIED_BUNDLE && !text.contains("PRIVATE KEY");
+        options.push(if is_copied { ("ca_cert", text) } else { ("ca_file", path) });
+    }
+    if settings.option("role_arn").is_some() {
+        options.extend(profiles.endpoint(host, "sts")?.map(|url| ("sts_endpoint", url)));
+    }
+    Ok(options)
+}
+
+/// The instance's own region and its endpoint, if the instance role signs and nothing else names a region or a server.
+pub(super) async fn instance_options(settings: &Settings<'_>) -> Result<Vec<(&'static str, String)>, Failure> {
+    let host = &settings.host;
+    let profiles = Profiles::load(host, settings.option("profile"))?;
+    let servers =
+        [settings.option("endpoint"), settings.option("region"), profiles.endpoint(host, "s3")?, profiles.region(host)];
+    let has_other_identity = host.any_var(&["AWS_ACCESS_KEY_ID", TOKEN_FILE]).is_some()
+        || profiles.has_credentials()
+        || providers::container(host)?.is_some();
+    if servers.iter().any(Option::is_some) || has_other_identity || host.is_true(providers::NO_METADATA) {
+        return Ok(Vec::new());
+    }
+    let url = profiles.metadata_endpoint(host)?.unwrap_or_else(|| providers::METADATA.to_owned());
+    // If this machine is no instance, the first request reports that it has no identity.
+    let Ok(region) = providers::instance_region(host, &url).await else { return Ok(Vec::new()) };
+    Ok(vec![("endpoint", endpoints::of_aws("s3", &region)), ("region", region)])
+}
+
 /// The first source of credentials that is configured on the agent's machine.
 fn agent(host: &Host, profiles: &Profiles, sts: Sts) -> Result<Source, Failure> {
-    const TOKEN_FILE: &str = "AWS_WEB_IDENTITY_TOKEN_FILE";
     if let Some(keys) = providers::variables(host)? {
         return Ok(keys);
     }

@@ -240,6 +240,11 @@ impl Slot {
         slot
     }
 
+    /// Makes backends that are opened from now on obtain new credentials for this host's variables.
+    pub(super) fn forget_all(host: &Host, context: &TransferContext) {
+        context.state::<Slots>().0.retain(|_, slot| slot.host.environment != host.environment);
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -64,11 +64,11 @@ impl Host {
     }
 
     fn home(&self) -> Option<PathBuf> {
-        if self.is_this_machine() { std::env::home_dir() } else { self.var("HOME").map(PathBuf::from) }
+        self.var("HOME").map(PathBuf::from).or_else(|| std::env::home_dir().filter(|_| self.is_this_machine()))
     }
 
     fn is_this_machine(&self) -> bool {
-        self.environment.as_ref().is_some_and(|environment| environment.given().is_none())
+        self.environment.as_ref().is_some_and(Environment::is_this_machine)
     }
 
     /// The text of a file, or `None` if there is no such file. `~/` is the home directory.

@@ -1,5 +1,7 @@
 //! A location's options as every cloud reads them, and the checks of values that become part of a URL.
 
+use std::collections::BTreeMap;
+
 use url::Url;
 
 use super::cache::Source;
@@ -18,6 +20,14 @@ pub(super) struct Resolved {
     pub(super) protocol: Protocol,
     /// `None` for unsigned requests, and so never with `credentials=agent`.
     pub(super) source: Option<Source>,
+}
+
+impl Resolved {
+    /// The options that select this server.
+    pub(super) fn into_options(self) -> BTreeMap<String, String> {
+        let all = [("endpoint", Some(self.endpoint)), ("region", self.region), ("account_name", self.name)];
+        all.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
+    }
 }
 
 /// A role of AWS or Alibaba Cloud.
@@ -47,7 +57,7 @@ impl<'a> Settings<'a> {
             return Err(location.bad("`credentials` must be a plain option, not a secret"));
         }
         let environment = match location.option("credentials") {
-            Some("agent") => Some(location.environment.clone()),
+            Some("agent") => Some(location.command_environment()?.unwrap_or_else(|| location.environment.clone())),
             Some(_) => return Err(location.bad("option `credentials` must be `agent`")),
             None if location.option("profile").is_some() => {
                 return Err(location.bad("option `profile` needs `credentials=agent`"));

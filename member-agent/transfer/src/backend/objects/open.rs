@@ -1,8 +1,10 @@
 //! Opens the locations of object stores. [`Account`] resolves their endpoints and credentials.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex};
 
+use fluvial_base::backends::{self, Api};
 use fluvial_base::manifest::RelativePath;
 use tokio::sync::OnceCell;
 
@@ -16,7 +18,7 @@ use super::route::Route;
 use super::s3::S3;
 use super::service::Service;
 use crate::TransferError;
-use crate::access::credentials::{Account, s3_endpoints};
+use crate::access::credentials::{Account, Cloud, s3_endpoints, selected_options};
 use crate::access::location::Location;
 use crate::backend::attributes::AttributeSupport;
 use crate::backend::exchange::Connection;
@@ -84,6 +86,32 @@ impl Objects {
             skipped: SkipLog::default(),
             selector: Selector::of(location)?,
         })
+    }
+}
+
+impl Location {
+    /// The plain options that the variables and files of the location's command select, such as `endpoint`, `region` and
+    /// `account_name`. A location that has these options stays with its server, whatever the files say later.
+    ///
+    /// The files are read now, and backends that are opened afterwards obtain new credentials. Options that the location
+    /// already has are left out.
+    ///
+    /// # Errors
+    /// If an option, a variable or a file is invalid.
+    pub async fn settings(&self) -> Result<BTreeMap<String, String>, TransferError> {
+        let (scheme, rest) = self.split()?;
+        let Some(store) = backends::store(scheme) else { return Ok(BTreeMap::new()) };
+        let cloud = match store.api {
+            Api::S3 { .. } => Cloud::Aws,
+            Api::Oss => Cloud::Alibaba,
+            Api::Gcs => Cloud::Google,
+            Api::AzureBlob => Cloud::Azure,
+        };
+        let location = match rest.split('/').next().and_then(|authority| authority.split_once('@')) {
+            Some((_, host)) if cloud == Cloud::Azure => with_account(self, host)?,
+            _ => self.clone(),
+        };
+        Box::pin(selected_options(&location, cloud)).await
     }
 }
 

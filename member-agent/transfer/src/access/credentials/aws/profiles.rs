@@ -64,8 +64,12 @@ impl Profiles {
     }
 
     /// A setting that the variable `AWS_NAME` overrides.
-    fn overridden(&self, host: &Host, name: &str) -> Option<String> {
+    pub(super) fn overridden(&self, host: &Host, name: &str) -> Option<String> {
         host.var(&format!("AWS_{}", name.to_ascii_uppercase())).or_else(|| self.get(name))
+    }
+
+    pub(super) fn region(&self, host: &Host) -> Option<String> {
+        host.any_var(&["AWS_REGION", "AWS_DEFAULT_REGION"]).or_else(|| self.get("region"))
     }
 
     /// The configured URL of a service ("Service-specific endpoints", AWS SDKs and Tools Reference Guide).

@@ -146,3 +146,13 @@ pub(in crate::access::credentials) fn instance(url: String) -> Provider {
         host.ask(IMDSv2CredentialProvider::new().with_endpoint(url)).await
     })
 }
+
+/// Asks the instance metadata service at `url` for the instance's region.
+pub(super) async fn instance_region(host: &Host, url: &str) -> Result<String, Failure> {
+    let session = http::Request::put(format!("{url}/latest/api/token"));
+    let session = session.header("x-aws-ec2-metadata-token-ttl-seconds", 60).header("content-length", 0);
+    let token = host.text(session, String::new()).await?;
+    let request = http::Request::get(format!("{url}/latest/meta-data/placement/region"));
+    let region = host.text(request.header("x-aws-ec2-metadata-token", token), String::new()).await?;
+    plain("region", region.trim(), "-").map(str::to_owned)
+}

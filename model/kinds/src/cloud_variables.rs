@@ -1,0 +1,59 @@
+//! ① Which environment variables a client sends with a request for locations. The Python SDK has the same lists.
+//!
+//! Invariant: keys go only to a fleet that `fluvial up` runs on this machine. On a shared fleet, other people could read
+//! them.
+
+use std::collections::BTreeMap;
+
+use fluvial_base::command_environment::belongs_to_a_cloud;
+
+/// The variable that holds the command's working directory.
+pub const WORKING_DIRECTORY: &str = "PWD";
+/// The variables with which the clouds' files and programs are found.
+pub const GENERAL: [&str; 2] = ["HOME", "PATH"];
+/// The only variables that a shared fleet gets.
+const SETTINGS: [&str; 5] = [
+    "AWS_ENDPOINT_URL",
+    "AWS_ENDPOINT_URL_S3",
+    "AWS_IGNORE_CONFIGURED_ENDPOINT_URLS",
+    "AWS_REGION",
+    "AWS_DEFAULT_REGION",
+];
+/// These variables only forbid requests to metadata services. A fleet that lost them would gain an identity.
+const PROHIBITIONS: [&str; 3] = ["AWS_EC2_METADATA_DISABLED", "NO_GCE_CHECK", "ALIBABA_CLOUD_ECS_METADATA_DISABLED"];
+
+/// Whether a variable may choose a server or an identity. A fleet that a command starts must not inherit it, or it would
+/// apply to later commands too.
+#[must_use]
+pub fn is_cloud_variable(name: &str) -> bool {
+    belongs_to_a_cloud(name) && !PROHIBITIONS.contains(&name)
+}
+
+/// The variables for the field `environment` of a request.
+pub fn to_send(
+    variables: impl Iterator<Item = (String, String)>,
+    working_directory: &str,
+    is_own_fleet: bool,
+) -> BTreeMap<String, String> {
+    let is_sent = |name: &str| {
+        if is_own_fleet { belongs_to_a_cloud(name) || GENERAL.contains(&name) } else { SETTINGS.contains(&name) }
+    };
+    let directory = is_own_fleet.then(|| (WORKING_DIRECTORY.to_owned(), working_directory.to_owned()));
+    variables.filter(|(name, value)| is_sent(name) && !value.is_empty()).chain(directory).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_go_only_to_the_own_fleet() {
+        let sent = |is_own_fleet| {
+            let names = ["AWS_REGION", "AWS_SECRET_ACCESS_KEY", "AZURE_STORAGE_KEY", "GITHUB_TOKEN", "HOME"];
+            let variables = names.into_iter().map(|name| (name.to_owned(), "value".to_owned()));
+            Vec::from_iter(to_send(variables, "/project", is_own_fleet).into_keys())
+        };
+        assert_eq!(sent(false), ["AWS_REGION"]);
+        assert_eq!(sent(true), ["AWS_REGION", "AWS_SECRET_ACCESS_KEY", "AZURE_STORAGE_KEY", "HOME", "PWD"]);
+    }
+}
