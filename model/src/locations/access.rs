@@ -1,0 +1,168 @@
+//! ① Gives each end of a command its options and its identity.
+//!
+//! Invariants: an option reaches at least one end, or the command is refused. Keys and files from the command's
+//! environment are used only on the user's own fleet.
+
+mod end;
+mod environment;
+
+use std::collections::BTreeMap;
+
+use fluvial_base::backends::{self, Api, Backend};
+use fluvial_kinds::locations::{LocationRequest, SecretValues};
+use fluvial_kinds::names::printable;
+use fluvial_kinds::uri::Uri;
+use fluvial_kinds::{dialect, lending};
+
+use self::end::{ANONYMOUS, chooses_signer};
+pub use self::end::{End, Side, is_identity_option};
+
+/// The options that affect only what is written.
+const FOR_TARGETS: [&str; 4] =
+    ["acl", "server_side_encryption", "server_side_encryption_aws_kms_key_id", "storage_class"];
+const FOR_SOURCES: [&str; 2] = ["skip_unsupported", backends::QUEUE_OPTION];
+
+/// An option as the user gave it.
+struct Given<'a> {
+    key: &'a str,
+    /// The side that the key's prefix chooses.
+    side: Option<Side>,
+    /// The key without that prefix.
+    name: &'a str,
+    value: &'a str,
+    is_secret: bool,
+}
+
+impl<'a> Given<'a> {
+    fn all(request: &'a LocationRequest) -> Vec<Self> {
+        let plain = request.options.iter().map(|(key, value)| Self::new(key, value, false));
+        plain.chain(request.secret_options.0.iter().map(|(key, value)| Self::new(key, value, true))).collect()
+    }
+
+    fn new(key: &'a str, value: &'a str, is_secret: bool) -> Self {
+        let (side, name) = match key.split_once('.') {
+            Some(("source", name)) => (Some(Side::Source), name),
+            Some(("target", name)) => (Some(Side::Target), name),
+            _ => (None, key),
+        };
+        Self { key, side, name, value, is_secret }
+    }
+
+    fn is_for(&self, side: Side) -> bool {
+        self.side.is_none_or(|chosen| chosen == side)
+    }
+
+    /// The native name and value for a scheme.
+    fn native(&self, scheme: &str) -> Option<(String, String)> {
+        dialect::options(scheme, &BTreeMap::from([(self.name.to_owned(), self.value.to_owned())])).pop_first()
+    }
+
+    /// Gives the option to the ends that use it, unless they already have it.
+    fn distribute(&self, ends: &mut [End]) -> Result<(), String> {
+        if self.name == ANONYMOUS && (self.is_secret || self.value.parse::<bool>().is_err()) {
+            return Err(format!("option `{ANONYMOUS}` must be a plain option, and true or false"));
+        }
+        let used = |end: &End| {
+            let native = self.native(end.uri.scheme());
+            native.filter(|(name, _)| self.is_for(end.side) && usable(end).contains(&name.as_str()))
+        };
+        if !ends.iter().any(|end| used(end).is_some()) {
+            return Err(self.refusal(ends));
+        }
+        let mut takers: Vec<_> = ends.iter_mut().filter_map(|end| Some((used(end)?, end))).collect();
+        takers.retain(|((name, _), end)| !end.has(name));
+        if takers.iter().any(|((name, _), end)| is_preferred(name, end)) {
+            takers.retain(|((name, _), end)| is_preferred(name, end));
+        }
+        for ((name, value), end) in takers {
+            let is_secret = self.is_secret || backends::secrecy(&name) != backends::Secrecy::None;
+            let options = if is_secret { &mut end.secrets.0 } else { &mut end.options };
+            options.insert(name, value);
+        }
+        Ok(())
+    }
+
+    fn refusal(&self, ends: &[End]) -> String {
+        let ends: Vec<_> = ends.iter().filter(|end| self.is_for(end.side)).collect();
+        let remedy = if ends.is_empty() {
+            "options apply only to folders and URIs; change those of a Storage with `fluvial storage set`, and those of a \
+             dataset with `fluvial dataset set-source`"
+                .to_owned()
+        } else if chooses_signer(self.name) && ends.iter().any(|end| end.is_anonymous()) {
+            format!("requests are not signed; leave out either this option or --no-sign-request ({ANONYMOUS})")
+        } else {
+            let described = ends.iter().map(|end| {
+                let side = if end.side == Side::Source { "source" } else { "target" };
+                let names = usable(end).join(", ");
+                format!("the {side} {} takes {}", end.uri, if names.is_empty() { "no options" } else { &names })
+            });
+            described.collect::<Vec<_>>().join("; ")
+        };
+        format!("option `{}` would have no effect: {remedy}", printable(self.key))
+    }
+}
+
+/// The names of the options that have an effect on an end.
+fn usable(end: &End) -> Vec<&'static str> {
+    let of_other_side: &[&str] = if end.side == Side::Source { &FOR_TARGETS } else { &FOR_SOURCES };
+    let mut names: Vec<_> = end.uri.backend().into_iter().flat_map(Backend::names_for_users).collect();
+    names.extend(end.api().map(|_| ANONYMOUS));
+    names.retain(|name| !(of_other_side.contains(name) || (end.is_anonymous() && chooses_signer(name))));
+    names
+}
+
+/// Whether an option that several ends know is meant for this end rather than for the others.
+fn is_preferred(name: &str, end: &End) -> bool {
+    match name {
+        ANONYMOUS => end.side == Side::Source,
+        // One server does not speak the protocols of two clouds, and `--endpoint-url` is a flag of AWS's tools.
+        "endpoint" => matches!(end.api(), Some(Api::S3 { .. })),
+        _ => false,
+    }
+}
+
+/// One end for each of `uris`. `is_own_fleet` must be true only for an administrator who is on the machine of a cluster
+/// with a local identity. Each end still needs [`End::settle`].
+///
+/// # Errors
+/// If an option would have no effect, or if the options or variables of an end contradict each other.
+pub fn ends(request: &LocationRequest, uris: &[(Side, Uri)], is_own_fleet: bool) -> Result<Vec<End>, String> {
+    let bare = |(side, uri): &(Side, Uri)| End {
+        uri: uri.clone(),
+        side: *side,
+        options: BTreeMap::new(),
+        secrets: SecretValues::default(),
+    };
+    let mut ends: Vec<_> = uris.iter().map(bare).collect();
+    let mut options = Given::all(request);
+    // The first value for an end wins. Whether an end is anonymous decides which other options it takes.
+    options.sort_by_key(|given| {
+        let is_native = backends::ALL.iter().any(|backend| backend.option(given.name).is_some());
+        (given.name != ANONYMOUS, given.side.is_none(), !is_native, !given.is_secret)
+    });
+    for given in &options {
+        given.distribute(&mut ends)?;
+    }
+    for end in &mut ends {
+        environment::complete(end, &request.environment.0, is_own_fleet)?;
+        // Requests without credentials are unsigned anyway, and only the S3 backend tolerates the option.
+        if !(end.is_anonymous() && matches!(end.api(), Some(Api::S3 { .. }))) {
+            end.options.remove(ANONYMOUS);
+        }
+        if let Some(why) = lending::misuse(&end.uri, &end.options, end.secrets.0.keys()) {
+            return Err(format!("{}: {why}", end.uri));
+        }
+    }
+    Ok(ends)
+}
+
+/// Whether the user gave an option for this side, as opposed to the environment. `option` is the native name.
+#[must_use]
+pub fn is_explicit(request: &LocationRequest, side: Side, option: &str) -> bool {
+    Given::all(request).iter().filter(|given| given.is_for(side)).any(|given| {
+        backends::ALL.iter().filter_map(|backend| given.native(backend.scheme)).any(|(name, _)| name == option)
+    })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,103 @@
+//! ① Completes the options of an end from the command's environment variables, with the precedence of the clouds' tools.
+
+use std::collections::BTreeMap;
+
+use fluvial_base::command_environment;
+use fluvial_kinds::cloud_variables::{GENERAL, WORKING_DIRECTORY, is_cloud_variable};
+use fluvial_kinds::lending;
+
+use super::end::End;
+
+type Variables = BTreeMap<String, String>;
+
+/// The options of S3 that variables can give, each with its variables in order of precedence.
+const SETTINGS: [(&str, [&str; 2]); 2] =
+    [("endpoint", ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]), ("region", ["AWS_REGION", "AWS_DEFAULT_REGION"])];
+const KEYS: [(&str, &str); 3] = [
+    ("access_key_id", "AWS_ACCESS_KEY_ID"),
+    ("secret_access_key", "AWS_SECRET_ACCESS_KEY"),
+    ("session_token", "AWS_SESSION_TOKEN"),
+];
+/// How the names of variables end whose value is a file or a directory.
+const PATH_ENDINGS: [&str; 6] =
+    ["_FILE", "_CONFIG_DIR", "_CERTIFICATE_PATH", "_CA_BUNDLE", "_APPLICATION_CREDENTIALS", "CLOUDSDK_CONFIG"];
+
+pub(super) fn complete(end: &mut End, all: &Variables, is_own_fleet: bool) -> Result<(), String> {
+    if is_own_fleet && let Some(path) = end.options.get_mut("ca_file") {
+        *path = absolute(path, all);
+    }
+    let Some(api) = end.api().filter(|_| lending::takes_identity(&end.uri)) else { return Ok(()) };
+    let mut variables = all.clone();
+    variables.retain(|name, value| {
+        !value.is_empty() && (command_environment::belongs_to(api, name) || GENERAL.contains(&name.as_str()))
+    });
+    add_settings(end, &variables);
+
+    // A user who asks for the agent's identity, and sets no variable of this cloud, means the agent's own variables.
+    let means_agent = end.has(lending::OPTION) && !variables.keys().any(|name| is_cloud_variable(name));
+    let uses_variables = is_own_fleet && !means_agent;
+    if !(end.has_keys() || end.is_anonymous() || end.has(lending::OPTION)) {
+        if uses_variables && !end.has("profile") && variables.contains_key("AWS_ACCESS_KEY_ID") {
+            add_keys(end, &variables)?;
+        } else {
+            end.options.insert(lending::OPTION.to_owned(), "agent".to_owned());
+        }
+    }
+    if !end.has(lending::OPTION)
+        && let Some(profile) = end.options.remove("profile")
+    {
+        if !uses_variables || end.uri.scheme() != "s3" {
+            return Err(format!(
+                "option `profile` would have no effect on {}, which is opened with {}; give its server in the option `endpoint`",
+                end.uri,
+                end.identity()
+            ));
+        }
+        // The profile gives only the server and its settings.
+        variables.insert("AWS_PROFILE".to_owned(), profile);
+    }
+    if uses_variables {
+        for (name, value) in &mut variables {
+            if PATH_ENDINGS.iter().any(|ending| name.ends_with(ending)) {
+                *value = absolute(value, all);
+            }
+        }
+        let json = serde_json::json!(variables).to_string();
+        end.options.insert(command_environment::DIGEST_OPTION.to_owned(), command_environment::digest(&json));
+        end.secrets.0.insert(command_environment::OPTION.to_owned(), json);
+    }
+    Ok(())
+}
+
+fn add_settings(end: &mut End, variables: &Variables) {
+    let ignores_endpoints =
+        variables.get("AWS_IGNORE_CONFIGURED_ENDPOINT_URLS").is_some_and(|value| value.eq_ignore_ascii_case("true"));
+    for (option, names) in SETTINGS {
+        if !(end.has(option) || (option == "endpoint" && ignores_endpoints)) {
+            let value = names.into_iter().find_map(|name| variables.get(name));
+            end.options.extend(value.map(|value| (option.to_owned(), value.clone())));
+        }
+    }
+}
+
+fn add_keys(end: &mut End, variables: &Variables) -> Result<(), String> {
+    if !variables.contains_key("AWS_SECRET_ACCESS_KEY") {
+        return Err("AWS_ACCESS_KEY_ID is set without AWS_SECRET_ACCESS_KEY: set both or neither".to_owned());
+    }
+    let keys = KEYS.into_iter().filter_map(|(option, name)| Some((option.to_owned(), variables.get(name)?.clone())));
+    end.secrets.0.extend(keys);
+    Ok(())
+}
+
+/// Resolves a file name as the command would. The working directory itself is not stored, so that the same command has
+/// the same identity in every directory.
+fn absolute(path: &str, variables: &Variables) -> String {
+    let (base, below) = match path.strip_prefix("~/") {
+        Some(below) => ("HOME", below),
+        None => (WORKING_DIRECTORY, path.trim_start_matches("./")),
+    };
+    match variables.get(base) {
+        Some(directory) if !path.starts_with('/') => format!("{}/{below}", directory.trim_end_matches('/')),
+        _ => path.to_owned(),
+    }
+}
