@@ -425,3 +425,38 @@ async fn the_settings_of_a_command_become_options() {
         assert_eq!(json!(found), *expected, "{uri} {options}");
     }
 }
+
+#[tokio::test]
+async fn an_expired_sso_token_is_refreshed_and_saved() {
+    for refresh_token in [PROOF, "hidden-revoked"] {
+        let machine = Machine::new(Cloud::Aws);
+        let profile =
+            "[default]\nsso_session = work\nsso_account_id = 1\nsso_role_name = r\n[sso-session work]\nsso_region = r";
+        let cache = format!(".aws/sso/cache/{}.json", reqsign_core::hash::hex_sha1(b"work"));
+        let token = json!({
+            "accessToken": "old", "expiresAt": "2020-01-01T00:00:00Z",
+            "clientId": "c", "clientSecret": PROOF, "refreshToken": refresh_token,
+        });
+        machine.write(".aws/config", profile).write(&cache, token);
+        if refresh_token == PROOF {
+            machine.signs(AGENT, "sso-1").await;
+            let saved = std::fs::read_to_string(machine.home.path().join(cache)).unwrap();
+            assert!(saved.contains("replaced") && saved.contains("clientSecret"), "{saved}");
+        } else {
+            machine.fails(AGENT, "run `aws sso login`").await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_session_of_aws_login_is_read_through_the_aws_cli() {
+    let mut machine = Machine::new(Cloud::Aws);
+    machine.write("keys", json!({ "Version": 1, "AccessKeyId": "LOGIN", "SecretAccessKey": "s" }));
+    machine.write(".aws/config", "[default]\nlogin_session = arn:aws:iam::1:user/ann");
+    // A program that has just been written cannot be run while another thread forks. So `aws` is bash, which finds the
+    // script `configure` on the PATH.
+    std::os::unix::fs::symlink("/bin/bash", machine.home.path().join("aws")).unwrap();
+    machine
+        .write("configure", r#"test "$*" = "export-credentials --profile default --format process" && cat $HOME/keys"#);
+    machine.set("AWS_PROFILE=default").signs(AGENT, "Credential=LOGIN/").await;
+}

@@ -1,7 +1,7 @@
 //! The token and metadata services of four clouds on one loopback port. Each wants the method, headers and fields that
 //! its documentation requires, and none verifies a signature.
 //!
-//! - AWS: STS API Reference (AssumeRole, AssumeRoleWithWebIdentity); IAM Identity Center (GetRoleCredentials);
+//! - AWS: STS API Reference (AssumeRole, AssumeRoleWithWebIdentity); IAM Identity Center (GetRoleCredentials, CreateToken);
 //!   "Container credential provider"; "Retrieve security credentials from instance metadata".
 //! - Google: AIP-4112 to AIP-4117; IAM Service Account Credentials API (generateAccessToken).
 //! - Azure: "OAuth 2.0 client credentials flow"; "Managed identities" of virtual machines and of App Service.
@@ -70,6 +70,7 @@ impl Tokens {
             "AWS_EC2_METADATA_SERVICE_ENDPOINT",
             "AWS_ENDPOINT_URL_STS",
             "AWS_ENDPOINT_URL_SSO",
+            "AWS_ENDPOINT_URL_SSO_OIDC",
             "CLOUDSDK_API_ENDPOINT_OVERRIDES_IAMCREDENTIALS",
             "AZURE_AUTHORITY_HOST",
             "AZURE_POD_IDENTITY_AUTHORITY_HOST",
@@ -157,6 +158,9 @@ impl Tokens {
                 oauth("gce")
             }
             ("GET", "/subject") => json!({ "value": PROOF }),
+            ("POST", "/token") if is_sso_refresh(get("body")) => {
+                json!({ "accessToken": PROOF, "expiresIn": self.life.as_secs(), "refreshToken": "replaced" })
+            }
             ("POST", "/token") => match get("grant_type").trim_start_matches("urn:ietf:params:oauth:grant-type:") {
                 "jwt-bearer" if get("assertion").split('.').count() == 3 => oauth("key"),
                 "refresh_token" if get("refresh_token") == PROOF => oauth("user"),
@@ -184,6 +188,12 @@ impl Tokens {
         };
         Some(answer.to_string())
     }
+}
+
+fn is_sso_refresh(body: &str) -> bool {
+    let expected =
+        json!({ "grantType": "refresh_token", "clientId": "c", "clientSecret": PROOF, "refreshToken": PROOF });
+    serde_json::from_str::<serde_json::Value>(body).is_ok_and(|sent| sent == expected)
 }
 
 fn read(client: &TcpStream) -> Option<Asked> {

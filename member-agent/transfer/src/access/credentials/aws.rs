@@ -4,6 +4,7 @@
 pub(crate) mod endpoints;
 mod profiles;
 pub(super) mod providers;
+mod sso;
 
 use self::profiles::Profiles;
 use self::providers::Sts;
@@ -74,7 +75,7 @@ pub(super) fn connection_options(settings: &Settings<'_>) -> Result<Vec<(&'stati
     let profiles = Profiles::load(host, None)?;
     let mut options = Vec::new();
     if let Some(path) = profiles.overridden(host, "ca_bundle") {
-        // The text is preferred, because no option may name a file in `~/.aws`.
+        // The text is preferred, because agents on other machines do not have the file.
         let text = host.read(&path)?;
         let is_copied = text.len() <= MAX_COPIED_BUNDLE && !text.contains("PRIVATE KEY");
         options.push(if is_copied { ("ca_cert", text) } else { ("ca_file", path) });

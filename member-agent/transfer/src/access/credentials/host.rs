@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 use std::fmt;
-use std::io::ErrorKind;
+use std::io::{ErrorKind, Write as _};
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -97,6 +97,19 @@ impl Host {
             Some(text) => Ok(text.to_owned()),
             None => Err(Failure::refused(format!("{path} does not exist"))),
         }
+    }
+
+    /// Replaces a file below `~/` in one step. Only its owner can read the new file.
+    pub(super) fn replace(&self, path: &str, text: &str) -> Result<(), Failure> {
+        self.lent()?;
+        let write = || -> std::io::Result<()> {
+            let file = self.home().ok_or(ErrorKind::NotFound)?.join(path.trim_start_matches("~/"));
+            let mut temporary = tempfile::NamedTempFile::new_in(file.parent().ok_or(ErrorKind::NotFound)?)?;
+            temporary.write_all(text.as_bytes())?;
+            temporary.persist(file)?;
+            Ok(())
+        };
+        write().map_err(|error| Failure::refused(format!("cannot write {path}: {error}")))
     }
 
     /// The output of a program that succeeds.

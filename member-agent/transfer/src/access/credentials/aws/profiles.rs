@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use reqsign_aws_v4::SSOCredentialProvider;
 
-use super::endpoints;
 use super::providers::{self, Sts};
+use super::{endpoints, sso};
 use crate::access::credentials::cache::{Provider, Source};
 use crate::access::credentials::credential::{Failure, Keys, Secret};
 use crate::access::credentials::host::Host;
@@ -118,9 +118,10 @@ impl Profiles {
             return match (keys, get("credential_process")) {
                 _ if get("sso_account_id").is_some() => self.single_sign_on(host, name).map(Source::Renewed),
                 (Some(keys), _) => Ok(Source::Fixed(Secret::Keys(keys))),
+                (None, _) if get("login_session").is_some() => Ok(Source::Renewed(providers::console_login(name))),
                 (None, Some(command)) => Ok(Source::Renewed(providers::process(command))),
                 (None, None) => Err(Failure::refused(format!(
-                    "{name:?} has no keys, `role_arn`, `sso_account_id` or `credential_process`"
+                    "{name:?} has no keys, `role_arn`, `sso_account_id`, `login_session` or `credential_process`"
                 ))),
             };
         };
@@ -174,11 +175,13 @@ impl Profiles {
         // The provider uses the start URL only to find the token's file. With an SSO session, that file is named after
         // the session instead.
         let file = session.clone().map_or_else(|| need("sso_start_url"), Ok)?;
-        let input = [need("sso_account_id")?, need("sso_role_name")?, region, file, portal];
+        let oidc = self.endpoint(host, "sso_oidc")?.unwrap_or_else(|| endpoints::of_aws("oidc", &region));
+        let input = [need("sso_account_id")?, need("sso_role_name")?, region, file, portal, oidc];
         Ok(Provider::new(
             "the session of `aws sso login`",
             input,
-            |host, [account, role, region, file, portal]| async move {
+            |host, [account, role, region, file, portal, oidc]| async move {
+                Box::pin(sso::refresh(&host, &file, &oidc)).await?;
                 let provider =
                     SSOCredentialProvider::new().with_account_id(account).with_role_name(role).with_region(region);
                 host.ask(provider.with_start_url(file).with_endpoint(format!("{portal}/federation/credentials"))).await

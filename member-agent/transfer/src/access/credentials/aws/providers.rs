@@ -106,9 +106,20 @@ pub(super) fn assumed_role(base: Source, role: Role, seconds: Option<String>, st
 /// Runs a `credential_process`. `reqsign`'s provider is not used, because it does not handle quotes in the command, and
 /// repeats the program's output in errors.
 pub(super) fn process(command: String) -> Provider {
+    program("credential_process".to_owned(), command)
+}
+
+/// The session of `aws login`. The AWS CLI, which has begun the session, also renews it.
+pub(super) fn console_login(profile: &str) -> Provider {
+    let command =
+        shell_words::join(["aws", "configure", "export-credentials", "--profile", profile, "--format", "process"]);
+    program(format!("the session of `aws login`, through `{command}`"), command)
+}
+
+fn program(name: String, command: String) -> Provider {
     const WRONG: &str =
         "it must print JSON with `Version` 1, `AccessKeyId`, `SecretAccessKey` and any `Expiration` in RFC 3339";
-    Provider::new("credential_process", command, |host, command| async move {
+    Provider::new(name, command, |host, command| async move {
         let words = shell_words::split(&command).map_err(|_| Failure::refused("a quote is not closed"))?;
         let words: Vec<_> = words.iter().map(String::as_str).collect();
         let (program, arguments) = words.split_first().ok_or_else(|| Failure::refused("it names no program"))?;
