@@ -295,6 +295,7 @@ async fn a_broken_source_is_named_and_no_other_is_tried() {
         (Cloud::Aws, AGENT, WEB_IDENTITY, "AWS web identity"),
         (Cloud::Aws, AGENT, CONTAINER, "AWS container credentials"),
         (Cloud::Aws, AGENT, "AWS_EC2_METADATA_DISABLED=True", "no identity"),
+        (Cloud::Aws, AGENT, "AWS_EC2_METADATA_DISABLED=true", "--no-sign-request"),
         (Cloud::Google, AGENT, "GOOGLE_APPLICATION_CREDENTIALS=$HOME/proof", "proof does not exist"),
         (Cloud::Azure, AZURE, &workload, "Azure workload identity"),
         (Cloud::Azure, AZURE, "AZURE_CLIENT_SECRET=hidden", "without `AZURE_TENANT_ID`"),

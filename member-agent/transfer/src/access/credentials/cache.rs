@@ -96,7 +96,10 @@ impl Provider {
 
     /// The last provider of a chain. It always fails, with advice on how to give the agent an identity.
     pub(super) fn none(advice: &'static str) -> Self {
-        Self::new("the agent has no identity", advice, |_, advice| async move { Err(Failure::refused(advice)) })
+        const PUBLIC: &str = "for a public bucket, use --no-sign-request, or leave out `credentials=agent`";
+        Self::new("the agent has no identity", advice, |_, advice| async move {
+            Err(Failure::refused(format!("{advice}; {PUBLIC}")))
+        })
     }
 
     /// Obtains a new credential, bypassing the cache.
