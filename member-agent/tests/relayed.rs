@@ -74,7 +74,7 @@ impl Source for Bucket {
         let (op, backend, path) = ("stat", String::new(), at.to_string());
         let size = match path.parse() {
             Ok(size) => size,
-            _ if path != "cold" => return Err(TransferError::Denied { op, backend, path }),
+            _ if path != "cold" => return Err(TransferError::Denied { op, backend, path, cause: String::new() }),
             _ => {
                 return Err(TransferError::Refused {
                     op,

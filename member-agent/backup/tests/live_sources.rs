@@ -87,7 +87,7 @@ fn rows(bench: &Bench, report: &Summary) -> Vec<String> {
 
 fn denied_if(is_denied: bool, path: &str) -> Result<(), TransferError> {
     if is_denied {
-        Err(TransferError::Denied { op: "read", backend: "test".into(), path: path.into() })
+        Err(TransferError::Denied { op: "read", backend: "test".into(), path: path.into(), cause: String::new() })
     } else {
         Ok(())
     }

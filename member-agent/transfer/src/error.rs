@@ -58,7 +58,7 @@ pub enum TransferError {
         code: String,
     },
     /// The caller is authenticated but not authorized.
-    #[error("{op} {backend}: access to {path:?} is denied")]
+    #[error("{op} {backend}: access to {path:?} is denied{}", in_brackets(cause))]
     Denied {
         /// The operation that failed.
         op: &'static str,
@@ -66,6 +66,8 @@ pub enum TransferError {
         backend: String,
         /// The path relative to the backend's root.
         path: String,
+        /// The store's error code and what it means; empty if the backend gives no cause.
+        cause: String,
     },
     /// The store refuses for a known reason other than its access policy.
     #[error("{op} {backend}: the store refused {path:?} ({code}): {advice}")]
@@ -323,6 +325,10 @@ fn subject(path: &str) -> String {
     if path.is_empty() { "it".to_owned() } else { format!("{path:?}") }
 }
 
+fn in_brackets(text: &str) -> String {
+    if text.is_empty() { String::new() } else { format!(" ({text})") }
+}
+
 /// The first few paths of a list.
 fn first_paths(paths: &[RelativePath]) -> String {
     let first: Vec<_> = paths.iter().take(5).map(|path| format!("{:?}", path.as_str())).collect();
@@ -412,7 +418,7 @@ impl TransferError {
         let (backend, path) = (backend.to_owned(), path.to_owned());
         match source.kind() {
             io::ErrorKind::NotFound => Self::NotFound { op, backend, path },
-            io::ErrorKind::PermissionDenied => Self::Denied { op, backend, path },
+            io::ErrorKind::PermissionDenied => Self::Denied { op, backend, path, cause: String::new() },
             io::ErrorKind::ReadOnlyFilesystem => Self::ReadOnly { op, backend, path },
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Self::NoSpace { op, backend, path },
             _ => Self::Io { op, backend, path, source },

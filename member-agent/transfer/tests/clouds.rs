@@ -221,7 +221,8 @@ async fn probe_errors_are_specific_and_hide_secrets() {
         }
         let unsigned = probe(&cloud.unsigned("x"), Access::Read).await;
         let wanted = TransferError::CredentialsRefused { op: "", backend: String::new(), code: String::new() };
-        let denied = TransferError::Denied { op: "", backend: String::new(), path: String::new() };
+        let denied =
+            TransferError::Denied { op: "", backend: String::new(), path: String::new(), cause: String::new() };
         let unsigned = std::mem::discriminant(&unsigned.unwrap_err());
         assert!([wanted, denied].iter().any(|kind| std::mem::discriminant(kind) == unsigned));
         let nowhere = probe(&cloud.location_at(1, "x"), Access::Read).await;

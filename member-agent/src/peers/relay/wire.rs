@@ -185,7 +185,11 @@ pub(super) fn status(error: &TransferError) -> Status {
 pub(super) fn error_of(op: &'static str, backend: String, path: String, status: &Status) -> TransferError {
     let message = status.message().to_owned();
     match serde_json::from_slice(status.details()) {
-        Ok(SourceError::Denied) => TransferError::Denied { op, backend, path },
+        Ok(SourceError::Denied) => {
+            // The cause is only shown to people. It is not in the details, because older agents could not parse them then.
+            let cause = message.strip_suffix(')').and_then(|text| text.rsplit_once(" is denied ("));
+            TransferError::Denied { op, backend, path, cause: cause.unwrap_or_default().1.to_owned() }
+        }
         Ok(SourceError::CredentialsRefused { code }) => TransferError::CredentialsRefused { op, backend, code },
         Ok(SourceError::Refused { code, advice }) => {
             TransferError::Refused { op, backend, path, code, advice: advice::from_text(&advice) }
@@ -205,7 +209,7 @@ pub(super) fn error_of(op: &'static str, backend: String, path: String, status: 
             Code::Aborted => TransferError::Changed { backend, path },
             // An older agent sends only the text of the source's error.
             Code::PermissionDenied if old_messages::denies_file(&message, &path) => {
-                TransferError::Denied { op, backend, path }
+                TransferError::Denied { op, backend, path, cause: String::new() }
             }
             Code::PermissionDenied | Code::Unauthenticated => {
                 TransferError::CredentialsRefused { op, backend, code: message }

@@ -17,6 +17,8 @@ pub(super) const CUSTOM_DOMAIN: &str = "this account may not use the public endp
     and give it as `endpoint` with `addressing_style=cname`";
 pub(super) const USER_PROJECT: &str =
     "the bucket has Requester Pays; name the project to bill in the option `user_project`";
+pub(super) const NETWORK_RULES: &str = "the storage account's network rules may block this machine; check them with \
+    `az storage account show --name ACCOUNT --query networkRuleSet`";
 pub(super) const POLICY: &str = "check the account and the bucket's policy";
 pub(super) const FILE_IN_THE_WAY: &str = "a file or a symbolic link is where a directory is needed; move it away";
 pub(super) const DIRECTORY_IN_THE_WAY: &str = "a directory that holds other files has this name; move it away";
@@ -35,6 +37,7 @@ pub fn from_text(text: &str) -> &'static str {
         CUSTOM_DOMAIN,
         CUSTOMER_KEY,
         GATED,
+        NETWORK_RULES,
         NO_REPOSITORY,
         TOKEN_SCOPE,
         KMS,

@@ -68,7 +68,7 @@ impl Dal {
             _ if ["StandbyException", "RetriableException"].iter().any(|name| error.message().contains(name)) => {
                 TransferError::Unreachable { op, backend, why }
             }
-            ErrorKind::PermissionDenied => TransferError::Denied { op, backend, path },
+            ErrorKind::PermissionDenied => TransferError::Denied { op, backend, path, cause: String::new() },
             ErrorKind::ConditionNotMatch => TransferError::Changed { backend, path },
             ErrorKind::RateLimited => TransferError::Server { op, backend, path, status: 429, code: why },
             ErrorKind::ConfigInvalid => TransferError::BadLocation { uri: backend, why },

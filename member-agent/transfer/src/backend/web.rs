@@ -220,7 +220,7 @@ impl Web {
             StatusCode::UNAUTHORIZED => {
                 Err(TransferError::CredentialsRefused { op, backend, code: status.as_str().to_owned() })
             }
-            StatusCode::FORBIDDEN => Err(TransferError::Denied { op, backend, path }),
+            StatusCode::FORBIDDEN => Err(TransferError::Denied { op, backend, path, cause: String::new() }),
             StatusCode::PRECONDITION_FAILED => Err(self.changed(&path)),
             status => Err(TransferError::Server { op, backend, path, status: status.as_u16(), code: String::new() }),
         }

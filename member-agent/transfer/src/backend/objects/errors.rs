@@ -8,8 +8,8 @@ use serde_json::Value;
 use super::dialects::Dialect;
 use crate::TransferError;
 use crate::backend::advice::{
-    ARCHIVED, ARCHIVED_CODE, ARCHIVED_TARGET, CLOCK, CUSTOM_DOMAIN, CUSTOMER_KEY, KMS, POLICY, REGION, USER_PROJECT,
-    VIRTUAL_HOST,
+    ARCHIVED, ARCHIVED_CODE, ARCHIVED_TARGET, CLOCK, CUSTOM_DOMAIN, CUSTOMER_KEY, KMS, NETWORK_RULES, POLICY, REGION,
+    USER_PROJECT, VIRTUAL_HOST,
 };
 use crate::backend::exchange::{Reply, element};
 
@@ -56,6 +56,26 @@ const BLOCKED: &[&str] = &[
     "FileImmutable",
 ];
 
+/// Phrases in the code or the message of a denial, and what each means. The first that occurs applies.
+const DENIALS: [(&str, &str); 11] = [
+    (
+        "AuthorizationPermissionMismatch",
+        "the identity needs a data role, such as Storage Blob Data Contributor, even if it is an Owner; a SAS token needs \
+         the permission for this request",
+    ),
+    ("AuthorizationSourceIPMismatch", "the SAS token does not allow this machine's address"),
+    ("scope(s) are not authorized", SCOPES),
+    ("insufficient authentication scopes", SCOPES),
+    ("service control policy", "check the organization's service control policies"),
+    ("resource control policy", "check the organization's resource control policies"),
+    ("VPC endpoint policy", "check the policy of the VPC endpoint"),
+    ("permissions boundary", "check the identity's permissions boundary"),
+    ("session policy", "check the session policy"),
+    ("resource-based policy", "check the bucket's policy"),
+    ("identity-based policy", "check the policies of the user or role"),
+];
+const SCOPES: &str = "the token's scopes do not allow it; give the virtual machine the access scope `cloud-platform`";
+
 /// The request that failed.
 pub(super) struct Failed<'a> {
     pub(super) op: &'static str,
@@ -91,6 +111,8 @@ impl Failed<'_> {
             _ if status == 408 || TRANSIENT.contains(&given) => {
                 TransferError::Unreachable { op, backend, why: format!("status {status} {code}") }
             }
+            // Azurite gives the same code for a wrong key, with another message.
+            (_, "AuthorizationFailure") if says(&["not authorized to perform"]) => self.refused(given, NETWORK_RULES),
             _ if status == 401 || CREDENTIALS.contains(&given) => {
                 TransferError::CredentialsRefused { op, backend, code }
             }
@@ -118,7 +140,7 @@ impl Failed<'_> {
             _ if BLOCKED.contains(&given) => self.refused(given, POLICY),
             // S3 has one code for a missing permission, and the others have many.
             (403, _) if has_s3_errors && !["", "AccessDenied"].contains(&given) => self.refused(given, POLICY),
-            (403, _) => TransferError::Denied { op, backend, path },
+            (403, _) => TransferError::Denied { op, backend, path, cause: cause_of_denial(given, message) },
             (405, _) if has_s3_errors => TransferError::ReadOnly { op, backend, path },
             // The JSON API of GCS and Azurite have no error code for a checksum mismatch, so their message is searched.
             (400, _)
@@ -141,12 +163,30 @@ impl Failed<'_> {
     }
 }
 
+/// The code of a denial, the permission that its message names, and the remedy.
+fn cause_of_denial(code: &str, message: &str) -> String {
+    let is_permission = |word: &&str| {
+        ["s3:", "storage.objects.", "storage.buckets.", "storage.multipartUploads."]
+            .iter()
+            .filter_map(|prefix| word.strip_prefix(prefix))
+            .any(|action| (1..64).contains(&action.len()) && action.bytes().all(|byte| byte.is_ascii_alphabetic()))
+    };
+    let permission = message.split([' ', '\'']).find(is_permission).map(|name| format!("{name} is not allowed"));
+    let remedy = DENIALS.iter().find(|(phrase, _)| code == *phrase || message.contains(phrase));
+    let parts = [(!code.is_empty()).then_some(code), permission.as_deref(), remedy.map(|(_, remedy)| *remedy)];
+    parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
+}
+
 /// Returns the error's code if it may mean that the store does not support tags, or does not allow them for these
 /// credentials.
 pub(super) fn refusal_of_tags(error: &TransferError) -> Option<&str> {
     match error {
         TransferError::Denied { .. } => Some("AccessDenied"),
-        TransferError::CredentialsRefused { code, .. } if code == "AuthorizationFailure" => Some(code),
+        TransferError::CredentialsRefused { code, .. } | TransferError::Refused { code, .. }
+            if code == "AuthorizationFailure" =>
+        {
+            Some(code)
+        }
         TransferError::Server { status: 400 | 501, code, .. } => Some(code),
         _ => None,
     }
@@ -163,6 +203,30 @@ pub(super) fn may_refuse_crc(error: &TransferError) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_denial_keeps_its_cause_and_quotes_no_message() {
+        use super::super::dialects::{AZURE, GCS, S3};
+        let by_policy = "User: hidden is not authorized to perform: s3:PutObject on resource: hidden with an explicit \
+                         deny in a service control policy";
+        for (dialect, code, message, expected) in [
+            (&S3, "AccessDenied", by_policy, "s3:PutObject is not allowed; check the organization's service control"),
+            (&S3, "AccessDenied", "hidden", "is denied (AccessDenied)"),
+            (&GCS, "forbidden", "Provided scope(s) are not authorized", "access scope"),
+            (&GCS, "forbidden", "hidden does not have storage.objects.list access", "storage.objects.list is not"),
+            (&AZURE, "AuthorizationPermissionMismatch", "", "Storage Blob Data Contributor"),
+            (
+                &AZURE,
+                "AuthorizationFailure",
+                "This request is not authorized to perform this operation.",
+                "network rules",
+            ),
+        ] {
+            let failed = Failed { op: "write", backend: "store", bucket: "b", endpoint: "", path: "a", dialect };
+            let error = failed.classify(403, code, message).to_string();
+            assert!(error.contains(code) && error.contains(expected) && !error.contains("hidden"), "{error}");
+        }
+    }
 
     #[test]
     fn what_the_services_call_transient_is_retried() {

@@ -51,7 +51,7 @@ impl Error {
         let io = |kind, why: &str| TransferError::io(op, name, below, io::Error::new(kind, why));
         match self {
             Self::NotFound => TransferError::NotFound { op, backend, path },
-            Self::Denied => TransferError::Denied { op, backend, path },
+            Self::Denied => TransferError::Denied { op, backend, path, cause: String::new() },
             Self::NoSpace => TransferError::NoSpace { op, backend, path },
             Self::EndOfFile => io(io::ErrorKind::UnexpectedEof, "the server reported the end of the file"),
             Self::Unsupported => io(io::ErrorKind::Unsupported, "the server does not support this request"),
