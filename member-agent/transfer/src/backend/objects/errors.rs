@@ -116,6 +116,10 @@ impl Failed<'_> {
             _ if status == 401 || CREDENTIALS.contains(&given) => {
                 TransferError::CredentialsRefused { op, backend, code }
             }
+            // The answer to a HEAD has no body, and so cannot say `SlowDown`.
+            (503, "") if has_s3_errors && op == "stat" => {
+                TransferError::Server { op, backend, path, status, code: "SlowDown".to_owned() }
+            }
             (429 | 500 | 502.., _) => TransferError::Server { op, backend, path, status, code },
             (_, "BlobArchived" | "BlobBeingRehydrated") if matches!(op, "write" | "complete") => {
                 self.refused("BlobArchived", ARCHIVED_TARGET)
@@ -203,6 +207,15 @@ pub(super) fn may_refuse_crc(error: &TransferError) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_503_for_a_head_is_throttling() {
+        let dialect = &super::super::dialects::S3;
+        for (op, is_throttled) in [("stat", true), ("read", false)] {
+            let failed = Failed { op, backend: "s3://b", bucket: "b", endpoint: "", path: "a", dialect };
+            assert_eq!(failed.classify(503, "", "").is_throttled(), is_throttled, "{op}");
+        }
+    }
 
     #[test]
     fn a_denial_keeps_its_cause_and_quotes_no_message() {
