@@ -244,6 +244,12 @@ pub trait StorageBackend: Reader {
     /// Removes one file, link or empty directory. Succeeds if it does not exist.
     async fn remove(&self, path: &RelativePath) -> Result<(), TransferError>;
 
+    /// Like [`Self::remove`], for an entry that is known to be no directory. An object store then deletes no directory
+    /// marker, which would leave a needless delete marker in a versioned bucket.
+    async fn remove_file(&self, path: &RelativePath) -> Result<(), TransferError> {
+        self.remove(path).await
+    }
+
     /// Removes the temporary files of killed runs that [`Reader::list`] came across on this instance.
     async fn remove_leftovers(&self) -> Result<(), TransferError>;
 

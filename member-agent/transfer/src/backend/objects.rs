@@ -479,6 +479,10 @@ impl StorageBackend for Objects {
         }
     }
 
+    async fn remove_file(&self, path: &RelativePath) -> Result<(), TransferError> {
+        if path.is_root() { Ok(()) } else { self.service.delete(&self.key(path)).await }
+    }
+
     async fn remove_all(&self) -> Result<(), TransferError> {
         if self.client.prefix.is_empty() {
             let why = "a whole bucket is never removed; give the tree a prefix".to_owned();

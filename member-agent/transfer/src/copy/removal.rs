@@ -194,7 +194,11 @@ async fn remove_one(
     }
     let removal = async {
         shared.set_aside(&path, None, Method::Link).await?;
-        shared.target.remove(&path).await
+        if there.entry.is_directory() {
+            shared.target.remove(&path).await
+        } else {
+            shared.target.remove_file(&path).await
+        }
     };
     if let Err(error) = removal.await {
         shared.steps.keep(&path)?;

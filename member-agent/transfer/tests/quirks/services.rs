@@ -2,7 +2,7 @@
 
 use fluvial_transfer::backend::objects::Objects;
 use fluvial_transfer::backend::{Attributes, Detail, Reader as _, StorageBackend, Tag};
-use fluvial_transfer::{Access, TransferError, probe};
+use fluvial_transfer::{Access, TransferError, copy, probe};
 
 use super::error;
 use crate::contract::{file, listed, path};
@@ -178,4 +178,18 @@ async fn a_bucket_that_demands_an_acl_gets_it_with_every_new_object() {
     let tag = put_in_parts(&*backend, "a").await;
     backend.rename(&path("a"), &tag, &path("b"), &file(1), &Attributes::default()).await.unwrap().unwrap();
     backend.make_directory(&path("empty"), true).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn removing_a_file_deletes_only_its_own_key() {
+    let minio = Minio::start();
+    let proxy = Proxy::start(minio.port, |_| Act::Pass);
+    let bench = Bench::new();
+    let folder = bench.path("source");
+    ["a", "b", "gone"].into_iter().for_each(|name| write(&folder, name, name.as_bytes(), 0o644, 1));
+    let target = minio.location_at(proxy.port, "x");
+    let first = copy(mirror(&local(&folder), &target, None), bench.context()).await.unwrap();
+    std::fs::remove_file(folder.join("gone")).unwrap();
+    copy(mirror(&local(&folder), &target, Some(&first)), bench.context()).await.unwrap();
+    assert_eq!(proxy.count("DELETE /bucket/x/gone"), 1);
 }
