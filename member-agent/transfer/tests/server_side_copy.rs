@@ -2,6 +2,8 @@
 
 use std::sync::{Arc, Mutex};
 
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
 use fluvial_transfer::copy::Mode;
 use fluvial_transfer::{CopyJob, CopyReport, Location, Verify, copy};
 
@@ -155,4 +157,30 @@ async fn renames_are_no_losses_and_a_rewrite_of_the_same_size_and_time_gets_a_di
     let job = CopyJob { verify: Verify::ReadBack, ..server_side(&from, &to, Some(&rewritten)) };
     let read = copy(job, bench.context()).await.unwrap();
     assert!(!read.lacks_digests && !read.has_rewrites && read.changes.bytes == 0, "{read:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_crc_proves_a_copy_whose_parts_have_opaque_etags() {
+    let minio = Minio::start();
+    let bench = Bench::new();
+    write(&bench.path("source"), "large", &bytes(1, 17 << 20), 0o600, 1);
+    upload(&bench, &minio).await;
+    // As on AWS with KMS, the ETag of a part is no MD5, and a copy has a CRC, which MinIO does not compute.
+    let crc = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Nvme, &bytes(1, 17 << 20));
+    let proxy = Proxy::start(minio.port, move |asked| {
+        if asked.has("x-amz-copy-source-range") {
+            return Act::Reply(200, format!("<CopyPartResult><ETag>{}</ETag></CopyPartResult>", "5".repeat(32)));
+        }
+        if !asked.has("x-amz-copy-source") {
+            return Act::Pass;
+        }
+        let header = format!("x-amz-checksum-crc64nvme: {}", BASE64_STANDARD.encode(crc.to_be_bytes()));
+        Act::EditAnswer(Box::new(move |line| {
+            Some(if line.starts_with("HTTP/") { format!("{line}\r\n{header}") } else { line.to_owned() })
+        }))
+    });
+    let job = server_side(&minio.location_at(proxy.port, "source"), &minio.location_at(proxy.port, "kms"), None);
+    let report = copy(job, bench.context()).await.unwrap();
+    assert_eq!(report.changes.server_side, 17 << 20);
+    assert!(proxy.count("PUT /bucket/kms/large?") > 0, "no part was copied");
 }

@@ -74,6 +74,10 @@ pub struct Objects {
     without_copies: AtomicBool,
     /// How many server-side copies in a row the store has refused or not [`proven`].
     failed_copies: AtomicU32,
+    /// How many copies in a row had parts whose ETags did not add up to the source's, as in a bucket with SSE-KMS.
+    failed_part_copies: AtomicU32,
+    /// Set while CRCs prove the copies that the ETags of their parts did not.
+    prefers_crc: AtomicBool,
     /// For a source: set once the location turned out to name one object and not a prefix.
     single: Option<AtomicBool>,
     has_listed_metadata: bool,

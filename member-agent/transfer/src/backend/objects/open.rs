@@ -80,6 +80,7 @@ impl Objects {
             compares: OnceCell::new(),
             without_copies: AtomicBool::new(false),
             failed_copies: Default::default(),
+            failed_part_copies: Default::default(),
             single: None,
             has_listed_metadata: location.has_listed_metadata()?,
             charged_bytes: AtomicU64::new(0),

@@ -111,10 +111,30 @@ impl Objects {
         let (key, stored) = (&self.new_key(to)?, &self.client.stored(file, &source.attributes));
         let copying = Copying { client: &self.client, from: &from.client, source: &source.object, key };
         let is_small = self.dialect.s3_api.as_ref().is_some_and(|api| source.object.size <= api.max_copy_bytes);
-        let copied = match source.checksum {
-            Checksum::Md5OfParts(size) => Box::pin(copying.in_same_parts(stored, size)).await,
-            _ if is_small => Box::pin(copying.at_once(stored)).await.map(Some),
-            _ => self.service.copy(&from.client, &source.object, key, stored).await,
+        let mut copied = Ok(None);
+        if let Checksum::Md5OfParts(size) = source.checksum {
+            // A CRC is the second choice, because not every store computes one for a copy.
+            let has_crc = source.object.crc.is_some();
+            if !(has_crc && self.prefers_crc.load(Ordering::Relaxed)) {
+                if self.failed_part_copies.load(Ordering::Relaxed) >= MAX_FAILURES {
+                    return Ok(None);
+                }
+                copied = Box::pin(copying.in_same_parts(stored, size)).await;
+                if matches!(copied, Ok(None)) {
+                    self.failed_part_copies.fetch_add(1, Ordering::Relaxed);
+                } else if copied.is_ok() {
+                    self.failed_part_copies.store(0, Ordering::Relaxed);
+                }
+            }
+            if matches!(copied, Ok(None)) && !has_crc {
+                return Ok(None);
+            }
+        }
+        let is_second_choice = matches!((source.checksum, &copied), (Checksum::Md5OfParts(_), Ok(None)));
+        let copied = match copied {
+            Ok(None) if is_small => Box::pin(copying.at_once(stored)).await.map(Some),
+            Ok(None) => self.service.copy(&from.client, &source.object, key, stored).await,
+            in_parts => in_parts,
         };
         let mut copy = match copied {
             Err(error) if error.lost_part() => None,
@@ -125,6 +145,9 @@ impl Objects {
             let found = if_possible(self.service.stat_with_crc(key).await)?.filter(|it| it.size == source.object.size);
             copy =
                 found.map(|Object { version, crc, .. }| Created { version, crc }).filter(|it| source.is_proven_by(it));
+        }
+        if is_second_choice {
+            self.prefers_crc.store(copy.is_some(), Ordering::Relaxed);
         }
         if copy.is_some() {
             self.failed_copies.store(0, Ordering::Relaxed);
