@@ -294,6 +294,16 @@ impl dyn Reader {
         if self.capabilities().has_directories() { Detail::Full } else { Detail::Tags }
     }
 
+    /// The attributes with which a file of this source is written. If the source cannot have content types, the type
+    /// comes from the file's extension. Comparisons do not use that guess, so it never causes a rewrite.
+    pub(crate) fn attributes_to_write(&self, path: &RelativePath, read: &Attributes) -> Attributes {
+        let mut attributes = read.clone();
+        if !self.keeps_attributes() && attributes.content_type.is_none() {
+            attributes.content_type = mime_guess::from_path(path.as_str()).first_raw().map(str::to_owned);
+        }
+        attributes
+    }
+
     /// Whether files have [`Attributes`] here.
     #[must_use]
     pub fn keeps_attributes(&self) -> bool {

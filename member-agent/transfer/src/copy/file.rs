@@ -324,7 +324,8 @@ impl Shared {
         }
         self.set_aside(&row.path, file.digest, Method::Link).await?;
         self.meter.copied(file.size);
-        let put = || self.target.put(&row.path, &file, attributes, data.clone());
+        let typed = self.source(row).0.attributes_to_write(&row.path, attributes);
+        let put = || self.target.put(&row.path, &file, &typed, data.clone());
         let Written { tag, checked } =
             slot.run(Step::Target, self.spool.during((row, 0, &data), deliver(&self.meter, put))).await?;
         drop(data);

@@ -206,7 +206,8 @@ impl Shared {
         if self.target_is_store() {
             self.announce(&row.path, UNRECORDED_UPLOAD)?;
         }
-        let upload = self.flow.observe(Step::Target, self.target.begin(&row.path, file, attributes)).await?;
+        let typed = self.source(row).0.attributes_to_write(&row.path, attributes);
+        let upload = self.flow.observe(Step::Target, self.target.begin(&row.path, file, &typed)).await?;
         let (path, source_tag) = (row.path.clone(), row.tag.clone());
         self.journal.begin(&self.job.id, &Upload { path, upload: upload.clone(), part_size, source_tag })?;
         Ok((upload, Vec::new(), None))

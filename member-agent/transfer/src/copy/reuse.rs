@@ -251,10 +251,12 @@ impl Shared {
         // A table needs the old name until its commits have changed. Only an object store's rename, which copies the
         // object, leaves the old name in place.
         let is_in_table = equal.is_none() && self.tables.around(&from.path).next().is_some();
+        // A file of a given version may be in no source any more.
+        let typed = self.sources.get(row.mount).map(|mount| mount.backend.attributes_to_write(&row.path, attributes));
         let renamed = if is_in_table && self.target.capabilities().has_directories() {
             self.target.copy_server_side(&row.path, file, &*self.target, &from.path, &from.tag)
         } else {
-            self.target.rename(&from.path, &from.tag, &row.path, file, attributes)
+            self.target.rename(&from.path, &from.tag, &row.path, file, typed.as_ref().unwrap_or(attributes))
         };
         let Some(written) = optional(self.inside_store(&row.path, file, renamed).await)? else { return Ok(false) };
         let is_verified = if holds_memory {

@@ -205,7 +205,8 @@ impl Worker {
         let (FileTask { source, is_described, .. }, listed) = (task, File::from(task.listed));
         let mount = self.mount(source)?;
         if mount.backend.source_detail() == Detail::Full {
-            return Ok((listed, Attributes::default(), self.read(source, 0, listed.size).await?));
+            let attributes = mount.backend.attributes_to_write(&source.path, &Attributes::default());
+            return Ok((listed, attributes, self.read(source, 0, listed.size).await?));
         }
         let (path, tag) = (mount.below(&source.path), Tag(source.tag.clone()));
         match mount.backend.read_listed(&path, &tag, listed.size).await.map_err(unread)? {

@@ -193,3 +193,29 @@ async fn removing_a_file_deletes_only_its_own_key() {
     copy(mirror(&local(&folder), &target, Some(&first)), bench.context()).await.unwrap();
     assert_eq!(proxy.count("DELETE /bucket/x/gone"), 1);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn uploads_from_a_folder_get_a_content_type_and_existing_objects_stay() {
+    let minio = Minio::start();
+    let bench = Bench::new();
+    let folder = bench.path("source");
+    for name in ["index.HTML", "old.css", "README"] {
+        write(&folder, name, name.as_bytes(), 0o644, 1);
+    }
+    write(&folder, "film.mp4", &bytes(1, 17 << 20), 0o644, 1);
+    let old = local(&folder).open().unwrap().stat(&path("old.css")).await.unwrap();
+    let fluvial_base::manifest::Entry::File(old) = old.entry else { panic!("it is a file") };
+    let first = minio.location("first");
+    first.open().unwrap().put(&path("old.css"), &old, &Attributes::default(), "old.css".into()).await.unwrap();
+    copy(mirror(&local(&folder), &first, None), bench.context()).await.unwrap();
+    let second = minio.location("second");
+    copy(job("onwards", first.clone(), second.clone()), bench.context()).await.unwrap();
+    for (name, expected) in
+        [("index.HTML", Some("text/html")), ("film.mp4", Some("video/mp4")), ("README", None), ("old.css", None)]
+    {
+        for location in [&first, &second] {
+            let found = location.open().unwrap().attributes(&path(name)).await.unwrap();
+            assert_eq!(found.content_type.as_deref(), expected, "{name} in {}", location.uri);
+        }
+    }
+}
