@@ -102,7 +102,7 @@ fn new_operation(namespace: &str, arguments: &Arguments) -> Result<DataProcess> 
             let source = std::fs::read_to_string(file).with_context(|| format!("reading {}", file.display()))?;
             let env = environment.iter().filter_map(|variable| variable.as_object().cloned()).map(EnvVar).collect();
             let script = ScriptProcessor {
-                source,
+                source: as_unix_text(&source),
                 image: arguments.image.clone(),
                 command: Some(vec![arguments.interpreter.clone().unwrap_or_else(|| "/bin/sh".to_owned())]),
                 env: Some(env),
@@ -197,4 +197,23 @@ async fn until_begun(client: &Client, namespace: &str, name: &str) -> Result<()>
         Ok(None)
     };
     objects::until(client, namespace, name, QUEUE_TIMEOUT, "the process", has_begun).await
+}
+
+/// Removes the byte order mark and the line ends of a Windows editor, which a shell takes for parts of commands. If the
+/// first line ends as on Unix, later carriage returns are intended, and stay.
+fn as_unix_text(script: &str) -> String {
+    let script = script.trim_start_matches('\u{feff}');
+    let is_from_windows = script.split_once('\n').is_some_and(|(first, _)| first.ends_with('\r'));
+    if is_from_windows { script.replace("\r\n", "\n") } else { script.to_owned() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_script_from_a_windows_editor_is_converted() {
+        assert_eq!(as_unix_text("\u{feff}#!/bin/bash\r\nls /data\r\n"), "#!/bin/bash\nls /data\n");
+        assert_eq!(as_unix_text("cat <<END\na\r\nEND\n"), "cat <<END\na\r\nEND\n");
+    }
 }
