@@ -9,6 +9,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use fluvial_tests::azurite::Azurite;
 use fluvial_tests::bed::{bed_bin, free_port, repo_root};
 use fluvial_tests::etcd::Etcd;
 use fluvial_tests::issuer::{Issuer, unix_now};
@@ -129,6 +130,28 @@ fn commands_on_the_same_places_do_not_overrule_each_other() {
     promised("locations/single-file");
     promised("locations/interrupt");
     run_with_buckets(read("cli/tests/first_hour/same-places.sh"));
+}
+
+#[test]
+fn each_command_brings_its_own_server_and_identity() {
+    let live = Minio::start();
+    let trial = Minio::start();
+    let azurite = Azurite::start();
+    let configurations = [("live", &live), ("trial", &trial)].map(|(name, minio)| {
+        minio.create_bucket("data");
+        format!(
+            "echo '[default]\nendpoint_url = {}\naws_access_key_id = {}\naws_secret_access_key = {}' >{name}\n",
+            minio.endpoint, minio.access_key, minio.secret_key
+        )
+    });
+    let account = format!("BlobEndpoint={};AccountName=devstoreaccount1", azurite.endpoint);
+    let variables = [("AWS_EC2_METADATA_DISABLED", "true"), ("BLOB_ACCOUNT", &account), ("BLOB_KEY", Azurite::KEY)];
+    run(configurations.concat() + &read("cli/tests/first_hour/identities.sh"), &variables);
+    assert_eq!(live.get_object("data", "site/index.html"), b"live");
+    assert_eq!(trial.get_object("data", "site/index.html"), b"trial");
+    assert_eq!(trial.get_object("data", "both/index.html"), b"trial");
+    assert_eq!(live.get_object("data", "keys/index.html"), b"trial");
+    assert_eq!(azurite.blob("site/index.html"), b"live");
 }
 
 /// With `FLUVIAL_EARLIER_BIN`, that program registers the pairs.
