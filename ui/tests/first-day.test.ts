@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import type { Page, Route } from 'playwright-core';
 import { assertAccessible, button, link, openFleet, panel, shows, stateIs, table } from './browser.ts';
-import { fluvial, until, visit } from './fleet.ts';
+import { fluvial, query, startMinio, until, visit } from './fleet.ts';
 import './units.ts';
 
 const { fleet, pageTest } = await openFleet('empty');
@@ -157,6 +157,33 @@ pageTest('a dataset takes an upload, and is shared and cached', 'datasets', asyn
   await button(page, 'Delete it').click();
   await until('select 1 where not exists (select 1 from placements)');
 });
+
+pageTest(
+  'a URI is a target or a source, and is registered only after the plan',
+  'datasets/default/inbox',
+  async (page) => {
+    const { fields, stop } = await startMinio(`${fleet.folder}/minio`);
+    await button(page, 'Sync…').click();
+    const mistyped = { ...fields, Credentials: `${fields.Credentials}-typo`, To: 's3://archive/inbox' };
+    const dialog = await submit(page, 'To a URI…', 'Show the plan', mistyped);
+    await shows(dialog.getByRole('alert'), 'credentials');
+    await dialog.getByLabel('Credentials').fill(fields.Credentials);
+    await button(dialog, 'Show the plan').click();
+    await shows(panel(page, 'Plan'), '1 added');
+    await assertAccessible(page);
+    assert.deepEqual(await query(`select 1 from storages where uri like 's3:%'`), []);
+    await button(page.getByRole('dialog', { name: 'Sync with a URI' }), 'Start the sync').click();
+    await stateIs(page, 'Complete');
+
+    await visit(page, 'datasets');
+    await submit(page, 'Sync a URI…', 'Show the plan', { ...fields, From: 's3://archive/inbox', To: 'one' });
+    await button(page, 'Start the sync').click();
+    await stateIs(page, 'Complete');
+    const [copy] = await query<{ uri: string }>(`select uri from homes where storage = 'one' and dataset <> 'photos'`);
+    assert.ok(readFileSync(new URL(`${copy?.uri}/big.bin`)).equals(readFileSync(`${fleet.folder}/inbox/big.bin`)));
+    stop();
+  },
+);
 
 pageTest('a Storage is deleted without its files, and a dataset with its copies', '', async (page) => {
   await page.keyboard.press('Control+k');

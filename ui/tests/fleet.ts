@@ -1,6 +1,7 @@
 // Starts what the tests and the pictures need: a fleet, `fluvial ui`, and Chromium.
 import { execFile, spawn } from 'node:child_process';
-import { existsSync, mkdtempSync, rmSync } from 'node:fs';
+import { existsSync, mkdirSync, mkdtempSync, rmSync } from 'node:fs';
+import { type AddressInfo, createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { delimiter, join } from 'node:path';
 import { createInterface } from 'node:readline';
@@ -52,6 +53,36 @@ export async function startFleet(contents: 'sample' | 'empty' = 'sample') {
     throw error;
   });
   return { folder, stop };
+}
+
+/** Runs MinIO with the bucket `archive`, and returns the texts of a form's options and credentials. */
+export async function startMinio(folder: string) {
+  mkdirSync(join(folder, 'archive'), { recursive: true });
+  const probe = createServer();
+  await new Promise<void>((done) => probe.listen(0, '127.0.0.1', done));
+  const address = `127.0.0.1:${(probe.address() as AddressInfo).port}`;
+  await new Promise((done) => probe.close(done));
+  const env = {
+    ...process.env,
+    MINIO_BROWSER: 'off',
+    MINIO_UPDATE: 'off',
+    MINIO_CI_CD: '1',
+    MINIO_ROOT_USER: 'page',
+    MINIO_ROOT_PASSWORD: 'page-secret',
+  };
+  const child = spawn('minio', ['server', '--address', address, folder], { env, stdio: 'ignore' });
+  child.unref();
+  const stop = () => child.kill('SIGKILL');
+  process.once('exit', stop);
+  const isReady = async () => (await fetch(`http://${address}/minio/health/cluster`).catch(() => undefined))?.ok;
+  for (const end = Date.now() + DEADLINE; !(await isReady());) {
+    if (Date.now() > end) throw new Error('MinIO did not start');
+    await new Promise((done) => setTimeout(done, 200));
+  }
+  return {
+    stop,
+    fields: { Options: `endpoint=http://${address}`, Credentials: 'access_key_id=page\nsecret_access_key=page-secret' },
+  };
 }
 
 /** Runs `fluvial ui`. Each of its links signs one browser in, after which it prints the next. */

@@ -40,10 +40,16 @@ export const optionFlags = ({ options, secrets }: Options) => [
   ...pairs(secrets).flatMap(([key]) => ['--secret-option', `${key}=env:${key.toUpperCase()}`]),
 ];
 
+export function parseOptions(form: Options) {
+  const options = Object.fromEntries(pairs(form.options));
+  const secrets = Object.fromEntries(pairs(form.secrets));
+  if ('' in options || '' in secrets) throw new Error('each line of the options and credentials must be KEY=VALUE');
+  return { options, secrets };
+}
+
 /** The fields of a spec. Earlier credentials stay, unless they are given again or the agent's own replace them. */
 export function locationOf(form: Options, secret: { name: string; namespace?: string }, old: Location = {}) {
-  const [options, secrets] = [Object.fromEntries(pairs(form.options)), Object.fromEntries(pairs(form.secrets))];
-  if ('' in options || '' in secrets) throw new Error('each line of the options and credentials must be KEY=VALUE');
+  const { options, secrets } = parseOptions(form);
   const isReplaced = (key: string) =>
     key in options || key in secrets || (options.credentials === 'agent' && old.options?.credentials !== 'agent');
   const encryptOptions = [

@@ -1,18 +1,17 @@
 // Syncs a dataset to a Storage. The button works only after a dry run has shown the plan and its price.
 import { useState } from 'preact/hooks';
-import { amount, bytes, command, duration, flags, inNamespace, numberIn, place, plural } from '../format.ts';
-import { json, lines, pause, request } from '../hub/api.ts';
+import { command, flags, inNamespace, numberIn, place } from '../format.ts';
+import { json, pause, request } from '../hub/api.ts';
 import { type DatasetName, FLEET, hasEnded, type Operation } from '../hub/kinds.ts';
 import { ONCE, useLive, useObject } from '../hub/live.ts';
-import { refusalIn } from '../hub/old-messages.ts';
 import { useRight } from '../hub/rights.ts';
-import { contains, ofDataset, text, useSql, where } from '../hub/sql.ts';
-import { Facts, Notice, Problem } from '../parts/basics.tsx';
+import { contains, ofDataset, useSql, where } from '../hub/sql.ts';
+import { type Children, Notice, Problem } from '../parts/basics.tsx';
 import { ActionDialog, AMOUNT, Check, type Closable, Field, useForm, useSettled } from '../parts/controls.tsx';
-import { MAX_REPORTED, type ReportedFile, ReportedFiles } from '../parts/details.tsx';
-import { changesText, PlanDetails } from '../parts/transfer.tsx';
 import { start, startDryRun } from './migrate.ts';
 import { NewStorage } from './storage.tsx';
+import { SyncLocations } from './sync-locations.tsx';
+import { Plan, planOf } from './sync-plan.tsx';
 
 interface Storage {
   name: string;
@@ -25,7 +24,7 @@ const PLAN_TIMEOUT = 3600_000;
 const MAX_STORAGES = 12;
 /** The fields of a spec that have a flag of the same name. */
 const FLAGS =
-  'maxCost maxDelete allowEmpty allowStale keepForeign deleteBefore verify parallelism priority storageClass'.split(
+  'maxCost maxDelete noDelete allowEmpty allowStale keepForeign deleteBefore verify parallelism priority storageClass'.split(
     ' ',
   );
 
@@ -38,20 +37,8 @@ async function dryRun(dataset: DatasetName, spec: Spec, signal: AbortSignal, rep
     for (let wait = 150; Date.now() < deadline; wait = Math.min(2000, wait * 1.5)) {
       await pause(wait);
       const operation = await json<Operation>(path, { signal });
-      const { phase, message = '', plan, changes = {}, refusal } = operation.status ?? {};
-      report(message);
-      if (!hasEnded(operation)) continue;
-      if (phase !== 'Complete' || !plan) throw new Error(message);
-      // Reading the report of files needs a separate permission, so the plan is shown even if that fails.
-      const files = await lines<ReportedFile>(`${path}/report`, signal, MAX_REPORTED).catch(() => []);
-      return {
-        plan,
-        changes,
-        files,
-        storage: spec.to?.storage?.name ?? '',
-        message,
-        refusal: refusal ?? refusalIn(message),
-      };
+      report(operation.status?.message);
+      if (hasEnded(operation)) return await planOf(operation, path, signal);
     }
     throw new Error('there is no plan after an hour');
   } finally {
@@ -59,7 +46,7 @@ async function dryRun(dataset: DatasetName, spec: Spec, signal: AbortSignal, rep
   }
 }
 
-function Targets({ target, choose }: { target: string; choose: (name: string) => void }) {
+function Targets({ target, choose, children }: Children & { target: string; choose: (name: string) => void }) {
   const [search, setSearch] = useState<string>();
   const words = useSettled(search?.trim() ?? '');
   const mayList = useRight({ verb: 'list', resource: 'storages' });
@@ -85,6 +72,7 @@ function Targets({ target, choose }: { target: string; choose: (name: string) =>
             ? 'There is no Storage yet. Create one: a folder or bucket that holds the copy.'
             : 'Choose a Storage to see the plan and its price. Nothing is copied until you start.'}
         </p>
+        {children}
         <NewStorage style={isFirst ? 'primary' : undefined} created={choose} />
       </div>
       {(search !== undefined || mayList === false || data?.length === MAX_STORAGES) && (
@@ -113,53 +101,6 @@ function Targets({ target, choose }: { target: string; choose: (name: string) =>
         ))}
       </fieldset>
     </>
-  );
-}
-
-/** Shows the plan of a sync, with the copy's losses first. `size` is a query for the bytes of the version. */
-function Plan({
-  result,
-  size,
-  isCurrent,
-}: {
-  result: Awaited<ReturnType<typeof dryRun>>;
-  size: string;
-  isCurrent: boolean;
-}) {
-  const { plan, changes, files, message, refusal, storage } = result;
-  const monthly = useSql<{ cost: number | null }>(
-    `select (${size}) / 1e9 * price_per_gb_month as cost from storages where name = ${text(storage)}`,
-    ONCE,
-  ).data?.[0]?.cost;
-  const loss = (tone: string, files = 0) => files > 0 && <span class={`loss ${tone}`}>{plural(files, 'file')}</span>;
-  const rank = ({ reason }: ReportedFile) => ['Changed', 'Removed'].indexOf(reason);
-  // Skip the message's standard first clause. The rest warns of foreign files, or of a source that could not be listed.
-  const remarks = refusal ? '' : message.split('; ').slice(1).join('; ');
-  return (
-    <section class="panel plan" aria-label="Plan" aria-live="polite" aria-busy={!isCurrent}>
-      <Facts
-        of={{
-          'To remove': loss('bad', changes.removed),
-          'To replace': loss(changes.replacedForeign ? 'bad' : 'warn', changes.changed),
-          'Transfer cost': plan.cost == null ? 'unknown' : amount(plan.cost),
-          'Storage a month': amount(monthly),
-          'To copy': bytes(plan.bytes ?? 0),
-          'At least': !!plan.seconds && duration(plan.seconds),
-        }}
-      />
-      {refusal && (
-        <Notice tone="bad" title="The sync would stop">
-          {refusal.message.replace('use --max-delete', 'set “Most files to remove” to')}
-        </Notice>
-      )}
-      {remarks && <Notice tone="warn">{remarks}</Notice>}
-      {plan.cost == null && <Notice tone="warn">{plan.unpriced?.join('; ')}</Notice>}
-      <PlanDetails plan={plan} />
-      <details class="padded">
-        <summary>Files: {changesText(changes) || 'none'}</summary>
-        <ReportedFiles rows={files.toSorted((a, b) => rank(b) - rank(a))} />
-      </details>
-    </section>
   );
 }
 
@@ -221,7 +162,13 @@ export function SyncDialog({ close, given: initial, ...dataset }: DatasetName & 
       close={close}
       run={() => start(dataset, spec)}
     >
-      <Targets target={form.target} choose={field('target').change} />
+      <Targets target={form.target} choose={field('target').change}>
+        <SyncLocations
+          label="To a URI…"
+          namespace={namespace}
+          source={given.version ? `${name}@${given.version}` : name}
+        />
+      </Targets>
       <Problem error={planned.error} />
       {form.target && !result && !planned.error && (
         <Notice tone="busy" title="Planning">

@@ -1,5 +1,6 @@
 // The datasets, largest first, and the files whose names match the search.
 import { CreateDataset } from '../actions/create.tsx';
+import { SyncLocations } from '../actions/sync-locations.tsx';
 import { bytes, count } from '../format.ts';
 import { ONCE, SLOW } from '../hub/live.ts';
 import { contains, LABELS, text, useSql, where } from '../hub/sql.ts';
@@ -83,7 +84,12 @@ export function Datasets() {
     <>
       <Header
         title="Datasets"
-        actions={<CreateDataset namespaces={namespace ? [namespace] : ['default', ...namespaces]} />}
+        actions={
+          <>
+            <SyncLocations label="Sync a URI…" namespace={namespace ?? 'default'} />
+            <CreateDataset namespaces={namespace ? [namespace] : ['default', ...namespaces]} />
+          </>
+        }
       />
       <div class="filters">
         <Search label="Dataset, label or file name" />
