@@ -27,7 +27,7 @@ pub(crate) const DEFAULT_DATA_DIR: &str = ".local/share/fluvial";
 /// How long to wait for the background process. It is longer than that process's own timeouts, so that its more
 /// specific error is shown.
 const START_TIMEOUT: Duration = Duration::from_secs(600);
-const STOP_TIMEOUT: Duration = Duration::from_secs(120);
+pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long to wait for the start lock, which a dry run may hold for an hour.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(3900);
 /// A shorter wait for the start lock is not mentioned.
@@ -199,12 +199,19 @@ pub(crate) async fn stop(data_dir: &Path, timeout: Duration) -> Result<bool> {
         return Ok(false);
     }
     let _lock = StartLock::take(data_dir).await?;
-    let Some(pid) = running(data_dir)? else { return Ok(true) };
+    if let Some(pid) = running(data_dir)? {
+        terminate(data_dir, pid, timeout).await?;
+    }
+    Ok(true)
+}
+
+/// Stops the process of the fleet in a directory. The caller holds the start lock.
+pub(crate) async fn terminate(data_dir: &Path, pid: Pid, timeout: Duration) -> Result<()> {
     kill(pid, Signal::SIGTERM).with_context(|| format!("stopping process {pid}"))?;
     let deadline = Instant::now() + timeout;
     while running(data_dir)? == Some(pid) {
         ensure!(Instant::now() < deadline, "process {pid} was asked to stop but is still running after {timeout:?}");
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    Ok(true)
+    Ok(())
 }

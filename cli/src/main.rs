@@ -9,6 +9,7 @@ mod admin_kubeconfig;
 mod background;
 mod catalog_options;
 mod commands;
+mod earlier_fleet;
 mod local;
 mod on_demand;
 mod sbom;

@@ -16,6 +16,7 @@ use tokio::process::Command;
 use tokio::time::Instant;
 
 use crate::background::{self, DEFAULT_DATA_DIR, StartLock, in_home, resolved, running};
+use crate::earlier_fleet;
 
 /// How long a waiting command gives its fleet to come back, as it does in an upgrade.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(30);
@@ -39,7 +40,14 @@ pub(crate) async fn with_local_fleet<F: Future<Output = Result<()>>>(
     }
     let lock = StartLock::take(&data_dir).await?;
     match running(&data_dir)? {
-        Some(pid) => warn_of_differences(pid),
+        Some(pid) => match Box::pin(earlier_fleet::successor(pid, &data_dir)).await {
+            None => warn_of_differences(pid),
+            Some(successor) => {
+                eprintln!("restarting the local fleet, which an earlier release has started");
+                background::terminate(&data_dir, pid, background::STOP_TIMEOUT).await?;
+                background::print_notes(&background::start(&data_dir, &lock, successor).await?.ready);
+            }
+        },
         None if is_dry_run => return with_temporary_fleet(&data_dir, &lock, run).await,
         None => {
             let fleet = background::start(&data_dir, &lock, up(&data_dir, "command")?).await?;

@@ -38,7 +38,8 @@ fi
 "${EARLIER:-fluvial}" dataset tag notes first
 copies() { fluvial query -o csv 'select dataset, storage, uri from homes order by 1, 2, 3'; }
 copies >before
-fluvial down
+# The fleet of an earlier release is restarted by the first command.
+[[ $EARLIER ]] || fluvial down
 
 sync_all fluvial 2>&1 | tee said
 test "$(grep -c 'is up to date' said)" = 3

@@ -1,0 +1,49 @@
+//! Recognises a background fleet of a release whose hub takes no folders or URIs, so that a command can restart it.
+
+use std::ffi::{OsStr, OsString};
+use std::fs;
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::Path;
+
+use fluvial_client::client;
+use fluvial_model::kinds::DatasetMount;
+use fluvial_model::resource::Resource as _;
+use nix::unistd::Pid;
+use tokio::process::Command;
+
+use crate::background;
+
+/// The command that runs such a fleet with this program. It has the same options and variables, since the fleet's
+/// followers may depend on them. `None` for any other fleet, and if a restart would disturb mounts or jobs.
+pub(crate) async fn successor(fleet: Pid, data_dir: &Path) -> Option<Command> {
+    let mut arguments = entries(fleet, "cmdline")?;
+    // Later releases give this option a value.
+    arguments.pop_if(|last| last == "--background")?;
+    let mut command = background::this_program().ok()?;
+    // A second start can neither choose the port again nor read a pipe again.
+    let is_single_use =
+        |word: &OsString| word.to_str().is_some_and(|word| word.ends_with(":0") || word.contains("/fd/"));
+    if !arguments.iter().any(|word| word == "--detach" || word == "-d") {
+        command.args(["up", "--purpose=command", "--data-dir"]).arg(data_dir);
+    } else if arguments.iter().any(is_single_use) {
+        return None;
+    } else {
+        command.args(arguments.iter().skip(1));
+    }
+    command.current_dir(fs::canonicalize(format!("/proc/{fleet}/cwd")).ok()?).env_clear();
+    for entry in entries(fleet, "environ")? {
+        let mut parts = entry.as_bytes().splitn(2, |byte| *byte == b'=').map(OsStr::from_bytes);
+        command.envs(parts.next().zip(parts.next()));
+    }
+    let hub = client::connect(Some(data_dir.join("kubeconfig"))).await.ok()?;
+    let info = DatasetMount::INFO;
+    let path = format!("/apis/{}/{}/{}?limit=1", info.group, info.version, info.plural);
+    let mounts = client::get(&hub, &path, client::JSON).await.ok()?;
+    mounts["items"].as_array()?.is_empty().then_some(command)
+}
+
+/// The strings in a file of a process in /proc.
+fn entries(process: Pid, file: &str) -> Option<Vec<OsString>> {
+    let bytes = fs::read(format!("/proc/{process}/{file}")).ok()?;
+    Some(bytes.strip_suffix(&[0])?.split(|byte| *byte == 0).map(|entry| OsStr::from_bytes(entry).to_owned()).collect())
+}
