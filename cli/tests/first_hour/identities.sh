@@ -34,6 +34,14 @@ fluvial sync ./site --to s3://data/keys --profile program
 issue wrong
 refused SignatureDoesNotMatch fluvial sync ./site --to s3://data/keys --profile program
 
+# The file with the command's keys is not copied.
+mkdir project
+cp live project/aws-config
+echo text >project/notes
+AWS_CONFIG_FILE=project/aws-config fluvial sync ./project --to s3://data/project
+fluvial sync s3://data/project --to ./fetched --profile live
+test "$(ls fetched)" = notes
+
 # A corrected variable takes effect in the running fleet.
 export AZURE_STORAGE_CONNECTION_STRING="$BLOB_ACCOUNT;AccountKey=d3Jvbmc="
 refused AZURE_STORAGE_CONNECTION_STRING fluvial sync s3://data/site --to az://container/site --profile live

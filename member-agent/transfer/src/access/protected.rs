@@ -70,6 +70,12 @@ pub fn add(path: &Path) {
     registry().own.extend(spellings);
 }
 
+/// Protects the credential files that a command's variables name, like those of this process's own identity.
+pub(crate) fn add_identity(environment: &Environment) {
+    let home = environment.get("HOME").map(PathBuf::from);
+    credentials::files::all(environment, home.as_deref()).iter().for_each(|path| add(path));
+}
+
 /// Closes a file or directory to users from now on.
 pub fn close(path: &Path) {
     let spellings = spellings(&std::path::absolute(path).unwrap_or_else(|_| path.to_owned()));

@@ -20,6 +20,7 @@ use super::service::Service;
 use crate::TransferError;
 use crate::access::credentials::{Account, Cloud, s3_endpoints, selected_options};
 use crate::access::location::Location;
+use crate::access::protected;
 use crate::backend::attributes::AttributeSupport;
 use crate::backend::exchange::Connection;
 use crate::backend::selector::Selector;
@@ -81,6 +82,7 @@ impl Objects {
             without_copies: AtomicBool::new(false),
             failed_copies: Default::default(),
             failed_part_copies: Default::default(),
+            prefers_crc: AtomicBool::new(false),
             single: None,
             has_listed_metadata: location.has_listed_metadata()?,
             charged_bytes: AtomicU64::new(0),
@@ -112,6 +114,7 @@ impl Location {
             Some((_, host)) if cloud == Cloud::Azure => with_account(self, host)?,
             _ => self.clone(),
         };
+        self.command_environment()?.iter().for_each(protected::add_identity);
         Box::pin(selected_options(&location, cloud)).await
     }
 }
@@ -177,6 +180,10 @@ fn client(
     }
     if !dialect.has_padded_keys && prefix.trim_start() != prefix {
         return Err(location.bad("the prefix must not begin with white space"));
+    }
+    // Without this option, no grant covers the variables, and they are not used.
+    if location.options.contains_key("credentials") {
+        location.command_environment()?.iter().for_each(protected::add_identity);
     }
     let (account, name) = (Account::open(location, dialect.cloud, bucket)?, location.redacted());
     let is_virtual = is_virtual(location, dialect.addressing, &account.endpoint).map_err(|why| location.bad(why))?;
