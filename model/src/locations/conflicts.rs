@@ -50,6 +50,9 @@ pub(super) fn copy_to_continue<'a>(
         }
     };
     let instead = match &differences {
+        Some(_) if inputs.request.rule.is_some() => {
+            format!("to change those, add the new ones to {}", inputs.command(&format!("dataset set-source {name}")))
+        }
         Some(_) => {
             format!("to sync with those, run {}", inputs.command(&format!("sync {name} --to {}", argument(uri))))
         }

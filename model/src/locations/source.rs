@@ -33,6 +33,19 @@ fn filter_of(dataset: &Dataset) -> SourceFilter {
     filter
 }
 
+/// Whether a command changes a rule of this dataset and gives no filter, which then stays like the rule's settings.
+fn keeps_filter(inputs: &Inputs<'_>, dataset: &Dataset) -> bool {
+    let Some(given) = &inputs.request.rule else { return false };
+    let mut rules = inputs.known.rules.iter().filter(|rule| rule.metadata.namespace == dataset.metadata.namespace);
+    let is_meant = |name: &str| given["metadata"]["name"].as_str().is_none_or(|given| given == name);
+    asked_filter(inputs.request) == SourceFilter::default()
+        && rules.any(|rule| is_meant(&rule.metadata.name) && rule.spec.datasets.names.contains(&dataset.metadata.name))
+}
+
+fn has_wanted_filter(inputs: &Inputs<'_>, dataset: &Dataset) -> bool {
+    filter_of(dataset) == asked_filter(inputs.request) || keeps_filter(inputs, dataset)
+}
+
 /// The dataset that would be registered for a location.
 #[must_use]
 pub fn new_dataset(request: &LocationRequest, caller: &ObjectMeta, name: &str, location: &Location) -> Dataset {
@@ -66,7 +79,7 @@ pub(super) fn difference(
     location: &Location,
 ) -> Difference {
     let mut difference = source.difference(&location.end);
-    if filter_of(dataset) != asked_filter(inputs.request) {
+    if !has_wanted_filter(inputs, dataset) {
         difference.behaviour.push("--include, --exclude or --follow-links".to_owned());
     }
     if !difference.access.is_empty() && source.outlasts(&location.end) && other_work::reads(inputs, dataset) {
@@ -97,13 +110,17 @@ fn candidates<'a>(inputs: &Inputs<'a>, location: &Location) -> Vec<(&'a Dataset,
     let mut found: Vec<_> =
         current.filter_map(|dataset| Some((dataset, source_at(inputs, dataset, location)?))).collect();
     found.sort_by_key(|(dataset, source)| {
-        (copies_at_targets(inputs, dataset) == 0, !difference(inputs, dataset, source, location).is_empty())
+        (
+            copies_at_targets(inputs, dataset) == 0,
+            !keeps_filter(inputs, dataset),
+            !difference(inputs, dataset, source, location).is_empty(),
+        )
     });
     found
 }
 
 fn serves(inputs: &Inputs<'_>, dataset: &Dataset, source: &Stored<'_>, location: &Location) -> bool {
-    filter_of(dataset) == asked_filter(inputs.request) && source.serves(inputs, location, is_changeable(dataset))
+    has_wanted_filter(inputs, dataset) && source.serves(inputs, location, is_changeable(dataset))
 }
 
 /// Whether the location is read as a dataset that has its own keys.
@@ -117,8 +134,13 @@ pub(super) fn resolve(inputs: &Inputs<'_>, location: &Location, plan: &mut Plan)
         let SourceFilter { include, exclude, .. } = filter_of(filtered);
         let flag = |name: &'static str| move |pattern: &String| format!("--{name} '{pattern}'");
         let flags: Vec<_> = include.iter().map(flag("include")).chain(exclude.iter().map(flag("exclude"))).collect();
+        let effect = if keeps_filter(inputs, filtered) {
+            "and its rule keeps that filter"
+        } else {
+            "but this command has no filter and copies every file"
+        };
         plan.warnings.push(format!(
-            "dataset {} has this source with {}, but this command has no filter and copies every file",
+            "dataset {} has this source with {}, {effect}",
             filtered.metadata.name,
             flags.join(" ")
         ));
@@ -210,6 +232,11 @@ fn change(inputs: &Inputs<'_>, known: &Dataset, location: &Location, plan: &mut 
         wanted.spec.mounts.remove(0);
     let old = &known.spec.mounts[0];
     let mut mount = Mount { mount_point, options, encrypt_options, include, exclude, follow_links, ..old.clone() };
+    if keeps_filter(inputs, known) {
+        mount.include.clone_from(&old.include);
+        mount.exclude.clone_from(&old.exclude);
+        mount.follow_links = old.follow_links;
+    }
     if old.exclude.contains(&own_files()) || (contains_storage(inputs, location) && !other_work::reads(inputs, known)) {
         leave_out_own_files(&mut mount);
     }

@@ -127,3 +127,18 @@ fn options_that_are_not_given_stay_and_restore_points_go_only_on_request() {
     run(api, "protect d --copies 2 --keep 30d --wait", 0, "expire after 30d instead of 90d");
     assert_eq!(column(api, points), ["2"]);
 }
+
+#[test]
+fn the_filter_of_a_protected_folder_stays() {
+    let up = Up::start(1, &["a"]);
+    let folder = up.folder();
+    fs::create_dir(folder.join("work")).unwrap();
+    for name in ["text", "key"] {
+        fs::write(folder.join("work").join(name), name).unwrap();
+    }
+    let protect = format!("protect {0}/work --to {0}/disk/work", folder.display());
+    run(&up.api, &format!("{protect} --exclude key"), 0, "created");
+    run(&up.api, &format!("{protect} --keep 30d"), 0, "its rule keeps that filter");
+    run(&up.api, &format!("{protect} --exclude text"), 1, "dataset set-source work");
+    assert!(folder.join("disk/work/text").exists() && !folder.join("disk/work/key").exists());
+}
