@@ -9,6 +9,7 @@ use super::directories::final_mode;
 use super::foreign;
 use super::foreign_in_tables::{self, Fate, ForeignInTables};
 use super::job::{Mode, Verify};
+use super::removal::EDITED;
 use super::retained::Retained;
 use super::shared::Shared;
 use super::steps::{Owner, Resemblance};
@@ -159,14 +160,19 @@ impl Planner<'_> {
             } else if is_ours {
                 shared.steps.remove(
                     &there,
-                    done.filter(|done| done.target_tag == there.tag).as_ref(),
+                    done.as_ref().filter(|done| done.target_tag == there.tag),
                     conflict.is_some(),
                 )?;
                 if is_directory {
                     retained.note_removal(path);
                 } else {
                     self.changes.previous_files += 1;
-                    self.count(&there, FileReason::Removed, "")?;
+                    // A file that somebody has visibly changed stays. Its step only makes the journal forget it.
+                    if conflict.is_none() && foreign::owner(shared, &there, done.as_ref())? == Owner::Other {
+                        shared.report(path, FileReason::Foreign, EDITED)?;
+                    } else {
+                        self.count(&there, FileReason::Removed, "")?;
+                    }
                 }
             } else if let Some(top) = &conflict {
                 shared.report(top, FileReason::Refused, OBSTRUCTED)?;

@@ -18,6 +18,8 @@ use crate::records::listing::{Listed, PAGE};
 use crate::records::table_formats::order::{self, Waves};
 use crate::records::table_formats::{HUDI, Role, hudi_request};
 
+pub(super) const EDITED: &str = "it left the source, but somebody has changed it at the target, so it stays";
+
 /// Carries out the planned removals: the `early` ones, which writes wait for, or the others.
 pub(super) async fn remove(shared: &Arc<Shared>, permit: &Permit, early: bool) -> Result<(), TransferError> {
     if !shared.tables.is_empty() {
@@ -185,11 +187,7 @@ async fn remove_one(
             return Ok(Some(path));
         }
     } else if !is_as_written(shared, &there).await? {
-        shared.report(
-            &path,
-            FileReason::Foreign,
-            "it left the source, but somebody has changed it at the target, so it stays",
-        )?;
+        shared.report(&path, FileReason::Foreign, EDITED)?;
         return Ok(Some(path));
     }
     let removal = async {

@@ -99,6 +99,14 @@ fn excluded_files_stay_and_are_not_transferred_again() {
 
     register(api, "d", &moved, json!({ "exclude": ["*.log"] }));
     run(api, "sync d --to disk --wait", 0, "2 removed");
+
+    fs::write(copy.join("a.jpg"), "edited at the target").unwrap();
+    fs::remove_file(moved.join("a.jpg")).unwrap();
+    for dry_run in [true, false] {
+        let status = syncs(api, "d", "disk:copy", json!({ "dryRun": dry_run, "maxDelete": 0 }), "");
+        assert_eq!(status["changes"]["removed"], 0);
+    }
+    assert_eq!(names(&copy), "a.jpg b.jpg tmp/x");
 }
 
 #[test]
