@@ -1,5 +1,7 @@
 """`Client.sync`, which needs no program."""
 
+import shutil
+
 import pytest
 
 import fluvial
@@ -57,6 +59,15 @@ def test_a_follower_returns_after_a_pass_and_refusals_name_parameters(client, fo
         client.sync(renamed, copy)
     with pytest.raises(fluvial.CommandFailed, match="work"):
         client.sync(folder, tmp_path / "other")
+
+
+def test_locations_are_listed_and_compared(client, folder, tmp_path):
+    assert [entry["path"] for entry in client.ls(folder)] == names(folder)
+    other = shutil.copytree(folder, tmp_path / "other")
+    (other / "a.txt").write_text("A.txt")
+    assert [(row["path"], row["reason"]) for row in client.compare(folder, other)] == [("a.txt", "Different")]
+    assert client.compare(folder, other, exclude="a.*") == []
+    assert not client.list_datasets()
 
 
 def test_keys_go_only_to_the_own_fleet(monkeypatch):

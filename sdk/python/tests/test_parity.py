@@ -22,6 +22,7 @@ COMMON = {"help", "kubeconfig", "namespace", "all-namespaces", "output"}
 STEP = [Flow.run, Run.wait, Cron]
 FS = fluvial.FluvialFileSystem
 KEEP = {f"keep-{period}": "keep" for period in ("last", "hourly", "daily", "weekly", "monthly", "yearly")}
+ACCESS = dict.fromkeys(("profile", "endpoint-url", "no-sign-request"), "options")
 PINNED = [Dataset.at, {"root": "version"}]
 
 # A flag matches a parameter or a method of its name, also in the plural and without `no-`. A dict has the other names;
@@ -29,7 +30,7 @@ PINNED = [Dataset.at, {"root": "version"}]
 COUNTERPARTS = {
     "dataset create": [Client.create_dataset, {"mount": "source", "access-mode": "writable"}],
     "dataset set-source": [Dataset.set_source, {"mount": "source"}],
-    "dataset ls": [FS.ls, FS.find, *PINNED, {"long": "detail", "recursive": "find"}],
+    **{name: [Client.ls, FS.ls, *PINNED, ACCESS, {"long": "detail"}] for name in ("ls", "dataset ls")},
     "dataset cat": [Dataset.read_bytes, *PINNED],
     "dataset cp": [FS.get, FS.put, *PINNED, {"force": "fsspec overwrites"}],
     "dataset diff": [Dataset.diff, {"exit-code": "an empty list is false"}],
@@ -47,7 +48,8 @@ COUNTERPARTS = {
     "storage set": [Storage.set],
     "storage drain": [Storage.drain, {"undo": "drained"}],
     "storage adopt": [Storage.adopt],
-    **{name: [getattr(Dataset, name), *STEP] for name in ("migrate", "verify", "backup")},
+    **{name: [getattr(Dataset, name), *STEP] for name in ("migrate", "backup")},
+    "verify": [Dataset.verify, Client.compare, *STEP, ACCESS],
     "sync": [Client.sync, Dataset.sync, *STEP, {"no-delete": "no_delete", "no-sign-request": "no_sign_request"}],
     "dataset remove-copy": [Dataset.remove_copy, {"from": "storage"}],
     "cutover": [Dataset.cutover, Client.cutover_lost, *STEP, {"yes": "nothing is asked"}],

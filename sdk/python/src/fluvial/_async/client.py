@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import os
+import warnings
 from collections.abc import AsyncGenerator, Iterable, Mapping
 from contextlib import aclosing, suppress
 from datetime import datetime, timezone
@@ -38,12 +39,12 @@ from .._specs import (
 )
 from .._util import Json, StrPath, as_list, compact, merged
 from .._versions import split_reference
-from ..errors import FluvialError, Forbidden, NotFound
+from ..errors import FluvialError, FluvialWarning, Forbidden, NotFound
 from .administration import AsyncAdministration
 from .dataset import DESCRIPTION, AsyncDataset
 from .flow import AsyncFlow
 from .infrastructure import AsyncCluster, AsyncMount, AsyncPlacement, AsyncRepository, AsyncStorage
-from .locations import as_command_failure
+from .locations import as_command_failure, ask_about
 from .resource import AsyncResource
 from .rules import AsyncCopyRule, apply_rule, protect_locations
 from .run import AsyncRun
@@ -520,6 +521,48 @@ class AsyncClient(AsyncAdministration):
             return await sync_and_wait(
                 self._hub, namespace or self.namespace, origin, as_arguments(to), options, selection, settings, timeout
             )
+
+    async def ls(
+        self, location: StrPath, *, recursive: bool = False, options: BackendOptions | None = None
+    ) -> list[Json]:
+        """Lists a directory or a URI without registering it. Each entry has a `path` and a `type`.
+
+        Args:
+            location: A directory on this machine, or a URI.
+            recursive: Include subdirectories.
+            options: As for `sync`, such as `profile`, `endpoint` and `allow_anonymous`.
+
+        """
+        uri = location_uri(location)
+        entries: list[Json] = []
+        page: Json = {}
+        while not page or page["next"]:
+            wanted = {"recursive": recursive, "after": page.get("next")}
+            page = (await ask_about(self._hub, self.namespace, uri, [], options, list=wanted, dryRun=True))["list"]
+            entries += page["items"]
+        if reasons := page["skipped"].get("reasons"):
+            warnings.warn(f"some entries are left out: {reasons}", FluvialWarning, stacklevel=2)
+        return entries
+
+    async def compare(
+        self,
+        source: StrPath,
+        target: StrPath,
+        *,
+        include: str | Iterable[str] = (),
+        exclude: str | Iterable[str] = (),
+        follow_links: bool = False,
+        options: BackendOptions | None = None,
+    ) -> list[Json]:
+        """Reads two directories or URIs, and returns the files that are not equal, each with `path` and `reason`.
+
+        Nothing is registered or written. The arguments are those of `sync`.
+        """
+        ends = (location_uri(source), location_uri(target))
+        selection = compact(include=as_list(include), exclude=as_list(exclude), followLinks=follow_links)
+        answer = await ask_about(self._hub, self.namespace, *ends, options, compare=True, dryRun=True, **selection)
+        path = answer["comparison"]["reportPath"]
+        return await self._hub.rows(f"{path}/report") if path else []
 
     def flow(self, dataset: str, namespace: str | None = None) -> AsyncFlow:
         """Begins a flow on a dataset that need not exist yet, such as one to restore."""

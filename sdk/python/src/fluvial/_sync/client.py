@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import math
 import os
+import warnings
 from collections.abc import Generator, Iterable, Mapping
 from contextlib import closing, suppress
 from datetime import datetime, timezone
@@ -39,12 +40,12 @@ from .._specs import (
 )
 from .._util import Json, StrPath, as_list, compact, merged
 from .._versions import split_reference
-from ..errors import FluvialError, Forbidden, NotFound
+from ..errors import FluvialError, FluvialWarning, Forbidden, NotFound
 from .administration import Administration
 from .dataset import DESCRIPTION, Dataset
 from .flow import Flow
 from .infrastructure import Cluster, Mount, Placement, Repository, Storage
-from .locations import as_command_failure
+from .locations import as_command_failure, ask_about
 from .resource import Resource
 from .rules import CopyRule, apply_rule, protect_locations
 from .run import Run
@@ -513,6 +514,46 @@ class Client(Administration):
             return sync_and_wait(
                 self._hub, namespace or self.namespace, origin, as_arguments(to), options, selection, settings, timeout
             )
+
+    def ls(self, location: StrPath, *, recursive: bool = False, options: BackendOptions | None = None) -> list[Json]:
+        """Lists a directory or a URI without registering it. Each entry has a `path` and a `type`.
+
+        Args:
+            location: A directory on this machine, or a URI.
+            recursive: Include subdirectories.
+            options: As for `sync`, such as `profile`, `endpoint` and `allow_anonymous`.
+
+        """
+        uri = location_uri(location)
+        entries: list[Json] = []
+        page: Json = {}
+        while not page or page["next"]:
+            wanted = {"recursive": recursive, "after": page.get("next")}
+            page = (ask_about(self._hub, self.namespace, uri, [], options, list=wanted, dryRun=True))["list"]
+            entries += page["items"]
+        if reasons := page["skipped"].get("reasons"):
+            warnings.warn(f"some entries are left out: {reasons}", FluvialWarning, stacklevel=2)
+        return entries
+
+    def compare(
+        self,
+        source: StrPath,
+        target: StrPath,
+        *,
+        include: str | Iterable[str] = (),
+        exclude: str | Iterable[str] = (),
+        follow_links: bool = False,
+        options: BackendOptions | None = None,
+    ) -> list[Json]:
+        """Reads two directories or URIs, and returns the files that are not equal, each with `path` and `reason`.
+
+        Nothing is registered or written. The arguments are those of `sync`.
+        """
+        ends = (location_uri(source), location_uri(target))
+        selection = compact(include=as_list(include), exclude=as_list(exclude), followLinks=follow_links)
+        answer = ask_about(self._hub, self.namespace, *ends, options, compare=True, dryRun=True, **selection)
+        path = answer["comparison"]["reportPath"]
+        return self._hub.rows(f"{path}/report") if path else []
 
     def flow(self, dataset: str, namespace: str | None = None) -> Flow:
         """Begins a flow on a dataset that need not exist yet, such as one to restore."""
