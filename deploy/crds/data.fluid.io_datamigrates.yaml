@@ -305,6 +305,14 @@ spec:
                 description: |-
                   With mode `sync`, or a claim as the target: keep numeric owners, setuid and setgid, and the times of directories
                   and links. In a folder or a claim, an administrator must allow this.
+              noDelete:
+                type: boolean
+                description: 'With mode `sync`: remove nothing at the target. A later sync without this option removes the files that stayed.'
+              bytesPerSecond:
+                type: integer
+                format: int64
+                minimum: 0
+                description: The highest average rate at which the source is read, for all targets together. Links apply as well.
               follow:
                 type: object
                 properties:
@@ -1049,7 +1057,8 @@ spec:
               Fluid's fields, plus `to.storage`, `to.storages`, `to.externalStorage.options`, `mode`, `verify`, `maxCost`,
               `dryRun`, `pause`, `cancel`, `priority`, `trigger`, `maxDelete`, `follow`, `repair`, `undo`, `deadlineSeconds`,
               `allowEmpty`, `allowStale`, `keepForeign`, `deleteBefore`, `allowLeftOut`, `oldSource`, `readSource`, `sourceLost`,
-              `maxReplace`, `deleteForeign`, `relocateTables`, `restoreArchived`, `storageClass`, `serverSide`, `keepOwners`.
+              `maxReplace`, `deleteForeign`, `relocateTables`, `restoreArchived`, `storageClass`, `serverSide`, `keepOwners`,
+              `noDelete`, `bytesPerSecond`.
             required:
             - from
             - to

@@ -926,6 +926,9 @@ spec:
                         fillsStorage:
                           description: The mirror is the whole Storage, so nothing can be set aside.
                           type: boolean
+                        restored:
+                          description: The last sync to the mirror named a version. Rules and drains do not update it, unless a rule names its path.
+                          type: boolean
                         pass:
                           description: The DataMigrate whose pass is updating the mirror.
                           type: string
@@ -1274,6 +1277,23 @@ spec:
                   drainStalled:
                     type: boolean
                     description: The drain cannot continue until a user acts.
+                  blocked:
+                    type: array
+                    items:
+                      description: Since when a rule or a drain has been unable to continue.
+                      type: object
+                      properties:
+                        observed:
+                          description: The uid and generation of the CopyRule or of the Storage, as `UID/GENERATION`.
+                          type: string
+                        storage:
+                          description: The name of the Storage that is being drained; empty for a rule.
+                          type: string
+                        time:
+                          type: string
+                          format: date-time
+                      x-kubernetes-preserve-unknown-fields: true
+                    description: The rules and drains that seem to need a user. They count as stalled once that has lasted a few seconds.
                   scanTime:
                     type: string
                     format: date-time
