@@ -23,6 +23,21 @@ refused 'add --take-over' fluvial sync ./pictures --to ./disk/photos
 fluvial sync ./pictures --to ./disk/photos --take-over | grep ' 0B transferred\| 0.00B transferred'
 test "$(fluvial dataset cat photos@v1:4.jpg)" = 4
 
+# A second machine goes on with a copy only while it has all of it.
+laptop() { HOME=$PWD/laptop fluvial "$@"; }
+trap 'laptop down; fluvial down' EXIT
+mkdir laptop
+fluvial sync ./pictures --to s3://archive/shared
+laptop sync s3://archive/shared --to ./fetched
+echo new >pictures/new.jpg
+fluvial sync ./pictures --to s3://archive/shared
+refused 'run the sync the other way first' laptop sync ./fetched --to s3://archive/shared
+laptop sync s3://archive/shared --to ./fetched
+rm fetched/2.jpg
+laptop sync ./fetched --to s3://archive/shared | grep '1 removed'
+test "$(laptop ls s3://archive/shared | xargs)" = '1.jpg 3.jpg new.jpg'
+laptop down
+
 # Several sources share a target.
 fluvial sync ./pictures --to ./disk/all
 refused 'add --no-delete' fluvial sync ./more --to ./disk/all

@@ -73,6 +73,9 @@ pub struct Claim {
     /// The hashes of the other sources that are synced into the same directory, the most recent first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub shared_with: Vec<String>,
+    /// When a pass last began to change the files of a plain copy, in milliseconds since 1970.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub changed_time: Option<i64>,
 }
 
 impl Claim {
@@ -92,10 +95,17 @@ impl Claim {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LocationRights {
-    /// The source was filled from the target, so the sync continues the copy of any source.
-    pub continues: bool,
+    /// When the source was filled from the target, in milliseconds since 1970.
+    pub fetched_time: Option<i64>,
     /// The sync removes nothing, so it may share the directory with other sources.
     pub shares: bool,
+}
+
+impl LocationRights {
+    /// Whether the source has all that the claimed copy has, so that the sync continues that copy whatever its source.
+    fn continues(self, found: &Claim) -> bool {
+        self.fetched_time.is_some() && self.fetched_time >= found.changed_time
+    }
 }
 
 /// The fencing token of an assignment: the claim that the agent must write, and what it may expect to find.
@@ -152,7 +162,7 @@ impl Token {
     #[must_use]
     pub fn replaces(&self, found: &Claim) -> bool {
         let is_newcomer = !self.is_own(found) && !self.has_source_in(found);
-        self.take_over || (is_newcomer && self.location.is_some_and(|rights| rights.continues))
+        self.take_over || (is_newcomer && self.location.is_some_and(|rights| rights.continues(found)))
     }
 
     /// The value of [`Claim::shared_with`] when this work writes its claim over a stored one.
@@ -171,7 +181,7 @@ impl Token {
     /// Whether the work may go on although another fleet has written this claim.
     fn may_join(&self, found: &Claim) -> bool {
         let is_entitled = |rights: LocationRights| {
-            rights.continues || (rights.shares && self.claim.is_plain()) || self.has_source_in(found)
+            rights.continues(found) || (rights.shares && self.claim.is_plain()) || self.has_source_in(found)
         };
         self.may_nest_with(found) || (found.is_plain() && self.location.is_some_and(is_entitled))
     }
@@ -221,6 +231,7 @@ impl Token {
         } else {
             "a dataset in another namespace".to_owned()
         };
+        let was_fetched = self.location.is_some_and(|rights| rights.fetched_time.is_some());
         let role = if found.is_source { "the source" } else { "a copy" };
         let whose = match conflict {
             Conflict::Ahead if found.is_source && !own.is_source => {
@@ -230,6 +241,11 @@ impl Token {
                 "is {role} of {dataset} that has been written or tagged since this hub last knew of it, as after a restore \
                  of the hub"
             ),
+            Conflict::Foreign if !is_same_fleet && found.is_plain() && was_fetched => {
+                "has been changed by another fleet since you fetched it; to get those changes, run the sync the other way \
+                 first"
+                    .to_owned()
+            }
             Conflict::Foreign if !is_same_fleet => format!("is claimed by another fleet, as {role} of {dataset}"),
             Conflict::Foreign if found.fleet == own.fleet => {
                 format!("was the source of {dataset} until that was deleted, and may still be in use")

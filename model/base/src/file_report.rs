@@ -120,7 +120,7 @@ impl Summary {
         let mut text =
             Some(self.line()).filter(|line| !line.is_empty()).map(|line| format!("; {line}")).unwrap_or_default();
         text.extend(count(FileReason::MetadataDropped, "without some of their metadata"));
-        text.extend(count(FileReason::Foreign, "of other people kept at the target"));
+        text.extend(count(FileReason::Foreign, "kept at the target that this sync did not write"));
         if text.is_empty() { text } else { format!("{text}; see `fluvial op report {operation}`") }
     }
 

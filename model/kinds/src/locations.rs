@@ -16,8 +16,8 @@ use crate::meta::ObjectMeta;
 /// The label of the datasets, Storages and syncs that the hub has created for locations.
 pub const REGISTERED: &str = "fluvial.io/registered";
 
-/// The annotation of a sync whose source this fleet has earlier filled from the target. Such a sync continues the copy
-/// that another source or fleet has made there.
+/// The annotation of a sync whose fleet has earlier synced the targets into the source, with the time of that. The sync may
+/// then continue another fleet's copy, if that has not changed since.
 pub const CONTINUES: &str = "fluvial.io/continues";
 
 /// The label that names the owner of a Secret with options: `dataset.NAME` or `storage.NAME`.

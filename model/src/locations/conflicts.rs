@@ -1,6 +1,7 @@
 //! What stands in the way of writing to a target: the copy of another source, or work that uses the same places.
 
 use fluvial_kinds::locations::is_registered;
+use jiff::Timestamp;
 
 use super::context::{Argument, Inputs, Location, Refusal, is_changeable};
 use super::other_work::{self, OtherWork};
@@ -8,7 +9,7 @@ use super::paths::{are_nested, argument};
 use super::source;
 use super::stored::{Stored, mirror_at, mirrors_beside, source_at};
 use crate::copies::overlaps::{self, Target};
-use crate::kinds::{DataMigrate, Dataset, Home, Storage};
+use crate::kinds::{DataMigrate, Dataset, Home, HomeState, Storage};
 use crate::routing::route;
 
 fn others<'a>(inputs: &Inputs<'a>, dataset: &Dataset) -> Vec<&'a Dataset> {
@@ -82,7 +83,7 @@ pub(super) fn copy_to_continue<'a>(
         Ok(Some((owner, home)))
     } else {
         let can_share = inputs.sync.is_some() && home.kept.is_empty();
-        let or_add = if can_share { "; to put this source's files beside them, add --no-delete" } else { "" };
+        let or_add = if can_share { "; to keep those whose names this source lacks, add --no-delete" } else { "" };
         Err(format!("{uri} is the copy of {what}; to replace that source and remove its files, {take_over}{or_add}")
             .into())
     }
@@ -165,7 +166,12 @@ pub(super) fn check_overlaps(
     let endpoint = &route::storage_endpoint(storage, target.end.uri.clone());
     let place =
         |advice| Target { endpoint, cluster: &storage.spec.cluster, dataset: (&meta.namespace, &meta.name), advice };
-    let advice = "choose another target, or leave this one out of the source with --exclude";
+    let is_inside = |source: &Location| source.end.uri != target.end.uri && source.end.uri.contains(&target.end.uri);
+    let advice = if source_location(inputs).is_some_and(is_inside) {
+        "choose another target, or leave this one out of the source with --exclude"
+    } else {
+        "choose another target"
+    };
     overlaps::preconditions(place(advice), &overlaps::sources(dataset), &known.clusters)?;
     let occupants = others(inputs, dataset).into_iter().flat_map(|other| overlaps::of_dataset(other, &known.storages));
     let occupants: Vec<_> = occupants.filter(|occupant| !occupant.gives_way).collect();
@@ -173,15 +179,18 @@ pub(super) fn check_overlaps(
     Ok(())
 }
 
-/// Whether this fleet has synced each target into the command's source, so that the command is the way back.
-pub(super) fn is_reversed(inputs: &Inputs<'_>) -> bool {
-    let was_fetched = |source: &Location, target: &Location| {
-        inputs.known.datasets.values().any(|other| {
-            source_at(inputs, other, target).is_some()
-                && mirror_at(inputs, other, source).is_some_and(overlaps::is_established_mirror)
-        })
+/// When this fleet synced each target into the command's source, if the command is the way back. A fetch counts only if
+/// it was complete, and left out nothing that the command takes: the command would otherwise remove those files.
+pub(super) fn fetched_time(inputs: &Inputs<'_>) -> Option<Timestamp> {
+    let source = source_location(inputs)?;
+    let fetched = |other: &Dataset, target: &Location| {
+        source_at(inputs, other, target).filter(|_| source::selects_all(inputs, other))?;
+        let home = mirror_at(inputs, other, source).filter(|home| home.state == HomeState::Ready)?;
+        // The listing with which the pass began counts as a scan.
+        let listed = other.status.as_ref()?.scanned_time;
+        Some(listed.map_or(home.verified_time, |listed| listed.min(home.verified_time)))
     };
-    source_location(inputs).is_some_and(|source| {
-        inputs.targets.iter().all(|target| target.location().is_some_and(|target| was_fetched(source, target)))
-    })
+    let latest =
+        |target: &Argument| inputs.known.datasets.values().filter_map(|other| fetched(other, target.location()?)).max();
+    inputs.targets.iter().map(latest).min()?
 }

@@ -231,8 +231,8 @@ pub fn operation(inputs: &Inputs<'_>, plan: &Plan, mut operation: DataMigrate) -
     if meta.name.is_empty() {
         meta.generate_name = format!("{dataset}-");
     }
-    if !is_verification(inputs) && conflicts::is_reversed(inputs) {
-        meta.annotations.insert(CONTINUES.to_owned(), "true".to_owned());
+    if let Some(time) = conflicts::fetched_time(inputs).filter(|_| !is_verification(inputs) && !inputs.only_adds()) {
+        meta.annotations.insert(CONTINUES.to_owned(), time.to_string());
     }
     let spec = &mut operation.spec;
     spec.common.dry_run = inputs.request.dry_run;

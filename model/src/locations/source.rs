@@ -177,6 +177,12 @@ pub(super) fn resolve(inputs: &Inputs<'_>, location: &Location, plan: &mut Plan)
     })
 }
 
+/// Whether a dataset's filter certainly selects every file that the command's does.
+pub(super) fn selects_all(inputs: &Inputs<'_>, dataset: &Dataset) -> bool {
+    let filter = filter_of(dataset);
+    filter.is_empty() || filter == asked_filter(inputs.request)
+}
+
 fn bypasses_filter(inputs: &Inputs<'_>, dataset: &Dataset) -> bool {
     let has_patterns = |filter: SourceFilter| !filter.include.is_empty() || !filter.exclude.is_empty();
     has_patterns(filter_of(dataset)) && !has_patterns(asked_filter(inputs.request))

@@ -60,7 +60,8 @@ impl Succession {
         let replaces = match &stored {
             Some(found) => token.replaces(found),
             None => {
-                token.take_over || (token.location.is_some_and(|it| it.continues) && !earlier_jobs.iter().any(is_same))
+                token.take_over
+                    || (token.location.is_some_and(|it| it.fetched_time.is_some()) && !earlier_jobs.iter().any(is_same))
             }
         };
         earlier_jobs.retain(|it| it.job != job.id && (replaces || is_same(it)));

@@ -297,6 +297,12 @@ impl Records {
         let shared_with = seen.stored.claim().map(|found| self.token.other_sources(found)).unwrap_or_default();
         let claim =
             Claim { changed_at: if changes_files { claim.counter } else { earlier }, shared_with, ..claim.clone() };
+        let changed_time = if changes_files {
+            Some(jiff::Timestamp::now().as_millisecond())
+        } else {
+            seen.claims.iter().filter_map(|found| found.changed_time).max()
+        };
+        let claim = Claim { changed_time: changed_time.filter(|_| claim.is_plain()), ..claim };
         let json =
             serde_json::to_vec_pretty(&claim).map_err(|error| TransferError::Build { why: error.to_string() })?;
         let data = Bytes::from(json);

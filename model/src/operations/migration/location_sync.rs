@@ -38,11 +38,10 @@ pub(super) fn pass(operation: &DataMigrate, dataset: &Dataset) -> Option<Locatio
     })
 }
 
-/// The value of [`CONTINUES`] is `true`, or else the names of the Storages for which it holds.
 pub(super) fn rights(operation: &DataMigrate) -> Option<LocationRights> {
-    let mut names = operation.metadata.annotations.get(CONTINUES).into_iter().flat_map(|value| value.split(','));
-    let continues = names.any(|name| name == "true" || Some(name) == operation.target());
-    applies(operation).then_some(LocationRights { continues, shares: operation.spec.no_delete })
+    let fetched = operation.metadata.annotations.get(CONTINUES).and_then(|time| time.parse().ok());
+    let fetched_time = fetched.map(jiff::Timestamp::as_millisecond);
+    applies(operation).then_some(LocationRights { fetched_time, shares: operation.spec.no_delete })
 }
 
 /// Makes an operation wait for the scan of its sources. A one-time sync between locations fails if the scan does.

@@ -56,7 +56,7 @@ pub fn begin(api: &Api, dataset: &str, target: &str, mut spec: Value) -> String 
     spec["to"] = json!({ "storage": { "name": storage, "path": path } });
     let mut sync = object("DataMigrate", &name, &spec);
     if continues.is_some() {
-        sync["metadata"]["annotations"] = json!({ "fluvial.io/continues": "true" });
+        sync["metadata"]["annotations"] = json!({ "fluvial.io/continues": jiff::Timestamp::now().to_string() });
     }
     api.create(&sync.to_string()).unwrap();
     name
