@@ -46,6 +46,10 @@ echo note >note.txt
 fluvial sync ./note.txt --to ./disk/all/note.txt
 test "$(cat disk/all/{1.jpg,more.jpg,note.txt} | xargs)" = '1 more note'
 
+# A bare name never copies another folder of that name.
+mkdir -p elsewhere/more
+(cd elsewhere && refused 'not the folder here' fluvial sync more --to ./copy)
+
 # A follower is neither changed nor started twice.
 fluvial sync ./more --to s3://archive/more --follow --name follower
 fluvial sync ./more --to s3://archive/more --follow 2>&1 | grep 'follower follows this source already'

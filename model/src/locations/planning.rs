@@ -96,10 +96,9 @@ pub fn plan(inputs: &Inputs<'_>) -> Result<Plan, Refusal> {
 }
 
 fn named<R: Clone>(known: &BTreeMap<String, R>, kind: &str, name: &str) -> Result<R, Refusal> {
-    known
-        .get(name)
-        .cloned()
-        .ok_or_else(|| format!("there is no {kind} \"{}\" that you may use", printable(name)).into())
+    let shown = printable(name);
+    let missing = || format!("there is no {kind} \"{shown}\" that you may use: for a folder, write ./{shown}").into();
+    known.get(name).cloned().ok_or_else(missing)
 }
 
 fn add_named_storages(inputs: &Inputs<'_>, plan: &mut Plan) -> Result<(), Refusal> {
@@ -125,7 +124,7 @@ fn add_copy(inputs: &Inputs<'_>, location: &Location, plan: &mut Plan) -> Result
     let path = Uri::parse(&storage.spec.uri).ok().and_then(|root| paths::path_within(&root, uri)).unwrap_or_default();
     if let Some((owner, home)) = continued {
         add_handover(owner, home, &storage, plan);
-        plan.warn_of_removals(inputs, other_work::on_copy(inputs, owner, home), uri);
+        plan.warn_of_other_work(inputs, other_work::on_copy(inputs, owner, home), uri);
     } else {
         conflicts::check_overlaps(inputs, &dataset, &storage, location)?;
         if let Some(file) = inputs.sources[0].location().filter(|source| source.probed.is_file) {

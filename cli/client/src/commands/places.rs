@@ -11,7 +11,7 @@ use anyhow::{Result, bail, ensure};
 use clap::Args;
 use fluvial_kinds::cloud_variables;
 use fluvial_kinds::kinds::{Cluster, Dataset, Storage};
-use fluvial_kinds::locations::{LocationAnswer, LocationRequest, SecretValues};
+use fluvial_kinds::locations::{LocationAnswer, LocationRequest, SecretValues, is_registered};
 use fluvial_kinds::resource::Resource;
 use kube::Client;
 use secrecy::ExposeSecret as _;
@@ -83,7 +83,8 @@ impl FilterArgs {
     }
 }
 
-/// Fails if an argument names no dataset or Storage but does name a local folder, and suggests writing `./NAME`.
+/// Fails if an argument names no dataset or Storage but does name a local folder, and suggests writing `./NAME`. So it
+/// does if the name is that of a dataset which was registered for another place.
 pub(super) async fn refuse_bare_folders(
     client: &Client,
     namespace: &str,
@@ -103,6 +104,22 @@ pub(super) async fn refuse_bare_folders(
         Ok(())
     }
     check::<Dataset>(client, namespace, datasets).await?;
+    for name in datasets.iter().filter(|name| !is_location(name) && Path::new(name).is_dir()) {
+        let Ok(Some(dataset)) = objects::get::<Dataset>(client, namespace, name).await else { continue };
+        let [source] = dataset.sources() else { continue };
+        let here = location::parse(name)?;
+        // The user may not even know that a command has registered a dataset of this name.
+        if is_registered(&dataset.metadata) && source.mount_point != here.to_string() {
+            let source = output::plain(&source.mount_point);
+            let meaning = format!(
+                "\"{name}\" means the dataset of {source}, not the folder here: write either that, or ./{name}"
+            );
+            let is_elsewhere =
+                |target: &String| is_location(target) && location::parse(target).is_ok_and(|uri| uri != here);
+            ensure!(!storages.iter().any(is_elsewhere), meaning);
+            eprintln!("warning: {meaning}");
+        }
+    }
     check::<Storage>(client, "", storages).await
 }
 

@@ -15,7 +15,8 @@ pub(super) fn tips(root: &Command, words: &[&str]) -> Vec<String> {
     let (prefix, rest) = words.split_at(words.iter().take_while(is_prefix).count());
     let Some((name, arguments)) = rest.split_first() else { return Vec::new() };
     let Some(verb) = VERBS.iter().find(|verb| has(verb.names, name)) else { return Vec::new() };
-    let has_location = arguments.iter().any(|word| is_location(word));
+    let has_location =
+        arguments.iter().any(|word| is_location(word)) || arguments.first().is_some_and(|word| is_folder(word));
     let is_own = prefix.is_empty() && root.find_subcommand(name).is_some();
     // These take the names of datasets, and a colon or a slash in their arguments need not mean a location.
     let takes_names = prefix.contains(&"dataset") || is_own && !verb.command.starts_with(name);
@@ -54,8 +55,12 @@ pub(super) fn tips(root: &Command, words: &[&str]) -> Vec<String> {
     }
     let mut implied = proposal.split_off(1);
     implied.retain(|option| !guess.options.contains(option));
-    proposal.extend(guess.operands.iter().map(|operand| location(operand, is_same_command)));
-    proposal.extend(guess.targets.iter().flat_map(|target| ["--to".to_owned(), location(target, is_same_command)]));
+    let may_be_name = |operand: &str| is_same_command && !is_folder(operand);
+    proposal.extend(guess.operands.iter().map(|operand| location(operand, may_be_name(operand))));
+    // Whoever writes two operands means a folder by the second, even if it does not exist yet.
+    proposal.extend(
+        guess.targets.iter().flat_map(|target| ["--to".to_owned(), location(target, may_be_name(target) && !lacks_to)]),
+    );
     proposal.extend(implied.into_iter().chain(guess.options));
     let mut tips = vec![format!("try 'fluvial {}'", proposal.join(" "))];
     tips.extend(guess.remarks);
@@ -143,6 +148,10 @@ impl<'a> Guess<'a> {
 
 fn has(names: &str, name: &str) -> bool {
     names.split(' ').any(|known| known == name)
+}
+
+fn is_folder(word: &str) -> bool {
+    std::path::Path::new(word).is_dir()
 }
 
 fn is_cipher(word: &str) -> bool {
