@@ -75,6 +75,13 @@ refused 'fluvial sync project --to' fluvial sync ./project --to ./disk/project
 fluvial sync ./project --to ./disk/whole 2>&1 | grep "warning: dataset project has this source with --exclude '.env'"
 refused 'overlaps the source of dataset project' fluvial sync ./more --to ./project
 
+# A repeated `protect` copies what is new, and names the copy that it stops updating.
+fluvial protect ./more --to ./safe/more --interval 1h
+echo newest >more/newest.jpg
+fluvial protect ./more --to ./safe/more
+diff -r more safe/more
+fluvial protect ./more --to ./safer/more 2>&1 | grep 'no longer names the copy at more in Storage safe'
+
 # An interrupted command leaves no sync behind.
 mkdir large && head -c 20000000 /dev/urandom >large/file
 fluvial sync ./large --to ./disk/large --bwlimit 10K --name slow 2>said &

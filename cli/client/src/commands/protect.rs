@@ -161,7 +161,15 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         return if is_table { Ok(()) } else { output::value(&stored, arguments.output) };
     }
     let described = format!("copyrule {name}");
-    let waiting = Box::pin(wait(client, &rule, arguments.timeout.unwrap_or(DAY)));
+    let limit = arguments.timeout.unwrap_or(DAY);
+    let waiting = Box::pin(async {
+        let met = wait(client, &rule, limit).await?;
+        if arguments.has_locations() && outcome != "created" {
+            Box::pin(catch_up(client, met, limit)).await
+        } else {
+            Ok(met)
+        }
+    });
     let met = tokio::select! {
         met = interruptible(&described, waiting) => met?,
         never = Box::pin(show_progress(client, &rule)) => match never {},
@@ -311,6 +319,38 @@ async fn wait(client: &Client, rule: &CopyRule, limit: Duration) -> Result<CopyR
         Ok(None)
     };
     objects::until(client, namespace, name, limit, &format!("rule \"{name}\""), judge).await
+}
+
+/// Lists the sources of a rule that is met, and waits until its copies have what was found. The user may unplug the disk
+/// as soon as the command has ended.
+async fn catch_up(client: &Client, mut rule: CopyRule, limit: Duration) -> Result<CopyRule> {
+    let deadline = tokio::time::Instant::now() + limit;
+    let namespace = &rule.metadata.namespace.clone();
+    for name in &rule.spec.datasets.names.clone() {
+        super::dataset::scan_now(client, namespace, name).await?;
+        let mut listed = None;
+        loop {
+            let status = objects::require::<Dataset>(client, namespace, name).await?.status.unwrap_or_default();
+            let listed = *listed.get_or_insert(status.version);
+            let rules = status.protection.iter().flat_map(|protection| &protection.rules);
+            let storages: Vec<_> =
+                rules.filter(|state| state.rule == rule.metadata.name).flat_map(|state| &state.storages).collect();
+            let copies = status.homes.iter().filter(|home| storages.contains(&&home.storage));
+            let current =
+                copies.filter_map(|home| status.version_of(&home.root)).filter(|version| version.number >= listed);
+            if current.count() >= rule.spec.copies as usize {
+                break;
+            }
+            let left = deadline.saturating_duration_since(tokio::time::Instant::now());
+            ensure!(
+                !left.is_zero(),
+                "the copies of {name} lack version {listed} after {limit:?}; the rule stays in force"
+            );
+            tokio::time::sleep(POLL_INTERVAL).await;
+            rule = wait(client, &rule, left).await?;
+        }
+    }
+    Ok(rule)
 }
 
 /// The closing line for a rule that is met: how many copies it keeps and, for a single dataset, where.

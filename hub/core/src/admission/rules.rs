@@ -40,6 +40,14 @@ pub fn check<'a>(
         let rule = CopyRule::from_value(object)?;
         let old = old.map(CopyRule::from_value).transpose()?.map(|old| old.spec);
         let mut warnings = Vec::from_iter(old.as_ref().and_then(|old| deselection(&rule, old)));
+        let paths = old.iter().flat_map(|old| &old.storages.paths);
+        for (storage, path) in paths.filter(|(storage, path)| rule.spec.storages.paths.get(*storage) != Some(*path)) {
+            warnings.push(format!(
+                "rule {} no longer names the copy at {path} in Storage {storage}, which stays but may not be updated; to \
+                 keep it current, give all targets in one command",
+                rule.metadata.name
+            ));
+        }
         let Shortened { points, keep_seconds } = shortened(objects, &rule, old.as_ref()).await?;
         if points == 0 {
             return Ok(warnings);

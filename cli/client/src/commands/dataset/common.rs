@@ -76,7 +76,7 @@ pub(super) async fn request_scan(client: &Client, namespace: &str, name: &str) -
 
 /// Scans a dataset, so that its current version matches its sources. If the scan fails, warns that the result of the
 /// last scan is used.
-pub(super) async fn scan_now(client: &Client, namespace: &str, name: &str) -> Result<()> {
+pub(crate) async fn scan_now(client: &Client, namespace: &str, name: &str) -> Result<()> {
     let url = format!("{}/scan", path(namespace, name)?);
     let scan = async {
         let mut waiting = WaitReason::new();
