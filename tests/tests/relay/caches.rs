@@ -70,8 +70,10 @@ fn a_folder_is_mounted_loaded_and_placed_in_a_cluster_that_only_dials_out() {
     run(api, "process set --cluster b --wait --timeout 2m -- grep -q first /data/note");
     let mount = Mounted::by(api, "set", "b", fleet.folder().join("mount"));
     assert_eq!(fs::read_to_string(mount.directory.join("note")).unwrap(), "first");
-    let described = run(api, "describe cachelocation set.b");
-    assert!(described.contains("in cluster a, through a hub"), "{described}");
+    for object in ["cachelocation set.b", "dataset set"] {
+        let described = run(api, &format!("describe {object}"));
+        assert!(described.contains("in cluster a, through a hub"), "{described}");
+    }
 
     fleet.kill_member("a");
     fleet.run_member("a");
@@ -169,6 +171,7 @@ fn a_bucket_is_relayed_for_as_long_as_the_cluster_does_not_reach_it() {
     run(api, "placement create lazy --dataset set --cluster b --on-demand --wait --timeout 2m");
     let route = api.get("cachelocation", "set.b").unwrap()["status"]["route"].to_string();
     assert!(route.contains("relay from") && route.contains("cannot read"), "{route}");
+    assert!(run(api, "describe placement lazy").contains("set.b: relay from"));
     run(api, "process set --cluster b --wait --timeout 2m -- grep -q first /data/note");
     run(api, "placement create near --dataset set --cluster b --wait --timeout 2m");
     assert!(network.dropped() > 0);

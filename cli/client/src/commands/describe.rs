@@ -4,15 +4,20 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::Args;
+use fluvial_kinds::kinds::CacheLocation;
 use fluvial_kinds::meta::LAST_APPLIED;
 use kube::Client;
 use serde_json::{Map, Value};
 
 use super::get::{self, ObjectFilter};
+use super::query;
 use crate::args::Namespace;
 use crate::client::{self, JSON, TABLE};
 use crate::kinds::Kinds;
-use crate::output;
+use crate::{objects, output};
+
+/// Each route that is shown costs a request.
+const MAX_ROUTES: usize = 20;
 
 #[derive(Debug, Args)]
 pub struct Arguments {
@@ -41,7 +46,34 @@ pub(crate) async fn show(client: &Client, kind: &str, namespace: &str, name: &st
         Err(error) if client::is_forbidden(&error) => Some("Events: you may not list them\n".to_owned()),
         events => events?,
     };
-    output::print(&format!("{}{}", text(&object)?, events.unwrap_or_else(|| "Events: none\n".to_owned())))
+    // A user who may read the object may still lack the right to query its caches.
+    let routes = Box::pin(routes(client, namespace, &object)).await.unwrap_or_default();
+    output::print(&format!("{}{routes}{}", text(&object)?, events.unwrap_or_else(|| "Events: none\n".to_owned())))
+}
+
+/// How the first caches of a dataset, or of the datasets that a Placement names, get their files.
+async fn routes(client: &Client, namespace: &str, object: &Value) -> Result<String> {
+    let datasets = match object["kind"].as_str() {
+        Some("Dataset") => std::slice::from_ref(&object["metadata"]["name"]),
+        Some("Placement") => object["spec"]["datasets"]["names"].as_array().map_or(&[][..], Vec::as_slice),
+        _ => return Ok(String::new()),
+    };
+    // Valid names need no escapes.
+    let names = datasets.iter().filter_map(Value::as_str).collect::<Vec<_>>().join("', '");
+    let sql = format!(
+        "select dataset || '.' || cluster as name from cache_locations \
+         where namespace = '{namespace}' and dataset in ('{names}') order by 1 limit {MAX_ROUTES}"
+    );
+    let caches: Vec<Value> =
+        serde_json::from_slice(&query::ask(client, &sql, query::Form::Json, "linearizable").await?)?;
+    let mut rows = Vec::new();
+    for name in caches.iter().filter_map(|cache| cache["name"].as_str()) {
+        let status = objects::get::<CacheLocation>(client, namespace, name).await?.and_then(|cache| cache.status);
+        let route = status.map(|status| status.route).filter(|route| !route.is_empty());
+        rows.extend(route.map(|route| format!("  {name}: {}\n", output::plain(&route))));
+    }
+    let heading = if caches.len() == MAX_ROUTES { "Routes of the first caches" } else { "Routes" };
+    Ok(if rows.is_empty() { String::new() } else { format!("{heading}:\n{}", rows.concat()) })
 }
 
 /// The indented table of an object's events; `None` if it has no events.
