@@ -20,7 +20,7 @@ fn a_copy_through_the_hub_keeps_its_work_when_the_hub_or_an_agent_is_killed() {
     promised("routes/through-a-hub");
     promised("routes/restarts");
     promised("routes/limit");
-    let mut federation = Federation::start_with(1, &[], &["--relay-limit=6Mi"]);
+    let mut federation = Federation::start_with(1, &[], &["--relay-limit=6MiB/s"]);
     let source = two_disks(&mut federation, &[]);
     let api = federation.api.clone();
     let plan = api.fluvial(&["migrate", "tree", "--to", "there", "--dry-run"]).unwrap();
