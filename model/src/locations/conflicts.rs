@@ -89,6 +89,23 @@ pub(super) fn copy_to_continue<'a>(
     }
 }
 
+/// The idle copies that share a target with the copy of `owner`, if the command takes the target over.
+pub(super) fn absorbed_copies<'a>(
+    inputs: &Inputs<'a>,
+    owner: &Dataset,
+    target: &Location,
+) -> Vec<(&'a Dataset, &'a Home)> {
+    let idle_copy = |other: &'a Dataset| {
+        let home = mirror_at(inputs, other, target)?;
+        (home.kept.is_empty() && other_work::on_copy(inputs, other, home).is_none()).then_some((other, home))
+    };
+    others(inputs, owner)
+        .into_iter()
+        .filter(|other| inputs.takes_over() && is_changeable(other))
+        .filter_map(idle_copy)
+        .collect()
+}
+
 /// The work of a dataset that writes at, above or below a location.
 fn writer_near<'a>(inputs: &Inputs<'a>, dataset: &'a Dataset, location: &Location) -> Option<OtherWork<'a>> {
     let mut copies =

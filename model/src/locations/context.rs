@@ -136,6 +136,8 @@ pub struct Handover {
     /// The copy's [id](crate::kinds::Home::id).
     pub copy: String,
     pub storage: String,
+    /// The record is dropped, because the dataset's own copy in the same directory takes over its files.
+    pub is_absorbed: bool,
 }
 
 /// What the hub is to do. It stores the objects in `resolved` that differ from the known ones.

@@ -124,6 +124,10 @@ fn add_copy(inputs: &Inputs<'_>, location: &Location, plan: &mut Plan) -> Result
     let path = Uri::parse(&storage.spec.uri).ok().and_then(|root| paths::path_within(&root, uri)).unwrap_or_default();
     if let Some((owner, home)) = continued {
         add_handover(owner, home, &storage, plan);
+        for (sharer, copy) in conflicts::absorbed_copies(inputs, owner, location) {
+            let from = sharer.metadata.name.clone();
+            plan.handovers.push(Handover { from, copy: copy.id(), storage: copy.storage.clone(), is_absorbed: true });
+        }
         plan.warn_of_other_work(inputs, other_work::on_copy(inputs, owner, home), uri);
     } else {
         conflicts::check_overlaps(inputs, &dataset, &storage, location)?;
@@ -149,8 +153,12 @@ fn add_handover(owner: &Dataset, home: &Home, storage: &Storage, plan: &mut Plan
     if is_own && home.is_in(storage) {
         return;
     }
-    let handover =
-        Handover { from: owner.metadata.name.clone(), copy: home.id(), storage: storage.metadata.name.clone() };
+    let handover = Handover {
+        from: owner.metadata.name.clone(),
+        copy: home.id(),
+        storage: storage.metadata.name.clone(),
+        is_absorbed: false,
+    };
     hand_over(&handover, (!is_own).then(|| owner.clone()).as_mut(), dataset, storage);
     plan.handovers.push(handover);
 }
@@ -164,6 +172,9 @@ pub fn hand_over(handover: &Handover, from: Option<&mut Dataset>, to: &mut Datas
         return false;
     };
     let mut home = homes.remove(at);
+    if handover.is_absorbed {
+        return true;
+    }
     home.storage.clone_from(&storage.metadata.name);
     home.storage_uid.clone_from(&storage.metadata.uid);
     home.cluster.clone_from(&storage.spec.cluster);

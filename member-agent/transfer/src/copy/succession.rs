@@ -64,6 +64,8 @@ impl Succession {
                     || (token.location.is_some_and(|it| it.fetched_time.is_some()) && !earlier_jobs.iter().any(is_same))
             }
         };
+        // After a take-over, the job's own rows are those of its former source.
+        let former_source = earlier_jobs.iter().find(|it| it.job == job.id).map(|it| it.source.clone());
         earlier_jobs.retain(|it| it.job != job.id && (replaces || is_same(it)));
 
         let mut earlier_sources = Vec::new();
@@ -71,8 +73,9 @@ impl Succession {
         if let Some(found) = stored {
             // What this agent knows of a source is current, unless another fleet has been here since.
             let is_known = |source: &String| {
+                let is_own = *source == own.source || former_source.as_ref() == Some(source);
                 found.fleet == token.claim.fleet
-                    && ((*source == own.source && !is_new) || earlier_jobs.iter().any(|it| it.source == *source))
+                    && ((is_own && !is_new) || earlier_jobs.iter().any(|it| it.source == *source))
             };
             let is_inherited =
                 |source: &String| (replaces || (token.claim.is_plain() && *source == own.source)) && !is_known(source);
