@@ -139,10 +139,11 @@ class Model:
 
     def _conflicts(self, command: Command, files: Files) -> Iterator[Refusal]:
         is_shared = sum(target == command.target for _, target in self.copies) > 1
+        is_known = command.pair in self.copies and not self.copies[command.pair].is_of_earlier_home
         for (source, target), copy in self.copies.items():
             if source == command.source or target != command.target or command.take_over:
                 continue
-            if copy.is_of_earlier_home or not (command.no_delete or command.pair in self.copies):
+            if copy.is_of_earlier_home or not (command.no_delete or is_known):
                 is_intact = bool(copy.certain) and copy.certain.items() <= below(files, target).items()
                 # On a new machine, the folder that was fetched from a copy may go on with it.
                 is_way_back = copy.is_of_earlier_home and (target, command.source) in self.copies

@@ -58,7 +58,8 @@ class Session:
         """Skips a command whose result would depend on whether it or the follower comes first."""
         if follower := self.model.follower:
             require(not command.follow or command == follower)
-            is_behind = any(self.model.faults(follower, self.files, self.files))
+            # A follower may still empty its copy, although the model does not wait for that.
+            is_behind = any(self.model.faults(replace(follower, follow=False), self.files, self.files))
             require(not (is_behind and (command.touches(follower.target) or follower.touches(command.target))))
             if command.pair != follower.pair and overlap(command.target, follower.target):
                 require(command.pair not in self.model.copies and not (command.no_delete and follower.no_delete))
