@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 
 use super::access::Side;
 use super::context::{Inputs, Location, Plan, Refusal};
-use super::other_work::OtherWork;
+use super::other_work::{OtherWork, have_same_flags};
 use super::stored::server;
-use crate::kinds::DataMigrateSpec;
 use crate::uri::{Uri, redacted};
 
 fn address(uri: &Uri, options: &BTreeMap<String, String>) -> String {
@@ -70,8 +69,7 @@ impl Plan {
                 self.warnings.push(format!("rule {name} also syncs to {uri}, without the flags of this command"));
             }
             OtherWork::Operation(other) => {
-                let ends = DataMigrateSpec { from: other.spec.from.clone(), to: other.spec.to.clone(), ..spec.clone() };
-                let differs = DataMigrateSpec { take_over: other.spec.take_over, ..ends } != other.spec;
+                let differs = !have_same_flags(spec, &other.spec);
                 if (goes_on && differs && !inputs.request.dry_run) || (spec.no_delete && !other.spec.no_delete) {
                     let name = &other.metadata.name;
                     let cancel = inputs.command(&format!("op cancel {name}"));

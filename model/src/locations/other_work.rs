@@ -3,7 +3,7 @@
 use super::context::{Inputs, Refusal};
 use crate::kinds::copyrule::FOR_RULE;
 use crate::kinds::datamigrate::TARGET_OF;
-use crate::kinds::{DataMigrate, Dataset, Home, Operation as _, Storage, StorageRef};
+use crate::kinds::{DataMigrate, DataMigrateSpec, Dataset, Home, Operation as _, Storage, StorageRef};
 use crate::uri::Uri;
 
 #[derive(Debug, Clone, Copy)]
@@ -41,6 +41,12 @@ impl OtherWork<'_> {
         };
         Refusal { message, is_temporary: !self.is_standing() }
     }
+}
+
+/// Whether two syncs have the same flags. `takeOver` does not count, since it is consent for the first pass only.
+pub(super) fn have_same_flags(one: &DataMigrateSpec, other: &DataMigrateSpec) -> bool {
+    let DataMigrateSpec { from, to, take_over, .. } = other.clone();
+    DataMigrateSpec { from, to, take_over, ..one.clone() } == *other
 }
 
 /// A dataset's unfinished DataMigrates. Those that users have started come first.

@@ -263,11 +263,9 @@ pub fn storage_references(plan: &Plan) -> Vec<StorageRef> {
 pub fn running_twin<'a>(inputs: &Inputs<'a>, plan: &Plan, operation: &DataMigrate) -> Option<&'a DataMigrate> {
     let name = &operation.metadata.name;
     let is_twin = |other: &&DataMigrate| {
-        let mut spec = other.spec.clone();
-        // It was consent for the first pass only.
-        spec.take_over = false;
         OtherWork::Operation(other).is_standing()
-            && spec == operation.spec
+            && other.spec.to == operation.spec.to
+            && other_work::have_same_flags(&other.spec, &operation.spec)
             && (name.is_empty() || *name == other.metadata.name)
     };
     other_work::operations_of(inputs, plan.resolved.datasets.first()?).into_iter().find(is_twin)

@@ -127,6 +127,7 @@ fn a_command_gets_its_own_options_and_changes_no_other_work() {
         ("/d/a s3://bin/a; /d/a s3://bin/a storage_class=COLD", "a bin/a changed warned"),
         ("/d/a s3://bin/a key=1; /d/b s3://bin/b key=1 follow; /d/a s3://bin/a key=2", "a bin2/a handed-over"),
         ("/d/a s3://bin/a key=1 follow; /d/a s3://bin/a key=2 follow", "a bin/a changed running"),
+        ("/d/a s3://bin/a follow take-over; /d/a s3://bin/a follow take-over", "a bin/a running"),
         ("/d/a s3://bin/a follow; /d/a s3://bin/a no-delete", "a bin/a warned"),
         ("/d/a s3://bin/a follow no-delete; /d/a s3://bin/a follow", "a bin/a warned"),
         ("/d/a s3://bin/a key=1 session_token=t follow", "a bin/a warned"),
