@@ -20,6 +20,18 @@ fn source_location<'a>(inputs: &Inputs<'a>) -> Option<&'a Location> {
     inputs.sources.first().and_then(Argument::location)
 }
 
+/// A dataset's source, worded so that it cannot be mistaken for the command's.
+fn source_text(inputs: &Inputs<'_>, dataset: &Dataset) -> String {
+    let name = &dataset.metadata.name;
+    match Stored::source(inputs, dataset) {
+        Some(source) if source_location(inputs).is_some_and(|own| own.end.uri == source.uri) => {
+            format!("{} on another server (dataset {name})", source.uri)
+        }
+        Some(source) => source.uri.to_string(),
+        None => format!("dataset {name}"),
+    }
+}
+
 /// The copy at a target that the command goes on with, and the dataset that has it now.
 pub(super) fn copy_to_continue<'a>(
     inputs: &Inputs<'a>,
@@ -46,9 +58,7 @@ pub(super) fn copy_to_continue<'a>(
     let what = match &differences {
         Some(differences) => format!("dataset {name}, which has other settings than this command ({differences})"),
         None if inputs.only_adds() && !inputs.takes_over() => return Ok(None),
-        None => {
-            Stored::source(inputs, owner).map_or_else(|| format!("dataset {name}"), |source| source.uri.to_string())
-        }
+        None => source_text(inputs, owner),
     };
     let instead = match &differences {
         Some(_) if inputs.request.rule.is_some() => {

@@ -25,6 +25,7 @@ fn run(known: &mut Known, command: &str) -> Result<String, String> {
         })
     };
     let mut request = LocationRequest::default();
+    let mut source = location(words[0], Side::Source);
     let mut target = location(words[1], Side::Target);
     for (name, value) in words.iter().filter_map(|word| word.split_once('=')) {
         match name {
@@ -32,6 +33,7 @@ fn run(known: &mut Known, command: &str) -> Result<String, String> {
                 target.end.secrets.0.insert(name.replace("key", "secret_access_key"), value.into());
                 target.probed.problem = (value == "wrong").then(|| "refused".into());
             }
+            "source.endpoint" => source.end.options = [("endpoint".into(), value.into())].into(),
             "exclude" => request.exclude.push(value.into()),
             _ => {
                 request.options.insert(name.into(), value.into());
@@ -49,7 +51,7 @@ fn run(known: &mut Known, command: &str) -> Result<String, String> {
     };
     let inputs = Inputs {
         request: &request,
-        sources: &[Argument::Location(location(words[0], Side::Source))],
+        sources: &[Argument::Location(source)],
         targets: &[Argument::Location(target)],
         sync: Some(&spec),
         caller: &ObjectMeta { namespace: "default".into(), ..ObjectMeta::default() },
@@ -163,6 +165,7 @@ fn a_refusal_says_what_to_do() {
         ("/d/a s3://bin/a by-hand; /d/a s3://bin/a storage_class=COLD", "storage set bin --option storage_class=COLD`"),
         ("/d/a s3://bin/a exclude=x by-hand; /d/a s3://bin/a", "`fluvial sync a --to s3://bin/a`"),
         ("s3://raw/a s3://bin/a by-hand; /d/b s3://raw/a", "overlaps the source of dataset a"),
+        ("s3://raw/a /d/a source.endpoint=http://one; s3://raw/a /d/a source.endpoint=http://two", "on another server"),
         ("/d/a /d/a/copy", "--exclude"),
     ] {
         let outcome = last(commands);
