@@ -418,6 +418,9 @@ async fn other_peoples_files_are_named_when_they_are_replaced_or_taken_over_and_
         let stopped = run(with_rules(keeping, job.clone())).await;
         assert_eq!(rows(&bench, &stopped), ["Foreign equal", "Foreign longer", "Foreign same-size"]);
         assert!(stopped.stopped_by.is_some() && get(&target, "new").await.is_none());
+        let stopped = run(with_rules(MirrorRules { takes_equal: true, ..keeping }, job.clone())).await;
+        assert_eq!(rows(&bench, &stopped), ["Foreign longer", "Foreign same-size"]);
+        assert!(stopped.stopped_by.is_some() && get(&target, "new").await.is_none());
 
         let done = run(job.clone()).await;
         assert_eq!(rows(&bench, &done), ["Compared equal", "Changed longer", "Changed same-size"]);

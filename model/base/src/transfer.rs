@@ -120,6 +120,9 @@ pub struct MirrorRules {
     pub allow_empty: bool,
     /// Files that Fluvial did not write are neither replaced nor taken over.
     pub keep_foreign: bool,
+    /// Despite `keep_foreign`, such a file is taken over if it is found equal to the source's before anything is written.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub takes_equal: bool,
     /// Remove files before writing new ones, to make room.
     pub delete_before: bool,
     /// Files that Fluvial did not write are removed from tables and marked directories.

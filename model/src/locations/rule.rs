@@ -85,7 +85,7 @@ pub fn check_first_sync(request: &LocationRequest, uri: &str, ended: &DataMigrat
     let sync = format!("fluvial sync {} --to {}", argument(&request.sources.concat()), argument(uri));
     match reason {
         Reason::ForeignFiles => Err(format!(
-            "{uri} has files that Fluvial did not write at the source's paths, and a rule replaces none. Choose another \
+            "{uri} has files that Fluvial did not write and that differ from the source's. A rule replaces none. Choose another \
              place, or first run `{sync}` with the same filters and keys: it keeps the equal files and replaces the others, \
              and lists them with --dry-run"
         )),

@@ -142,3 +142,17 @@ fn the_filter_of_a_protected_folder_stays() {
     run(&up.api, &format!("{protect} --exclude text"), 1, "dataset set-source work");
     assert!(folder.join("disk/work/text").exists() && !folder.join("disk/work/key").exists());
 }
+
+#[test]
+fn a_copy_that_another_tool_made_is_taken_over_only_if_it_is_equal() {
+    let up = Up::start(1, &["a"]);
+    let folder = up.folder();
+    for (directory, text) in [("work", "ours"), ("disk/work", "them")] {
+        fs::create_dir_all(folder.join(directory)).unwrap();
+        fs::write(folder.join(directory).join("file"), text).unwrap();
+    }
+    let protect = format!("protect {0}/work --to {0}/disk/work", folder.display());
+    run(&up.api, &format!("{protect} --dry-run"), 1, "files that Fluvial did not write");
+    fs::write(folder.join("disk/work/file"), "ours").unwrap();
+    run(&up.api, &protect, 0, "1 copy of version 1");
+}

@@ -49,6 +49,7 @@ pub(super) fn report_planned(
     owner: Owner,
 ) -> Result<(), TransferError> {
     let (reason, message) = match owner {
+        Owner::Other if takes_equal(shared) && there.size() == row.size() => return Ok(()),
         Owner::Other if keeps_foreign(shared) => (FileReason::Foreign, KEPT),
         _ if !shared.job.dry_run || keeps_foreign(shared) => return Ok(()),
         Owner::Other if there.size() == row.size() => (FileReason::Compared, MAY_REPLACE),
@@ -67,12 +68,54 @@ fn keeps_foreign(shared: &Shared) -> bool {
     shared.job.mode.rules().is_some_and(|rules| rules.keep_foreign)
 }
 
+fn takes_equal(shared: &Shared) -> bool {
+    shared.job.mode.rules().is_some_and(|rules| rules.takes_equal)
+}
+
+/// Compares other people's files with the source's, if the pass may take over only the equal ones. Returns how many are
+/// equal.
+pub(super) async fn find_equal(shared: &Arc<Shared>) -> Result<u64, TransferError> {
+    let mut after = None;
+    let mut count = 0;
+    while takes_equal(shared) {
+        let page = shared.steps.owned_by(Owner::Other, after.as_ref())?;
+        let Some(last) = page.last() else { break };
+        after = Some(last.clone());
+        let checks: Vec<_> = page.iter().map(|path| compare(shared, path)).collect();
+        let outcomes: Vec<bool> = stream::iter(checks).buffered(shared.job.streams).try_collect().await?;
+        count += outcomes.into_iter().map(u64::from).sum::<u64>();
+    }
+    Ok(count)
+}
+
+/// Whether both ends have the same contents at a path. A difference that the sizes do not show is reported.
+async fn compare(shared: &Arc<Shared>, path: &RelativePath) -> Result<bool, TransferError> {
+    let pair = shared.steps.writes.get(path)?.zip(shared.at_target.get(path)?);
+    let Some((row, there)) = pair.filter(|(row, there)| row.size() == there.size()) else { return Ok(false) };
+    let is_equal = match (&row.entry, &there.entry) {
+        _ if shared.has_same_checksum(&row, &there) => true,
+        (Entry::File(file), Entry::File(_)) => {
+            let (source, source_path) = shared.source(&row);
+            let digest = match file.digest {
+                None => shared.digest_at(source, &source_path, &row.tag, file.size).await?,
+                known => known,
+            };
+            digest.is_some() && digest == shared.digest_at(&shared.target, path, &there.tag, file.size).await?
+        }
+        (ours, theirs) => ours == theirs,
+    };
+    if !is_equal {
+        shared.report(path, FileReason::Foreign, KEPT)?;
+    }
+    Ok(is_equal)
+}
+
 /// Reads the target's files whose owner is unknown, if the pass must keep other people's files. Returns how many of
 /// them Fluvial did not write.
 pub(super) async fn find_changed(shared: &Arc<Shared>) -> Result<u64, TransferError> {
     let (mut after, mut count) = (None, 0);
     while keeps_foreign(shared) {
-        let page = shared.steps.unknown_owners(after.as_ref())?;
+        let page = shared.steps.owned_by(Owner::Unknown, after.as_ref())?;
         let Some(last) = page.last() else { break };
         after = Some(last.clone());
         let checks: Vec<_> = page.iter().map(|path| identify(shared, path)).collect();

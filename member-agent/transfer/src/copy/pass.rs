@@ -169,6 +169,7 @@ async fn plan_and_apply(
         Box::pin(owners::collect(shared)).await?;
     }
     let (mut planned, traffic) = shared.blocking(plan::plan).await?;
+    planned.taken_over = planned.taken_over.saturating_sub(Box::pin(foreign::find_equal(shared)).await?);
     planned.replaced_foreign += Box::pin(foreign::find_changed(shared)).await?;
     Box::pin(vacuum::excuse(shared, &mut planned)).await?;
     if planned.added + planned.changed > 0

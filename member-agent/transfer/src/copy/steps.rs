@@ -166,12 +166,19 @@ impl Steps {
         Ok(is_foreign.map_or(Owner::Fluvial, |is_foreign| if is_foreign { Owner::Other } else { Owner::Unknown }))
     }
 
-    /// Up to a page of the paths after `after` whose owner is [`Owner::Unknown`].
-    pub(super) fn unknown_owners(&self, after: Option<&RelativePath>) -> Result<Vec<RelativePath>, TransferError> {
+    /// A page of the paths whose owner is `Other`, or of those whose owner is `Unknown`.
+    pub(super) fn owned_by(
+        &self,
+        owner: Owner,
+        after: Option<&RelativePath>,
+    ) -> Result<Vec<RelativePath>, TransferError> {
         self.writes.with("read plan", |connection| {
-            let sql = "SELECT path FROM owners WHERE key > ?1 AND NOT is_foreign ORDER BY key LIMIT ?2";
+            let sql = "SELECT path FROM owners WHERE key > ?1 AND is_foreign = ?3 ORDER BY key LIMIT ?2";
             let key = after.map(RelativePath::sort_key).unwrap_or_default();
-            connection.prepare_cached(sql)?.query_map(params![key, PAGE as i64], |row| path_at(row, 0))?.collect()
+            connection
+                .prepare_cached(sql)?
+                .query_map(params![key, PAGE as i64, owner == Owner::Other], |row| path_at(row, 0))?
+                .collect()
         })
     }
 

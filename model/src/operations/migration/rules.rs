@@ -21,11 +21,14 @@ pub(super) fn of(state: &State<'_>) -> MirrorRules {
     let (operation, spec) = (state.inputs.operation, &state.inputs.operation.spec);
     let inherited = || operation.metadata.annotations.get(RECENTLY_REMOVED)?.parse().ok();
     let own = || recently_removed(state, operation.target().unwrap_or_default());
+    let is_at_rules_path = operation.metadata.annotations.contains_key(FOR_RULE)
+        && spec.to.storage.as_ref().is_some_and(|storage| !storage.path.is_empty());
     MirrorRules {
         max_delete: spec.max_delete,
         recently_removed: inherited().unwrap_or_else(own),
         allow_empty: spec.allow_empty,
         keep_foreign: spec.keep_foreign,
+        takes_equal: spec.keep_foreign && is_at_rules_path,
         delete_before: spec.delete_before,
         delete_foreign: spec.delete_foreign,
         no_delete: spec.no_delete,
