@@ -23,18 +23,18 @@ use std::time::Duration;
 
 use axum::body::Bytes;
 use axum::extract::{Path, State};
-use axum::http::{Extensions, Method, StatusCode};
+use axum::http::{Extensions, Method};
 use axum::response::{IntoResponse as _, Response};
 use axum::{Extension, Json, Router};
 use fluvial_model::access::ActionTarget;
 use fluvial_model::backoff::Backoff;
 use fluvial_model::kinds::{DATA_GROUP, DataMigrate};
-use fluvial_model::locations::{self, Known, LocationAnswer, LocationRequest, Plan, Refusal};
+use fluvial_model::locations::{self, Known, LocationAnswer, LocationRequest, Plan};
 use fluvial_model::resource::Resource as _;
 use fluvial_model::uri::Uri;
 use tokio::time::Instant;
 
-use self::api::{Api, collection, internal};
+use self::api::{Api, collection, internal, refused};
 use self::command::Command;
 use super::state::ViewsState;
 use crate::access::Verb;
@@ -62,10 +62,6 @@ pub(super) async fn create(
     let api = Api::new(rest, extensions);
     let work = async move { Box::pin(answer(&state, &api, &namespace, request)).await.map(Json).into_response() };
     Ok(keep_alive::respond(Box::pin(work)).await)
-}
-
-fn refused(refusal: Refusal) -> ApiError {
-    ApiError::Refused { code: StatusCode::UNPROCESSABLE_ENTITY, reason: "Invalid".to_owned(), message: refusal.message }
 }
 
 async fn answer(
@@ -102,7 +98,7 @@ async fn answer(
         let may_wait = Instant::now() < deadline;
         match locations::plan(&command.inputs(&known)) {
             Err(refusal) if refusal.is_temporary && may_wait => {}
-            Err(refusal) => return Err(refused(refusal)),
+            Err(refusal) => return Err(refused(refusal.message)),
             Ok(plan) => return Box::pin(carry_out(state, api, &command, &known, &plan)).await,
         }
         drop(turn);
@@ -115,7 +111,7 @@ async fn read(state: &ViewsState, command: &Command) -> Result<LocationAnswer, A
     let Command { request, caller, .. } = command;
     let found = command.locations();
     for location in &found {
-        locations::require_usable(location).map_err(refused)?;
+        locations::require_usable(location).map_err(|refusal| refused(refusal.message))?;
     }
     let mut answer = LocationAnswer::default();
     match found[..] {

@@ -10,12 +10,11 @@ use futures::FutureExt as _;
 use http::Method;
 use kube::Client;
 use serde_json::json;
-use tokio::signal::unix::{SignalKind, signal};
 
 use super::operation::{self, StartArgs};
 use super::{migrate, places};
 use crate::client::{self, MERGE_PATCH};
-use crate::{objects, output};
+use crate::{objects, output, signals};
 
 /// How long an interrupted command still waits for the hub to name the sync, in order to cancel it.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -35,15 +34,7 @@ pub(super) async fn run(
         let answer = places::send_within(client, namespace, &request, limit).await?;
         return migrate::show_preview(client, &answer, start).await;
     }
-    let mut interrupt = signal(SignalKind::interrupt()).context("listening for Ctrl-C")?;
-    let mut terminate = signal(SignalKind::terminate()).context("listening for SIGTERM")?;
-    let signalled = async move {
-        tokio::select! {
-            _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
-        }
-    }
-    .shared();
+    let signalled = signals::shutdown_signal()?.shared();
     let answer = tokio::select! {
         answer = Box::pin(places::send(client, namespace, &request)) => answer?,
         () = signalled.clone().then(|()| tokio::time::sleep(ANSWER_TIMEOUT)) => {

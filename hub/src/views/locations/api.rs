@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 use axum::Router;
 use axum::body::Body;
 use axum::http::header::{CONTENT_TYPE, WARNING};
-use axum::http::{Extensions, Method, Request};
+use axum::http::{Extensions, Method, Request, StatusCode};
 use fluvial_model::access::ActionTarget;
 use fluvial_model::resource::KindInfo;
 use serde_json::Value;
@@ -76,4 +76,9 @@ impl Api {
     pub(super) fn take_warnings(&self) -> Vec<String> {
         std::mem::take(&mut *self.warnings.lock().unwrap_or_else(PoisonError::into_inner))
     }
+}
+
+/// The error for a command that cannot be carried out as it is.
+pub(super) fn refused(message: impl Into<String>) -> ApiError {
+    ApiError::Refused { code: StatusCode::UNPROCESSABLE_ENTITY, reason: "Invalid".to_owned(), message: message.into() }
 }

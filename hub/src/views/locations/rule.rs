@@ -11,7 +11,7 @@ use fluvial_model::rule_change::{RuleChange, outcome};
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
-use super::api::{Api, collection, internal};
+use super::api::{Api, collection, internal, refused};
 use super::preview;
 use crate::access::Verb;
 use crate::status::ApiError;
@@ -23,10 +23,6 @@ const ATTEMPTS: usize = 8;
 /// How long a real run compares its targets before it stores the rule. Other commands wait meanwhile, and the rule's
 /// first syncs refuse the same things.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(5);
-
-fn refused(message: impl Into<String>) -> ApiError {
-    ApiError::Refused { code: StatusCode::UNPROCESSABLE_ENTITY, reason: "Invalid".to_owned(), message: message.into() }
-}
 
 /// Checks the rule before anything is stored, and adds its plan to the answer.
 pub(super) async fn plan(
