@@ -5,6 +5,7 @@
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use fluvial_base::causes::chain;
+use fluvial_base::memory::OverBudget;
 use fluvial_kinds::field::{Cause, FieldError, FieldErrors};
 use fluvial_kinds::kinds::dataset::reference::UnknownVersion;
 use fluvial_kinds::resource::KindInfo;
@@ -90,6 +91,8 @@ pub enum ApiError {
     Expired { message: String },
     #[error("the body has more than {limit} bytes")]
     TooLarge { limit: usize },
+    #[error("{message}")]
+    TooLargeInMemory { message: String },
     #[error("the request body was not received within {seconds} s")]
     TooSlow { seconds: u64 },
     #[error("{message}")]
@@ -158,7 +161,9 @@ impl ApiError {
             Self::Expired { .. } => (StatusCode::GONE, "Expired"),
             Self::VersionGone { .. } => (StatusCode::GONE, "VersionGone"),
             Self::SourceChanged { .. } => (StatusCode::CONFLICT, "SourceChanged"),
-            Self::TooLarge { .. } => (StatusCode::PAYLOAD_TOO_LARGE, "RequestEntityTooLarge"),
+            Self::TooLarge { .. } | Self::TooLargeInMemory { .. } => {
+                (StatusCode::PAYLOAD_TOO_LARGE, "RequestEntityTooLarge")
+            }
             Self::TooSlow { .. } => (StatusCode::REQUEST_TIMEOUT, "Timeout"),
             Self::UnsupportedMediaType { .. } => (StatusCode::UNSUPPORTED_MEDIA_TYPE, "UnsupportedMediaType"),
             Self::Invalid { .. } | Self::QueryLimit { .. } | Self::PatchDoesNotFit { .. } => {
@@ -305,6 +310,13 @@ impl From<StoreError> for ApiError {
             StoreError::Malformed { reason } => Self::BadRequest(reason),
             error @ (StoreError::Corrupt { .. } | StoreError::Storage(_)) => Self::Internal { message: chain(&error) },
         }
+    }
+}
+
+impl From<OverBudget> for ApiError {
+    fn from(error: OverBudget) -> Self {
+        let message = error.to_string();
+        if error.can_retry { Self::TooManyRequests { message } } else { Self::TooLargeInMemory { message } }
     }
 }
 

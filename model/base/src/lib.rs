@@ -21,6 +21,7 @@ pub mod health;
 pub mod incarnation;
 pub mod limits;
 pub mod manifest;
+pub mod memory;
 pub mod old_messages;
 pub mod own_names;
 pub mod owner;

@@ -1,0 +1,290 @@
+//! The budget for the memory that a hub spends on users' requests.
+//!
+//! Code reserves bytes before it allocates them. A reservation never waits: it succeeds or is refused at once.
+//!
+//! A user may hold two thirds of what the other users leave, so a user alone can do large work and still leaves room
+//! for the next. An eighth of the budget is set aside for users who hold very little. A user whose share is full may
+//! still hold a little for each other purpose, so that unread results do not keep that user from deleting an object.
+//!
+//! Invariant: all reservations together never exceed the budget.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use thiserror::Error;
+
+/// A client that reads nothing of a response for this long loses the response, which frees its memory.
+pub const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The budget is divided by this to give the part that is set aside for light users.
+const SET_ASIDE: usize = 8;
+/// The budget is divided by this to give the most that a light user holds.
+const LIGHT_USER: usize = 128;
+/// The budget is divided by this to give what a user may hold for one purpose even beyond the user's share.
+const LIGHT_PURPOSE: usize = 1024;
+
+/// A hub's budget. Clones share it.
+#[derive(Debug, Clone)]
+pub struct MemoryBudget {
+    total: usize,
+    usage: Arc<Mutex<Usage>>,
+}
+
+#[derive(Debug, Default)]
+struct Usage {
+    bytes: usize,
+    refusals: u64,
+    /// The bytes that each user holds, by purpose. No entry is zero or empty.
+    users: BTreeMap<Arc<str>, BTreeMap<&'static str, usize>>,
+}
+
+impl Usage {
+    fn of(&self, user: &str) -> usize {
+        self.users.get(user).map_or(0, |held| held.values().sum())
+    }
+}
+
+impl Default for MemoryBudget {
+    fn default() -> Self {
+        Self::new(1 << 30)
+    }
+}
+
+impl MemoryBudget {
+    #[must_use]
+    pub fn new(total: usize) -> Self {
+        Self { total, usage: Arc::default() }
+    }
+
+    #[must_use]
+    pub fn total(&self) -> usize {
+        self.total
+    }
+
+    /// The bytes that are reserved now.
+    #[must_use]
+    pub fn used(&self) -> usize {
+        self.usage().bytes
+    }
+
+    /// How many reservations have been refused.
+    #[must_use]
+    pub fn refusals(&self) -> u64 {
+        self.usage().refusals
+    }
+
+    /// The most that a user can hold, which requires that nobody else holds anything.
+    #[must_use]
+    pub fn largest_share(&self) -> usize {
+        self.share(0)
+    }
+
+    #[must_use]
+    pub fn account(&self, user: &str) -> Account {
+        Account { budget: self.clone(), user: user.into() }
+    }
+
+    /// The most that a user may hold while the other users hold `others`.
+    fn share(&self, others: usize) -> usize {
+        let left = self.total - others;
+        let ordinary = left.saturating_sub(self.total / SET_ASIDE) / 3 * 2;
+        ordinary.max(left.min(self.total / LIGHT_USER))
+    }
+
+    fn usage(&self) -> MutexGuard<'_, Usage> {
+        self.usage.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// One user's access to the budget.
+#[derive(Debug, Clone, Default)]
+pub struct Account {
+    budget: MemoryBudget,
+    user: Arc<str>,
+}
+
+impl Account {
+    /// Reserves `bytes`. The `purpose` is a plural noun for messages, such as "query results".
+    ///
+    /// # Errors
+    /// If the user's share has no room.
+    pub fn reserve(&self, bytes: usize, purpose: &'static str) -> Result<Reservation, OverBudget> {
+        let mut reservation = self.empty(purpose);
+        reservation.grow(bytes)?;
+        Ok(reservation)
+    }
+
+    /// A reservation of no bytes, which can grow.
+    #[must_use]
+    pub fn empty(&self, purpose: &'static str) -> Reservation {
+        Reservation { account: self.clone(), purpose, bytes: 0 }
+    }
+
+    /// How many more bytes this user could reserve now.
+    #[must_use]
+    pub fn available(&self) -> usize {
+        let usage = self.budget.usage();
+        let own = usage.of(&self.user);
+        self.budget.share(usage.bytes - own).saturating_sub(own)
+    }
+
+    #[must_use]
+    pub fn budget(&self) -> &MemoryBudget {
+        &self.budget
+    }
+}
+
+/// Bytes of the budget, which are released on drop.
+#[derive(Debug)]
+pub struct Reservation {
+    account: Account,
+    purpose: &'static str,
+    bytes: usize,
+}
+
+impl Reservation {
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Reserves `more` bytes.
+    ///
+    /// # Errors
+    /// If the user's share has no room. The reservation then stays as it was.
+    pub fn grow(&mut self, more: usize) -> Result<(), OverBudget> {
+        if more == 0 {
+            return Ok(());
+        }
+        let Account { budget, user } = &self.account;
+        let mut usage = budget.usage();
+        let own = usage.of(user);
+        let for_purpose = usage.users.get(user).and_then(|held| held.get(self.purpose)).copied().unwrap_or(0);
+        let is_light =
+            for_purpose.saturating_add(more) <= budget.total / LIGHT_PURPOSE && usage.bytes + more <= budget.total;
+        if !is_light && own.saturating_add(more) > budget.share(usage.bytes - own) {
+            usage.refusals += 1;
+            return Err(self.refusal(&usage, more));
+        }
+        *usage.users.entry(user.clone()).or_default().entry(self.purpose).or_default() += more;
+        usage.bytes += more;
+        self.bytes += more;
+        Ok(())
+    }
+
+    /// Grows or shrinks to `bytes`.
+    ///
+    /// # Errors
+    /// As [`Self::grow`].
+    pub fn resize(&mut self, bytes: usize) -> Result<(), OverBudget> {
+        self.shrink_to(bytes);
+        self.grow(bytes - self.bytes)
+    }
+
+    /// Releases all but `bytes`.
+    pub fn shrink_to(&mut self, bytes: usize) {
+        let released = self.bytes.saturating_sub(bytes);
+        if released == 0 {
+            return;
+        }
+        self.bytes = bytes;
+        let Account { budget, user } = &self.account;
+        let mut usage = budget.usage();
+        usage.bytes -= released;
+        let Some(held) = usage.users.get_mut(user) else { return };
+        held.entry(self.purpose).and_modify(|bytes| *bytes -= released);
+        held.retain(|_, bytes| *bytes > 0);
+        if held.is_empty() {
+            usage.users.remove(user);
+        }
+    }
+
+    /// The refusal names no other user, because teams must not learn of each other.
+    fn refusal(&self, usage: &Usage, more: usize) -> OverBudget {
+        let Account { budget, user } = &self.account;
+        let needed = self.bytes.saturating_add(more);
+        let need = format!("this request needs at least {} of the hub's memory for {}", Size(needed), self.purpose);
+        let total = Size(budget.total);
+        if needed > budget.largest_share() {
+            let message = format!(
+                "{need}, and one user may hold at most {} of the budget of {total}: ask for less at a time, or raise \
+                 the hub's --memory-budget",
+                Size(budget.largest_share())
+            );
+            return OverBudget { message, can_retry: false };
+        }
+        let held = usage.users.get(user).into_iter().flatten();
+        let held: Vec<String> = held.map(|(purpose, bytes)| format!("{} for {purpose}", Size(*bytes))).collect();
+        let held = if held.is_empty() { "nothing".to_owned() } else { held.join(", ") };
+        let others = usage.bytes - usage.of(user);
+        let message = format!(
+            "{need}, and your share has no room: you hold {held} and may hold {} while other users hold {} of the \
+             budget of {total}; read or close your open responses, and try again",
+            Size(budget.share(others)),
+            Size(others)
+        );
+        OverBudget { message, can_retry: true }
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.shrink_to(0);
+    }
+}
+
+/// A refused reservation.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+#[error("{message}")]
+pub struct OverBudget {
+    message: String,
+    /// Whether the reservation would fit once other reservations are released.
+    pub can_retry: bool,
+}
+
+struct Size(usize);
+
+impl fmt::Display for Size {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0.div_ceil(1024) {
+            kibibytes @ ..1024 => write!(f, "{kibibytes} KiB"),
+            kibibytes => write!(f, "{:.1} MiB", kibibytes as f64 / 1024.0),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn greedy_users_leave_room_for_one_who_holds_nothing() {
+        let budget = MemoryBudget::new(256 << 20);
+        let mut held = Vec::new();
+        for user in (0..15).cycle().take(45) {
+            let account = budget.account(&format!("user-{user}"));
+            held.push(account.reserve(account.available(), "lists").unwrap());
+            assert!(account.reserve(1, "lists").unwrap_err().can_retry);
+        }
+        assert!(budget.account("newcomer").reserve(2 << 20, "lists").is_ok());
+        assert!(budget.account("user-0").reserve(64 << 10, "requests").is_ok());
+        drop(held);
+        assert_eq!((budget.used(), budget.refusals()), (0, 45));
+        assert!(budget.usage().users.is_empty());
+    }
+
+    #[test]
+    fn a_refusal_changes_nothing_and_names_no_other_user() {
+        let budget = MemoryBudget::new(64 << 20);
+        let _other = budget.account("ann").reserve(30 << 20, "lists").unwrap();
+        let mut own = budget.account("bob").reserve(10 << 20, "watches").unwrap();
+        let message = own.grow(10 << 20).unwrap_err().to_string();
+        assert!(message.contains("you hold 10.0 MiB for watches") && !message.contains("ann"), "{message}");
+        assert!(!own.grow(usize::MAX).unwrap_err().can_retry);
+        assert_eq!(budget.used(), 40 << 20);
+        own.resize(1 << 20).unwrap();
+        assert_eq!(budget.used(), 31 << 20);
+    }
+}
