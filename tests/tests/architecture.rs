@@ -119,7 +119,7 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
     },
     AllowedDependencies {
         from: "fluvial-hub-core",
-        to: &["fluvial-kinds", "fluvial-base", "fluvial-raft", "fluvial-certs"],
+        to: &["fluvial-kinds", "fluvial-base", "fluvial-raft", "fluvial-certs", "fluvial-runtime"],
         why: "every part of the hub uses it, and a change to a decision must not recompile it",
     },
     AllowedDependencies {

@@ -1,14 +1,16 @@
 //! The runtime abstraction: tasks ([`spawn`]), blocking work ([`blocking()`]), connections ([`connect`], [`Listener`])
-//! and RPCs ([`with_rpc_faults`]). [`failover`] races the places that can serve a read.
+//! and RPCs ([`with_rpc_faults`]). [`failover`] races the places that can serve a read. [`clock`] keeps a jump of the
+//! wall clock from deleting things.
 //!
 //! Release builds use plain threads and TCP. With debug assertions, a thread can install a `simulation`, which runs
 //! blocking work inline and routes connections itself. It can also enable known bugs ([`known_bug`]) to prove that they
 //! are detected.
 //!
-//! Deliberately absent: time, randomness and disks, which are simulated at the level of tokio and the C library.
+//! Deliberately absent: timers, randomness and disks, which are simulated at the level of tokio and the C library.
 
 mod blocking;
 mod calls;
+pub mod clock;
 pub mod failover;
 mod pending;
 #[cfg(debug_assertions)]

@@ -1,6 +1,7 @@
 //! The hub's only source of time and uids, so that tests can control the clock.
 
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use fluvial_kinds::meta::ObjectMeta;
 use jiff::Timestamp;
@@ -8,6 +9,16 @@ use jiff::Timestamp;
 /// A source of the current time.
 pub trait Clock: Send + Sync + 'static {
     fn now(&self) -> Timestamp;
+
+    /// The time that decides whether something is old enough to be deleted. See [`fluvial_runtime::clock`].
+    fn for_deletions(&self) -> Timestamp {
+        self.now()
+    }
+
+    /// The time to store with something that will be deleted by its age.
+    fn for_records(&self) -> Timestamp {
+        self.now()
+    }
 }
 
 /// The machine's clock.
@@ -16,9 +27,35 @@ pub struct SystemClock;
 
 impl Clock for SystemClock {
     fn now(&self) -> Timestamp {
-        // Round to whole microseconds, a precision that clients can parse and that sorts as text.
-        let now = Timestamp::now();
-        Timestamp::from_microsecond(now.as_microsecond()).unwrap_or(now)
+        rounded(SystemTime::now())
+    }
+
+    fn for_deletions(&self) -> Timestamp {
+        rounded(fluvial_runtime::clock::for_deletions())
+    }
+
+    fn for_records(&self) -> Timestamp {
+        rounded(fluvial_runtime::clock::for_records())
+    }
+}
+
+/// Rounds to whole microseconds, a precision that clients can parse and that sorts as text.
+fn rounded(time: SystemTime) -> Timestamp {
+    let time = Timestamp::try_from(time).unwrap_or_else(|_| Timestamp::now());
+    Timestamp::from_microsecond(time.as_microsecond()).unwrap_or(time)
+}
+
+/// A clock whose current time is the [time for records](Clock::for_records) of another clock. Controllers use it,
+/// because what they dated while the clock was set back would look old once the clock is corrected.
+pub struct RecordClock(pub SharedClock);
+
+impl Clock for RecordClock {
+    fn now(&self) -> Timestamp {
+        self.0.for_records()
+    }
+
+    fn for_deletions(&self) -> Timestamp {
+        self.0.for_deletions()
     }
 }
 
