@@ -1,6 +1,7 @@
 //! What people see while hubs are down: commands go on to the next hub, and a lone survivor saves a snapshot.
 
 use std::fs;
+use std::net::{Shutdown, TcpListener, TcpStream};
 
 use fluvial_tests::bed::{bed_bin, free_port};
 use fluvial_tests::federation::{Api, DEADLINE, Federation};
@@ -106,4 +107,36 @@ fn hubs_answer_to_further_names_and_send_agents_to_their_public_address() {
     fleet.add_member("a");
     let agent: Value = serde_json::from_slice(&fs::read(fleet.member_dir("a").join("agent.json")).unwrap()).unwrap();
     assert_eq!(agent["hubs"], json!([public]));
+}
+
+/// Starts a load balancer that leaves its first `dead` connections unanswered, and returns its URL.
+fn balancer(hub: String, dead: usize) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("https://{}", listener.local_addr().unwrap());
+    std::thread::spawn(move || {
+        let _unanswered: Vec<_> = listener.incoming().take(dead).collect();
+        for client in listener.incoming().flatten() {
+            let server = TcpStream::connect(&hub).unwrap();
+            for (mut from, mut to) in [(client.try_clone().unwrap(), server.try_clone().unwrap()), (server, client)] {
+                std::thread::spawn(move || std::io::copy(&mut from, &mut to).and(to.shutdown(Shutdown::Write)));
+            }
+        }
+    });
+    url
+}
+
+#[test]
+fn a_command_passes_by_dead_hubs_behind_one_address() {
+    promised("hubs/one-address");
+    let fleet = Federation::start(1, &[]);
+    let public = balancer(fleet.urls[0].replace("https://", ""), 3);
+    let outsider = Api { kubeconfig: fleet.folder().join("outside/kubeconfig") };
+    fs::create_dir(fleet.folder().join("outside")).unwrap();
+    fs::write(
+        &outsider.kubeconfig,
+        fs::read_to_string(&fleet.api.kubeconfig).unwrap().replace(&fleet.urls[0], &public),
+    )
+    .unwrap();
+    let created = outsider.command().args(["namespace", "create", "team"]).output().unwrap();
+    assert!(created.status.success() && !String::from_utf8_lossy(&created.stderr).contains("; using"), "{created:?}");
 }

@@ -2,7 +2,8 @@
 //!
 //! Invariant: a request is repeated at a second hub only if it is a read, or if it never reached the first hub.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::io::ErrorKind;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -10,14 +11,22 @@ use http::{HeaderValue, Method, Request, Response, StatusCode};
 use kube::client::{Body, ClientBuilder};
 use kube::{Client, Config};
 use thiserror::Error;
+use tokio::time::Instant;
 use tower::BoxError;
 
 use super::known_hubs::KnownHubs;
 
 /// The header with which a request asks for the addresses of the fleet's hubs, and in which the response lists them.
 const HUBS_HEADER: &str = "fluvial-hubs";
-/// How long to wait for a connection while there is another hub to try.
+/// How long to wait for a connection at first. One address can be a load balancer for many hubs, some of them dead.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// After this time the line may simply be slow, so connections get [`SLOW_CONNECT_TIMEOUT`].
+const SLOW_AFTER: Duration = Duration::from_secs(20);
+const SLOW_CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
+/// No attempt begins after this time, so that the last one ends before the caller's timeout.
+const LAST_ATTEMPT: Duration = Duration::from_secs(40);
+/// The least time between two attempts at a silent address.
+const PAUSE: Duration = Duration::from_millis(250);
 
 /// No hub answered.
 #[derive(Debug, Error)]
@@ -41,6 +50,8 @@ struct State {
     current: String,
     /// The unreachable hubs that the user has been warned about, so that each is reported only once.
     reported: HashSet<String>,
+    /// Whether the last answer needed [`SLOW_CONNECT_TIMEOUT`].
+    is_slow: bool,
     clients: HashMap<ClientKey, Client>,
 }
 
@@ -48,7 +59,7 @@ struct State {
 #[derive(PartialEq, Eq, Hash)]
 struct ClientKey {
     url: String,
-    /// Whether the client keeps the default connect timeout instead of the short [`CONNECT_TIMEOUT`].
+    /// Whether the client has [`SLOW_CONNECT_TIMEOUT`] instead of [`CONNECT_TIMEOUT`].
     is_patient: bool,
 }
 
@@ -56,10 +67,11 @@ impl Failover {
     /// # Errors
     /// If `config` has certificates or credentials that cannot be used.
     pub(crate) fn new(config: Config, hubs: KnownHubs) -> Result<Self, BoxError> {
-        let (current, is_alone) = (hubs.server.clone(), hubs.all().len() == 1);
-        let state = State { hubs, current: current.clone(), reported: HashSet::new(), clients: HashMap::new() };
+        let current = hubs.server.clone();
+        let state =
+            State { hubs, current: current.clone(), reported: HashSet::new(), is_slow: false, clients: HashMap::new() };
         let failover = Self { config: Arc::new(config), state: Arc::new(Mutex::new(state)) };
-        failover.client_for(&current, is_alone)?;
+        failover.client_for(&current, false)?;
         Ok(failover)
     }
 
@@ -91,9 +103,7 @@ impl Failover {
         config.cluster_url = url.parse()?;
         // The built-in retry would repeat calls with unknown outcomes.
         config.default_retry = false;
-        if !is_patient {
-            config.connect_timeout = Some(CONNECT_TIMEOUT);
-        }
+        config.connect_timeout = Some(if is_patient { SLOW_CONNECT_TIMEOUT } else { CONNECT_TIMEOUT });
         fluvial_kube::choose_proxy(&mut config)?;
         let client = ClientBuilder::try_from(config)?.build();
         self.state().clients.insert(key, client.clone());
@@ -108,16 +118,21 @@ impl Failover {
         let (mut urls, first) = (self.known().all(), self.current());
         let start = urls.iter().position(|url| *url == first).unwrap_or(0);
         urls.rotate_left(start);
+        let began = Instant::now();
         let mut at = 0;
+        // The first address is tried at least twice, since it may be a load balancer.
+        let mut remaining: VecDeque<usize> = (1..urls.len()).chain([0]).collect();
+        let mut is_patient = self.state().is_slow;
         loop {
-            // The first address is tried twice: it may be a load balancer, or only slow.
-            let (url, is_last) = (&urls[at % urls.len()], at == urls.len());
-            let client = self.client_for(url, is_last || urls.len() == 1)?;
+            let url = &urls[at];
+            let client = self.client_for(url, is_patient)?;
+            let pause = tokio::time::sleep(PAUSE);
             let source: BoxError = match client.send(Request::from_parts(head.clone(), body.clone().into())).await {
                 Ok(response) => {
                     if *url != urls[0] && self.state().reported.insert(urls[0].clone()) {
                         eprintln!("warning: the hub at {} does not answer; using {url}", urls[0]);
                     }
+                    self.state().is_slow = is_patient;
                     self.answered(url, &urls[(at + 1) % urls.len()], &response);
                     return Ok(response);
                 }
@@ -129,11 +144,22 @@ impl Failover {
                 return Err(Unreachable::Broken { url: url.clone(), source }.into());
             }
             // Other errors, such as a credential plugin's, would be the same at every hub.
-            if is_last || failed.is_none() {
+            let Some(is_silent) = failed.map(|error| error.is_connect() && is_silence(error)) else {
                 urls.truncate(at + 1);
                 return Err(Unreachable::All { urls, source }.into());
+            };
+            if is_silent && !remaining.contains(&at) {
+                remaining.push_back(at);
+                pause.await;
             }
-            at += 1;
+            match remaining.pop_front() {
+                Some(next) if began.elapsed() < LAST_ATTEMPT => at = next,
+                _ => return Err(Unreachable::All { urls, source }.into()),
+            }
+            is_patient = began.elapsed() > SLOW_AFTER;
+            if is_patient && self.state().reported.insert(urls[at].clone()) {
+                eprintln!("warning: the hub at {} does not answer; still trying", urls[at]);
+            }
         }
     }
 
@@ -143,8 +169,19 @@ impl Failover {
         let mut state = self.state();
         let is_unwell = matches!(response.status(), StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT);
         state.current = String::from(if is_unwell { next } else { url });
+        if is_unwell {
+            // A new connection may reach another hub behind the same address.
+            state.clients.retain(|key, _| key.url != url);
+        }
         if let Some(addresses) = response.headers().get(HUBS_HEADER).and_then(|value| value.to_str().ok()) {
             state.hubs.learn(addresses);
         }
     }
+}
+
+/// Whether nobody has answered a connection, as when a machine is dead, rather than refused it.
+fn is_silence(error: &(dyn std::error::Error + 'static)) -> bool {
+    std::iter::successors(Some(error), |error| error.source())
+        .filter_map(|error| error.downcast_ref::<std::io::Error>())
+        .any(|error| matches!(error.kind(), ErrorKind::TimedOut | ErrorKind::HostUnreachable))
 }

@@ -31,8 +31,10 @@ RETRY_SECONDS = 15.0
 PAGE_SIZE = 500
 # The hub's limit for a JSON body. It stops reading a larger one, which would look like a broken connection.
 MAX_BODY = 3 * 512 * 1024
-# The connect timeouts: for the last hub that can be tried, and while there is another hub to try.
-CONNECT_SECONDS, CONNECT_SECONDS_OF_MANY = 10, 3
+# One address can be a load balancer for many hubs, some of them dead, so a connection is soon tried again.
+CONNECT_SECONDS = 3
+# The last attempt waits longer, since the line may simply be slow.
+LAST_CONNECT_SECONDS = 10
 
 
 class Transport:
@@ -101,9 +103,11 @@ class Transport:
             raise Invalid(message, "RequestEntityTooLarge", 413)
         headers = {"Content-Type": media_type, **(headers or {}), **call(self.config.headers)}
         hubs, unreachable = self.config.hubs, set[str]()
-        deadline, pauses = time.monotonic() + min(RETRY_SECONDS, timeout), backoff()
+        began = time.monotonic()
+        deadline, pauses = began + min(RETRY_SECONDS, timeout), backoff()
         while True:
             server, untried = hubs.current, set(hubs.all()) - unreachable - {hubs.current}
+            is_last = not untried and time.monotonic() > deadline
             pool = self._pool(server)
             request = pool.build_request(
                 method,
@@ -112,7 +116,7 @@ class Transport:
                 params=compact(**query or {}),
                 headers=headers,
                 timeout=httpx2.Timeout(
-                    timeout, connect=min(timeout, CONNECT_SECONDS_OF_MANY if untried else CONNECT_SECONDS)
+                    timeout, connect=min(timeout, LAST_CONNECT_SECONDS if is_last else CONNECT_SECONDS)
                 ),
                 extensions=compact(sni_hostname=self.config.server_name),
             )
@@ -136,7 +140,8 @@ class Transport:
                 unreachable.add(server)
                 error = self._unreachable(cause, " or ".join(sorted(unreachable)))
                 unsent = isinstance(cause, httpx2.ConnectError | httpx2.ConnectTimeout)
-                if untried and (unsent or method == "GET"):
+                is_silent = isinstance(cause, httpx2.ConnectTimeout) and time.monotonic() < began + timeout
+                if (untried and (unsent or method == "GET")) or (is_silent and not is_last):
                     continue
                 # Retry only if a hub has answered before. Otherwise a wrong address is more likely than a restart.
                 safe = self._verified and (unsent or method == "GET")
