@@ -29,6 +29,7 @@ mod grant_warnings;
 pub mod grants;
 mod identities;
 pub mod impersonation;
+mod left_bindings;
 pub mod left_running;
 pub mod namespaces;
 pub mod negotiate;
@@ -226,6 +227,8 @@ async fn answer(state: &ApiState, request: Request) -> Result<Response, ApiError
     }
     if verb == Verb::Delete && admission::is::<fluvial_kinds::kinds::User>(&target.kind.info) {
         Box::pin(left_running::warn_of_work(&state.objects, &parts.extensions, name, &mut response)).await;
+        let roles = Box::pin(left_bindings::warnings(&state.objects, &parts.extensions, name)).await;
+        write::warn(&mut response, &roles);
     }
     Ok(response)
 }

@@ -212,6 +212,9 @@ async fn insert(
         if let Some(revision) = revision {
             stored::stamp(target.kind, &mut object, revision);
         }
+        if admission::is::<fluvial_kinds::kinds::User>(info) {
+            warnings.extend(Box::pin(super::left_bindings::warnings(&state.objects, &parts.extensions, &name)).await);
+        }
         let mut response = answer(state, target, headers, options, StatusCode::CREATED, &object)?;
         warn(&mut response, &warnings);
         return Ok(response);

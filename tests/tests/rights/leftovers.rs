@@ -119,6 +119,10 @@ fn a_namespace_that_is_made_again_inherits_nothing() {
         let said = run(admin, &format!("user {verb} ann"), true, &["databackup team/rare still runs"]);
         assert!(!said.contains("team/once"), "{said}");
     }
+    for verb in ["create", "delete"] {
+        let role = "has the role edit; to end that: fluvial delete rolebinding 'ann' -n team";
+        run(admin, &format!("user {verb} ann"), true, &[role]);
+    }
     run(admin, "namespace allow team --storage disk", true, &[]);
     apply(
         admin,

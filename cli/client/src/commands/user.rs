@@ -67,7 +67,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         Command::Create { name, groups, credential } => {
             in_path("user", &name)?;
             let user = User::new("", &name, UserSpec { groups }).to_value().context("writing the user")?;
-            client::post(&client, &objects::path(&User::INFO, "", None), &user).await?;
+            client::write(&client, Method::POST, &objects::path(&User::INFO, "", None), Some((client::JSON, &user)))
+                .await?;
             issue_kubeconfig(&client, &settings, &name, credential).await
         }
         Command::Kubeconfig { name, credential } => issue_kubeconfig(&client, &settings, &name, credential).await,
