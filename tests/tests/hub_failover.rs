@@ -87,6 +87,7 @@ fn commands_go_on_to_the_next_hub_and_the_last_one_saves_a_snapshot() {
     fleet.kill_member("a");
     let unreachable = api.fluvial(&["status"]).unwrap_err();
     assert!(fleet.urls.iter().all(|url| unreachable.contains(url)), "{unreachable}");
+    assert!(unreachable.contains("After losing the majority"), "{unreachable}");
 
     let (listen, data_dir) = (fleet.urls[2].replace("https://", ""), fleet.hub_dir(4).display().to_string());
     let place = ["--listen", &listen, "--data-dir", &data_dir, "--kubeconfig", &path("restored")];

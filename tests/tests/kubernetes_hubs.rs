@@ -55,12 +55,14 @@ impl Bed {
         wait_for(LONG, "the kubeconfig", || self.cluster.kubectl(&["get", "secret", "hub-admin", template]))
     }
 
-    /// Deletes a hub's pod and its data.
-    fn lose(&self, pod: &str) {
-        let volume = self.node.path(format!("/var/lib/kubelet/disks/data-{pod}"));
-        // The running hub keeps its open files, and the next pod finds none.
-        fs::rename(volume.join("hub"), tempfile::tempdir_in(&volume).unwrap().keep().join("lost")).unwrap();
-        self.cluster.kubectl(&["delete", "pod", pod, "--grace-period=1"]).unwrap();
+    /// Deletes the pods of hubs, and their data.
+    fn lose(&self, pods: &[&str]) {
+        for pod in pods {
+            let volume = self.node.path(format!("/var/lib/kubelet/disks/data-{pod}"));
+            // The running hub keeps its open files, and the next pod finds none.
+            fs::rename(volume.join("hub"), tempfile::tempdir_in(&volume).unwrap().keep().join("lost")).unwrap();
+        }
+        self.cluster.kubectl(&[&["delete", "pod", "--grace-period=1"], pods].concat()).unwrap();
     }
 }
 
@@ -85,6 +87,20 @@ fn voters(api: &Api, count: usize) -> Vec<Value> {
         let is_ready = hubs.len() == count && hubs.iter().all(|hub| hub["role"] == "voter" && hub["state"] == "Ready");
         if is_ready { Ok(hubs) } else { Err(json!(hubs).to_string()) }
     })
+}
+
+fn recover_from_the_last_volume(bed: &Bed, api: &Api) {
+    bed.lose(&["hub-0", "hub-2"]);
+    bed.cluster.kubectl(&["delete", "pod", "hub-1", "--grace-period=1"]).unwrap();
+    wait_for(LONG, "a waiting pod to name the remedy", || {
+        let log = bed.cluster.kubectl(&["logs", "hub-0"])?;
+        if log.contains("annotate secret hub-admin fluvial.io/recover-from=POD") { Ok(()) } else { Err(log) }
+    });
+    bed.cluster.kubectl(&["annotate", "secret", "hub-admin", "fluvial.io/recover-from=hub-1"]).unwrap();
+    bed.cluster.kubectl(&["delete", "pod", "hub-1", "--grace-period=1"]).unwrap();
+    voters(api, 3);
+    assert!(api.fluvial(&["dataset", "ls", "set"]).unwrap().contains("round-0"));
+    assert!(!bed.cluster.kubectl(&["describe", "secret", "hub-admin"]).unwrap().contains("recover-from"));
 }
 
 #[test]
@@ -166,11 +182,13 @@ fn the_hubs_chart_forms_a_fleet_that_outlives_its_pods_and_volumes() {
     drop(edge);
 
     // The first pod, which created the fleet, joins it after losing its volume.
-    bed.lose("hub-0");
+    bed.lose(&["hub-0"]);
     wait_for(LONG, "a new hub in the first pod", || {
         let hubs = voters(&api, 3);
         if hubs.iter().any(|hub| hub["id"] == 1) { Err(hubs) } else { Ok(()) }
     });
+
+    recover_from_the_last_volume(&bed, &api);
 
     // After the loss of every volume, the scheduled snapshot brings the fleet back.
     bed.cluster.kubectl(&["create", "job", "now", "--from=cronjob/hub-snapshot"]).unwrap();

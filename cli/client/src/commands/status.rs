@@ -110,6 +110,14 @@ pub struct Arguments {
 }
 
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
+    let outcome = Box::pin(show(kubeconfig, arguments)).await;
+    if outcome.as_ref().is_err_and(|error| error.downcast_ref::<Failure>().is_some_and(Failure::is_transient)) {
+        eprintln!("note: {}", super::hubs::LOST_MAJORITY);
+    }
+    outcome
+}
+
+async fn show(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
     if arguments.wait {
         wait_for_hubs(&kubeconfig, arguments.hubs.unwrap_or(0), arguments.timeout).await?;
     }

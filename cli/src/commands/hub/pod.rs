@@ -4,17 +4,20 @@
 //! empty volume uses that kubeconfig to join, and replaces any earlier hub at its address.
 //!
 //! Invariant: a fleet is created only while the Secret is empty and no hub answers, so a lost volume never splits it.
+//! The exception is the last [`survivor`] of a fleet, when an administrator asks for it.
+
+mod survivor;
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::Args;
 use fluvial_certs::TrustDomain;
 use fluvial_client::args::listen_address;
-use fluvial_client::client::{self, MERGE_PATCH, write_private};
+use fluvial_client::client::{self, Failure, MERGE_PATCH, write_private};
 use fluvial_client::commands::hubs;
 use fluvial_client::signals::shutdown_signal;
 use fluvial_hub::data_dir::DataDirectory;
@@ -30,6 +33,8 @@ use super::{serve, snapshot};
 /// The keys of the two kubeconfigs in the Secret: one for people, and one for the pods of this cluster.
 const PUBLIC: &str = "kubeconfig";
 const IN_CLUSTER: &str = "in-cluster.kubeconfig";
+/// The annotation of the Secret that names a pod. At its next start, that pod makes a new fleet from its own volume.
+const RECOVER_FROM: &str = "fluvial.io/recover-from";
 /// The pause before another attempt to join, or to store the kubeconfigs.
 const RETRY: Duration = Duration::from_secs(2);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -102,6 +107,12 @@ pub(super) async fn run(options: Options) -> Result<()> {
     let pod =
         Pod { cluster, data_dir: hub.data_dir.clone(), listen, advertise, service, peers, secret, separate_teams };
     let (mut stop, mut reason) = (std::pin::pin!(shutdown_signal()?), String::new());
+    if run::is_hub(&pod.data_dir)
+        && let Err(error) = Box::pin(pod.recover_if_asked()).await
+    {
+        tracing::error!("this hub starts as it was, since no fleet could be made from it: {error:#}");
+    }
+    survivor::finish(&pod.data_dir)?;
     while !run::is_hub(&pod.data_dir) {
         let restore = restore.clone().zip(password.clone()).map(|(file, password)| Restore { file, password });
         let attempt = async {
@@ -126,24 +137,72 @@ pub(super) async fn run(options: Options) -> Result<()> {
 }
 
 impl Pod {
-    async fn create_or_join(&self, trust_domain: &TrustDomain, restore: Option<Restore>) -> Result<()> {
+    fn name(&self) -> &str {
+        self.advertise.split('.').next().unwrap_or_default()
+    }
+
+    async fn read_secret(&self) -> Result<Secret> {
         let secrets = Api::<Secret>::default_namespaced(self.cluster.clone());
         let secret = timeout(REQUEST_TIMEOUT, secrets.get(&self.secret)).await;
         let secret = secret.context("the API server does not answer")?;
-        let secret = secret.with_context(|| format!("reading the Secret {}", self.secret))?;
-        let kubeconfig = secret.data.unwrap_or_default().remove(IN_CLUSTER).map(|bytes| bytes.0);
-        // A pod listens only once it belongs to a fleet, so an open port shows that a fleet exists.
-        let is_listening = async |address: &str| {
-            timeout(REQUEST_TIMEOUT, tokio::net::TcpStream::connect(address)).await.is_ok_and(|tcp| tcp.is_ok())
+        secret.with_context(|| format!("reading the Secret {}", self.secret))
+    }
+
+    async fn patch_secret(&self, patch: &Value) -> Result<()> {
+        let path = format!("/api/v1/namespaces/{}/secrets/{}", self.cluster.default_namespace(), self.secret);
+        let stored = client::write(&self.cluster, Method::PATCH, &path, Some((MERGE_PATCH, patch))).await;
+        stored.map(drop).with_context(|| format!("writing the Secret {}", self.secret))
+    }
+
+    /// A pod listens only once it belongs to a fleet, so an open port shows that a fleet exists.
+    async fn is_any_hub_running(&self) -> bool {
+        let addresses = tokio::net::lookup_host(&self.peers).await.into_iter().flatten();
+        let connect = |address| timeout(REQUEST_TIMEOUT, tokio::net::TcpStream::connect(address));
+        futures::future::join_all(addresses.map(connect)).await.iter().any(|outcome| matches!(outcome, Ok(Ok(_))))
+    }
+
+    async fn recover_if_asked(&self) -> Result<()> {
+        // A hub must start without the API server, too.
+        let annotations = self.read_secret().await.ok().and_then(|secret| secret.metadata.annotations);
+        if annotations.unwrap_or_default().get(RECOVER_FROM).is_none_or(|pod| pod != self.name()) {
+            return Ok(());
+        }
+        // The request holds for one start. After a later power cut, it would split the fleet.
+        self.patch_secret(&json!({ "metadata": { "annotations": { RECOVER_FROM: null } } })).await?;
+        ensure!(!self.is_any_hub_running().await, "another hub runs, so this is not the only survivor");
+        survivor::prepare(&self.data_dir, self.listen, &self.advertise).await
+    }
+
+    /// Adds the remedy for a lost majority to a failure to join.
+    fn explain(&self, error: anyhow::Error) -> anyhow::Error {
+        let cause = match error.downcast_ref::<Failure>() {
+            Some(Failure::Unreachable { why, .. }) => why.clone(),
+            Some(failure) if failure.is_transient() => failure.to_string(),
+            _ => return error,
         };
-        let is_running = is_listening(&self.peers).await;
-        let is_first = self.advertise.split('.').next().is_some_and(|pod| pod.ends_with("-0"));
+        anyhow!(
+            "no hub is ready at {} ({cause}). If only one pod still has its volume, run `kubectl -n {} annotate secret {} \
+             {RECOVER_FROM}=POD` and delete that pod, but not its claim: see \"After losing the majority\" in \
+             docs/guides/deploying-hubs.md",
+            self.service,
+            self.cluster.default_namespace(),
+            self.secret
+        )
+    }
+
+    async fn create_or_join(&self, trust_domain: &TrustDomain, restore: Option<Restore>) -> Result<()> {
+        let kubeconfig = self.read_secret().await?.data.unwrap_or_default().remove(IN_CLUSTER).map(|bytes| bytes.0);
+        let is_running = self.is_any_hub_running().await;
+        let is_first = self.name().ends_with("-0");
         let (data_dir, listen, advertise) = (self.data_dir.clone(), self.listen, Some(self.advertise.clone()));
         match (kubeconfig, restore) {
             (_, Some(Restore { file, password })) if is_first && !is_running => {
                 snapshot::restore(file, &password, data_dir, listen, advertise, snapshot::SETTLE).await?;
             }
-            (Some(kubeconfig), _) => self.join(&String::from_utf8_lossy(&kubeconfig)).await?,
+            (Some(kubeconfig), _) => {
+                let joined = self.join(&String::from_utf8_lossy(&kubeconfig)).await;
+                joined.map_err(|error| self.explain(error))?;
+            }
             (None, _) if is_first && !is_running => {
                 let (trust_domain, separate_teams) = (trust_domain.clone(), self.separate_teams);
                 run::init(InitOptions { data_dir, listen, advertise, trust_domain, etcd: None, separate_teams })?;
@@ -208,10 +267,7 @@ impl Pod {
         let file = tempfile::NamedTempFile::new().context("making a temporary file")?;
         write_private(file.path(), &in_cluster)?;
         self.check_serves(file.path()).await?;
-        let path = format!("/api/v1/namespaces/{}/secrets/{}", self.cluster.default_namespace(), self.secret);
-        let patch = json!({ "stringData": { PUBLIC: public, IN_CLUSTER: in_cluster } });
-        let stored = client::write(&self.cluster, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await;
-        stored.map(drop).with_context(|| format!("writing the Secret {}", self.secret))
+        self.patch_secret(&json!({ "stringData": { PUBLIC: public, IN_CLUSTER: in_cluster } })).await
     }
 
     async fn check_serves(&self, kubeconfig: &Path) -> Result<()> {

@@ -22,6 +22,7 @@ use fluvial_client::commands::hubs::HUBS;
 use fluvial_client::commands::options::{SecretValue, secret_value};
 use fluvial_client::output;
 
+pub(super) use self::save::read_stopped_hub;
 use crate::admin_kubeconfig;
 
 /// The default of `--settle`.

@@ -11,6 +11,8 @@ use super::error::SnapshotError;
 
 /// Key length in bytes.
 pub const KEY_BYTES: usize = 32;
+/// The key that encrypts a snapshot.
+pub type SnapshotKey = Zeroizing<[u8; KEY_BYTES]>;
 const SALT_BYTES: usize = 16;
 const ALGORITHM: &str = "argon2id";
 
@@ -48,7 +50,7 @@ impl Derivation {
     ///
     /// # Errors
     /// An empty password or invalid parameters.
-    pub fn derive(&self, password: &SecretString) -> Result<Zeroizing<[u8; KEY_BYTES]>, SnapshotError> {
+    pub fn derive(&self, password: &SecretString) -> Result<SnapshotKey, SnapshotError> {
         if password.expose_secret().is_empty() {
             return Err(SnapshotError::NoPassword);
         }

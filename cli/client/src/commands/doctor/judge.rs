@@ -50,7 +50,7 @@ impl Examination {
         }
         let voters = hubs.iter().filter(|hub| hub["role"] == "voter").count();
         if !hubs.iter().any(|hub| hub["leader"] == true) {
-            let advice = "start the missing hubs; if they are lost, save a snapshot from a survivor and restore it";
+            let advice = &format!("start the missing hubs; {}", crate::commands::hubs::LOST_MAJORITY);
             self.add(Error, "hubs", "majority", "there is no leader, so nothing can be changed".to_owned(), advice);
         } else if voters < 3 {
             let problem = "with fewer than three hubs, the loss of one stops all changes".to_owned();

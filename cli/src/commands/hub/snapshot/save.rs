@@ -15,7 +15,7 @@ use fluvial_client::client::{self, Call, Failure, JSON};
 use fluvial_client::commands::hubs::HUBS;
 use fluvial_client::output;
 use fluvial_hub::run::{Consistency, Hub, HubConfig};
-use fluvial_hub::snapshot::key::Derivation;
+use fluvial_hub::snapshot::key::{Derivation, SnapshotKey};
 use fluvial_hub::snapshot::{self, Contents};
 use http::Method;
 use http_body_util::BodyExt as _;
@@ -65,21 +65,8 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, options: Options, password:
         fluvial_runtime::spawn_blocking(move || derivation.derive(&password)).await??
     };
     let is_stale = if let Some(data_dir) = data_dir {
-        // Start the stopped hub on a random port, so that no agent or client connects to it.
-        let listener = Some(tokio::net::TcpListener::bind("127.0.0.1:0").await.context("finding a port")?.into());
-        let hub =
-            Hub::start(HubConfig { listener, plans: false, indexes_files: false, ..HubConfig::new(data_dir) }).await?;
-        hub.store().read_unconfirmed();
-        let saved = async {
-            let mut chunks = hub.saver().begin(derivation, key, Consistency::Stale).await?;
-            while let Some(chunk) = chunks.recv().await {
-                write(&chunk.context("reading the hub's state")?)?;
-            }
-            anyhow::Ok(())
-        };
-        let saved = saved.await;
-        hub.shutdown().await;
-        saved.map(|()| true)?
+        Box::pin(read_stopped_hub(data_dir, derivation, key, &mut write)).await?;
+        true
     } else {
         let request = json!({ "derivation": derivation, "key": STANDARD.encode(key.as_slice()) });
         download(kubeconfig.clone(), request, &mut write).await?
@@ -117,6 +104,30 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, options: Options, password:
     Ok(Saved { file, contents })
 }
 
+/// Passes the bytes of a snapshot of a stopped hub to `write`.
+pub(crate) async fn read_stopped_hub(
+    data_dir: PathBuf,
+    derivation: Derivation,
+    key: SnapshotKey,
+    write: &mut impl FnMut(&[u8]) -> Result<()>,
+) -> Result<()> {
+    // Start the stopped hub on a random port, so that no agent or client connects to it.
+    let listener = Some(tokio::net::TcpListener::bind("127.0.0.1:0").await.context("finding a port")?.into());
+    let hub =
+        Hub::start(HubConfig { listener, plans: false, indexes_files: false, ..HubConfig::new(data_dir) }).await?;
+    hub.store().read_unconfirmed();
+    let saved = async {
+        let mut chunks = hub.saver().begin(derivation, key, Consistency::Stale).await?;
+        while let Some(chunk) = chunks.recv().await {
+            write(&chunk.context("reading the hub's state")?)?;
+        }
+        anyhow::Ok(())
+    };
+    let saved = saved.await;
+    hub.shutdown().await;
+    saved
+}
+
 /// Tells the hubs that the snapshot was saved, for `fluvial status`. Older hubs keep no such record, which is not an
 /// error.
 async fn record(kubeconfig: Option<PathBuf>, contents: &Contents) -> Result<()> {
@@ -143,7 +154,8 @@ async fn download(
     let (answer, is_stale) = match ask(&request).await {
         Err(failure) if matches!(failure.code(), Some(503 | 504)) => {
             request["stale"] = true.into();
-            let advice = "a hub that has restarted without a majority serves nothing: stop it, and pass its --data-dir";
+            let advice = "a hub that has restarted without a majority serves nothing: stop it, and pass its --data-dir; \
+                          for a pod, see \"After losing the majority\" in docs/guides/deploying-hubs.md";
             (ask(&request).await.context(advice)?, true)
         }
         answer => (answer?, false),
