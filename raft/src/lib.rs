@@ -52,6 +52,7 @@ pub mod simulation;
 #[cfg(debug_assertions)]
 pub mod single_node;
 mod snapshot;
+mod space;
 pub mod store;
 mod transport;
 mod types;
@@ -66,6 +67,6 @@ pub use node::{Metrics, OpenError, RaftStore};
 pub use reader::CatalogReader;
 pub use seed::{Seed, SeedError, Seeding};
 pub use server::add_peer_service;
-pub use snapshot::free_bytes;
+pub use space::{NoSpace, PeerSpace, Space, free_bytes};
 pub use store::{Consistency, Leadership, ListRequest, Listing, Store, StoreError, Watch, WatchSource};
 pub use transport::{ConnectError, PEER_METADATA_FROM, PeerConnector, never_sent};

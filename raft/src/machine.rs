@@ -213,9 +213,11 @@ fn apply_command(
 ) -> rusqlite::Result<Applied> {
     use v1::command::Kind;
     let kind = match v1::Command::decode(command) {
-        Ok(v1::Command { kind: Some(kind) }) => kind,
+        Ok(v1::Command { kind: Some(kind), .. }) => kind,
         // The command comes from a newer release. All replicas of this release refuse it in the same way.
-        Ok(v1::Command { kind: None }) => return Ok(Applied::Malformed { reason: "unknown kind of command".into() }),
+        Ok(v1::Command { kind: None, .. }) => {
+            return Ok(Applied::Malformed { reason: "unknown kind of command".into() });
+        }
         Err(error) => return Ok(Applied::Malformed { reason: format!("undecodable command: {error}") }),
     };
     match kind {

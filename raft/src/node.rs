@@ -355,7 +355,7 @@ impl RaftStore {
     }
 
     async fn command(&self, kind: v1::command::Kind) -> Result<Applied, StoreError> {
-        let command = Command(Bytes::from(v1::Command { kind: Some(kind) }.encode_to_vec()));
+        let command = Command(Bytes::from(v1::Command { kind: Some(kind), prune_audit: 0 }.encode_to_vec()));
         propose::propose(&self.inner, command).await
     }
 }
@@ -460,7 +460,7 @@ async fn forget_history(inner: Arc<Inner>) {
         let is_leader = inner.leadership.borrow().is_self;
         if is_leader && keep_from >= done + slack {
             let kind = v1::command::Kind::Compact(keep_from);
-            let command = Command(Bytes::from(v1::Command { kind: Some(kind) }.encode_to_vec()));
+            let command = Command(Bytes::from(v1::Command { kind: Some(kind), prune_audit: 0 }.encode_to_vec()));
             match propose::propose(&inner, command).await {
                 Ok(_) => done = keep_from,
                 Err(error) => tracing::warn!(%error, "cannot compact the history; retrying"),

@@ -21,6 +21,7 @@ use crate::health::Health;
 use crate::marker::sync_dir;
 use crate::position::Position;
 use crate::schema::{open_reader, read_state};
+use crate::space::free_bytes;
 use crate::types::{LogId, Snapshot, SnapshotFile, SnapshotMeta, TypeConfig};
 
 /// A snapshot is due only after one new log entry per this many bytes of catalog. This keeps the cost of snapshots per
@@ -67,12 +68,6 @@ pub fn copy(from: &mut impl io::Read, mut to: Option<&mut File>) -> io::Result<C
             to.write_all(chunk)?;
         }
     }
-}
-
-/// The free space on the file system of `dir`, if known.
-pub fn free_bytes(dir: &Path) -> Option<u64> {
-    let found = nix::sys::statvfs::statvfs(dir).ok()?;
-    Some(found.blocks_available().saturating_mul(found.fragment_size()))
 }
 
 /// A retained snapshot, as described by its file name.

@@ -12,6 +12,7 @@ use async_trait::async_trait;
 use fluvial_base::store::{Event, KeyValue, Revision, Txn, TxnOutcome};
 
 use crate::health::Failure;
+use crate::space::Space;
 
 /// The maximum key length in bytes: enough for a kind, a namespace and a name of 253 bytes each.
 pub const MAX_KEY_BYTES: usize = 1024;
@@ -187,6 +188,10 @@ pub trait Store: Send + Sync + 'static {
     /// The failure that stopped this node, if any. A stopped node serves no requests.
     fn failure(&self) -> Option<Failure> {
         None
+    }
+    /// The space on the hubs' disks. Callers ask it before they add data; the store itself refuses nothing.
+    fn space(&self) -> Space {
+        Space::default()
     }
 }
 

@@ -24,7 +24,7 @@ use fluvial_base::store::{KeyValue, Op, Revision, Txn, TxnOutcome};
 use fluvial_certs::Identity;
 use fluvial_certs::listen::Peer;
 use fluvial_kinds::kinds::kind_of_key;
-use fluvial_raft::{Consistency, Failure, Leadership, ListRequest, Listing, Store, StoreError, Watch};
+use fluvial_raft::{Consistency, Failure, Leadership, ListRequest, Listing, Space, Store, StoreError, Watch};
 use jiff::Timestamp;
 
 pub use self::buffer::AuditBuffer;
@@ -197,6 +197,10 @@ impl Store for AuditedStore {
 
     fn revision(&self) -> Revision {
         self.inner.revision()
+    }
+
+    fn space(&self) -> Space {
+        self.inner.space()
     }
 
     fn failure(&self) -> Option<Failure> {

@@ -14,8 +14,8 @@ use fluvial_model::catalog::PROJECTION;
 use fluvial_model::store::{KeyValue, Revision, Txn, TxnOutcome};
 use fluvial_raft::health::Failure;
 use fluvial_raft::{
-    Config, Consistency, Leadership, ListRequest, Listing, Member, MembershipError, RaftStore, Role, Store, StoreError,
-    Timings, Watch,
+    Config, Consistency, Leadership, ListRequest, Listing, Member, MembershipError, RaftStore, Role, Space, Store,
+    StoreError, Timings, Watch,
 };
 use secrecy::SecretString;
 use tokio::sync::watch;
@@ -273,6 +273,10 @@ impl Store for HubStore {
 
     async fn confirmed_leadership(&self) -> Leadership {
         self.store().confirmed_leadership().await
+    }
+
+    fn space(&self) -> Space {
+        self.store().space()
     }
 
     fn failure(&self) -> Option<Failure> {

@@ -12,7 +12,7 @@ const CLOCK_WARNING: SignedDuration = SignedDuration::from_secs(5);
 const CLOCK_ERROR: SignedDuration = SignedDuration::from_mins(5);
 const FULL_BYTES: u64 = 32 << 20;
 /// A disk with this much free space never counts as nearly full, however large it is.
-const AMPLE_BYTES: u64 = 10 << 30;
+const AMPLE_BYTES: u64 = 4 << 30;
 /// The limits for inodes that correspond to `FULL_BYTES` and `AMPLE_BYTES`.
 const FULL_INODES: u64 = 100;
 const AMPLE_INODES: u64 = 1_000_000;
@@ -27,6 +27,9 @@ pub struct Machine {
     /// Absent if the process serves no mounts.
     pub mounts: Option<Mounts>,
     pub disks: Vec<Disk>,
+    /// Reported only by hubs, and not by those of earlier releases.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub room: Option<Room>,
     /// The machine's clock at the time of the answer.
     pub time: Timestamp,
     /// How far the machine's clock is ahead of the clock of the last process that forwarded this report.
@@ -61,6 +64,55 @@ pub struct Disk {
     pub available_inodes: u64,
     /// The total number of inodes; 0 if the file system sets no limit, or the process is too old to report it.
     pub inodes: u64,
+}
+
+/// How much new data a hub's disk can take.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Room {
+    /// The free space less the hub's reserve for snapshots, deletions and running work. It can be negative.
+    pub bytes: i64,
+    /// With less room than this, administrators are warned.
+    pub warning_bytes: i64,
+    /// With less room than this, only small writes are admitted.
+    pub margin_bytes: i64,
+    pub free_bytes: u64,
+    /// How many bytes of old revisions this hub can keep.
+    pub history_limit: u64,
+    /// How many bytes of audit records this hub can keep.
+    pub audit_limit: u64,
+}
+
+impl Room {
+    #[must_use]
+    pub const fn is_low(&self) -> bool {
+        self.bytes < self.warning_bytes
+    }
+
+    /// Whether the hub refuses an object of the largest size, which takes 6 MiB with its copies in snapshots.
+    #[must_use]
+    pub const fn refuses_writes(&self) -> bool {
+        self.bytes < self.margin_bytes.saturating_add(6 << 20)
+    }
+
+    /// The finding about the hub `subject`, if its room is low.
+    #[must_use]
+    pub fn finding(&self, subject: &str) -> Option<Finding> {
+        let effect = if self.bytes <= 0 {
+            "teams' writes and new manifests are refused".to_owned()
+        } else if self.refuses_writes() {
+            "large writes and manifests are refused, and so are the teams that have added most".to_owned()
+        } else {
+            format!("writes will be refused after {} MiB more", (self.bytes - self.margin_bytes) >> 20)
+        };
+        self.is_low().then(|| Finding {
+            severity: if self.refuses_writes() { Severity::Error } else { Severity::Warning },
+            subject: subject.to_owned(),
+            check: "disk",
+            problem: format!("the disk of its data has {} MiB left: {effect}", self.free_bytes >> 20),
+            advice: "enlarge the disk, or delete datasets and other objects that are not needed".to_owned(),
+        })
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -98,7 +150,7 @@ impl Machine {
     #[must_use]
     pub fn findings(&self, subject: &str, version: &str) -> Vec<Finding> {
         use Severity::{Error, Note, Warning};
-        let mut all = Vec::new();
+        let mut all: Vec<Finding> = self.room.and_then(|room| room.finding(subject)).into_iter().collect();
         let mut add = |severity, check, problem: String, advice: &str| {
             all.push(Finding { severity, subject: subject.to_owned(), check, problem, advice: advice.to_owned() });
         };
@@ -144,7 +196,7 @@ impl Machine {
                     format!("the disk of {path} does not answer"),
                     "check that it is mounted, and `dmesg`",
                 );
-            } else if *left < (size / 10).clamp(FULL_BYTES, AMPLE_BYTES) {
+            } else if self.room.is_none() && *left < (size / 10).clamp(FULL_BYTES, AMPLE_BYTES) {
                 let problem = format!("the disk of {path} has {} MiB left of {} MiB", left >> 20, size >> 20);
                 add(
                     if *left < FULL_BYTES { Error } else { Warning },

@@ -31,7 +31,7 @@ async fn the_openraft_storage_suite_passes() {
 }
 
 fn entry(index: u64, kind: v1::command::Kind) -> Entry {
-    let command = v1::Command { kind: Some(kind) }.encode_to_vec();
+    let command = v1::Command { kind: Some(kind), prune_audit: 0 }.encode_to_vec();
     Entry { log_id: log_id::<TypeConfig>(1, 1, index), payload: EntryPayload::Normal(Command(command.into())) }
 }
 

@@ -39,6 +39,10 @@ families! {
         "1 if this hub reaches a leader that has a majority."
     IS_LEADER: Gauge "fluvial_hub_is_leader" []
         "1 if this hub is the leader."
+    DISK_ROOM: Gauge "fluvial_hub_disk_room_bytes" []
+        "The free space on the hub's disk, less its reserve. At 0, all teams' writes are refused."
+    DISK_PRESSURE: Gauge "fluvial_hub_disk_pressure" []
+        "0 if the hub's disk has ample room, 1 if the room is low, and 2 if some writes are refused."
     TERM: Gauge "fluvial_hub_term" []
         "The leadership term; it grows with every election."
     REVISION: Gauge "fluvial_hub_revision" []

@@ -1,0 +1,311 @@
+//! ② Decides which new data still fits on the hubs' disks.
+//!
+//! Every hub stores everything, so the hub with the least [`Room`] decides. The last part of that room, the margin, is
+//! kept for small writes. The more a namespace has added since space became low, the less of the margin it may use. A
+//! runaway script is therefore refused while other teams still write.
+//!
+//! Invariant: decisions are made before a write is proposed, never when it is applied, so replicas stay identical.
+
+mod volume;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use fluvial_base::health::Room;
+
+pub(crate) use self::volume::Volume;
+pub use self::volume::free_bytes;
+use crate::blocking::is_simulated;
+use crate::database::signed;
+
+/// The largest write that may use the margin.
+const SMALL_BYTES: u64 = 16 << 10;
+/// How often a stored byte is on a disk: in the catalog, its snapshot and the next snapshot.
+const COPIES: i64 = 3;
+/// The weight of a byte that is being written. It passes through both logs, and other hubs accept writes too.
+const IN_FLIGHT_WEIGHT: i64 = 8;
+/// The weight of a byte that a namespace has added. Its objects also cause SQL rows, statuses and audit records.
+const ADDED_WEIGHT: i64 = 32;
+/// How much administrators may write through one hub after the room has run out.
+const REPAIR_BYTES: u64 = 2 << 20;
+/// A hub with less free space than this is about to stop, whatever is refused.
+const FULL_BYTES: u64 = 2 << 20;
+/// How long a measurement is used.
+const FRESH: Duration = Duration::from_millis(20);
+
+/// New data was refused because a hub's disk is nearly full.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the disk of {} is nearly full: its free space of {} MiB is kept for snapshots, deletions and running work. \
+     Delete objects that you no longer need, or ask an administrator to enlarge the disk; writes then resume by \
+     themselves",
+    .hub.map_or_else(|| "the hub".to_owned(), |id| format!("hub {id}")),
+    .free_bytes >> 20
+)]
+pub struct NoSpace {
+    /// The hub that lacks space, unless it is the one that answers.
+    pub hub: Option<u64>,
+    pub free_bytes: u64,
+}
+
+/// What is known about the disk of another hub.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PeerSpace {
+    Reported(Room),
+    /// The hub runs a release that does not report its room.
+    Older,
+    /// The hub is stopped or unreachable.
+    Silent,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    measured: Option<(Instant, Option<Volume>)>,
+    peers: BTreeMap<u64, PeerSpace>,
+    /// The size of the local catalog when the peers reported. Theirs have grown as much since then.
+    catalog_at_report: u64,
+    /// The bytes that each namespace has added through this hub since space became low.
+    added: BTreeMap<String, u64>,
+    /// The bytes that administrators have written through this hub since the room ran out.
+    repairs: u64,
+}
+
+#[derive(Debug, Default)]
+struct Shared {
+    dir: Option<PathBuf>,
+    catalog: AtomicU64,
+    in_flight: AtomicU64,
+    is_held_by_readers: AtomicBool,
+    state: Mutex<State>,
+}
+
+/// The space on the hubs' disks, as one hub sees it. Clones share it, and the default admits everything.
+#[derive(Debug, Clone, Default)]
+pub struct Space(Arc<Shared>);
+
+/// Counts a write as in flight until it is dropped.
+pub(crate) struct Writing<'a> {
+    total: &'a AtomicU64,
+    bytes: u64,
+}
+
+impl Drop for Writing<'_> {
+    fn drop(&mut self) {
+        self.total.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}
+
+/// The room of another hub, with its id, or of this hub.
+type HubRoom = (Option<u64>, Room);
+
+/// Fails if a hub has less room than `needed` says.
+fn require(rooms: &[HubRoom], needed: impl Fn(&Room) -> i64) -> Result<(), NoSpace> {
+    let lacking = rooms.iter().find(|(_, room)| room.bytes < needed(room));
+    lacking.map_or(Ok(()), |(hub, room)| Err(NoSpace { hub: *hub, free_bytes: room.free_bytes }))
+}
+
+impl Space {
+    /// The space of the store in `dir`. A simulation must not depend on the real disk, so it has no limits.
+    pub(crate) fn of(dir: &Path) -> Self {
+        Self(Arc::new(Shared { dir: (!is_simulated()).then(|| dir.to_owned()), ..Shared::default() }))
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn volume(&self) -> Option<Volume> {
+        let dir = self.0.dir.as_ref()?;
+        let known = self.state().measured.filter(|(at, _)| at.elapsed() < FRESH);
+        if let Some((_, volume)) = known {
+            return volume;
+        }
+        let volume = Volume::measure(dir, self.0.catalog.load(Ordering::Relaxed));
+        self.state().measured = Some((Instant::now(), volume));
+        volume
+    }
+
+    /// The room on this hub's disk, if its file system reports it.
+    #[must_use]
+    pub fn room(&self) -> Option<Room> {
+        self.volume().map(|volume| volume.room())
+    }
+
+    /// The rooms of the running hubs. A minority whose disks are full is left out: the others go on without it.
+    pub(crate) fn rooms(&self) -> Vec<HubRoom> {
+        let mut rooms: Vec<HubRoom> = self.room().map(|room| (None, room)).into_iter().collect();
+        let mut state = self.state();
+        let grown = self.0.catalog.load(Ordering::Relaxed).saturating_sub(state.catalog_at_report);
+        for (id, peer) in &state.peers {
+            if let PeerSpace::Reported(room) = peer {
+                rooms.push((Some(*id), Room { bytes: room.bytes.saturating_sub(COPIES * signed(grown)), ..*room }));
+            }
+        }
+        let can_write = |(_, room): &HubRoom| room.free_bytes >= FULL_BYTES;
+        if 2 * rooms.iter().filter(|hub| can_write(hub)).count() > state.peers.len() + 1 {
+            rooms.retain(can_write);
+        }
+        if !rooms.iter().any(|(_, room)| room.is_low()) {
+            state.added.clear();
+        }
+        if rooms.iter().all(|(_, room)| room.bytes > 0) {
+            state.repairs = 0;
+        }
+        rooms
+    }
+
+    /// Whether space is low at any running hub, so that unused data should be removed soon.
+    #[must_use]
+    pub fn is_low(&self) -> bool {
+        self.rooms().iter().any(|(_, room)| room.is_low())
+    }
+
+    /// Admits an object of `bytes` in a namespace. It is `growth` bytes larger than the object that it replaces.
+    ///
+    /// # Errors
+    /// If a hub lacks the room.
+    pub fn admit_object(&self, namespace: &str, bytes: u64, growth: u64) -> Result<(), NoSpace> {
+        let rooms = self.rooms();
+        let mut state = self.state();
+        let added = state.added.get(namespace).copied().unwrap_or(0) + growth;
+        if bytes > SMALL_BYTES {
+            let in_flight = IN_FLIGHT_WEIGHT * signed(self.0.in_flight.load(Ordering::Relaxed));
+            require(&rooms, |room| room.margin_bytes + COPIES * signed(bytes) + in_flight)?;
+        } else {
+            require(&rooms, |room| room.margin_bytes.min(ADDED_WEIGHT * signed(added)))?;
+        }
+        state.added.insert(namespace.to_owned(), added);
+        Ok(())
+    }
+
+    /// Whether an administrator may make a write that [`Self::admit_object`] has refused. It must add little. Such
+    /// writes are unlimited while most hubs have room, and limited otherwise, because administrators run scripts too.
+    #[must_use]
+    pub fn admits_repair(&self, bytes: u64, growth: u64) -> bool {
+        if growth > SMALL_BYTES {
+            return false;
+        }
+        let rooms = self.rooms();
+        let with_room = rooms.iter().filter(|(_, room)| room.bytes > room.margin_bytes / 2).count();
+        if bytes <= SMALL_BYTES && 2 * with_room > rooms.len() {
+            return true;
+        }
+        let mut state = self.state();
+        // Even the smallest write takes about a page, with its rows and its audit record.
+        let repairs = state.repairs + bytes.max(4096);
+        if repairs <= REPAIR_BYTES {
+            state.repairs = repairs;
+        }
+        repairs <= REPAIR_BYTES
+    }
+
+    /// Admits `bytes` that every hub will keep outside the store, such as new manifest blocks.
+    ///
+    /// # Errors
+    /// If a hub lacks the room.
+    pub fn admit_files(&self, bytes: u64) -> Result<(), NoSpace> {
+        self.take(&self.rooms(), bytes, if bytes > SMALL_BYTES { 1 } else { 4 })
+    }
+
+    /// Admits `bytes` on this hub's disk alone. They derive from data that was admitted, so they may use more of the
+    /// margin.
+    ///
+    /// # Errors
+    /// If this hub lacks the room.
+    pub fn admit_local_files(&self, bytes: u64) -> Result<(), NoSpace> {
+        let own = self.room().map(|room| (None, room));
+        self.take(own.as_slice(), bytes, if bytes > SMALL_BYTES { 2 } else { 8 })
+    }
+
+    /// Counts `bytes` as used until the next measurement, if they leave the margin divided by `divisor`.
+    fn take(&self, rooms: &[HubRoom], bytes: u64, divisor: i64) -> Result<(), NoSpace> {
+        require(rooms, |room| signed(bytes).saturating_add(room.margin_bytes / divisor))?;
+        if let Some((_, Some(volume))) = &mut self.state().measured {
+            volume.free = volume.free.saturating_sub(bytes);
+        }
+        Ok(())
+    }
+
+    /// Records what all other hubs have just said about their disks.
+    pub fn set_peers(&self, peers: BTreeMap<u64, PeerSpace>) {
+        let mut state = self.state();
+        state.peers = peers;
+        state.catalog_at_report = self.0.catalog.load(Ordering::Relaxed);
+    }
+
+    pub(crate) fn peer(&self, id: u64) -> Option<PeerSpace> {
+        self.state().peers.get(&id).copied()
+    }
+
+    /// Whether long reads of the catalog must end, because the write-ahead log that they hold is filling the disk.
+    #[must_use]
+    pub fn is_held_by_readers(&self) -> bool {
+        self.0.is_held_by_readers.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_held_by_readers(&self, is_held: bool) {
+        self.0.is_held_by_readers.store(is_held, Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_catalog_bytes(&self, bytes: u64) {
+        self.0.catalog.store(bytes, Ordering::Relaxed);
+    }
+
+    pub(crate) fn writing(&self, bytes: u64) -> Writing<'_> {
+        self.0.in_flight.fetch_add(bytes, Ordering::Relaxed);
+        Writing { total: &self.0.in_flight, bytes }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Reports hubs with these rooms in MiB. Each has a margin of 16 MiB and a reserve of 32 MiB.
+    fn report(space: &Space, rooms: &[i64]) {
+        let hub = |room: &i64| {
+            PeerSpace::Reported(Room {
+                bytes: room << 20,
+                warning_bytes: 64 << 20,
+                margin_bytes: 16 << 20,
+                free_bytes: (room + 32).unsigned_abs() << 20,
+                ..Room::default()
+            })
+        };
+        space.set_peers((1..).zip(rooms.iter().map(hub)).collect());
+    }
+
+    #[test]
+    fn large_writes_and_busy_namespaces_are_refused_first() {
+        let space = Space::default();
+        report(&space, &[100, 10]);
+        assert_eq!(space.admit_object("a", 200_000, 0).unwrap_err().hub, Some(2));
+        assert!(space.admit_files(200_000).is_err());
+        let admitted = (0..1000).take_while(|_| space.admit_object("a", 1024, 1024).is_ok()).count();
+        assert_eq!(admitted, 320);
+        assert_eq!(space.admit_object("b", 1024, 1024), Ok(()));
+        report(&space, &[100, 20]);
+        assert_eq!(space.admit_object("a", 200_000, 200_000), Ok(()));
+    }
+
+    #[test]
+    fn administrators_get_a_limited_part_of_the_reserve() {
+        let space = Space::default();
+        report(&space, &[-1]);
+        assert!(space.admit_object("a", 100, 100).is_err());
+        assert!(!space.admits_repair(200_000, 200_000));
+        assert_eq!((0..1000).take_while(|_| space.admits_repair(100, 100)).count(), 512);
+    }
+
+    #[test]
+    fn a_full_minority_does_not_block_the_others() {
+        let space = Space::default();
+        report(&space, &[100, 100, 100, -32]);
+        assert_eq!(space.admit_object("a", 100, 100), Ok(()));
+        report(&space, &[100, 100, -32, -32]);
+        assert!(space.admit_object("a", 100, 100).is_err());
+    }
+}

@@ -1,0 +1,110 @@
+//! ② Measures a store's volume, and divides it between the history, the logs, a reserve and new data.
+
+use std::path::Path;
+
+use fluvial_base::health::Room;
+
+use crate::database::signed;
+
+const MIB: u64 = 1 << 20;
+
+/// The free space on the file system of `dir`, if known.
+pub fn free_bytes(dir: &Path) -> Option<u64> {
+    let found = nix::sys::statvfs::statvfs(dir).ok()?;
+    Some(found.blocks_available().saturating_mul(found.fragment_size()))
+}
+
+/// The sizes of a volume and of the store's files on it, in bytes.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Volume {
+    pub size: u64,
+    pub free: u64,
+    /// The size that the catalog's file will have after the next checkpoint.
+    pub catalog: u64,
+    pub catalog_files: u64,
+    pub snapshot: u64,
+    /// Snapshots that are being built or received.
+    pub incoming: u64,
+    pub log: u64,
+}
+
+impl Volume {
+    /// Measures the store in `dir`. Returns `None` if the file system does not report its size.
+    pub fn measure(dir: &Path, catalog: u64) -> Option<Self> {
+        let mut volume = Self { catalog, ..Self::default() };
+        for entry in std::fs::read_dir(dir).ok()?.flatten() {
+            let name = entry.file_name();
+            let name = name.to_string_lossy();
+            let total = match name.strip_suffix(".db") {
+                Some("log") => &mut volume.log,
+                Some(stem) if stem.starts_with("catalog-") => &mut volume.catalog_files,
+                Some(stem) if stem.starts_with("snapshot-") => &mut volume.snapshot,
+                _ if name.starts_with("incoming-") => &mut volume.incoming,
+                _ => continue,
+            };
+            *total += entry.metadata().map_or(0, |file| file.len());
+        }
+        let found = nix::sys::statvfs::statvfs(dir).ok()?;
+        // Some network file systems report exabytes, which must not overflow the sums.
+        let bytes = |blocks: u64| blocks.saturating_mul(found.fragment_size()).min(1 << 60);
+        volume.size = bytes(found.blocks());
+        volume.free = bytes(found.blocks_available());
+        (volume.size > 0).then_some(volume)
+    }
+
+    /// The part of the volume that other files leave to the store.
+    fn usable(&self) -> u64 {
+        self.free + self.catalog_files + self.snapshot + self.incoming + self.log
+    }
+
+    /// The size of the Raft log at which a snapshot is due. A large catalog is copied less often.
+    pub fn log_limit(&self) -> u64 {
+        (self.usable() / 16).clamp(4 * MIB, (self.catalog / 4).max(128 * MIB))
+    }
+
+    /// The size of the catalog's write-ahead log at which a checkpoint is due.
+    pub fn wal_limit(&self) -> u64 {
+        (self.size / 64).clamp(2 * MIB, 16 * MIB)
+    }
+
+    /// What is left for new data.
+    pub fn room(&self) -> Room {
+        // For the write-ahead logs, deletions, and the reports of running work.
+        let spare = (self.size / 8).clamp(16 * MIB, 128 * MIB);
+        // The catalog exists three times while a snapshot replaces the previous one. A previous snapshot that is larger
+        // than the catalog makes room only after it has been replaced.
+        let present = self.catalog_files + self.snapshot.min(self.catalog) + self.incoming;
+        let for_snapshots = (3 * self.catalog).saturating_sub(present);
+        let for_log = self.log_limit().saturating_sub(self.log);
+        Room {
+            bytes: signed(self.free) - signed(spare + for_snapshots + for_log),
+            warning_bytes: signed((self.size / 4).clamp(spare, 2048 * MIB)),
+            margin_bytes: signed(spare / 2),
+            free_bytes: self.free,
+            history_limit: (self.usable() / 16).clamp(4 * MIB, 1024 * MIB),
+            // Other files do not lower this limit, because pruned records do not come back when those files are gone.
+            audit_limit: (self.size / 24).clamp(2 * MIB, 1024 * MIB),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_disk_with_a_few_free_gigabytes_is_not_low() {
+        let laptop = Volume { size: 500_000 * MIB, free: 4700 * MIB, catalog: 50 * MIB, ..Volume::default() };
+        assert!(!laptop.room().is_low());
+    }
+
+    #[test]
+    fn building_a_snapshot_uses_only_reserved_space() {
+        let catalog = 40 * MIB;
+        let before = Volume { size: 256 * MIB, free: 200 * MIB, catalog, catalog_files: catalog, ..Volume::default() };
+        let during = Volume { free: before.free - catalog / 2, incoming: catalog / 2, ..before };
+        let after = Volume { free: before.free - catalog, snapshot: catalog, ..before };
+        assert_eq!(during.room().bytes, before.room().bytes);
+        assert_eq!(after.room().bytes, before.room().bytes);
+    }
+}
