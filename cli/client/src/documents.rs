@@ -7,12 +7,17 @@ use std::io::Read as _;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, bail};
-use fluvial_base::limits::{MAX_OBJECT_DEPTH, MAX_OPEN, bracket_beyond};
+use fluvial_base::footprint::Footprint;
+use fluvial_base::limits::{MAX_BODY, MAX_OBJECT_DEPTH, MAX_OPEN, bracket_beyond};
+use fluvial_base::yaml::merged;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
 /// The input size limit: far above the hub's limit per object, to allow files with many objects.
 const MAX_INPUT: u64 = 64 * 1024 * 1024;
+/// The memory that a file's expanded aliases may take: this much, and [`MEMORY_PER_BYTE`] for each byte of the file.
+const ALIAS_MEMORY: usize = 128 * 1024 * 1024;
+const MEMORY_PER_BYTE: usize = 32;
 
 /// An object from a manifest, with its position in the input.
 #[derive(Debug, Clone)]
@@ -131,6 +136,7 @@ fn documents(file: &str, text: &str) -> Result<Vec<Loaded>> {
 /// The documents of a YAML text, or the first error with the index of its document.
 fn yaml_documents(text: &str) -> Result<Vec<Value>, InvalidYaml> {
     let parse = |text: &str| -> Result<Vec<Value>, InvalidYaml> {
+        check_aliases(text)?;
         let documents = serde_yaml_ng::Deserializer::from_str(text).enumerate();
         documents
             .map(|(index, document)| {
@@ -150,29 +156,29 @@ fn yaml_documents(text: &str) -> Result<Vec<Value>, InvalidYaml> {
     parse(text)
 }
 
-fn is_too_deep(error: &serde_yaml_ng::Error) -> bool {
-    error.to_string().contains("recursion limit exceeded")
+/// Fails if aliases would make the text larger than a file may be.
+fn check_aliases(text: &str) -> Result<(), InvalidYaml> {
+    if !text.contains('*') {
+        return Ok(());
+    }
+    let limit = Footprint { text: MAX_INPUT as usize, memory: ALIAS_MEMORY + MEMORY_PER_BYTE * text.len() };
+    let mut sum = Footprint::default();
+    for (index, document) in serde_yaml_ng::Deserializer::from_str(text).enumerate() {
+        let Err(mut error) = sum.measure(document, limit) else { continue };
+        if sum.exceeds(limit) {
+            error = serde::de::Error::custom(format!(
+                "its aliases expand to more than {MAX_INPUT} bytes of text or {} bytes of memory; one object may have \
+                 {MAX_BODY} bytes",
+                limit.memory
+            ));
+        }
+        return Err(InvalidYaml { index, error });
+    }
+    Ok(())
 }
 
-/// Resolves YAML merge keys (`<<: *anchor`), innermost first. A mapping's own keys win, then the earlier anchors.
-fn merged(value: Value) -> Value {
-    match value {
-        Value::Array(items) => items.into_iter().map(merged).collect(),
-        Value::Object(fields) => {
-            let mut fields: serde_json::Map<_, _> = fields.into_iter().map(|(key, item)| (key, merged(item))).collect();
-            let sources = match fields.get("<<") {
-                Some(Value::Array(items)) if items.iter().all(Value::is_object) => items.clone(),
-                Some(one @ Value::Object(_)) => vec![one.clone()],
-                _ => return Value::Object(fields),
-            };
-            fields.remove("<<");
-            for (key, item) in sources.iter().filter_map(Value::as_object).flatten() {
-                fields.entry(key).or_insert_with(|| item.clone());
-            }
-            Value::Object(fields)
-        }
-        other => other,
-    }
+fn is_too_deep(error: &serde_yaml_ng::Error) -> bool {
+    error.to_string().contains("recursion limit exceeded")
 }
 
 #[cfg(test)]

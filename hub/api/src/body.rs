@@ -10,7 +10,9 @@ use axum::body::Body;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{Bytes, BytesMut};
+use fluvial_base::footprint::Footprint;
 use fluvial_base::limits::{MAX_BODY, MAX_OBJECT_DEPTH, MAX_OPEN, bracket_beyond};
+use fluvial_base::yaml;
 use fluvial_hub_core::status::{ApiError, Subject};
 use fluvial_kinds::field::FieldErrors;
 use fluvial_kinds::field::Path;
@@ -121,7 +123,7 @@ impl BodyFormat {
 /// Parses a body.
 ///
 /// # Errors
-/// 400 with what is wrong, and where.
+/// 400 with what is wrong, and where; 413 if aliases make the body too large.
 pub fn parse(bytes: &[u8], notation: BodyFormat, secret: bool) -> Result<Value, ApiError> {
     let problem = match notation {
         BodyFormat::Json => match serde_json::from_slice(bytes) {
@@ -135,19 +137,36 @@ pub fn parse(bytes: &[u8], notation: BodyFormat, secret: bool) -> Result<Value, 
         BodyFormat::Yaml if bracket_beyond(bytes, MAX_OPEN).is_some() => {
             format!("nested deeper than {MAX_OPEN} levels, far beyond the maximum depth")
         }
-        BodyFormat::Yaml => match serde_yaml_ng::from_slice(bytes) {
-            Ok(value) => return Ok(value),
-            Err(error) if secret => match error.location() {
-                Some(at) => format!("at line {} column {}", at.line(), at.column()),
-                None => "not a YAML representation of an object".to_owned(),
-            },
-            Err(error) if error.to_string().contains("recursion limit") => {
-                "nested deeper than the maximum of 128 levels".to_owned()
+        BodyFormat::Yaml => {
+            if bytes.contains(&b'*') {
+                measure_yaml(bytes)?;
             }
-            Err(error) => error.to_string(),
-        },
+            match serde_yaml_ng::from_slice(bytes) {
+                Ok(value) => return Ok(yaml::merged(value)),
+                Err(error) if secret => match error.location() {
+                    Some(at) => format!("at line {} column {}", at.line(), at.column()),
+                    None => "not a YAML representation of an object".to_owned(),
+                },
+                Err(error) if error.to_string().contains("recursion limit") => {
+                    "nested deeper than the maximum of 128 levels".to_owned()
+                }
+                Err(error) => error.to_string(),
+            }
+        }
     };
     Err(ApiError::BadRequest(format!("the body could not be read: {problem}")))
+}
+
+/// The footprint of a YAML text up to its first error, where the parser stops too.
+fn measure_yaml(bytes: &[u8]) -> Result<Footprint, ApiError> {
+    let limit = Footprint { text: MAX_BODY, ..Footprint::UNLIMITED };
+    let mut footprint = Footprint::default();
+    let _ = footprint.measure(serde_yaml_ng::Deserializer::from_slice(bytes), limit);
+    if footprint.exceeds(limit) {
+        let message = format!("the body's aliases expand to more than {MAX_BODY} bytes, which is the limit for a body");
+        return Err(ApiError::TooLargeInMemory { message });
+    }
+    Ok(footprint)
 }
 
 /// A decoded object and the warnings for the caller.

@@ -11,10 +11,9 @@ from datetime import datetime, timezone
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, overload
 
-import yaml
-
 from .. import _kinds as kinds
 from .._config import Options
+from .._manifests import load_manifests
 from .._passwords import repository_password
 from .._query import Parameter, QueryResult, bind
 from .._rules import RuleOptions, RulePlan, has_locations, rule_spec
@@ -651,7 +650,7 @@ class AsyncClient(AsyncAdministration):
         if isinstance(manifests, os.PathLike):
             manifests = Path(manifests).read_text(encoding="utf-8")
         if isinstance(manifests, str):
-            manifests = filter(None, yaml.load_all(manifests, _Loader))
+            manifests = load_manifests(manifests)
         documents = [manifests] if isinstance(manifests, Mapping) else list(manifests)
         if not all(isinstance(one, Mapping) and one.get("kind") and one.get("metadata") for one in documents):
             raise ValueError("each manifest needs a kind and metadata; to read a file, pass a pathlib.Path")
@@ -701,10 +700,3 @@ class AsyncClient(AsyncAdministration):
 
 def _class(kind: kinds.Kind) -> type[AsyncResource]:
     return _CLASSES.get(kind, AsyncResource)
-
-
-class _Loader(yaml.SafeLoader):
-    """A YAML loader that keeps timestamps as text, as Kubernetes does."""
-
-
-_Loader.add_constructor("tag:yaml.org,2002:timestamp", lambda _, node: node.value)
