@@ -39,7 +39,7 @@ pub fn names(kind: &str, operation: &Value) -> BTreeSet<String> {
         let spec = Value::Object(step.spec.0.clone());
         crate::substitution::fill_text(dataset_of(step.kind.kind().info.kind, &spec)?, &lookup).ok()
     });
-    named.collect()
+    named.filter(|name| name.len() <= crate::names::MAX_SUBDOMAIN).collect()
 }
 
 /// Whether `dataset` has this uid now, or had it before it was renamed.

@@ -1,6 +1,22 @@
 //! ① The `${…}` references in a flow's steps, and their substitution.
+//!
+//! Invariant: one substitution never builds more than [`MAX_BODY`] bytes of text.
 
+use fluvial_base::limits::MAX_BODY;
 use serde_json::{Map, Value};
+use thiserror::Error;
+
+/// Why the references could not be substituted.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub enum FillError {
+    #[error("there is no value for ${{{0}}}")]
+    Missing(String),
+    #[error(
+        "its references expand to more than {MAX_BODY} bytes, which is the limit for an operation: use a long value \
+         only once, or keep it in a file"
+    )]
+    TooLarge,
+}
 
 /// The `${…}` references in the strings of a value.
 #[must_use]
@@ -19,31 +35,65 @@ pub fn references(value: &Value) -> Vec<String> {
 /// Substitutes every reference in a value using `lookup`.
 ///
 /// # Errors
-/// The first unresolved reference.
-pub fn fill(value: &Value, lookup: &impl Fn(&str) -> Option<String>) -> Result<Value, String> {
-    Ok(match value {
-        Value::String(text) => Value::String(fill_text(text, lookup)?),
-        Value::Array(values) => values.iter().map(|value| fill(value, lookup)).collect::<Result<_, _>>()?,
-        Value::Object(fields) => {
-            let filled = fields.iter().map(|(name, value)| Ok((name.clone(), fill(value, lookup)?)));
-            Value::Object(filled.collect::<Result<Map<_, _>, String>>()?)
-        }
-        other => other.clone(),
-    })
+/// The first unresolved reference, or that the result is too large.
+pub fn fill(value: &Value, lookup: &impl Fn(&str) -> Option<String>) -> Result<Value, FillError> {
+    Filler { lookup, room: MAX_BODY }.value(value)
 }
 
 /// Substitutes every reference in a text using `lookup`.
 ///
 /// # Errors
-/// The first unresolved reference.
-pub fn fill_text(text: &str, lookup: &impl Fn(&str) -> Option<String>) -> Result<String, String> {
-    let (mut filled, mut rest) = (String::new(), text);
-    while let Some((before, after)) = rest.split_once("${") {
-        let Some((reference, behind)) = after.split_once('}') else { break };
-        let reference = reference.trim();
-        filled += before;
-        filled += &lookup(reference).ok_or_else(|| reference.to_owned())?;
-        rest = behind;
+/// As [`fill`].
+pub fn fill_text(text: &str, lookup: &impl Fn(&str) -> Option<String>) -> Result<String, FillError> {
+    Filler { lookup, room: MAX_BODY }.text(text)
+}
+
+/// The bytes in the strings of [`fill`]'s result.
+///
+/// # Errors
+/// As [`fill`].
+pub fn filled_bytes(value: &Value, lookup: &impl Fn(&str) -> Option<String>) -> Result<usize, FillError> {
+    let mut filler = Filler { lookup, room: MAX_BODY };
+    filler.value(value)?;
+    Ok(MAX_BODY - filler.room)
+}
+
+struct Filler<'a> {
+    lookup: &'a dyn Fn(&str) -> Option<String>,
+    /// How many more bytes all strings together may have.
+    room: usize,
+}
+
+impl Filler<'_> {
+    fn value(&mut self, value: &Value) -> Result<Value, FillError> {
+        Ok(match value {
+            Value::String(text) => Value::String(self.text(text)?),
+            Value::Array(values) => values.iter().map(|value| self.value(value)).collect::<Result<_, _>>()?,
+            Value::Object(fields) => {
+                let filled = fields.iter().map(|(name, value)| Ok((name.clone(), self.value(value)?)));
+                Value::Object(filled.collect::<Result<Map<_, _>, FillError>>()?)
+            }
+            other => other.clone(),
+        })
     }
-    Ok(filled + rest)
+
+    fn text(&mut self, mut rest: &str) -> Result<String, FillError> {
+        let mut filled = String::new();
+        while let Some((before, after)) = rest.split_once("${") {
+            let Some((reference, behind)) = after.split_once('}') else { break };
+            let reference = reference.trim();
+            let value = (self.lookup)(reference).ok_or_else(|| FillError::Missing(reference.to_owned()))?;
+            self.append(&mut filled, before)?;
+            self.append(&mut filled, &value)?;
+            rest = behind;
+        }
+        self.append(&mut filled, rest)?;
+        Ok(filled)
+    }
+
+    fn append(&mut self, filled: &mut String, text: &str) -> Result<(), FillError> {
+        self.room = self.room.checked_sub(text.len()).ok_or(FillError::TooLarge)?;
+        filled.push_str(text);
+        Ok(())
+    }
 }

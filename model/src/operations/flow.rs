@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use crate::kinds::dataflow::{ConditionOperator, FlowStep, RunWhen, StepCondition, StepStatus};
 use crate::kinds::{DataFlow, DataFlowStatus, OperationPhase, OperationStatus, Progress, StepKind, StepPhase};
 use crate::reason::Reason;
-use crate::substitution::{fill, fill_text};
+use crate::substitution::{FillError, fill, fill_text};
 
 /// The inputs for reconciling a flow.
 #[derive(Debug, Clone, Copy)]
@@ -214,12 +214,12 @@ fn pending(inputs: &Inputs<'_>, next: &mut Plan, number: usize, known: StepStatu
                 let message = format!("its condition on {} does not hold", condition.value);
                 return ended(known, StepPhase::Skipped, message);
             }
-            Err(missing) => return ended(known, StepPhase::Failed, format!("there is no value for ${{{missing}}}")),
+            Err(error) => return unfilled(known, &error),
         }
     }
     let mut spec = match fill(&Value::Object(step.spec.0.clone()), &lookup) {
         Ok(spec) => spec,
-        Err(missing) => return ended(known, StepPhase::Failed, format!("there is no value for ${{{missing}}}")),
+        Err(error) => return unfilled(known, &error),
     };
     if flow.spec.common.dry_run {
         spec["dryRun"] = json!(true);
@@ -237,7 +237,16 @@ fn pending(inputs: &Inputs<'_>, next: &mut Plan, number: usize, known: StepStatu
     }
 }
 
-fn holds(condition: &StepCondition, lookup: &impl Fn(&str) -> Option<String>) -> Result<bool, String> {
+/// Fails a step whose references cannot be substituted.
+fn unfilled(step: StepStatus, error: &FillError) -> StepStatus {
+    let message = match error {
+        FillError::Missing(_) => error.to_string(),
+        FillError::TooLarge => format!("{}: {error}", Reason::TooLarge),
+    };
+    ended(step, StepPhase::Failed, message)
+}
+
+fn holds(condition: &StepCondition, lookup: &impl Fn(&str) -> Option<String>) -> Result<bool, FillError> {
     let value = fill_text(&condition.value, lookup)?;
     let is_in = condition.values.contains(&value);
     Ok(is_in == (condition.operator == ConditionOperator::In))

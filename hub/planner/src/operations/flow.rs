@@ -13,6 +13,7 @@ use fluvial_model::kinds::operation::AWAITS_REFERENCES;
 use fluvial_model::kinds::{DataFlow, StepKind};
 use fluvial_model::meta::{ObjectMeta, OwnerReference};
 use fluvial_model::operations::flow::{self, Inputs, StepLaunch};
+use fluvial_model::reason::Reason;
 use fluvial_model::resource::Resource as _;
 use fluvial_raft::Consistency;
 use serde_json::{Value, json};
@@ -25,6 +26,8 @@ use crate::informer::{InformerCache, Slots};
 
 /// The label that names the flow an operation is a step of.
 const STEP_OF: &str = "fluvial.io/step-of";
+/// The size of a transaction, less room for the growth of the flow's status, an Event and a Quota.
+const MAX_BYTES_WITH_STEP: usize = fluvial_raft::store::MAX_TXN_BYTES - 32 * 1024;
 
 impl Handler for DataFlow {
     async fn plan(&self, context: &PlannerContext, informer: &InformerCache) -> Result<Plan<Self>, ObjectError> {
@@ -109,6 +112,15 @@ async fn make(
         && object["spec"].get("priority").is_none()
     {
         object["spec"]["priority"] = priority.into();
+    }
+    // The operation is stored in one transaction with the flow.
+    let bytes = object.to_string().len() + context.objects.encode(flow)?.len();
+    if bytes > MAX_BYTES_WITH_STEP {
+        let why = format!(
+            "{}: the flow and this step's operation have {bytes} bytes together, and may have {MAX_BYTES_WITH_STEP}",
+            Reason::TooLarge
+        );
+        return Ok(Err(Refused { why, is_final: true }));
     }
     let references = match flow.metadata.annotations.get(AWAITS_REFERENCES) {
         Some(awaits) if awaits == "false" => References::Required,

@@ -167,19 +167,27 @@ impl Found<'_> {
     }
 
     /// Collects the needs of a flow's steps. A place that depends on another step's result is checked when its step
-    /// starts.
+    /// starts, and so are the places beyond what one object could name without parameters.
     fn steps(&mut self, flow: &Value) {
         const UNKNOWN: &str = "${}";
         let lookup = |reference: &str| {
             let value = reference.strip_prefix("parameters.").and_then(|name| flow["parameters"][name].as_str());
             Some(value.unwrap_or(UNKNOWN).to_owned())
         };
+        let mut known = std::mem::take(&mut self.needs);
+        let mut room = fluvial_base::limits::MAX_BODY;
         for step in items(&flow["steps"]) {
             let Ok(spec) = substitution::fill(&step["spec"], &lookup) else { continue };
             self.clusters.clear();
             self.spec(text(&step["kind"]).unwrap_or_default(), &spec);
+            for need in std::mem::take(&mut self.needs) {
+                let shown = format!("{need:?}");
+                if !shown.contains(UNKNOWN) && shown.len() <= room && known.insert(need) {
+                    room -= shown.len();
+                }
+            }
         }
-        self.needs.retain(|need| !format!("{need:?}").contains(UNKNOWN));
+        self.needs = known;
     }
 
     /// Collects the `hostPath` volumes and path options anywhere in a runtime or a job. The path of a cache tier needs

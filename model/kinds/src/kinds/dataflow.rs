@@ -25,6 +25,8 @@ object!(
 
 /// Maximum steps per flow.
 pub const MAX_STEPS: usize = 100;
+/// The most text that all steps together may have once their parameters are substituted.
+const MAX_EXPANDED_BYTES: usize = 32 << 20;
 /// Characters reserved for the run number at the end of an operation's name.
 const RUN_SUFFIX: usize = 4;
 /// Fields that a step's spec must not set, because the flow controls when it runs.
@@ -270,13 +272,38 @@ impl DataFlow {
         }
     }
 
+    /// Checks the size of the steps with their parameters. Their results count only when a step starts.
+    fn check_expansion(&self, errors: &mut FieldErrors) {
+        let at = Path::root("spec").key("steps");
+        let lookup = |reference: &str| {
+            let value = reference.strip_prefix("parameters.").and_then(|name| self.spec.parameters.get(name));
+            Some(value.cloned().unwrap_or_default())
+        };
+        let mut total = 0;
+        for (number, step) in self.spec.steps.iter().enumerate() {
+            let conditions = step.conditions.iter().map(|condition| condition.value.as_str()).collect();
+            for (field, value) in [("spec", Value::Object(step.spec.0.clone())), ("conditions", conditions)] {
+                match substitution::filled_bytes(&value, &lookup) {
+                    Ok(bytes) => total += bytes,
+                    Err(error) => return errors.push(&at.index(number).key(field), error.to_string()),
+                }
+            }
+            if total > MAX_EXPANDED_BYTES {
+                let why =
+                    format!("their references expand to more than {MAX_EXPANDED_BYTES} bytes in all: split the flow");
+                return errors.push(&at, why);
+            }
+        }
+    }
+
     /// The transitive dependencies of each step.
     fn before(&self) -> BTreeMap<&str, BTreeSet<&str>> {
+        let is_step = |name: &&str| self.spec.steps.iter().any(|step| step.name == *name);
         let mut before: BTreeMap<&str, BTreeSet<&str>> = self
             .spec
             .steps
             .iter()
-            .map(|step| (step.name.as_str(), step.depends_on.iter().map(String::as_str).collect()))
+            .map(|step| (step.name.as_str(), step.depends_on.iter().map(String::as_str).filter(is_step).collect()))
             .collect();
         for _ in 0..self.spec.steps.len() {
             let known = before.clone();
@@ -350,6 +377,10 @@ impl Resource for DataFlow {
     common_spec::unknown_flattened!(DataFlowSpec);
 
     fn validate(&self, old: Option<&Self>, errors: &mut FieldErrors) {
+        // A stored flow keeps its steps, and must remain possible to cancel.
+        if old.is_none() {
+            self.check_expansion(errors);
+        }
         self.check_steps(errors);
         let when =
             (self.spec.common.policy.as_str(), self.spec.common.schedule.as_str(), self.spec.common.trigger.as_ref());

@@ -208,3 +208,21 @@ fn the_input_of_a_job_is_not_work_that_is_left() {
     let progress = played.flow.status.unwrap().operation.progress;
     assert_eq!((progress.bytes_done, progress.bytes_total), (5, 5));
 }
+
+#[test]
+fn a_step_fails_if_parameters_or_results_make_it_too_large() {
+    let long = "x".repeat(100_000);
+    for reference in ["${parameters.long}", "${steps.a.message}"] {
+        let in_spec = json!({ "dependsOn": ["a"], "spec": { "target": vec![json!({ "path": reference }); 16] } });
+        let condition = json!({ "value": reference.repeat(16), "operator": "In", "values": [] });
+        for more in [in_spec, json!({ "dependsOn": ["a"], "conditions": [condition] })] {
+            let steps = [load("a", json!({})), load("b", more)];
+            let mut fixture = Fixture::new(json!({ "parameters": { "long": long }, "steps": steps }));
+            fixture.run_until_stable();
+            fixture.ends("flow-a", json!({ "phase": "Complete", "message": long }));
+            assert_eq!(fixture.run_until_stable(), [StepPhase::Complete, StepPhase::Failed]);
+            let message = fixture.flow.status.unwrap().operation.message;
+            assert!(message.starts_with("step b: TooLarge: "), "{message}");
+        }
+    }
+}
